@@ -1,6 +1,6 @@
 """Runs an instrumented server under a mix of loads, for profile-guided optimisation. It uses only loopback, and takes about 40 s.
 
-    THALWEG_SERVER=SERVER THALWEG_LOADGEN=LOADGEN python3 packaging/train.py DIRECTORY
+    THALWEG_SERVER=SERVER THALWEG_LOADGEN=LOADGEN PYTHONPATH=tests python3 packaging/train.py DIRECTORY
 
 Each server writes its profile to DIRECTORY when it stops. Its log directory is there too while it runs.
 """
@@ -11,8 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
-from broker import HarnessError, Server, measure
+from system.harness.broker import HarnessError, Server, measure
 
 # None is a row of the benchmark table, so that the table does not measure what was trained.
 LOADS = (

@@ -26,10 +26,8 @@ import tempfile
 import time
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parents[3] / "tests"
-sys.path[:0] = [str(TESTS / "cluster.d"), str(TESTS)]
-from broker import HarnessError, Server, free_port, measure  # noqa: E402
-from keys import STORE, Keys  # noqa: E402
+from system.harness.broker import HarnessError, Server, free_port, measure
+from system.harness.keys import STORE, Keys
 
 AT_ONCE, STALLED_S = 50, 2
 KINDS = ("handshakes", "stalled", "passwords")

@@ -6,10 +6,10 @@ import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-import broker
-from broker import HarnessError, ROOT, Server
+from system.harness import broker
+from system.harness.broker import HarnessError, ROOT, Server
 
-KAFKA = str(ROOT / "tests/interop/kafka")
+KAFKA = str(ROOT / "tests/system/interop/kafka")
 KAFKA_VERSION = "3.2.0"
 KAFKA_VERSIONS = ("3.2.0", "4.1.0", "4.4.0")
 # Deleted topics must give their gigabytes back before the next measurement.

@@ -15,10 +15,8 @@ import struct
 import sys
 import time
 import uuid
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "tests/interop"))
-import wire  # noqa: E402
+from system.harness import wire
 
 OFFSET_COMMIT, FIND_COORDINATOR, VERSION = 8, 10, 7
 WARM_UP_S = 2.0

@@ -8,15 +8,13 @@ served, after a clean stop and after kill -9, three times each.
 
 import argparse
 import shutil
-import sys
 import tempfile
 import threading
 import time
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parents[3] / "tests"), str(Path(__file__).resolve().parents[3] / "tests/interop")]
-import wire  # noqa: E402
-from broker import HarnessError, Server  # noqa: E402
+from system.harness import wire
+from system.harness.broker import HarnessError, Server
 
 PARTITIONS = 500
 TOPIC = "ten-million"

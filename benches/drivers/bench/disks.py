@@ -20,7 +20,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from broker import HarnessError
+from system.harness.broker import HarnessError
 
 NAMES = ("fast", "cloud")
 CLOUD_BYTES_PER_S = 125_000_000

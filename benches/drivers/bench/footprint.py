@@ -3,8 +3,8 @@
 import time
 from pathlib import Path
 
-import wire
-from broker import HarnessError, Server
+from system.harness import wire
+from system.harness.broker import HarnessError, Server
 
 TOPIC = "burst"
 PARTITIONS = 64

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import wire
-from broker import HarnessError, Server
+from system.harness import wire
+from system.harness.broker import HarnessError, Server
 
 TOPIC = "counted"
 PARTITIONS = 64

@@ -16,12 +16,9 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "tests"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "tests/interop"))
-import wire  # noqa: E402
-from bench import brokers  # noqa: E402
-from broker import HarnessError  # noqa: E402
+from system.harness import wire
+import brokers
+from system.harness.broker import HarnessError
 
 TOPICS_PER_REQUEST = 100
 QUIET_S = 15

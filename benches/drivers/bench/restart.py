@@ -18,10 +18,8 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "tests"))
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "tests/interop"))
-import wire  # noqa: E402
-from broker import HarnessError, Server, measure  # noqa: E402
+from system.harness import wire
+from system.harness.broker import HarnessError, Server, measure
 
 TOPIC = "restart"
 

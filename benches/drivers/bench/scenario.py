@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from broker import HarnessError, ROOT, program
+from system.harness.broker import HarnessError, ROOT, program
 from bench import brokers
 from bench.workloads import bare_writes_us
 

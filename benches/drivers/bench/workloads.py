@@ -9,7 +9,7 @@ import os
 import time
 from statistics import median
 
-from broker import HarnessError
+from system.harness.broker import HarnessError
 
 BATCHES = {
     "64k": ("--producers", 4, "--batch-bytes", "64KiB", "--record-size", 1000, "--partitions", 4),

@@ -1,4 +1,4 @@
-//! Holds the key tables against Kafka 4.4.0's own definitions, which `scripts/record-config-fixture` has recorded.
+//! Holds the key tables against Kafka 4.4.0's own definitions, which `scripts/dev/record-config-fixture` has recorded.
 //!
 //! Every value that Kafka accepts on a single combined node is accepted here, or is listed with its reason in `docs/kafka.md`.
 

@@ -10,13 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import broker
-import wire
-from broker import HarnessError, Load
-from topic import is_served
-
 from bench.table import topics
 from bench.table.servers import Server, wait_for
+from system.harness import broker, wire
+from system.harness.broker import HarnessError, Load
+from system.interop.topic import is_served
 
 from . import report
 from .members import Group

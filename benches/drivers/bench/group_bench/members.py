@@ -10,8 +10,8 @@ import uuid
 from collections import Counter, deque
 from dataclasses import dataclass, field
 
-import wire
-from broker import HarnessError
+from system.harness import wire
+from system.harness.broker import HarnessError
 
 HEARTBEAT, VERSION = 68, 1
 LEAVE_EPOCH = -1

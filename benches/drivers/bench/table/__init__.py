@@ -16,9 +16,3 @@
     text, chart  a report as Markdown and as SVG
     cli          the command line
 """
-
-import sys
-from pathlib import Path
-
-TESTS = Path(__file__).resolve().parents[4] / "tests"
-sys.path += [str(TESTS), str(TESTS / "cluster.d"), str(TESTS / "interop")]

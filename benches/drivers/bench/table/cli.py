@@ -25,7 +25,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from broker import ROOT, HarnessError, program
+from system.harness.broker import ROOT, HarnessError, program
 
 from . import chart, measure, text
 from . import report as reports

@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import broker
-import wire
-from broker import HarnessError
+from system.harness import broker, wire
+from system.harness.broker import HarnessError
 
 from .servers import wait_for
 from .testbed import Subject

@@ -9,12 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import broker
-import wire
-from broker import HarnessError, Load
-
 from bench import brokers
 from bench.workloads import BATCHES, ONE, others_cpu
+from system.harness import broker, wire
+from system.harness.broker import HarnessError, Load
 
 from . import groups, targets, topics
 from .report import Metrics

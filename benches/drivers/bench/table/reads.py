@@ -3,9 +3,8 @@
 import json
 import subprocess
 
-from broker import HarnessError
-
 from bench.workloads import COLD_READERS
+from system.harness.broker import HarnessError
 
 from . import measure, topics
 from .measure import Arguments, Measure, Window

@@ -4,7 +4,7 @@ import json
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from broker import HarnessError
+from system.harness.broker import HarnessError
 
 FORMAT = 1
 Metrics = dict[str, float]

@@ -10,13 +10,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 
-import broker
-import node
-import view
-import wire
-from broker import HarnessError, free_port
-
 from bench import brokers, disks
+from system.harness import broker, node, view, wire
+from system.harness.broker import HarnessError, free_port
 
 SEGMENT_BYTES = 128 << 20
 RETENTION_CHECK_S = 0.25
@@ -28,7 +24,7 @@ SETTINGS = {
 # A JVM is suspended while others are measured, and its session must outlast that.
 SESSION_MS = "3600000"
 TIMEOUTS = ("zookeeper.session.timeout.ms", "replica.lag.time.max.ms", "replica.socket.timeout.ms", "request.timeout.ms")
-# As tests/interop/kafka sets them for Kafka.
+# As tests/system/interop/kafka sets them for Kafka.
 GROUP_SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4"}
 REQUEST_TIMED_OUT = 7
 START_DEADLINE_S = 90

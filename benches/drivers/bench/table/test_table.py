@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest import mock
 from xml.etree import ElementTree
 
-from broker import HarnessError
+from system.harness.broker import HarnessError
 
 from . import chart, cli, groups, measure, servers, text, verdict, warm_up
 from . import report as reports

@@ -11,10 +11,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from broker import HarnessError
-from keys import Keys
-
 from bench import disks
+from system.harness.broker import HarnessError
+from system.harness.keys import Keys
 
 from . import servers, topics
 from .servers import Server, wait_for

@@ -2,9 +2,8 @@
 
 from collections.abc import Callable, Iterator
 
-from broker import HarnessError
-
 from bench.results import figure as number
+from system.harness.broker import HarnessError
 
 from . import verdict
 from .report import Report, Result

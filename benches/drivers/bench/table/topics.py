@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-import wire
-from broker import HarnessError
-from topic import is_served
+from system.harness import wire
+from system.harness.broker import HarnessError
+from system.interop.topic import is_served
 
 from .servers import SEGMENT_BYTES, Server, wait_for
 

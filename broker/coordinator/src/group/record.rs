@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(Key::decode(&bytes), Ok(key));
     }
 
-    /// As Kafka's schema has them; `tests/both-ways` holds them against Kafka itself.
+    /// As Kafka's schema has them; `tests/run both-ways` holds them against Kafka itself.
     #[test]
     fn the_bytes_are_kafkas() {
         let mut key = Vec::new();

@@ -46,9 +46,9 @@ fn shape(series: &str) -> Shape<'_> {
 #[test]
 fn names_and_labels_are_those_of_kafka_in_each_mode() {
     for (mode, recording) in [
-        (Mode::Standalone, include_str!("../../../../tests/kafka-metrics.d/single.txt")),
-        (Mode::ZooKeeper, include_str!("../../../../tests/kafka-metrics.d/zookeeper.txt")),
-        (Mode::KRaft, include_str!("../../../../tests/kafka-metrics.d/kraft.txt")),
+        (Mode::Standalone, include_str!("../../../../tests/system/kafka_metrics/single.txt")),
+        (Mode::ZooKeeper, include_str!("../../../../tests/system/kafka_metrics/zookeeper.txt")),
+        (Mode::KRaft, include_str!("../../../../tests/system/kafka_metrics/kraft.txt")),
     ] {
         let (recorded, rig) = (recorded_shapes(recording), Rig::with_kafka_names(mode));
         rig.create("t", 4);
@@ -75,7 +75,7 @@ fn the_page_on_metrics_lists_kafka_names() {
         let prefix = quoted.next().unwrap();
         quoted.map(move |name| format!("{prefix}{name}"))
     });
-    let recording = include_str!("../../../../tests/kafka-metrics.d/single.txt");
+    let recording = include_str!("../../../../tests/system/kafka_metrics/single.txt");
     let recorded = recorded_shapes(recording).into_iter().map(|(name, _)| name.to_owned());
     assert_eq!(documented.collect::<BTreeSet<_>>(), recorded.collect());
 }

@@ -1,7 +1,7 @@
 //! Kafka's usual metrics, under the names that the Prometheus JMX exporter gives them with its example rules and with Strimzi's.
 //!
 //! Invariants: a name has Kafka's labels, unit and meaning, or it is left out. Where rules or exporter versions disagree on a name, the
-//! value appears under each of them, so no sum counts it twice. `tests/kafka-metrics` compares them with what real brokers export.
+//! value appears under each of them, so no sum counts it twice. `tests/run kafka-metrics` compares them with what real brokers export.
 
 mod controller;
 mod process;

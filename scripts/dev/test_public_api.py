@@ -1,0 +1,99 @@
+"""scripts/dev/public-api rejects each kind of incompatible change of a small crate, and accepts compatible ones."""
+
+import runpy
+import tempfile
+import unittest
+from pathlib import Path
+
+API = runpy.run_path(str(Path(__file__).resolve().with_name("public-api")))
+
+RELEASED = """
+mod inner { #[derive(Clone, Debug)] pub struct Handle { id: u32 } }
+pub use inner::Handle;
+pub mod log { pub const LIMIT: usize = 1; pub const fn size(bytes: &[u8]) -> usize { 0 } }
+impl Handle { pub async fn read(&self, offset: i64) -> Option<Vec<u8>> { None } }
+impl Iterator for Handle { type Item = u8; fn next(&mut self) -> Option<u8> { None } }
+pub struct Entry { pub offset: i64 }
+#[non_exhaustive] pub struct Options { pub shards: u16 }
+pub enum Lane { Durable, Cached(u8), Named { name: u8 } }
+#[non_exhaustive] pub enum Mode { Plain }
+pub trait Driver { fn submit(&self); fn name(&self) -> u8 { 0 } }
+pub fn open<T: Clone>(value: T) -> Handle { loop {} }
+"""
+
+# The text to replace, its replacement, and a part of the fact that breaks.
+INCOMPATIBLE = [
+    ("pub const LIMIT: usize = 1;", "", "const log::LIMIT"),
+    ("pub mod log", "pub mod logs", "item log"),
+    ("pub use inner::Handle", "use inner::Handle", "item Handle"),
+    ("pub async fn read", "pub async fn fetch", "fn Handle::read"),
+    ("pub async fn read", "pub(crate) async fn read", "fn Handle::read"),
+    ("pub async fn read", "pub fn read", "async fn Handle::read"),
+    ("read(&self", "read(&mut self", "fn Handle::read"),
+    ("offset: i64) ->", "offset: i64, more: bool) ->", "fn Handle::read"),
+    ("Option<Vec<u8>>", "Option<Vec<i8>>", "fn Handle::read"),
+    ("pub const fn size", "pub fn size", "is const"),
+    ("T: Clone", "T: Clone + Send", "fn open"),
+    ("pub offset: i64", "pub offset: u64", "field Entry.offset"),
+    ("pub offset: i64", "pub offset: i64, pub gap: u32", "literal Entry"),
+    ("pub offset: i64", "pub offset: i64, gap: u32", "literal Entry"),
+    ("pub struct Entry", "#[non_exhaustive] pub struct Entry", "literal Entry"),
+    ("Durable,", "Durable, Remote,", "enum Lane has exactly"),
+    ("Cached(u8)", "Cached(u8, u8)", "literal Lane::Cached"),
+    ("name: u8 }", "name: u8, more: u8 }", "literal Lane::Named"),
+    ("Mode { Plain }", "Mode { Other }", "variant Mode::Plain"),
+    ("fn submit(&self);", "fn submit(&self); fn flush(&self);", "requires only"),
+    ("-> u8 { 0 } }", "-> u8; }", "requires only"),
+    ("fn submit(&self);", "fn submit(&self); fn each<T>(&self) {}", "dyn compatible"),
+    ("trait Driver", "trait Driver: Send", "trait Driver"),
+    ("Clone, Debug", "Debug", "Handle implements Clone"),
+    ("id: u32", "id: std::rc::Rc<u32>", "Handle implements Send"),
+    ("id: u32", "id: std::cell::Cell<u32>", "Handle implements Sync"),
+    ("type Item = u8; fn next(&mut self) -> Option<u8>", "type Item = i8; fn next(&mut self) -> Option<i8>", "::Item"),
+]
+
+COMPATIBLE = [
+    [
+        ("pub shards: u16", "pub shards: u16, pub more: u8"),
+        ("Mode { Plain }", "Mode { Plain, KRaft }"),
+        ("id: u32", "id: u64, more: u8"),
+    ],
+    [("fn submit(&self);", "fn submit(&self) {} fn flush(&self) {}"), ("Clone, Debug", "Clone, Debug, Default")],
+    [("inner", "moved"), ("bytes: &[u8]", "data: &[u8]"), ("pub mod log {", "pub mod log { pub fn more() {}")],
+    [("pub use inner::Handle;", "pub use inner::Handle; pub mod A { pub use crate::Handle; }")],
+    [("Handle", "Access"), ("pub use inner::Access;", "pub use inner::Access; #[deprecated] pub type Handle = Access;")],
+]
+
+
+def document(source):
+    with tempfile.NamedTemporaryFile("w", suffix=".rs") as file:
+        file.write(source)
+        file.flush()
+        return API["rustdoc"](Path(file.name), "sample")
+
+
+class PublicApi(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.baseline = API["encode"](API["Api"](document(RELEASED), set()).facts())
+
+    def broken(self, replacements):
+        source = RELEASED
+        for old, new in replacements:
+            self.assertIn(old, source)
+            source = source.replace(old, new)
+        return API["broken"](self.baseline, document(source))
+
+    def test_each_incompatible_change_is_named(self):
+        for old, new, fact in INCOMPATIBLE:
+            with self.subTest(old=old, new=new):
+                self.assertIn(fact, "\n".join(self.broken([(old, new)])))
+
+    def test_compatible_changes_pass(self):
+        for replacements in COMPATIBLE:
+            with self.subTest(replacements=replacements):
+                self.assertEqual(self.broken(replacements), [])
+
+
+if __name__ == "__main__":
+    unittest.main()

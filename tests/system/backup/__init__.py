@@ -1,0 +1,1 @@
+"""Tests of `thalweg backup` and `thalweg restore`."""

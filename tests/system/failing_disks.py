@@ -1,0 +1,204 @@
+"""Freezes, shuts down and fills real file systems under a broker with two log directories.
+
+  tests/failing-disks [CASE...]
+
+The other directory must keep working, and no acknowledged record may be lost. Each file system has its own loop device.
+The broker selects its I/O driver, except in the cases that end in `-epoll`.
+Requires root, e2fsprogs, xfsprogs and btrfs-progs; exits with 77 if one of them is missing.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from system.harness.broker import HarnessError, Load, Server, answers, last_line, program
+
+SKIPPED = 77
+TOOLS = ["mkfs.ext4", "mkfs.xfs", "mkfs.btrfs", "xfs_io", "fsfreeze", "mount", "umount"]
+DEADLINE_S = 20
+
+
+def run(*command: str | Path) -> None:
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise HarnessError(f"`{' '.join(map(str, command))}` failed: {done.stderr.strip()}")
+
+
+def unmount(disk: Path) -> None:
+    """The kernel releases the files of a killed process's io_uring a moment after the process has ended."""
+    for _ in range(50):
+        with contextlib.suppress(HarnessError):
+            return run("umount", disk)
+        time.sleep(0.1)
+    return run("umount", "--lazy", disk)
+
+
+@contextlib.contextmanager
+def mounted(work: Path, kind: str) -> Iterator[Path]:
+    image, disk = work / "image", work / "disk"
+    disk.mkdir()
+    with image.open("wb") as file:
+        file.truncate(320 << 20)
+    run(f"mkfs.{kind}", "-q", image)
+    run("mount", "-o", "loop", image, disk)
+    try:
+        yield disk
+    finally:
+        unmount(disk)
+
+
+class Rig:
+    """A broker with the topic `sound` in an ordinary directory and `failing` on the disk."""
+
+    def __init__(self, work: Path, disk: Path, durability: str, driver: str) -> None:
+        self.work, self.disk = work, disk
+        dirs = f"{disk / 'data'},{work / 'data'}"
+        settings = {"log.dirs": dirs, "num.shards": 1, "durability": durability, "zookeeper.connect": "", "io.driver": driver}
+        self.server = Server(work / "data", work / "server.log", settings)
+        self.loads: list[Load] = []
+
+    def start(self) -> None:
+        self.server.start()
+        # The metadata log is in the first directory, so the first topic goes to the second.
+        for topic in ["sound", "failing"]:
+            self.expect_writable(topic, "--create-topics")
+        if not (self.disk / "data/failing-0").is_dir() or not (self.work / "data/sound-0").is_dir():
+            raise HarnessError("the topics are not in the directories that this test expects")
+
+    def produce(self, topic: str, *options: str) -> Load:
+        brief = ["--warmup", "0s", "--duration", "300ms", "--rate", "2000/s", "--drain", "15s"]
+        self.loads.append(Load(self.server.bootstrap, self.work / f"{topic}.log", "--topic", topic, *brief, *options))
+        return self.loads[-1]
+
+    def expect_writable(self, topic: str, *options: str) -> None:
+        if self.produce(topic, "--verify", *options).wait(DEADLINE_S) != 0:
+            raise HarnessError(f"{topic} cannot be written and read: {last_line(self.work / f'{topic}.log')}")
+
+    def expect_refused(self) -> None:
+        if self.produce("failing", "--linger", "0ms").wait(DEADLINE_S + 10) == 0:
+            raise HarnessError("records were acknowledged on a file system that accepts no writes")
+        if not answers(self.server.port):
+            raise HarnessError("the broker has exited or does not respond")
+
+    def discard(self) -> None:
+        for load in self.loads:
+            load.discard()
+        self.server.discard()
+
+
+def frozen(rig: Rig) -> None:
+    ledger = rig.work / "ledger"
+    run("fsfreeze", "-f", rig.disk)
+    try:
+        waiting = rig.produce("failing", "--ledger", str(ledger))
+        time.sleep(1)
+        rig.expect_writable("sound")
+    finally:
+        run("fsfreeze", "-u", rig.disk)
+    if waiting.wait(DEADLINE_S) != 0:
+        raise HarnessError("the producer did not resume after the file system was thawed")
+    rig.server.kill()
+    rig.server.start()
+    run(program("thalweg-loadgen"), "verify", "--ledger", ledger, "--bootstrap-server", rig.server.bootstrap)
+
+
+def shut_down(rig: Rig) -> None:
+    run("xfs_io", "-x", "-c", "shutdown", rig.disk)
+    rig.expect_refused()
+    rig.expect_writable("sound")
+
+
+def read_only(rig: Rig) -> None:
+    run("mount", "-o", "remount,abort", rig.disk)
+    rig.expect_refused()
+    rig.expect_writable("sound")
+
+
+def full(rig: Rig) -> None:
+    """Fills the disk while a producer writes, so that commits meet it before the broker has looked at the free space."""
+    filler = rig.disk / "filler"
+    busy = Load(rig.server.bootstrap, rig.work / "busy.log", "--topic", "failing", "--warmup", "0s", "--rate", "2000/s")
+    rig.loads.append(busy)
+    time.sleep(0.5)
+    with filler.open("wb", buffering=0) as file:
+        for step in [64 << 20, 1 << 20, 4096]:
+            with contextlib.suppress(OSError):
+                while True:
+                    os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
+    time.sleep(1)
+    busy.discard()
+    rig.expect_refused()
+    rig.expect_writable("sound")
+    filler.unlink()
+    run("sync", "-f", rig.disk)
+    deadline = time.monotonic() + DEADLINE_S
+    while rig.produce("failing").wait(DEADLINE_S) != 0:
+        if time.monotonic() > deadline:
+            raise HarnessError(f"records are still rejected {DEADLINE_S} s after space was freed")
+    rig.expect_writable("failing")
+
+
+# File system, durability, and what happens to it.
+CASES: dict[str, tuple[str, str, Callable[[Rig], None]]] = {
+    "frozen-ext4": ("ext4", "os", frozen),
+    "frozen-xfs": ("xfs", "os", frozen),
+    "shut-down-xfs": ("xfs", "os", shut_down),
+    "read-only-ext4": ("ext4", "os", read_only),
+    "full-btrfs": ("btrfs", "disk", full),
+    "full-btrfs-os": ("btrfs", "os", full),
+    "frozen-ext4-epoll": ("ext4", "disk", frozen),
+    "frozen-xfs-epoll": ("xfs", "os", frozen),
+    "shut-down-xfs-epoll": ("xfs", "disk", shut_down),
+}
+
+
+def passes(name: str) -> bool:
+    kind, durability, case = CASES[name]
+    with tempfile.TemporaryDirectory(prefix="thalweg-disks-") as work, mounted(Path(work), kind) as disk:
+        rig = Rig(Path(work), disk, durability, "epoll" if name.endswith("-epoll") else "auto")
+        try:
+            rig.start()
+            case(rig)
+        except HarnessError as error:
+            print(f"{name}: FAILED: {error}\n{rig.server.log.read_text(errors='replace')[-2000:]}", flush=True)
+            return False
+        finally:
+            rig.discard()
+    print(f"{name}: ok", flush=True)
+    return True
+
+
+def missing() -> str | None:
+    if os.geteuid() != 0:
+        return "mounting file systems needs root"
+    if tools := [tool for tool in TOOLS if not shutil.which(tool)]:
+        return f"not installed: {', '.join(tools)}"
+    for kind in ["ext4", "xfs", "btrfs"]:
+        try:
+            with tempfile.TemporaryDirectory(prefix="thalweg-disks-") as work, mounted(Path(work), kind):
+                pass
+        except HarnessError as error:
+            return f"{kind} cannot be mounted on a loop device: {error}"
+    return None
+
+
+def main() -> int:
+    names = sys.argv[1:] or list(CASES)
+    if unknown := [name for name in names if name not in CASES]:
+        print(f"failing-disks: unknown case {unknown[0]}; choose from {', '.join(CASES)}", file=sys.stderr)
+        return 2
+    if reason := missing():
+        print(f"failing-disks: skipped: {reason}")
+        return SKIPPED
+    results = [passes(name) for name in names]
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,1 @@
+"""Tests of starts from environment variables."""

@@ -1,0 +1,1 @@
+"""Tests with real clients and real Kafka. README.md lists the programs."""

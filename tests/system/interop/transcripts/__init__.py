@@ -1,0 +1,1 @@
+"""Compares the command-line tools with Kafka's."""

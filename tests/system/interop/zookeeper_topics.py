@@ -1,0 +1,1 @@
+../../../scripts/zookeeper_topics.py

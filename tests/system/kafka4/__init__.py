@@ -1,0 +1,1 @@
+"""Compares Thalweg with Kafka 4."""

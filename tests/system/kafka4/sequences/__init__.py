@@ -1,0 +1,1 @@
+"""Request sequences whose responses are recorded from Kafka."""

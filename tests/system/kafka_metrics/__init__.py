@@ -1,0 +1,1 @@
+"""Tests of the metrics under Kafka's names."""

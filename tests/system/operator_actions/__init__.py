@@ -1,0 +1,1 @@
+"""Random operator actions on a broker's files."""

@@ -1,0 +1,187 @@
+"""One round: a history of writes and stops, operator actions, and the four requirements on what follows."""
+
+import random
+from collections.abc import Iterable
+from pathlib import Path
+
+from system.harness.broker import HarnessError, events
+from system.operator_actions.actions import Action, Operator
+from system.operator_actions.installation import Installation
+from system.operator_actions.ledger import METADATA, OFFSETS, PARTITIONS, Ledger, Write, tokens_in
+
+# How long a cluster member may take to lead a partition, if it may also refuse to.
+ELECTION_TIMEOUT_S = 10
+# Each says that records of the journal are not served.
+JOURNAL_EVENTS = ("event=journal_held", "event=journal_missing", "event=partition_conflict", "event=journal_discarded")
+# Each says that acknowledged offsets may be assigned again.
+REUSE_EVENTS = ("event=offsets_reused", "event=journal_missing", "event=partition_conflict", "event=partition_missing")
+
+
+def require(number: int, what: str, violations: Iterable[Write]) -> None:
+    if found := sorted(violations, key=lambda write: (write.partition, write.offset or 0)):
+        raise HarnessError(
+            f"requirement {number}: {what}: {', '.join(map(str, found[:4]))}" + f" ({len(found)} in all)" * (len(found) > 4)
+        )
+
+
+class Trial:
+    def __init__(self, home: Path, mode: str, seed: int, with_kafka: bool) -> None:
+        self.choices, self.with_kafka = random.Random(seed), with_kafka
+        self.installation = Installation(home, mode, self.choices)
+        self.broker = self.installation.broker
+        self.ledger = Ledger(self.broker.address)
+        self.operator = Operator(home, self.broker.disks, self.choices)
+        self.is_standalone = mode == "standalone"
+        self.partitions = [*PARTITIONS, OFFSETS, *[METADATA] * self.is_standalone]
+        self.story: list[str] = []
+        self.served: set[Write] = set()
+
+    def run(self) -> None:
+        self.installation.set_up()
+        self.ledger.create_topics(self.installation.mode == "kraft")
+        self.write_and_stop()
+        self.operator.keep_copy()
+        self.story.append("copy")
+        self.installation.start()
+        self.write_and_stop()
+        # With durability=memory, a killed broker loses what it has not written yet.
+        stored = self.in_any_file()
+        require(
+            1, "missing after a stop", (it for it in set(self.ledger.writes) - stored if not it.partition.startswith("memory"))
+        )
+        self.ledger.writes = [write for write in self.ledger.writes if write in stored]
+        journaled = stored - self.in_segments()
+        if self.with_kafka:
+            self.run_kafka()
+        actions = [self.operator.act() for _ in range(self.choices.choice([0, 0, 1] if self.with_kafka else [1, 1, 2]))]
+        self.story += [action.text for action in actions]
+        self.check_start(actions, journaled)
+
+    def write_and_stop(self) -> None:
+        for _ in range(self.choices.randint(1, 3)):
+            for partition in PARTITIONS:
+                if not self.ledger.produce(partition, padding=self.choices.choice([10, 700, 6000])):
+                    raise HarnessError(f"{self.broker.name} takes no record for {partition}, see {self.broker.log}")
+        self.ledger.commit_offset()
+        if self.is_standalone and self.broker.kind == "thalweg":
+            self.ledger.create_topic()
+        self.stop()
+        self.installation.verify()
+
+    def stop(self) -> None:
+        is_clean = self.choices.random() < 0.4
+        self.operator.was_clean = is_clean
+        self.story.append(("stop" if is_clean else "kill") + " Kafka" * (self.broker.kind == "kafka"))
+        if is_clean:
+            self.broker.stop()
+        else:
+            self.broker.kill()
+
+    def run_kafka(self) -> None:
+        was_clean = self.operator.was_clean
+        self.installation.start_kafka()
+        self.write_and_stop()
+        self.installation.leave_kafka()
+        self.operator.was_clean = was_clean
+
+    def found_in(self, *patterns: str) -> set[Write]:
+        tokens = tokens_in(file for disk in self.broker.disks for pattern in patterns for file in disk.glob(pattern))
+        return {write for write in self.ledger.writes if write.token in tokens}
+
+    def in_segments(self) -> set[Write]:
+        return self.found_in(*(f"{partition}/*.log" for partition in self.partitions))
+
+    def in_any_file(self) -> set[Write]:
+        """Checkpoints are left out: they have the names of topics, but no batches."""
+        return self.found_in("*/*.log*", "*/*/*.log*", "thalweg-journal*", "thalweg-rest*", "thalweg-held*")
+
+    def check_start(self, actions: list[Action], journaled: set[Write]) -> None:
+        """`journaled`: the writes that no segment had at Thalweg's last stop. A journal's other batches are obsolete."""
+        in_segments = self.in_segments()
+        held = in_segments | journaled & self.in_any_file()
+        is_harmless = all(action.is_harmless for action in actions) and (self.operator.was_clean or not self.with_kafka)
+        backups = [file for backup in self.operator.hard_linked for file in backup.glob("*/*.log")]
+        in_backups = tokens_in(backups)
+        undoes = self.choices.random() < 0.5 and not self.with_kafka
+        if is_harmless:
+            self.installation.start()
+        if is_harmless or self.installation.try_start():
+            refused = self.check_served(held, in_segments, is_harmless)
+            self.story.append(f"start without {', '.join(refused)}" if refused else "start")
+            # If nothing is missing, the journal has completed the files that an undo would throw away.
+            undoes = undoes and self.served != set(self.ledger.writes)
+            if not undoes:
+                self.check_new_offsets(refused, actions)
+            self.stop()
+        else:
+            self.story.append("refusal")
+            undoes = not self.with_kafka
+        require(1, "gone from the disk", held - self.in_any_file())
+        require(
+            1, "gone from a hard-linked copy", (it for it in self.ledger.writes if it.token in in_backups - tokens_in(backups))
+        )
+        if undoes and not is_harmless:
+            self.check_undo(actions)
+
+    def check_served(self, held: set[Write], in_segments: set[Write], is_harmless: bool) -> list[str]:
+        """Returns the partitions that the broker refuses."""
+        refused: list[str] = []
+        for partition in self.partitions:
+            timeout_s = 60 if is_harmless else 2 if partition == OFFSETS else 0
+            served, error = self.ledger.served(
+                partition, max(timeout_s, 0 if self.is_standalone or refused else ELECTION_TIMEOUT_S)
+            )
+            hidden = {write for write in held - served if write.partition == partition}
+            refused += [partition] * bool(error)
+            self.served |= served
+            if is_harmless:
+                require(2, f"not served after a harmless action (error {error})", hidden)
+            elif error:
+                require(2, f"refused with error {error}, and no cause is logged", [] if self.names_cause(partition) else hidden)
+            else:
+                is_reported = bool(events(self.broker.logged(), *JOURNAL_EVENTS))
+                require(2, "neither served nor refused", hidden & in_segments if is_reported else hidden)
+        return refused
+
+    def names_cause(self, partition: str) -> bool:
+        """Whether a warning or an error names the partition, or a log directory as a whole."""
+        lines = [line for line in self.broker.logged().splitlines() if " WARN " in line or " ERROR " in line]
+        topic = partition.rpartition("-")[0]
+        return any(f"{topic}-" in line for line in lines) or bool(events("\n".join(lines), "event=log_dir_offline"))
+
+    def check_new_offsets(self, refused: list[str], actions: list[Action]) -> None:
+        earlier = list(self.ledger.writes)
+        for partition in PARTITIONS:
+            if partition not in refused:
+                self.ledger.produce(partition, timeout_s=0 if self.is_standalone else ELECTION_TIMEOUT_S)
+        # Without the latest checkpoints, nothing on the disk tells how far a log once reached.
+        changed = [path for action in actions for path, _ in action.replaced]
+        if any(path in self.broker.disks or path.name.startswith("thalweg-checkpoint") for path in changed):
+            return
+        if not events(self.broker.logged(), *REUSE_EVENTS):
+            first = {(write.partition, write.offset): write for write in reversed(self.ledger.writes)}
+            twice = [
+                write
+                for write in self.ledger.writes
+                if write.offset is not None and first[write.partition, write.offset] != write
+            ]
+            # Kafka has assigned offsets again, and the broker may refuse that partition.
+            require(
+                4,
+                "got an acknowledged offset without a warning",
+                (it for it in twice if it.partition not in refused or it not in earlier),
+            )
+
+    def check_undo(self, actions: list[Action]) -> None:
+        for action in reversed(actions):
+            action.undo()
+        self.story.append("undo")
+        self.installation.start()
+        for partition in self.partitions:
+            served, error = self.ledger.served(partition, 2 if self.is_standalone else 3 * ELECTION_TIMEOUT_S)
+            require(
+                3, f"not back (error {error})", {write for write in self.ledger.writes if write.partition == partition} - served
+            )
+
+    def discard(self) -> None:
+        self.installation.discard()

@@ -1,0 +1,78 @@
+"""Starts a cluster on existing data directories, runs a command against it, and stops it cleanly.
+
+    with-stored-cluster DIR [KEY=VALUE...] -- COMMAND...
+
+DIR has ZooKeeper's data in zk/, and the log directory of broker N in bN/. KEY=VALUE are settings of all brokers. The command runs
+once every partition has a leader and a full ISR, and finds a broker's HOST:PORT in $BOOTSTRAP. The exit code is the command's,
+or 1 if the cluster fails. Logs are written to DIR.
+"""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from system.harness.broker import HarnessError, free_port
+from system.harness.node import Broker, ZooKeeper
+from system.harness.view import look
+
+
+def has_no_brokers(zookeeper: ZooKeeper) -> bool:
+    """The stored sessions have expired. Until then they register addresses that may be somebody else's on this machine."""
+    with socket.create_connection((zookeeper.place.host, zookeeper.port), timeout=10) as connection:
+        connection.sendall(b"dump")
+        return b"Sessions with Ephemerals (0)" in connection.makefile("rb").read()
+
+
+def is_in_sync(asked: Broker, brokers: list[Broker]) -> bool:
+    found = look(asked, None)
+    return found is not None and len(found.brokers) == len(brokers) and bool(found.partitions) and all(
+        partition.leader >= 0 and partition.in_sync == partition.replicas for partition in found.partitions)
+
+
+def run(home: Path, settings: dict[str, str], command: list[str]) -> int:
+    zookeeper = ZooKeeper(home, free_port(), more={"dataDir": home / "zk", "4lw.commands.whitelist": "srvr,dump"})
+    common: dict[str, object] = {"zookeeper.connect": zookeeper.address, "zookeeper.connection.timeout.ms": 60_000, **settings}
+    brokers = [Broker(home, int(disk.name[1:]), "thalweg", free_port(), common | {"log.dirs": disk})
+               for disk in sorted(home.glob("b[0-9]"))]
+    if not brokers:
+        raise HarnessError(f"{home} has no log directory b0, b1, ...")
+    try:
+        zookeeper.start()
+        zookeeper.await_start(lambda: zookeeper.serves() and has_no_brokers(zookeeper))
+        for broker in brokers:
+            broker.start()
+        for broker in brokers:
+            broker.await_start(lambda: all(is_in_sync(asked, brokers) for asked in brokers))
+        # A new leader's high watermark lags until its followers have fetched.
+        time.sleep(1)
+        code = subprocess.run(command, env={**os.environ, "BOOTSTRAP": brokers[0].address}, check=False).returncode
+        for broker in brokers:
+            broker.ask_to_stop()
+        for broker in brokers:
+            broker.await_stop()
+        return code
+    finally:
+        for node in (*brokers, zookeeper):
+            node.discard()
+
+
+def main() -> int:
+    words = sys.argv[1:]
+    split = words.index("--") if "--" in words else 0
+    if split in (0, len(words) - 1) or not all("=" in setting for setting in words[1:split]):
+        sys.exit(__doc__)
+    settings = dict(setting.split("=", 1) for setting in words[1:split])
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    try:
+        return run(Path(words[0]).resolve(), settings, words[split + 1:])
+    except (HarnessError, OSError) as error:
+        print(f"with-stored-cluster: {error}", file=sys.stderr)
+        return 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
