@@ -30,7 +30,7 @@ except ImportError:
     (python,) = installed('"$python"')
     if sys.executable == python or not Path(python).exists():
         sys.exit("migration: the Python clients are missing; run scripts/install-clients")
-    os.execv(python, [python, ROOT / "tests/run", "migration", *sys.argv[1:]])
+    os.execv(python, [python, str(ROOT / "tests/run"), "migration", *sys.argv[1:]])
 
 PARTITIONS = 3
 # A name that ZooKeeper's paths encode.

@@ -6,7 +6,6 @@
 
 interop=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 . "$interop/../../../scripts/lib/cache.sh"
-export PYTHONPATH=${interop%/system/interop}${PYTHONPATH:+:$PYTHONPATH}
 
 python_venv=$client_cache/python-$(digest "$interop/requirements.txt")
 python=$python_venv/bin/python3

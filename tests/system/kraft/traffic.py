@@ -47,8 +47,7 @@ class Traffic:
         if not Path(python).exists():
             raise HarnessError("the Python clients are missing; run scripts/install-clients python")
         path = ROOT / "tests/system/cluster" / name
-        return [python, str(path), command, ",".join(self.cluster.addresses), topic, str(PARTITIONS),
-                *map(str, rest)]
+        return [python, str(path), command, ",".join(self.cluster.addresses), topic, str(PARTITIONS), *map(str, rest)]
 
     def commands(self) -> dict[str, list[str]]:
         """By the client's name, in the order in which they end. A topic's ledger has the topic's name."""
