@@ -3,6 +3,8 @@
 #   kubectl apply -f kubernetes.yaml
 #
 # Clients in the same namespace connect to thalweg:9092. There is no authentication: see docs/security.md.
+#
+# For a new cluster, use kubernetes-kraft.yaml, which needs no ZooKeeper.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-"""config/compose.yaml and config/kubernetes.yaml: their schemas, and their brokers with a real ZooKeeper."""
+"""The Compose and Kubernetes samples in config/: their schemas, and the brokers of the ZooKeeper samples in a cluster."""
 
 import os
 import re
@@ -14,6 +14,8 @@ from container import Options, new_directory
 
 COMPOSE = REPOSITORY / "config/compose.yaml"
 KUBERNETES = REPOSITORY / "config/kubernetes.yaml"
+COMPOSE_KRAFT = REPOSITORY / "config/compose-kraft.yaml"
+KUBERNETES_KRAFT = REPOSITORY / "config/kubernetes-kraft.yaml"
 
 
 class Schemas(unittest.TestCase):
@@ -29,14 +31,16 @@ class Schemas(unittest.TestCase):
         self.assertIn(f"{key}s", done.stdout + done.stderr)
 
     def test_compose(self):
-        self.check(COMPOSE, ["check-jsonschema", "--builtin-schema", "vendor.compose-spec"], "stop_grace_period")
+        for path in (COMPOSE_KRAFT, COMPOSE):
+            self.check(path, ["check-jsonschema", "--builtin-schema", "vendor.compose-spec"], "stop_grace_period")
 
     def test_kubernetes(self):
-        self.check(KUBERNETES, ["kubernetes-validate", "--strict"], "startupProbe")
+        for path in (KUBERNETES_KRAFT, KUBERNETES):
+            self.check(path, ["kubernetes-validate", "--strict"], "startupProbe")
 
-    def test_both_name_this_version_of_the_image(self):
+    def test_all_name_this_version_of_the_image(self):
         version = re.fullmatch("thalweg-(.*)-image-.*", Path(os.environ["PACKAGE_TEST_IMAGE"]).name)[1]
-        for path in (COMPOSE, KUBERNETES):
+        for path in (COMPOSE_KRAFT, COMPOSE, KUBERNETES_KRAFT, KUBERNETES):
             self.assertEqual(re.findall("image: thalweg:(.*)", path.read_text()), [version])
 
 
