@@ -1,4 +1,4 @@
-"""The table of docs/performance.md and the README's chart, from one run.
+"""The table of docs/performance.md, its verdicts in benches/README.md, and the README's chart, from one run.
 
     targets      the lines of the table and their targets
     procedures   how each row is measured, and for how long

@@ -2,13 +2,13 @@
 and disk, and the bare io_uring floor, on this machine's disk while retention deletes segments.
 
     bench-kafka                                  the rows that have targets, in about 20 minutes
-    bench-kafka --write-docs                     the same, written to docs/performance.md and docs/charts
+    bench-kafka --write-docs                     the same, written to docs/performance.md, benches/README.md and docs/charts
     bench-kafka --all-rows                       also clusters, groups, the Java client and more: 30 minutes
     bench-kafka --row 64k --skip-kafka           one row, without the JVMs
     bench-kafka --row tls --update               measures one row again, and keeps the other stored rows
     bench-kafka --render --write-docs            writes the stored results without measuring
 
-Results are saved after each row, with the table (.md) and the chart (.svg) beside them. The exit code is 1 if a measurement
+Results are saved after each row, with the tables (.md) and the chart (.svg) beside them. The exit code is 1 if a measurement
 failed; a missed target is not a failure. THALWEG_SERVER, THALWEG_LOADGEN and THALWEG_FLOOR name the programs, which default to
 the release build. benches/README.md describes the rows.
 """
@@ -38,7 +38,8 @@ from .targets import COLUMNS, FLOOR, KAFKAS, OS, ROWS, ROWS_WITH_TARGETS
 from .testbed import Deployment, Testbed
 
 SELECTING = ("--table", "--row", "--all-rows", "--scale", "--render", "--write-docs")
-PAGE = ROOT / "docs/performance.md"
+FIGURES_PAGE = ROOT / "docs/performance.md"
+VERDICTS_PAGE = ROOT / "benches/README.md"
 CHART = ROOT / "docs/charts/kafka-comparison.svg"
 FREE_GB_MIN = 20
 # The row `partitions` deletes nothing, and writes about this much.
@@ -87,7 +88,8 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option("--json", type=Path, default=ROOT / "target/bench-table.json", metavar="FILE", help="(target/bench-table.json)")
     option("--update", action="store_true", help="keep the stored rows that this run does not measure")
     option("--render", action="store_true", help="measure nothing, and render the stored results")
-    option("--write-docs", action="store_true", help=f"write the table to docs/performance.md, and {CHART.relative_to(ROOT)}")
+    option("--write-docs", action="store_true",
+           help=f"write the figures to docs/performance.md, the verdicts to benches/README.md, and {CHART.relative_to(ROOT)}")
     return parser.parse_args(arguments)
 
 
@@ -196,11 +198,13 @@ def measure_table(options: argparse.Namespace) -> tuple[Report, list[str]]:
 
 
 def render(report: Report, options: argparse.Namespace) -> None:
-    table, drawing = text.markdown(report), chart.svg(report)
-    files = {options.json.with_suffix(".md"): table, options.json.with_suffix(".svg"): drawing}
-    print(f"\n{table}")
+    figures, verdicts, drawing = text.figures(report), text.verdicts(report), chart.svg(report)
+    tables = f"{figures}\n{verdicts}"
+    files = {options.json.with_suffix(".md"): tables, options.json.with_suffix(".svg"): drawing}
+    print(f"\n{tables}")
     if options.write_docs:
-        files |= {PAGE: text.between_markers(PAGE.read_text(encoding="utf-8"), table), CHART: drawing}
+        files |= {FIGURES_PAGE: text.between_markers(FIGURES_PAGE, figures),
+                  VERDICTS_PAGE: text.between_markers(VERDICTS_PAGE, verdicts), CHART: drawing}
     for path, content in files.items():
         path.write_text(content, encoding="utf-8")
     print(f"results: {options.json}\nwritten: {', '.join(map(str, files))}")
@@ -209,7 +213,9 @@ def render(report: Report, options: argparse.Namespace) -> None:
 def main(arguments: list[str]) -> int:
     options = parse(arguments)
     if options.write_docs:
-        text.between_markers(PAGE.read_text(encoding="utf-8"), "")
+        # A page without its markers should fail before the run, not after it.
+        for page in (FIGURES_PAGE, VERDICTS_PAGE):
+            text.between_markers(page, "")
     if options.render:
         render(reports.load(options.json), options)
         return 0

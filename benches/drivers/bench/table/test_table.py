@@ -3,6 +3,8 @@
     python3 -m unittest discover -t benches/drivers -s benches/drivers/bench/table
 """
 
+import contextlib
+import io
 import tempfile
 import unittest
 from pathlib import Path
@@ -47,12 +49,13 @@ def report(rows, driver="uring"):
     return Report("abc", "a <small> machine", driver, rows=rows)
 
 
-def cells(rows, metric):
-    (line,) = (line for line in text.table(report(rows)) if f"| {metric} |" in line)
+def cells(table, rows, metric):
+    (line,) = (line for line in table(report(rows)) if f"| {metric} |" in line)
     return [cell.strip() for cell in line.split("|")[1:-1]]
 
 
 SPEEDS = {KAFKA_3: [100, 110, 90], KAFKA_4: [200, 100, 250], OS: [500, 400, 600], DISK: [250, 250, 250]}
+WITH_FLOOR = {"64k": result(THROUGHPUT, {**SPEEDS, FLOOR: [500] * 3})}
 
 
 class Verdicts(unittest.TestCase):
@@ -80,20 +83,24 @@ class Verdicts(unittest.TestCase):
 
     def test_a_failed_kafka_leaves_no_verdict_and_no_bar(self):
         rows = {"64k": result(THROUGHPUT, SPEEDS, errors={KAFKA_4: "gone"})}
-        self.assertEqual(cells(rows, THROUGHPUT)[7:9], ["", "≥ 2x: no verdict (Kafka failed)"])
+        self.assertEqual(cells(text.verdict_table, rows, THROUGHPUT)[2:4], ["", "≥ 2x: no verdict (Kafka failed)"])
+        self.assertEqual(cells(text.figure_table, rows, THROUGHPUT)[3:5], ["**failed**", "500"])
         self.assertNotIn("64 KB", chart.svg(report(rows)))
         self.assertIsNone(verdict.is_met(result(PAUSE, {OS: [5]}, errors={KAFKA_3: "gone"}), OS, ROWS["tail"].lines[0]))
 
     def test_a_fixed_rate_must_be_held(self):
         rows = {"steady": Result([{KAFKA_3: {CPU: 10}, OS: {CPU: 1, RATE_REACHED: 0.98},
                                    DISK: {CPU: 2, RATE_REACHED: 0.97}}], rate=40)}
-        self.assertEqual([cell.partition(": ")[2] for cell in cells(rows, CPU)[8::2]], ["met", "**missed** (rate not held)"])
+        outcomes = [cell.partition(": ")[2] for cell in cells(text.verdict_table, rows, CPU)[3::2]]
+        self.assertEqual(outcomes, ["met", "**missed** (rate not held)"])
+        self.assertEqual(cells(text.figure_table, rows, CPU)[4:6], ["1 (0.10x)", "2† (0.20x)"])
+        self.assertIn("† The fixed rate was not held", text.figures(report(rows)))
         drawing = chart.svg(report(rows))
         self.assertEqual([words in drawing for words in ("0.10x<", "0.20x", "rate not held")], [True, False, True])
 
     def test_a_kafka_below_the_rate_is_flagged(self):
         rows = {"steady": Result([{KAFKA_3: {CPU: 10, RATE_REACHED: 0.9}, OS: {CPU: 1, RATE_REACHED: 1}}], rate=10)}
-        self.assertEqual(cells(rows, CPU)[8], "≤ 0.704x: met (Kafka: rate not held)")
+        self.assertEqual(cells(text.verdict_table, rows, CPU)[3], "≤ 0.704x: met (Kafka: rate not held)")
         self.assertIn("0.10x*", chart.svg(report(rows)))
 
     def test_no_target_is_met_while_the_consumer_falls_behind(self):
@@ -114,19 +121,33 @@ class Verdicts(unittest.TestCase):
 
 
 class Rendering(unittest.TestCase):
-    def test_a_line_has_figures_ratios_ranges_and_verdicts(self):
-        expected = ["64 KB x4", "MB/s", "100", "200", "500", "250", "500",
+    def test_the_table_for_users_has_figures_and_ratios(self):
+        expected = ["64 KB x4", "MB/s", "100", "200", "500 (2.50x)", "250 (1.25x)", "500"]
+        self.assertEqual(cells(text.figure_table, WITH_FLOOR, THROUGHPUT), expected)
+        self.assertNotRegex(text.figures(report(WITH_FLOOR)), "[Tt]arget|missed|†")
+
+    def test_the_verdicts_have_ratios_ranges_and_targets(self):
+        expected = ["64 KB x4", "MB/s",
                     "2.50x (2.40–4.00)", "≥ 2x: met", "1.25x (1.00–2.50)", "≥ 0.9x floor (is 0.50x): **missed**"]
-        self.assertEqual(cells({"64k": result(THROUGHPUT, {**SPEEDS, FLOOR: [500] * 3})}, THROUGHPUT), expected)
+        self.assertEqual(cells(text.verdict_table, WITH_FLOOR, THROUGHPUT), expected)
+        self.assertIn("Targets: 1 met, 1 missed.", text.verdicts(report(WITH_FLOOR)))
+
+    def test_both_tables_name_the_commit_and_the_machine(self):
+        for render in (text.figures, text.verdicts):
+            self.assertIn("at commit abc, on io_uring: a <small> machine.", render(report(WITH_FLOOR)))
+
+    def test_an_absolute_figure_has_no_ratio(self):
+        self.assertEqual(cells(text.figure_table, {"cloud": result(THROUGHPUT, SPEEDS)}, THROUGHPUT)[4], "500")
 
     def test_failed_and_skipped_cells_say_so(self):
-        self.assertEqual(cells({"64k": result(THROUGHPUT, SPEEDS, errors={OS: "gone"})}, THROUGHPUT)[4], "**failed**")
-        skipped = cells({"behind": Result(skipped="needs root")}, THROUGHPUT)
-        self.assertEqual((skipped[4], skipped[8]), ("needs root", "≥ 0.9x: not measured"))
+        failed, skipped = {"64k": result(THROUGHPUT, SPEEDS, errors={OS: "gone"})}, {"behind": Result(skipped="needs root")}
+        self.assertEqual(cells(text.figure_table, failed, THROUGHPUT)[4], "**failed**")
+        self.assertEqual(cells(text.figure_table, skipped, THROUGHPUT)[4], "needs root")
+        self.assertEqual(cells(text.verdict_table, skipped, THROUGHPUT)[3], "≥ 0.9x: not measured")
 
     def test_epoll_is_named_in_the_header(self):
-        self.assertIn("`os` on epoll", text.markdown(report({}, "epoll")))
-        self.assertNotIn("epoll", text.markdown(report({})))
+        self.assertIn("`os` on epoll", text.figures(report({}, "epoll")))
+        self.assertNotIn("epoll", text.figures(report({})))
 
     def test_a_column_without_deletes_is_named(self):
         rows = {"64k": result(DELETED, {OS: [0, 1], DISK: [0, 0]}, expects_deletes=True)}
@@ -135,19 +156,32 @@ class Rendering(unittest.TestCase):
     def test_the_notes_tell_what_a_replay_read_from(self):
         notes = {0: "every broker read from memory", 0.5: "0% of the bytes for kafka 3.2.0, 50% for thalweg os"}
         for share, expected in notes.items():
-            self.assertIn(expected, text.markdown(report({"replay": result(FROM_DISK, {KAFKA_3: [0], OS: [share]})})))
+            self.assertIn(expected, text.verdicts(report({"replay": result(FROM_DISK, {KAFKA_3: [0], OS: [share]})})))
 
     def test_the_notes_name_a_rate_that_kafka_did_not_sustain(self):
-        self.assertIn("none of the probed rates", text.markdown(report({"tail": Result(is_rate_sustained=False)})))
+        self.assertIn("none of the probed rates", text.verdicts(report({"tail": Result(is_rate_sustained=False)})))
 
     def test_only_the_text_between_the_markers_is_replaced(self):
-        page = text.between_markers(f"before\n{text.BEGIN}\nold\n{text.END}\nafter\n", "new\n")
-        self.assertEqual(page, f"before\n{text.BEGIN}\n\nnew\n\n{text.END}\nafter\n")
-        for broken in ("", text.BEGIN, text.END + text.BEGIN, page + page):
-            self.assertRaises(HarnessError, text.between_markers, broken, "new\n")
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory) / "page.md"
+            path.write_text(f"before\n{text.BEGIN}\nold\n{text.END}\nafter\n", encoding="utf-8")
+            page = text.between_markers(path, "new\n")
+            self.assertEqual(page, f"before\n{text.BEGIN}\n\nnew\n\n{text.END}\nafter\n")
+            for broken in ("", text.BEGIN, text.END + text.BEGIN, page + page):
+                path.write_text(broken, encoding="utf-8")
+                self.assertRaisesRegex(HarnessError, "page.md needs one line", text.between_markers, path, "new\n")
 
-    def test_the_performance_page_has_its_markers(self):
-        self.assertIn("new", text.between_markers(cli.PAGE.read_text(encoding="utf-8"), "new"))
+    def test_one_run_writes_the_figures_and_the_verdicts_to_their_pages(self):
+        with tempfile.TemporaryDirectory() as directory:
+            stored, saved = Path(directory) / "results.json", report(WITH_FLOOR)
+            saved.save(stored)
+            copies = {name: Path(directory) / name for name in ("FIGURES_PAGE", "VERDICTS_PAGE", "CHART")}
+            for name, copy in copies.items():
+                copy.write_bytes(getattr(cli, name).read_bytes())
+            with mock.patch.multiple(cli, ROOT=Path(directory), **copies), contextlib.redirect_stdout(io.StringIO()):
+                self.assertEqual(cli.main(["--render", "--write-docs", "--json", str(stored)]), 0)
+            for name, render in (("FIGURES_PAGE", text.figures), ("VERDICTS_PAGE", text.verdicts)):
+                self.assertIn(f"{text.BEGIN}\n\n{render(saved)}\n{text.END}", copies[name].read_text(encoding="utf-8"))
 
     def test_bars_are_proportional_and_text_is_escaped(self):
         drawing = ElementTree.fromstring(chart.svg(report({"64k": result(THROUGHPUT, SPEEDS)})))
@@ -183,7 +217,8 @@ class Measuring(unittest.TestCase):
                 self.assertEqual(warm_up.sustained_rate([mock.Mock(column=KAFKA_3)], {KAFKA_3: 1000}, 1, None, None), expected)
 
     def test_a_creation_may_time_out_but_not_fail(self):
-        with mock.patch("wire.Connection"), mock.patch("wire.create_topic", side_effect=[servers.REQUEST_TIMED_OUT, 37]):
+        with (mock.patch.object(servers.wire, "Connection"),
+              mock.patch.object(servers.wire, "create_topic", side_effect=[servers.REQUEST_TIMED_OUT, 37])):
             servers.Server.create_topic(mock.Mock(), "topic", 2000, {})
             self.assertRaises(HarnessError, servers.Server.create_topic, mock.Mock(), "topic", 2000, {})
 
@@ -196,7 +231,7 @@ class Measuring(unittest.TestCase):
         load.return_value.discard.assert_called_once()
 
     def test_a_group_counts_only_what_it_has_committed(self):
-        with mock.patch("wire.committed_offset", side_effect=[(0, 150), (0, -1), (0, -1), (0, -1)]):
+        with mock.patch.object(groups.wire, "committed_offset", side_effect=[(0, 150), (0, -1), (0, -1), (0, -1)]):
             self.assertEqual(groups.committed_share(None, "group", "topic", [100, 100], [200, 200]), 0.25)
             self.assertRaises(HarnessError, groups.committed_share, None, "group", "topic", [100, 100], [200, 200])
 

@@ -1,6 +1,7 @@
-"""A report as Markdown, and its place in docs/performance.md."""
+"""A report as Markdown: its figures for docs/performance.md, and its verdicts for benches/README.md."""
 
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from bench.results import figure as number
 from system.harness.broker import HarnessError
@@ -26,6 +27,7 @@ from .targets import (
 
 BEGIN, END = "<!-- bench-kafka: begin -->", "<!-- bench-kafka: end -->"
 DRIVERS = {"uring": "io_uring", "epoll": "epoll"}
+SHORTFALL_MARK = "†"
 # A share of the consumed bytes that came from the disk.
 FROM_MEMORY_BELOW = 0.01
 DOUBTS: tuple[tuple[str, str, Callable[[float], bool]], ...] = (
@@ -51,7 +53,11 @@ def figure_cell(result: Result, column: str, line: Line) -> str:
     if result.skipped and column in THALWEGS:
         return result.skipped
     value = verdict.figure(result, column, line.metric)
-    return "" if value is None else number(value)
+    if value is None:
+        return ""
+    cell = number(value) + (SHORTFALL_MARK if verdict.shortfall(result, column) else "")
+    found = verdict.score(result, column, line) if column in THALWEGS and not line.absolute else None
+    return f"{cell} ({ratio(found.value)}x)" if found else cell
 
 
 def ratio(value: float) -> str:
@@ -100,27 +106,31 @@ def kafkas_shortfall(result: Result, metric: str) -> str:
     return reason and f"Kafka: {reason}"
 
 
-def table(report: Report) -> Iterator[str]:
-    suffix = " on epoll" if report.io_driver == "epoll" else ""
-    yield (f"| load | metric | Kafka 3.2.0 | Kafka 4.4.0 | `os`{suffix} | `disk`{suffix} | floor "
-           "| `os` (range) | `os` target | `disk` (range) | `disk` target |")
-    yield "|---|---|" + "---:|" * len(COLUMNS) + "---|" * 4
+def table(report: Report, titles: list[str], alignment: str, cells: Callable[[Result, Line], list[str]]) -> Iterator[str]:
+    yield f"| load | metric | {' | '.join(titles)} |"
+    yield "|---|---|" + f"{alignment}|" * len(titles)
     for name, result in measured(report):
         for index, line in enumerate(ROWS[name].lines):
-            cells = ["" if index else title(name, result), line.metric]
-            cells += [figure_cell(result, column, line) for column in COLUMNS]
-            cells += [cell(result, column, line) for column in THALWEGS for cell in (score_cell, target_cell)]
-            yield "| " + " | ".join(cells) + " |"
+            yield "| " + " | ".join(["" if index else title(name, result), line.metric, *cells(result, line)]) + " |"
 
 
-def summary(report: Report) -> str:
-    rows = measured(report)
-    outcomes = [verdict.is_met(result, column, line) for name, result in rows for line in ROWS[name].lines for column in THALWEGS]
-    runs = len({result.run for _, result in rows})
+def figure_table(report: Report) -> Iterator[str]:
+    suffix = " on epoll" if report.io_driver == "epoll" else ""
+    titles = ["Kafka 3.2.0", "Kafka 4.4.0", f"`os`{suffix}", f"`disk`{suffix}", "floor"]
+    return table(report, titles, "---:", lambda result, line: [figure_cell(result, column, line) for column in COLUMNS])
+
+
+def verdict_table(report: Report) -> Iterator[str]:
+    def cells(result: Result, line: Line) -> list[str]:
+        return [cell(result, column, line) for column in THALWEGS for cell in (score_cell, target_cell)]
+
+    return table(report, ["`os` (range)", "`os` target", "`disk` (range)", "`disk` target"], "---", cells)
+
+
+def origin(report: Report) -> str:
+    runs = len({result.run for _, result in measured(report)})
     source = f"One run of {report.seconds / 60:.0f} minutes" if runs <= 1 else f"{runs} separate runs"
-    return (f"{source} at commit {report.commit}, on {DRIVERS[report.io_driver]}: {report.machine}.\n"
-            "Figures are medians of the rounds, except the longest pause. Ratios (x) are to the better Kafka, and ranges are "
-            f"those of the rounds.\nTargets: {outcomes.count(True)} met, {outcomes.count(False)} missed.")
+    return f"{source} at commit {report.commit}, on {DRIVERS[report.io_driver]}: {report.machine}."
 
 
 def places(report: Report, applies: Callable[[Result, str], bool]) -> str:
@@ -166,13 +176,28 @@ def notes(report: Report) -> Iterator[str]:
                 yield f"- {title(name, result)}{which}: {source}."
 
 
-def markdown(report: Report) -> str:
-    parts = [summary(report), "\n".join(table(report)), "\n".join(notes(report))]
+def paragraphs(*parts: str) -> str:
     return "\n\n".join(part for part in parts if part) + "\n"
 
 
-def between_markers(page: str, content: str) -> str:
-    """The page with `content` in place of what is between its markers."""
+def figures(report: Report) -> str:
+    """What users read. Of the notes it keeps one, because a column that did less work is not comparable."""
+    legend = "Figures are medians of the rounds, except the longest pause. Ratios (x) are to the better Kafka."
+    lines = "\n".join(figure_table(report))
+    footnote = f"{SHORTFALL_MARK} The fixed rate was not held, or the consumer fell behind." if SHORTFALL_MARK in lines else ""
+    return paragraphs(f"{origin(report)}\n{legend}", lines, footnote)
+
+
+def verdicts(report: Report) -> str:
+    outcomes = [verdict.is_met(result, column, line)
+                for name, result in measured(report) for line in ROWS[name].lines for column in THALWEGS]
+    summary = f"{origin(report)}\nTargets: {outcomes.count(True)} met, {outcomes.count(False)} missed."
+    return paragraphs(summary, "\n".join(verdict_table(report)), "\n".join(notes(report)))
+
+
+def between_markers(path: Path, content: str) -> str:
+    """The text of a page, with `content` in place of what is between its markers."""
+    page = path.read_text(encoding="utf-8")
     if page.count(BEGIN) != 1 or page.count(END) != 1 or page.index(END) < page.index(BEGIN):
-        raise HarnessError(f"docs/performance.md needs one line {BEGIN} and, after it, one line {END}")
+        raise HarnessError(f"{path} needs one line {BEGIN} and, after it, one line {END}")
     return f"{page[:page.index(BEGIN)]}{BEGIN}\n\n{content}\n{page[page.index(END):]}"
