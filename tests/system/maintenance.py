@@ -26,6 +26,7 @@ from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, Load, free_port, last_line, program
 from system.harness.node import Broker, Client, ZooKeeper
+from system.harness.shell import expect
 from system.harness.view import View, look
 
 PAGE = ROOT / "docs/cluster.md"
@@ -42,11 +43,6 @@ def documented(heading: str) -> list[str]:
     """The `sh` blocks of a section of the page."""
     section = PAGE.read_text(encoding="utf-8").partition(f"\n### {heading}\n")[2].partition("\n#")[0]
     return re.findall(r"^ *```sh\n(.*?)^ *```$", section, re.MULTILINE | re.DOTALL)
-
-
-def expect(what: str, is_met: bool, seen: object) -> None:
-    if not is_met:
-        raise HarnessError(f"expected that {what}, but found: {seen}")
 
 
 class Cluster:
@@ -153,8 +149,7 @@ def is_settled(brokers: set[int]) -> Callable[[View], bool]:
 
 
 def prepare(cluster: Cluster) -> None:
-    cluster.zookeeper.start()
-    cluster.zookeeper.await_start(cluster.zookeeper.serves)
+    cluster.zookeeper.serve()
     for number in (1, 2, 3):
         cluster.start(number)
     for topic in (ARCHIVE, "live"):

@@ -136,8 +136,7 @@ class Cluster:
             broker.stop()
 
     def start_controller(self) -> None:
-        self.controller.start()
-        self.controller.await_start(lambda: answers(self.controller.port))
+        self.controller.serve()
 
     def description(self) -> set[str]:
         """What must not change: each line with its heading, and its words in an order that does not depend on the server."""
@@ -263,8 +262,7 @@ def copy_again(cluster: Cluster, steps: list[str]) -> None:
 
 def migrate(cluster: Cluster) -> None:
     *steps, enable_elr = documented(ROOT / "docs/migrate.md", "## Move a ZooKeeper cluster to KRaft")
-    cluster.zookeeper.start()
-    cluster.zookeeper.await_start(cluster.zookeeper.serves)
+    cluster.zookeeper.serve()
     cluster.start_brokers(cluster.old_settings)
     cluster.tools(SETUP + (GROUP_SETUP if cluster.has_new_groups else ""))
     clients = Clients(cluster)

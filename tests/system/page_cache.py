@@ -20,6 +20,7 @@ from pathlib import Path
 
 from system.harness import wire
 from system.harness.broker import HarnessError, Server, free_port
+from system.harness.expectation import expect
 from system.harness.io_driver import has_io_uring
 
 BATCH = wire.batch([bytes(range(250)) * 400])
@@ -31,11 +32,6 @@ SENDFILE = "thalweg_sendfile_bytes_total"
 VALIDATED = "thalweg_segment_validated_bytes_total"
 FROM_DISK = 'thalweg_fetch_source_bytes_total{source="disk"}'
 FROM_MEMORY = 'thalweg_fetch_source_bytes_total{source="memory"}'
-
-
-def expect(condition: bool, message: str) -> None:
-    if not condition:
-        raise HarnessError(message)
 
 
 def eventually(condition: Callable[[], bool], message: str) -> None:

@@ -15,17 +15,13 @@ from pathlib import Path
 
 from system.harness import wire
 from system.harness.broker import HarnessError, Server, free_port
+from system.harness.expectation import expect
 from system.harness.io_driver import NO_IO_URING, has_io_uring
 
 SHARDS, PARTITIONS = 3, 6
 LIMITS = (1, 2, 3, 4, 5, 6, 7, 8, 10, 14)
 # File threads end after 5 s without work.
 IDLE_S = 6
-
-
-def expect(condition: object, otherwise: str) -> None:
-    if not condition:
-        raise HarnessError(otherwise)
 
 
 def as_own_user() -> list[str]:

@@ -20,8 +20,7 @@ from system.harness.node import ZooKeeper
 def run(command: list[str], home: Path) -> int:
     zookeeper = ZooKeeper(home, free_port())
     try:
-        zookeeper.start()
-        zookeeper.await_start(zookeeper.serves)
+        zookeeper.serve()
         code = subprocess.run(command, env={**os.environ, "THALWEG_ZOOKEEPER": zookeeper.address}, check=False).returncode
         zookeeper.check()
         return code

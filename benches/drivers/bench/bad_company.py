@@ -19,13 +19,13 @@ import selectors
 import shutil
 import socket
 import ssl
-import struct
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 
+from system.harness import wire
 from system.harness.broker import HarnessError, Server, free_port, measure
 from system.harness.keys import STORE, Keys
 
@@ -44,12 +44,7 @@ def client_hello() -> bytes:
 
 def wrong_password() -> bytes:
     """SaslHandshake 1 and SaslAuthenticate 0, in one go."""
-    def frame(api: int, version: int, body: bytes) -> bytes:
-        request = struct.pack(">hhih", api, version, 0, -1) + body
-        return struct.pack(">i", len(request)) + request
-
-    mechanism, secret = b"PLAIN", b"\0al\0wrong"
-    return frame(17, 1, struct.pack(">h", len(mechanism)) + mechanism) + frame(36, 0, struct.pack(">i", len(secret)) + secret)
+    return wire.frame(17, 1, wire.string("PLAIN")) + wire.frame(36, 0, wire.sized(b"\0al\0wrong"))
 
 
 def disturb(kind: str, port: int, seconds: float) -> int:

@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import struct
 import subprocess
 import tempfile
 import time
@@ -13,6 +12,8 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from system.harness import wire
+from system.harness.batches import CONTROL
 from system.harness.broker import Server, program
 
 TIMEOUT_S = 60
@@ -153,11 +154,8 @@ def committed(bootstrap: str, group: str, topic: str) -> int | None:
 def batches(partition: Path) -> Iterator[tuple[int, int, bool]]:
     """The offset after each batch in a partition's directory, its producer id, and whether it is a marker."""
     for segment in sorted(partition.glob("*.log")):
-        data, position = segment.read_bytes(), 0
-        while position < len(data):
-            base, length, _, _, _, attributes, delta, _, _, producer = struct.unpack_from(">qiibIhiqqq", data, position)
-            yield base + delta + 1, producer, bool(attributes & 0x20)
-            position += 12 + length
+        for header in wire.stored_batches(segment.read_bytes()):
+            yield header.base_offset + header.last_delta + 1, header.producer_id, bool(header.attributes & CONTROL)
 
 
 def contents(directory: Path) -> dict[str, bytes]:

@@ -259,8 +259,7 @@ class Backup(Case):
     def test_a_members_backup_serves_only_to_salvage_records(self):
         zookeeper = ZooKeeper(self.home, free_port())
         self.addCleanup(zookeeper.discard)
-        zookeeper.start()
-        zookeeper.await_start(zookeeper.serves)
+        zookeeper.serve()
         settings = {"zookeeper.connect": zookeeper.address, "cluster.mode": "zookeeper"}
         member = self.started("member", settings=settings)
         rig.create(member.bootstrap, "orders")

@@ -10,7 +10,7 @@ from confluent_kafka import Producer, TopicPartition
 
 from system.backup import rig
 from system.backup.rig import Case
-from system.harness.broker import ROOT, answers, events, free_port
+from system.harness.broker import ROOT, events, free_port
 from system.harness.node import Broker, ZooKeeper, java
 
 WRITERS = 4
@@ -184,6 +184,5 @@ class UnderLoad(Case):
         zookeeper.await_start(zookeeper.serves)
         subprocess.run([*java("64m"), "org.apache.zookeeper.ZooKeeperMain", "-server", zookeeper.address], input=commands,
                        capture_output=True, timeout=2 * rig.TIMEOUT_S)
-        kafka.start()
-        kafka.await_start(lambda: answers(kafka.port))
+        kafka.serve()
         return kafka

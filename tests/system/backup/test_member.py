@@ -17,8 +17,7 @@ class Member(Case):
     def test_an_update_keeps_a_partition_that_the_member_has_lost(self):
         zookeeper = ZooKeeper(self.home, free_port())
         self.addCleanup(zookeeper.discard)
-        zookeeper.start()
-        zookeeper.await_start(zookeeper.serves)
+        zookeeper.serve()
         settings = {"zookeeper.connect": zookeeper.address, "cluster.mode": "zookeeper"}
         member, other = (self.started(f"member{number}", settings=settings | {"broker.id": number}) for number in (1, 2))
         admin = AdminClient({"bootstrap.servers": member.bootstrap} | rig.QUIET)

@@ -219,8 +219,7 @@ class Cluster:
     def start(self) -> None:
         if self.options.cut:
             self.network.build()
-        self.zookeeper.start()
-        self.zookeeper.await_start(self.zookeeper.serves)
+        self.zookeeper.serve()
         self.say(f"ZooKeeper is listening on {self.zookeeper.address}")
         if self.secured:
             self.secured.prepare(self.zookeeper.address)

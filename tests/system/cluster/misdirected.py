@@ -19,16 +19,12 @@ pack, text, array = struct.pack, wire.string, wire.array
 Question = tuple[str, int, int, bytes, bool, int]
 
 
-def compact(name: str) -> bytes:
-    return bytes([len(name) + 1]) + name.encode()
-
-
 def of_leaders(topic: str) -> list[Question]:
     def partition(form: str, *values: int) -> bytes:
         body: bytes = array([text(topic) + array([pack(">i" + form, 0, *values)])])
         return body
 
-    named = b"\x02" + compact(topic) + b"\x02" + pack(">i", 0) + b"\0"
+    named = b"\x02" + wire.compact_string(topic) + b"\x02" + pack(">i", 0) + b"\0"
     marker = b"\x02" + pack(">qhb", 1, 0, 1) + named + pack(">i", 0) + b"\0\0"
     return [
         ("Produce", 0, 7, wire.produce_body(topic, wire.batch([b"x"])), False, 24),
@@ -65,7 +61,7 @@ def of_transactions(topic: str) -> list[Question]:
 
 
 def of_controllers(topic: str) -> list[Question]:
-    moved = b"\x02" + compact(topic) + b"\x02" + pack(">i", 0) + b"\0\0\0\0"
+    moved = b"\x02" + wire.compact_string(topic) + b"\x02" + pack(">i", 0) + b"\0\0\0\0"
     partitions = array([text(topic) + array([pack(">i", 0)])])
     return [
         ("CreatePartitions", 37, 1, array([text(topic) + pack(">ii", 99, -1)]) + pack(">ib", 1000, 1), False, 20),

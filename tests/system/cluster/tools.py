@@ -104,8 +104,7 @@ class Cluster:
 
 def first_user(cluster: Cluster) -> None:
     """A user that is stored before the first broker starts lets the brokers log in, and is protected by ACLs."""
-    cluster.zookeeper.start()
-    cluster.zookeeper.await_start(cluster.zookeeper.serves)
+    cluster.zookeeper.serve()
     expect(cluster.stored("--alter", "--user", "admin", "--add-config", f"{SCRAM}=[password=first]"), "Created the chroot /kafka")
     with Stranger("127.0.0.1", cluster.zookeeper.port) as stranger:
         codes = [stranger.ask(GET, "/kafka/config/users/admin", b"\0")[0]]

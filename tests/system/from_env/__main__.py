@@ -25,6 +25,7 @@ from pathlib import Path
 from system.from_env.examples import EXAMPLES, PASSWORD, SECRETS, Example, Variables, kafka
 from system.harness import wire
 from system.harness.broker import ROOT, START_DEADLINE_S, HarnessError, events, program, spawn
+from system.harness.expectation import expect
 
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--mount"]
 SAMPLE = ROOT / "config/server.properties"
@@ -40,11 +41,6 @@ KAFKA_4 = {
     "share.coordinator.state.topic.replication.factor": "1", "share.coordinator.state.topic.min.isr": "1",
 }
 SASL = "SASL_PLAINTEXT://localhost:9092"
-
-
-def expect(condition: object, otherwise: object) -> None:
-    if not condition:
-        raise HarnessError(otherwise)
 
 
 def must(*command: object) -> str:

@@ -1,20 +1,27 @@
-"""The processes of a cluster: one ZooKeeper, and brokers of Kafka 3.2.0 and of Thalweg. All exit with this process."""
+"""Starts and stops brokers of Thalweg and of Kafka, ZooKeeper, and clients. All exit with this process.
+
+`broker.Server` is the shorter way to one Thalweg broker with the sample configuration.
+"""
 
 import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
+from typing import Self
 
-from system.harness.broker import ROOT, HarnessError, free_port, last_line, program, spawn
+from system.harness.broker import ROOT, HarnessError, answers, free_port, last_line, program, spawn
 from system.harness.network import LOOPBACK, Place
 
 START_DEADLINE_S = 180
 STOP_DEADLINE_S = 60
 # The shortest session that ZooKeeper grants is two ticks, the longest twenty.
 TICK_MS = 500
+# The release whose schemas and responses the tests compare with.
+KAFKA_VERSION = "4.4.0"
 
 
 def installed(words: str) -> list[str]:
@@ -32,13 +39,25 @@ AS_SHIPPED = ("-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:Initiat
 
 
 @cache
+def jars(version: str) -> Path:
+    (found,) = installed(f'"$(kafka_jars {version})"')
+    if not Path(found).is_dir():
+        raise HarnessError(f"the jars of Kafka {version} are missing; run scripts/install-clients kafka {version}")
+    return Path(found)
+
+
 def java(heap: str, how: tuple[str, ...] = QUICK_START, version: str = "3.2.0") -> list[str]:
     """How a class of Kafka or ZooKeeper is run."""
-    (jars,) = installed(f'"$(kafka_jars {version})"')
-    if not Path(jars).is_dir():
-        raise HarnessError(f"the jars of Kafka {version} are missing; run scripts/install-clients kafka {version}")
     return ["java", f"-Xms{heap}", f"-Xmx{heap}", *how, "-Djava.awt.headless=true",
-            f"-Dlog4j.configuration=file:{ROOT}/config/log4j.properties", "-cp", f"{jars}/*"]
+            f"-Dlog4j.configuration=file:{ROOT}/config/log4j.properties", "-cp", f"{jars(version)}/*"]
+
+
+def format_storage(jvm: Sequence[str], config: Path | str, cluster_id: str, *options: str) -> None:
+    """Runs `kafka-storage.sh format` of the release that `jvm` runs."""
+    command = [*jvm, "kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", str(config), *options]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=START_DEADLINE_S)
+    if done.returncode:
+        raise HarnessError(f"the directories of {config} could not be formatted: {done.stdout[-1000:]}{done.stderr[-1000:]}")
 
 
 def write_properties(path: Path, settings: dict[str, object]) -> Path:
@@ -53,6 +72,7 @@ class Node:
         self.name, self.port, self.command, self.log, self.place = name, port, [*place.inside, *command], log, place
         self.process: subprocess.Popen[bytes] | None = None
         self.is_paused = False
+        self.log_start = 0
 
     @property
     def address(self) -> str:
@@ -64,7 +84,30 @@ class Node:
 
     def start(self) -> None:
         """Starts it and does not wait."""
+        self.log_start = self.log.stat().st_size if self.log.exists() else 0
         self.process = spawn(self.command, self.log)
+
+    def logged(self) -> str:
+        """Its log since the last start."""
+        return self.log.read_bytes()[self.log_start:].decode(errors="replace")
+
+    def serves(self) -> bool:
+        """Whether it responds to ApiVersions on loopback."""
+        return bool(answers(self.port))
+
+    def serve(self) -> None:
+        """Starts it and waits until it serves."""
+        self.start()
+        self.await_start(self.serves)
+
+    @contextmanager
+    def running(self) -> Iterator[Self]:
+        """It serves within the block, and is killed after it."""
+        try:
+            self.serve()
+            yield self
+        finally:
+            self.discard()
 
     def await_start(self, serves: Callable[[], bool]) -> None:
         deadline = time.monotonic() + START_DEADLINE_S
@@ -162,6 +205,18 @@ class ZooKeeper(Node):
                 return connection.recv(64).startswith(b"Zookeeper version")
         except OSError:
             return False
+
+
+class Standalone(Node):
+    """A Thalweg broker with no other settings than these. `variables` are NAME=VALUE."""
+
+    def __init__(self, home: Path, port: int, settings: dict[str, object], variables: Sequence[str] = ()) -> None:
+        config = str(write_properties(home / "server.properties", settings))
+        super().__init__("the server", port, ["env", *variables, program("thalweg-server"), config], home / "server.log")
+
+    def serves(self) -> bool:
+        """Its listeners may all be secured, so this looks for the line that Kafka also logs."""
+        return "started: cluster" in self.logged()
 
 
 class Broker(Node):

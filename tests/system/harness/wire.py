@@ -154,6 +154,20 @@ def sized(data):
     return struct.pack(">i", len(data)) + data
 
 
+def unsigned_varint(value: int) -> bytes:
+    return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + unsigned_varint(value >> 7)
+
+
+def compact_string(text: str) -> bytes:
+    data = text.encode()
+    return unsigned_varint(len(data) + 1) + data
+
+
+def frame(api: int, version: int, body: bytes) -> bytes:
+    """A whole request without a client id, for callers that send several at once or use their own socket."""
+    return sized(struct.pack(">hhih", api, version, 1, -1) + body)
+
+
 # --- record batches ---------------------------------------------------------------------------------------------------
 
 _CRC32C = []

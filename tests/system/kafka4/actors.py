@@ -7,8 +7,9 @@ from typing import Any
 
 from system.harness import wire
 from system.harness.broker import HarnessError
-from system.kafka4.schema import Message, encode
-from system.kafka4.script import DEADLINE_S, Channel, Script, values_of
+from system.harness.expectation import DEADLINE_S
+from system.harness.schema import Channel, Message, encode, values_of
+from system.kafka4.script import Script
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 LONG_MS = 120_000

@@ -16,10 +16,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from system.harness.expectation import await_true, expect
+from system.harness.schema import Message, succeeded, values_of
 from system.kafka4.actors import ACCEPT, LONG_MS, RELEASE, acquired
-from system.kafka4.router import Router, await_true, expect, produce_request
-from system.kafka4.schema import Message
-from system.kafka4.script import TRANSIENT, succeeded, values_of
+from system.kafka4.router import Router, produce_request
+from system.kafka4.script import TRANSIENT
 from system.kafka4.single_broker import Settings, running
 from system.kafka4.three_brokers import running_cluster
 

@@ -3,11 +3,12 @@
 from contextlib import closing
 from pathlib import Path
 
+from system.harness.expectation import await_true, expect
 from system.harness.node import Broker
 from system.kafka4 import leader_hints
 from system.kafka4.actors import LONG_MS
 from system.kafka4.agent import Agent
-from system.kafka4.router import ANY, Router, await_true, expect
+from system.kafka4.router import ANY, Router
 from system.kafka4.scenarios import Stage, rebalance, work_queue
 from system.kafka4.three_brokers import Cluster, running_cluster
 

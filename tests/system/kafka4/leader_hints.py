@@ -2,9 +2,9 @@
 
 from contextlib import closing
 
-from system.kafka4.router import ANY, Router, expect, produce_request
-from system.kafka4.schema import Message
-from system.kafka4.script import Channel, values_of
+from system.harness.expectation import expect
+from system.harness.schema import Channel, Message, values_of
+from system.kafka4.router import ANY, Router, produce_request
 
 NOT_LEADER_OR_FOLLOWER = 6
 TOPIC = "hinted"

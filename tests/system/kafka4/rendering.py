@@ -9,8 +9,8 @@ import json
 import re
 from typing import Any
 
-from system.kafka4.batches import read_batches
-from system.kafka4.schema import NO_ID, Field, Message, decode, schema
+from system.harness.batches import read_batches
+from system.harness.schema import NO_ID, Field, Message, decode, schema
 
 ERRORS = {
     -1: "UNKNOWN_SERVER_ERROR", 1: "OFFSET_OUT_OF_RANGE", 3: "UNKNOWN_TOPIC_OR_PARTITION", 5: "LEADER_NOT_AVAILABLE",

@@ -3,32 +3,16 @@
 import random
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from system.harness import wire
-from system.harness.broker import HarnessError
-from system.kafka4.schema import Message
-from system.kafka4.script import DEADLINE_S, GROUP_RESOURCE, Channel, succeeded, values_of
+from system.harness.expectation import await_true
+from system.harness.schema import Channel, Message, succeeded, values_of
+from system.kafka4.script import GROUP_RESOURCE
 
-T = TypeVar("T")
 # ("any",), ("controller",), ("group", GROUP) or ("leader", TOPIC, PARTITION)
 Target = tuple[Any, ...]
 ANY, CONTROLLER = ("any",), ("controller",)
-
-
-def await_true(what: str, probe: Callable[[], T | None], state: Callable[[], object] = str) -> T:
-    """Returns the first true result of `probe`. After the deadline, the error has what `state` returns."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not (found := probe()):
-        if time.monotonic() > deadline:
-            raise HarnessError(f"timed out after {DEADLINE_S} s waiting until {what}: {state()}")
-        time.sleep(0.1)
-    return found
-
-
-def expect(holds: object, failure: str) -> None:
-    if not holds:
-        raise HarnessError(failure)
 
 
 class Router:

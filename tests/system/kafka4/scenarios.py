@@ -4,9 +4,10 @@ that every outcome is exact."""
 from collections import Counter
 from collections.abc import Callable
 
+from system.harness.expectation import await_true, expect
+from system.harness.schema import values_of
 from system.kafka4.agent import Agent
-from system.kafka4.router import Router, await_true, expect, produce_request
-from system.kafka4.script import values_of
+from system.kafka4.router import Router, produce_request
 
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
 # The delivery counts of a record, by its value, in a group whose limit is 3.

@@ -4,9 +4,6 @@
 A sequence never sleeps to let something happen: it repeats a request with `until`, which writes only the last response.
 """
 
-import os
-import socket
-import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -14,63 +11,15 @@ from typing import Any
 
 from system.harness import wire
 from system.harness.broker import HarnessError
+from system.harness.expectation import DEADLINE_S
+from system.harness.schema import Channel, Message, succeeded, values_of
 from system.kafka4.rendering import Renderer, id_text
-from system.kafka4.schema import Message, decode, encode, schema
 from system.kafka4.single_broker import PASSWORD, USER, Endpoint
 
-# Ends a wait for something that never happens.
-DEADLINE_S = int(os.environ.get("THALWEG_DEADLINE_S", 60))
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR and CONCURRENT_TRANSACTIONS: clients retry them.
 TRANSIENT = {14, 15, 16, 51}
 TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
 UNKNOWN_ID = b"no such topic id"
-CLIENT_ID = b"test"
-
-
-def values_of(name: str, value: Any) -> Iterator[Any]:
-    """The values of all fields of this name, at any depth."""
-    if isinstance(value, dict):
-        if name in value:
-            yield value[name]
-        value = list(value.values())
-    for inner in value if isinstance(value, list) else []:
-        yield from values_of(name, inner)
-
-
-def succeeded(response: Message) -> bool:
-    return not any(values_of("ErrorCode", response))
-
-
-class Channel:
-    """One connection. Several requests may be in flight."""
-
-    def __init__(self, address: str) -> None:
-        host, _, port = address.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), timeout=DEADLINE_S + 20)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.input = self.socket.makefile("rb")
-
-    def send(self, api: str, version: int, request: Message) -> None:
-        found = schema(f"{api}Request")
-        header = struct.pack(">hhih", found.api_key, version, 0, len(CLIENT_ID)) + CLIENT_ID + b"\0" * (version in found.flexible)
-        frame = header + encode(f"{api}Request", version, request)
-        self.socket.sendall(struct.pack(">i", len(frame)) + frame)
-
-    def receive(self, api: str, version: int) -> Message:
-        size = self.input.read(4)
-        if len(size) < 4:
-            raise ConnectionError(f"the broker closed the connection instead of answering {api} v{version}")
-        frame = self.input.read(int.from_bytes(size, "big"))
-        has_tags = version in schema(f"{api}Response").flexible and api != "ApiVersions"
-        return decode(f"{api}Response", version, frame[4 + has_tags:])
-
-    def call(self, api: str, version: int, **request: Any) -> Message:
-        self.send(api, version, request)
-        return self.receive(api, version)
-
-    def close(self) -> None:
-        self.input.close()
-        self.socket.close()
 
 
 class Script:

@@ -4,13 +4,11 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
 
-from system.harness.broker import ROOT, HarnessError, answers, free_port, program
-from system.harness.node import QUICK_START, Node, installed, write_properties
+from system.harness.broker import ROOT, HarnessError, free_port, program
+from system.harness.node import KAFKA_VERSION, QUICK_START, Node, format_storage, jars, write_properties
 
-KAFKA_VERSION = "4.4.0"
 USER, PASSWORD = "al", "al-secret"
 Settings = dict[str, object]
 
@@ -54,18 +52,10 @@ class Endpoint:
     sasl_address: str = ""
 
 
-@cache
-def jars() -> Path:
-    (found,) = installed(f'"$(kafka_jars {KAFKA_VERSION})"')
-    if not Path(found).is_dir():
-        raise HarnessError(f"the jars of Kafka {KAFKA_VERSION} are missing; run scripts/install-clients kafka {KAFKA_VERSION}")
-    return Path(found)
-
-
 def java() -> list[str]:
     """The command that runs a class with Kafka 4.4.0's jars."""
     return ["java", "-Xmx512m", *QUICK_START, f"-Dlog4j.configuration=file:{ROOT}/tests/system/kafka4/log4j.properties",
-            "-cp", f"{jars()}/*"]
+            "-cp", f"{jars(KAFKA_VERSION)}/*"]
 
 
 def run_java(*arguments: object) -> str:
@@ -87,7 +77,7 @@ class Single(Node):
         settings |= kraft(port + 1, settings) if kind == "kafka" else {"broker.id": 0, "num.shards": 2, "metrics.listener": ""}
         config = str(write_properties(home / "server.properties", settings | (more or {})))
         if kind == "kafka":
-            run_java("kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config)
+            format_storage(java(), config, "MkU3OEVBNTcwNTJENDM2Qg")
         command = [*java(), "kafka.Kafka", config] if kind == "kafka" else [program("thalweg-server"), config]
         super().__init__(kind, port, command, home / "broker.log")
 
@@ -100,10 +90,6 @@ class Single(Node):
                 "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{module} required user_{USER}="{PASSWORD}";',
                 "authorizer.class.name": AUTHORIZERS[kind], "super.users": "User:ANONYMOUS"}
 
-    def serve(self) -> None:
-        self.start()
-        self.await_start(lambda: answers(self.port))
-
 
 def kraft(port: int, settings: Settings) -> Settings:
     return {"process.roles": "broker,controller", "node.id": 0, "controller.quorum.voters": f"0@127.0.0.1:{port}",
@@ -115,10 +101,6 @@ def kraft(port: int, settings: Settings) -> Settings:
 @contextmanager
 def running(home: Path, kind: str, profile: str = "plain", more: Settings | None = None) -> Iterator[Single]:
     """A broker that serves, and that must still run at the end of the block."""
-    single = Single(home, kind, profile, more)
-    try:
-        single.serve()
+    with Single(home, kind, profile, more).running() as single:
         yield single
         single.check()
-    finally:
-        single.discard()

@@ -6,12 +6,12 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+from system.harness.batches import read_batches
+from system.harness.expectation import await_true, expect
+from system.harness.schema import Message, decode, succeeded, values_of
 from system.kafka4.actors import ACCEPT, REJECT, RELEASE, Classic, Member, Session, ShareMember, Transaction, settle
-from system.kafka4.batches import read_batches
 from system.kafka4.rendering import Renderer, id_text
-from system.kafka4.router import await_true, expect
-from system.kafka4.schema import Message, decode
-from system.kafka4.script import TOPIC_RESOURCE, Script, succeeded, values_of
+from system.kafka4.script import TOPIC_RESOURCE, Script
 from system.kafka4.single_broker import Settings, Single, run_java, running
 
 HERE = Path(__file__).resolve().parent

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from system.harness.broker import free_port
 from system.harness.node import Broker, ZooKeeper
+from system.harness.schema import values_of
 from system.kafka4.router import ANY, Router
-from system.kafka4.script import values_of
 from system.kafka4.single_broker import GROUP_SETTINGS, Settings
 
 SETTINGS: Settings = {
@@ -32,8 +32,7 @@ class Cluster:
 
     def start(self) -> None:
         """The first broker becomes the controller."""
-        self.zookeeper.start()
-        self.zookeeper.await_start(self.zookeeper.serves)
+        self.zookeeper.serve()
         for broker in self.brokers:
             broker.start()
             self.await_brokers()

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from system.harness import wire
-from system.harness.broker import answers, free_port
+from system.harness.broker import free_port
+from system.harness.expectation import await_true, expect
 from system.harness.network import LOOPBACK
-from system.harness.node import Broker, Node, ZooKeeper, java
+from system.harness.node import Broker, Node, ZooKeeper, format_storage, java
 from system.harness.view import look
-from system.kafka4.router import await_true, expect
-from system.kafka4.single_broker import Settings, kraft, run_java
+from system.kafka4.single_broker import Settings, kraft
 from system.kafka_metrics.exporter import Exporter
 from system.kafka_metrics.recording import FETCH_WAIT_MS
 from system.kraft.quorum import Quorum, new_id, write_identity
@@ -57,8 +57,7 @@ class Cluster:
     def start_control_plane(self) -> Settings:
         if self.mode == "zookeeper":
             self.control_plane = zookeeper = ZooKeeper(self.home, free_port())
-            zookeeper.start()
-            zookeeper.await_start(zookeeper.serves)
+            zookeeper.serve()
             return {"zookeeper.connect": zookeeper.address, "auto.leader.rebalance.enable": "false"}
         if self.mode == "kraft":
             settings: Settings = {"auto.leader.rebalance.enable": "false"}
@@ -82,14 +81,13 @@ class Cluster:
         else:
             broker = Broker(self.home, number, "thalweg", port, settings, ["java"])
         if self.mode == "single" and self.exporter:
-            run_java("kafka.tools.StorageTool", "format", "-t", self.cluster_id, "-c", broker.command[-1])
+            format_storage(jvm, broker.command[-1], self.cluster_id)
         elif "process.roles" in settings:
             write_identity(broker.disks[0], self.cluster_id, number, new_id())
         return broker
 
     def serve(self, broker: Broker) -> None:
-        broker.start()
-        broker.await_start(lambda: answers(broker.port))
+        broker.serve()
         await_true(f"{broker.name} is in the metadata", lambda: (view := look(broker, None)) and broker.id in view.brokers)
 
     def await_isr_sizes(self, topic: str, sizes: list[int]) -> None:

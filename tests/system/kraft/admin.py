@@ -23,10 +23,10 @@ from typing import Any
 
 from system.harness import wire
 from system.harness.broker import events, free_port
+from system.harness.expectation import await_true
 from system.harness.node import java
-from system.kafka4.router import await_true, produce_request
-from system.kafka4.schema import Message
-from system.kafka4.script import Channel, values_of
+from system.harness.schema import Channel, Message, values_of
+from system.kafka4.router import produce_request
 from system.kraft.deployment import VERSIONS, Deployment, Layout
 from system.kraft.quorum import SOFTWARE, feature_levels
 

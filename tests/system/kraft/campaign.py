@@ -6,9 +6,10 @@ from collections.abc import Callable
 from contextlib import closing
 
 from system.cluster import idle
+from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.node import Node
-from system.kafka4.router import ANY, Router, await_true, expect, produce_request
-from system.kafka4.script import DEADLINE_S, Channel, values_of
+from system.harness.schema import Channel, values_of
+from system.kafka4.router import ANY, Router, produce_request
 from system.kraft import compaction, placement
 from system.kraft.deployment import CLEAN_MARK, Deployment, KraftBroker
 from system.kraft.quorum import Controller

@@ -1,8 +1,10 @@
 """Has the leaders of the internal topics compact or prune them."""
 
-from system.kafka4.batches import Record, read_batches
-from system.kafka4.router import ANY, Router, await_true, expect
-from system.kafka4.script import TOPIC_RESOURCE, values_of
+from system.harness.batches import Record, read_batches
+from system.harness.expectation import await_true, expect
+from system.harness.schema import values_of
+from system.kafka4.router import ANY, Router
+from system.kafka4.script import TOPIC_RESOURCE
 from system.kraft.deployment import Deployment
 from system.kraft.placement import OFFSETS, SHARE_STATE, TRANSACTIONS
 from system.kraft.streams_group import GROUP

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from system.harness.broker import HarnessError, events, free_port
+from system.harness.expectation import DEADLINE_S, expect
 from system.harness.network import LOOPBACK, Network
 from system.harness.node import QUICK_START, Broker, Node, java
 from system.harness.view import View, create_topic, look
-from system.kafka4.router import ANY, Router, expect
-from system.kafka4.script import DEADLINE_S
+from system.kafka4.router import ANY, Router
 from system.kafka4.single_broker import Settings
 from system.kraft.quorum import SOFTWARE, Quorum, feature_levels, new_id, write_identity
 
@@ -41,16 +41,7 @@ class Layout:
 
 
 class KraftBroker(Broker):
-    """A broker that knows which part of its log belongs to its last start."""
-
-    log_start = 0
-
-    def start(self) -> None:
-        self.log_start = self.log.stat().st_size if self.log.exists() else 0
-        super().start()
-
-    def logged(self) -> str:
-        return self.log.read_bytes()[self.log_start:].decode(errors="replace")
+    """A broker whose last start can be checked."""
 
     def expect_refusal(self, cause: str) -> None:
         """A start must fail, and name its cause."""

@@ -22,9 +22,10 @@ from pathlib import Path
 os.environ.setdefault("THALWEG_DEADLINE_S", "180")
 from system.harness import wire
 from system.harness.broker import HarnessError, free_port, program
-from system.harness.node import Node, java, write_properties
+from system.harness.expectation import await_true, expect
+from system.harness.node import Node, format_storage, java, write_properties
 from system.harness.view import look
-from system.kafka4.router import ANY, Router, await_true, expect, produce_request
+from system.kafka4.router import ANY, Router, produce_request
 from system.kraft.deployment import CLEAN_MARK, Deployment, KraftBroker, Layout
 from system.kraft.quorum import new_id
 
@@ -268,7 +269,7 @@ def a_combined_node_is_split_by_the_printed_steps(home: Path) -> None:
     write_properties(config, settings)
     controller = Node("controller", quorum_port, [*jvm, "kafka.Kafka", str(controller_config)], home / "controller.log")
     try:
-        run([*jvm, "kafka.tools.StorageTool", "format", "--standalone", "-t", new_id(), "-c", str(config)])
+        format_storage(jvm, config, new_id(), "--standalone")
         check_formatted_node_runs_standalone(broker)
         broker.become("kafka")
         broker.start()

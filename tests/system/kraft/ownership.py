@@ -13,9 +13,10 @@ from contextlib import closing
 from typing import Any
 
 from system.harness.broker import HarnessError
-from system.kafka4.router import Router, expect
-from system.kafka4.schema import Message
-from system.kafka4.script import TRANSIENT, values_of
+from system.harness.expectation import expect
+from system.harness.schema import Message, values_of
+from system.kafka4.router import Router
+from system.kafka4.script import TRANSIENT
 
 SESSION_MS = 900_000
 MEMBERS, PAUSE_S = 3, 0.2

@@ -1,8 +1,9 @@
 """Moves leaders, and with them coordinators, to chosen brokers."""
 
+from system.harness.expectation import await_true
 from system.harness.node import Broker
 from system.harness.view import look
-from system.kafka4.router import ANY, await_true
+from system.kafka4.router import ANY
 from system.kraft.deployment import Deployment
 
 OFFSETS, SHARE_STATE, TRANSACTIONS = "__consumer_offsets", "__share_group_state", "__transaction_state"

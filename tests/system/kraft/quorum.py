@@ -2,19 +2,17 @@
 
 import base64
 import shutil
-import subprocess
 import uuid
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from system.harness.broker import HarnessError, free_port
+from system.harness.broker import free_port
+from system.harness.expectation import await_true
 from system.harness.network import Place
-from system.harness.node import START_DEADLINE_S, Node, write_properties
-from system.kafka4.router import await_true
-from system.kafka4.schema import Message
-from system.kafka4.script import Channel, succeeded, values_of
+from system.harness.node import Node, format_storage, write_properties
+from system.harness.schema import Channel, Message, succeeded, values_of
 from system.kafka4.single_broker import Settings
 
 FIRST_ID = 101
@@ -83,12 +81,8 @@ class Quorum:
     def format(self, options: Sequence[str]) -> None:
         """Kafka's tool formats the first controller. The others get a copy, which differs only in meta.properties."""
         first, *others = self.controllers
-        command = [*self.jvm, "kafka.tools.StorageTool", "format", "-t", self.cluster_id, "-c", str(first.config), *options]
-        if self.is_dynamic:
-            command += ["--initial-controllers", ",".join(f"{c.id}@{c.address}:{c.directory_id}" for c in self.controllers)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=START_DEADLINE_S)
-        if done.returncode:
-            raise HarnessError(f"{first.name} could not be formatted: {done.stdout[-1000:]}{done.stderr[-1000:]}")
+        voters = ",".join(f"{each.id}@{each.address}:{each.directory_id}" for each in self.controllers)
+        format_storage(self.jvm, first.config, self.cluster_id, *options, *["--initial-controllers", voters] * self.is_dynamic)
         for other in others:
             shutil.copytree(first.data, other.data)
             write_identity(other.data, self.cluster_id, other.id, other.directory_id)

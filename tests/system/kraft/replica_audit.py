@@ -4,8 +4,9 @@ import itertools
 from pathlib import Path
 
 from system.cluster import segments
-from system.kafka4.batches import Batch, Record, read_batches
-from system.kafka4.router import ANY, expect
+from system.harness.batches import Batch, Record, read_batches
+from system.harness.expectation import expect
+from system.kafka4.router import ANY
 from system.kraft.deployment import Deployment
 
 

@@ -13,9 +13,8 @@ import tempfile
 from pathlib import Path
 
 from system.harness.broker import HarnessError
+from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.keys import Keys
-from system.kafka4.router import await_true, expect
-from system.kafka4.script import DEADLINE_S
 from system.kafka4.single_broker import Settings
 from system.kraft.deployment import VERSIONS, Deployment, Layout
 

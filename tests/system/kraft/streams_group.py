@@ -4,9 +4,9 @@ import re
 import subprocess
 
 from system.harness.broker import program
-from system.kafka4.router import Router, await_true, expect
-from system.kafka4.schema import Message
-from system.kafka4.script import succeeded, values_of
+from system.harness.expectation import await_true, expect
+from system.harness.schema import Message, succeeded, values_of
+from system.kafka4.router import Router
 from system.kraft.deployment import Deployment
 
 GROUP, MEMBER, SOURCE, PARTITIONS = "streams-application", "member", "streams-input", 2

@@ -14,18 +14,16 @@ import argparse
 import contextlib
 import os
 import re
-import shlex
 import shutil
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, answers, free_port, program
-from system.harness.node import Broker, Node, ZooKeeper, java, write_properties
+from system.harness.node import Broker, Node, ZooKeeper, format_storage, java, write_properties
 from system.harness.shell import DEADLINE_S, documented, eventually, expect, shell, shell_environment
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -62,16 +60,6 @@ COMPARED = """
 """
 
 
-@contextlib.contextmanager
-def running(node: Node) -> Iterator[Node]:
-    try:
-        node.start()
-        node.await_start(lambda: answers(node.port))
-        yield node
-    finally:
-        node.discard()
-
-
 def run(home: Path, commands: str, code: int = 0) -> str:
     return shell(commands, home, shell_environment() | {"CLUSTER_ID": CLUSTER_ID}, code)
 
@@ -95,8 +83,7 @@ def kafka(home: Path, number: int, port: int, settings: dict[str, object], *form
     jvm = java("256m", version="4.4.0")
     broker = Broker(home, number, "kafka", port,
                     {"process.roles": "broker", "controller.listener.names": "CONTROLLER"} | settings, jvm)
-    run(home, shlex.join([*jvm, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", f"broker-{number}.properties",
-                          *format_options]))
+    format_storage(jvm, broker.command[-1], CLUSTER_ID, *format_options)
     return broker
 
 
@@ -111,9 +98,9 @@ def outcome(home: Path, command: list[str]) -> tuple[int, str, str]:
 def tools(home: Path) -> None:
     (home / "quiet.properties").write_text("log4j.rootLogger=OFF\n", encoding="utf-8")
     jvm = [*java("128m", version="4.4.0"), "-Dlog4j.configuration=file:quiet.properties"]
-    with running(controller(home, "first", 1000)) as first:
+    with controller(home, "first", 1000).running() as first:
         second = controller(home, "second", 1001, first.address, "--no-initial-controllers")
-        with running(kafka(home, 1, free_port(), {"controller.quorum.bootstrap.servers": first.address})) as broker:
+        with kafka(home, 1, free_port(), {"controller.quorum.bootstrap.servers": first.address}).running() as broker:
             names = {"B": f"--bootstrap-server {broker.address}", "C": f"--bootstrap-controller {first.address}",
                      "ID": CLUSTER_ID}
             run(home, f"kafka-topics.sh {names['B']} --create --topic events --partitions 2")
@@ -139,7 +126,7 @@ def changes(home: Path, second: Node, **names: str) -> None:
     def voters() -> list[str]:
         return re.findall(r'"id": (\d+)', run(home, f"{quorum} describe --status | grep CurrentVoters"))
 
-    with running(second):
+    with second.running():
         eventually("the new controller observes", lambda: "1001" in run(home, f"{quorum} describe --status"))
         added = run(home, f"{quorum} --command-config second.properties add-controller")
         expect("it is a voter", sorted(voters()) == ["1000", "1001"], added)
@@ -156,8 +143,8 @@ def diagnose(home: Path, address: str, code: int, *expected: str, options: str =
 
 
 def doctor(home: Path) -> None:
-    with running(controller(home, "only", 1000)) as only, \
-            running(kafka(home, 2, free_port(), {"controller.quorum.bootstrap.servers": only.address})) as broker:
+    with controller(home, "only", 1000).running() as only, \
+            kafka(home, 2, free_port(), {"controller.quorum.bootstrap.servers": only.address}).running() as broker:
         topics = f"kafka-topics.sh --bootstrap-server {broker.address}"
         run(home, f"{topics} --create --topic single")
         eventually("the broker knows the topic", lambda: "single" in run(home, f"{topics} --list"))
@@ -170,7 +157,7 @@ def doctor(home: Path) -> None:
     zookeeper = ZooKeeper(home, free_port())
     try:
         zookeeper.start()
-        with running(Broker(home, 4, "kafka", free_port(), {"zookeeper.connect": zookeeper.address})) as broker:
+        with Broker(home, 4, "kafka", free_port(), {"zookeeper.connect": zookeeper.address}).running() as broker:
             diagnose(home, broker.address, 0, "ok +broker 4: .*ZooKeeper", "ok +broker 4: .*accepts")
     finally:
         zookeeper.discard()
@@ -190,7 +177,7 @@ def doctor_of_combined_node(home: Path) -> None:
         "sasl.enabled.mechanisms": "PLAIN", "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{module} user_u="p";',
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS",
         "ssl.engine.factory.class": "java.lang.Object"}
-    with running(kafka(home, 3, port, settings, "--standalone")) as node:
+    with kafka(home, 3, port, settings, "--standalone").running() as node:
         diagnose(home, node.address, 1, "FAULT +broker 3: .*also a controller", "FAULT +broker 3: .*ssl.engine.factory",
                  "advice .*super.users")
         diagnose(home, f"127.0.0.1:{secured}", 2, "unknown broker 3: .*DescribeConfigs", "unknown .*Describe on the cluster",

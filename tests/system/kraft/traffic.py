@@ -16,10 +16,9 @@ from pathlib import Path
 
 from system.cluster import idle
 from system.harness.broker import ROOT, HarnessError
+from system.harness.expectation import DEADLINE_S, await_true
 from system.harness.node import Client, installed
 from system.kafka4 import durability
-from system.kafka4.router import await_true
-from system.kafka4.script import DEADLINE_S
 from system.kafka4.single_broker import java
 from system.kraft import placement
 from system.kraft.deployment import Deployment

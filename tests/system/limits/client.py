@@ -2,11 +2,11 @@
 
 import os
 import re
-import struct
 from pathlib import Path
 
 from system.harness import wire
-from system.harness.broker import HarnessError, Server, free_port
+from system.harness.broker import Server, free_port
+from system.harness.expectation import expect
 
 MEMORY_BYTES_MAX = 512 << 20
 # Far above what linear work needs, and far below what one quadratic request takes. The kernel ends the broker there.
@@ -14,11 +14,6 @@ CPU_SECONDS_MAX = 120
 TIMEOUT_S = 60
 PASSWORD = "the-right-password"
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
-
-
-def expect(condition: object, otherwise: str) -> None:
-    if not condition:
-        raise HarnessError(otherwise)
 
 
 class Broker:
@@ -79,7 +74,3 @@ def authenticate(connection: wire.Connection, user: str, password: str) -> int:
     """The error code of a login with PLAIN."""
     connection.ask(SASL_HANDSHAKE, 1, wire.string("PLAIN"))
     return int(connection.ask(SASL_AUTHENTICATE, 1, wire.sized(f"\0{user}\0{password}".encode())).i16())
-
-
-def frame(api: int, version: int, body: bytes) -> bytes:
-    return bytes(wire.sized(struct.pack(">hhih", api, version, 1, -1) + body))

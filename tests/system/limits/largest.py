@@ -6,19 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from system.harness import wire
 from system.harness.broker import HarnessError, answers
-from system.limits.client import Broker, expect
-from system.limits.layout import (
-    APIS,
-    BATCH,
-    ELEMENTS_MAX,
-    NAME_BYTES_MAX,
-    Encoder,
-    Filling,
-    fillings,
-    names,
-    parse,
-    unsigned_varint,
-)
+from system.harness.expectation import expect
+from system.harness.wire import unsigned_varint
+from system.limits.client import Broker
+from system.limits.layout import APIS, BATCH, ELEMENTS_MAX, NAME_BYTES_MAX, Encoder, Filling, fillings, names, parse
 
 DESCRIBE_ACLS, CREATE_ACLS, CREATE_DELEGATION_TOKEN, OFFSET_DELETE, ALTER_CLIENT_QUOTAS, ALTER_SCRAM = 29, 30, 38, 47, 49, 51
 COORDINATOR_NOT_AVAILABLE, INVALID_REQUEST, POLICY_VIOLATION = 15, 42, 44

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from system.harness import wire
+from system.harness.wire import unsigned_varint
 
 NAME_BYTES_MAX = 32_767
 ELEMENTS_MAX = 100_000
@@ -160,10 +161,6 @@ def fillings(fields: list[Field], above: tuple[Field, ...] = ()) -> Iterator[Fil
             yield Filling(field, [name], ELEMENTS_BELOW_LONG_NAME)
             yield Filling(field, [name])
         yield from fillings(field.fields, before)
-
-
-def unsigned_varint(value: int) -> bytes:
-    return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + unsigned_varint(value >> 7)
 
 
 @dataclass

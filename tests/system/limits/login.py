@@ -6,7 +6,9 @@ import stat
 import struct
 
 from system.harness import wire
-from system.limits.client import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, TIMEOUT_S, Broker, authenticate, expect, frame
+from system.harness.expectation import expect
+from system.harness.wire import frame
+from system.limits.client import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, TIMEOUT_S, Broker, authenticate
 
 LOGIN_BYTES_MAX = 512 << 10
 SASL_AUTHENTICATION_FAILED, TOPIC_AUTHORIZATION_FAILED = 58, 29

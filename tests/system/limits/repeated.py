@@ -6,8 +6,9 @@ from collections.abc import Callable
 
 from system.harness import wire
 from system.harness.broker import answers
-from system.limits.client import MEMORY_BYTES_MAX, Broker, expect
-from system.limits.layout import unsigned_varint
+from system.harness.expectation import expect
+from system.harness.wire import unsigned_varint
+from system.limits.client import MEMORY_BYTES_MAX, Broker
 
 LEADER_AND_ISR, STOP_REPLICA, UPDATE_METADATA, JOIN_GROUP, ALTER_PARTITION = 4, 5, 6, 11, 56
 COORDINATOR_NOT_AVAILABLE = 15

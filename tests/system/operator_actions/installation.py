@@ -50,8 +50,7 @@ class Installation:
         self.start()
 
     def start_zookeeper(self) -> None:
-        self.zookeeper.start()
-        self.zookeeper.await_start(self.zookeeper.serves)
+        self.zookeeper.serve()
 
     def try_start(self) -> bool:
         """False if the broker refuses to start."""

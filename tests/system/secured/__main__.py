@@ -20,7 +20,7 @@ from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, free_port, program
 from system.harness.keys import STORE, Keys, run
-from system.harness.node import Node, installed, java, write_properties
+from system.harness.node import Standalone, installed, java
 from system.secured import certificates, configuration, delegation, reconfiguration, resumption, tokens
 from system.secured.issuer import Issuer
 
@@ -62,10 +62,8 @@ class Secured:
             "listener.name.mutual.ssl.truststore.password": STORE,
             "listener.name.mutual.ssl.client.auth": "required",
         } | delegation.SETTINGS | tokens.listener_settings(self.issuer.serve())
-        config = write_properties(home / "server.properties", settings)
-        self.server = Node("the server", self.ports["PLAINTEXT"], [program("thalweg-server"), str(config)], home / "server.log")
-        self.server.start()
-        self.server.await_start(lambda: "started: cluster" in self.log())
+        self.server = Standalone(home, self.ports["PLAINTEXT"], settings)
+        self.server.serve()
 
     def log(self) -> str:
         return self.server.log.read_text(encoding="utf-8", errors="replace") if self.server.log.exists() else ""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from system.harness.broker import HarnessError, free_port, program
 from system.harness.keys import run
-from system.harness.node import Node, write_properties
+from system.harness.node import Standalone, write_properties
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 PROTOCOLS = {"PLAINTEXT": "PLAINTEXT", "MUTUAL": "SSL", "LOGIN": "SASL_SSL", "FORGED": "SSL"}
@@ -51,7 +51,7 @@ def check(home: Path) -> None:
     issue(home, "admin", "alice")
     (home / "trusted.pem").write_bytes((home / "ca.crt").read_bytes() + (home / "alice.crt").read_bytes())
     ports = {name: free_port() for name in PROTOCOLS}
-    config = write_properties(home / "server.properties", stores(home, "broker") | {
+    server = Standalone(home, ports["PLAINTEXT"], stores(home, "broker") | {
         "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items()),
         "listener.security.protocol.map": ",".join(f"{name}:{protocol}" for name, protocol in PROTOCOLS.items()),
         "log.dirs": home / "data",
@@ -64,7 +64,6 @@ def check(home: Path) -> None:
         "listener.name.login.plain.sasl.jaas.config": f'{PLAIN} user_bob="secret";',
         "listener.name.forged.ssl.keystore.location": home / "admin.pem",
     })
-    server = Node("the server", ports["PLAINTEXT"], [program("thalweg-server"), str(config)], home / "server.log")
 
     def connects(client: str, listener: str, name: str) -> tuple[bool, str]:
         address = f"127.0.0.1:{ports[listener]}"
@@ -78,9 +77,7 @@ def check(home: Path) -> None:
         # Like Kafka's, the performance test exits with 0 although a send has failed.
         return code == 0 and "SslAuthenticationException" not in said, said
 
-    server.start()
-    try:
-        server.await_start(lambda: server.log.exists() and "started: cluster" in server.log.read_text(encoding="utf-8"))
+    with server.running():
         topics = next(iter(CLIENTS))
         # Client, listener, its certificate, and what it is told if it is refused.
         cases: list[tuple[str, str, str, str | None]] = [
@@ -96,6 +93,4 @@ def check(home: Path) -> None:
             is_served, said = connects(client, listener, name)
             if is_served != (refusal is None) or (refusal or "") not in said:
                 raise HarnessError(f"{client} as {name} on {listener}, expected refusal {refusal!r}: {said.strip()[-400:]}")
-    finally:
-        server.discard()
     shutil.rmtree(home)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from system.harness.broker import HarnessError, free_port, program
 from system.harness.keys import run
-from system.harness.node import Node, write_properties
+from system.harness.node import Standalone, write_properties
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 PROVIDERS: dict[str, object] = {
@@ -39,7 +39,8 @@ def check(home: Path, keys: Path) -> None:
     placeholder = f"${{file:{write_properties(home / 'secrets', {'al': PASSWORD})}:al}}"
     jaas = home / "jaas.conf"
     jaas.write_text(f'\ufeffKafkaServer {{\r\n  {PLAIN} user_bo="${{bo}}";\r\n}};\r\n', encoding="utf-8")
-    config = write_properties(home / "server.properties", PROVIDERS | {
+    options = f"KAFKA_OPTS=-Djava.security.auth.login.config={jaas} -Dbo={PASSWORD}"
+    server = Standalone(home, ports["FILE"], PROVIDERS | {
         "listeners": "".join(f"{name}://127.0.0.1:{port}," for name, port in ports.items()),
         "listener.security.protocol.map": "PROVIDED:SASL_SSL,FILE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
         "controller.listener.names": "CONTROLLER",
@@ -52,9 +53,7 @@ def check(home: Path, keys: Path) -> None:
         "ssl.cipher.suites": SUITES,
         "sasl.enabled.mechanisms": "PLAIN",
         "listener.name.provided.plain.sasl.jaas.config": f"{PLAIN} user_al='{placeholder}';",
-    })
-    options = f"KAFKA_OPTS=-Djava.security.auth.login.config={jaas} -Dbo={PASSWORD}"
-    server = Node("the server", ports["FILE"], ["env", options, program("thalweg-server"), str(config)], home / "server.log")
+    }, [options])
 
     def is_served(listener: str, user: str, password: str, suites: str = "") -> bool:
         client = write_properties(home / "client.properties", PROVIDERS | {
@@ -69,9 +68,7 @@ def check(home: Path, keys: Path) -> None:
         code, _ = run(program("thalweg"), "topics", "--bootstrap-server", address, "--command-config", str(client), "--list")
         return bool(code == 0)
 
-    try:
-        server.start()
-        server.await_start(lambda: "started: cluster" in server.log.read_text(encoding="utf-8"))
+    with server.running():
         with socket.socket() as probe:
             is_controller_open = probe.connect_ex(("127.0.0.1", ports["CONTROLLER"])) == 0
         rules = {
@@ -86,7 +83,5 @@ def check(home: Path, keys: Path) -> None:
             "the controller's listener is closed": not is_controller_open,
             "the log has no password": PASSWORD not in server.log.read_text(encoding="utf-8"),
         }
-    finally:
-        server.discard()
     if broken := [rule for rule, holds in rules.items() if not holds]:
         raise HarnessError(f"expected that {'; '.join(broken)}")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from system.harness.broker import HarnessError, free_port, program
 from system.harness.keys import STORE, must, run
-from system.harness.node import Node, java, write_properties
+from system.harness.node import Standalone, java
 
 NAMES = "IP:127.0.0.1,DNS:localhost"
 KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
@@ -21,7 +21,7 @@ class Broker:
 
     def __init__(self, home: Path) -> None:
         home.mkdir()
-        self.home, self.starts = home, 0
+        self.home = home
         self.ports = {name: free_port() for name in ("PLAINTEXT", "INNER", "OUTER", "ADDED")}
         for authority in ("old", "new"):
             must("openssl", "req", "-x509", *KEY, "-days", "2", "-subj", f"/CN={authority}", "-keyout", home / f"{authority}.key",
@@ -29,7 +29,7 @@ class Broker:
             self.issue(f"{authority}-broker", authority)
         (home / "both.pem").write_bytes((home / "old.pem").read_bytes() + (home / "new.pem").read_bytes())
         shutil.copy(home / "old-broker.pem", home / "first.pem")
-        config = write_properties(home / "server.properties", {
+        self.node = Standalone(home, self.ports["PLAINTEXT"], {
             "listeners": self.listeners("PLAINTEXT", "INNER", "OUTER"),
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INNER:SSL,OUTER:SSL,ADDED:SSL",
             "inter.broker.listener.name": "INNER",
@@ -44,7 +44,6 @@ class Broker:
             "ssl.truststore.type": "PEM",
             TRUSTSTORE: home / "old.pem",
         })
-        self.node = Node("the server", self.ports["PLAINTEXT"], [program("thalweg-server"), str(config)], home / "server.log")
 
     def listeners(self, *names: str) -> str:
         return ",".join(f"{name}://127.0.0.1:{self.ports[name]}" for name in names)
@@ -62,11 +61,6 @@ class Broker:
 
     def log(self) -> str:
         return self.node.log.read_text(encoding="utf-8", errors="replace") if self.node.log.exists() else ""
-
-    def start(self) -> None:
-        self.starts += 1
-        self.node.start()
-        self.node.await_start(lambda: self.log().count("started: cluster") == self.starts)
 
     def configs(self, *words: str, by_kafka: bool = False) -> tuple[int, str]:
         tool = [*java("128m"), "kafka.admin.ConfigCommand"] if by_kafka else [program("thalweg"), "configs"]
@@ -150,7 +144,7 @@ def survives_restarts(broker: Broker) -> None:
     (home / "away.pem").rename(home / "new.pem")
     # No listener uses the keystore of server.properties any more.
     (home / "first.pem").unlink()
-    broker.start()
+    broker.node.serve()
     broker.expect("OUTER", "old-broker", None)
     broker.expect("ADDED", "old-broker", "added")
     broker.alter({"listeners": broker.listeners("PLAINTEXT", "INNER", "OUTER"), ADDED + "ssl.keystore.password": STORE})
@@ -160,7 +154,7 @@ def survives_restarts(broker: Broker) -> None:
 def check(home: Path, say: Callable[[str], None]) -> None:
     broker = Broker(home)
     try:
-        broker.start()
+        broker.node.serve()
         replaces_stores(broker)
         changes_the_brokers_authority(broker)
         say("stores are replaced while the broker runs, unless clients or other brokers could no longer connect")

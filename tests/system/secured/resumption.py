@@ -3,16 +3,16 @@
 import shutil
 import socket
 import ssl
-import struct
 from pathlib import Path
 
-from system.harness.broker import HarnessError, free_port, program
-from system.harness.node import Node, write_properties
+from system.harness import wire
+from system.harness.broker import HarnessError, free_port
+from system.harness.node import Standalone
 from system.secured.certificates import issue, stores
 
 # Each listener is named after its ssl.client.auth. NONE resumes, which shows that the client would notice.
 RESUMES = {"NONE": True, "REQUESTED": False, "REQUIRED": False}
-API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
+API_VERSIONS = wire.frame(wire.API_VERSIONS, 0, b"")
 TIMEOUT_S = 30
 
 
@@ -44,21 +44,16 @@ def check(home: Path) -> None:
     shutil.copy(home / "ca.crt", home / "trusted.pem")
     protocols = {"PLAINTEXT": "PLAINTEXT"} | dict.fromkeys(RESUMES, "SSL")
     ports = {name: free_port() for name in protocols}
-    config = write_properties(home / "server.properties", stores(home, "broker") | {
+    server = Standalone(home, ports["PLAINTEXT"], stores(home, "broker") | {
         "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items()),
         "listener.security.protocol.map": ",".join(f"{name}:{protocol}" for name, protocol in protocols.items()),
         "log.dirs": home / "data",
         "broker.id": 0,
         "num.shards": 1,
     } | {f"listener.name.{name.lower()}.ssl.client.auth": name.lower() for name in RESUMES})
-    server = Node("the server", ports["PLAINTEXT"], [program("thalweg-server"), str(config)], home / "server.log")
-    server.start()
-    try:
-        server.await_start(lambda: server.log.exists() and "started: cluster" in server.log.read_text(encoding="utf-8"))
+    with server.running():
         for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
             resumed = {name: resumes(home, ports[name], version) for name in RESUMES}
             if resumed != RESUMES:
                 raise HarnessError(f"{version.name} sessions resumed, by ssl.client.auth: {resumed}, expected {RESUMES}")
-    finally:
-        server.discard()
     shutil.rmtree(home)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from system.harness import wire
 from system.harness.broker import HarnessError
+from system.harness.wire import compact_string
 
 HEARTBEAT, VERSION = 68, 1
 LEAVE_EPOCH = -1
@@ -20,11 +21,6 @@ COORDINATOR_ERRORS = (14, 15, 16)
 BACKOFF_S = 0.1
 NULL = b"\0"
 Partition = tuple[bytes, int]
-
-
-def compact(text: str) -> bytes:
-    """A string below 127 bytes."""
-    return bytes([len(text) + 1]) + text.encode()
 
 
 @dataclass
@@ -37,9 +33,9 @@ class Member:
     unacknowledged: bytes | None = None
 
     def send(self, group: str, topics: list[str]) -> None:
-        body = compact(group) + compact(self.id) + struct.pack(">i", self.epoch) + NULL + NULL
+        body = compact_string(group) + compact_string(self.id) + struct.pack(">i", self.epoch) + NULL + NULL
         if self.epoch == 0:
-            subscription = bytes([len(topics) + 1]) + b"".join(map(compact, topics))
+            subscription = bytes([len(topics) + 1]) + b"".join(map(compact_string, topics))
             body += struct.pack(">i", REBALANCE_TIMEOUT_MS) + subscription + NULL + NULL + b"\1"
         else:
             body += struct.pack(">i", -1) + NULL + NULL + NULL + (self.unacknowledged or NULL)

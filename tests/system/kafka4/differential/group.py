@@ -3,8 +3,8 @@
 import struct
 from random import Random
 
+from system.harness.schema import Message, encode
 from system.kafka4.differential.session import LONG_TIMEOUT_MS, PARTITIONS, SHARED_TOPIC, Session, Situation, outcome, outcomes
-from system.kafka4.schema import Message, encode
 
 # One more than the default of offset.metadata.max.bytes.
 LARGE_METADATA = "m" * 4097

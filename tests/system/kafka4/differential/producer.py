@@ -6,10 +6,10 @@ from random import Random
 from typing import Any
 
 from system.harness import wire
-from system.kafka4.batches import TRANSACTIONAL
+from system.harness.batches import TRANSACTIONAL
+from system.harness.schema import Message
 from system.kafka4.differential.group import Group
 from system.kafka4.differential.session import LONG_TIMEOUT_MS, PARTITIONS, Session, Situation, outcome, outcomes
-from system.kafka4.schema import Message
 
 # The request versions of each transaction version.
 VERSIONS = {

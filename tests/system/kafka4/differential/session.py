@@ -9,10 +9,10 @@ import time
 from dataclasses import dataclass
 from enum import Enum
 
+from system.harness.batches import Batch, read_batches
 from system.harness.broker import HarnessError
-from system.kafka4.batches import Batch, read_batches
-from system.kafka4.schema import Message
-from system.kafka4.script import UNKNOWN_ID, Script, succeeded, values_of
+from system.harness.schema import Message, succeeded, values_of
+from system.kafka4.script import UNKNOWN_ID, Script
 
 PARTITIONS = (0, 1)
 # All sequences commit offsets for this topic too. It is never deleted.

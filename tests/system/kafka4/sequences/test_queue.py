@@ -2,6 +2,9 @@
 
 import time
 
+from system.harness.batches import read_batches
+from system.harness.expectation import DEADLINE_S
+from system.harness.schema import succeeded, values_of
 from system.kafka4.actors import (
     ACCEPT,
     GAP,
@@ -15,8 +18,7 @@ from system.kafka4.actors import (
     queue,
     share_offsets,
 )
-from system.kafka4.batches import read_batches
-from system.kafka4.script import DEADLINE_S, UNKNOWN_ID, succeeded, values_of
+from system.kafka4.script import UNKNOWN_ID
 
 RECORD_LIMIT = 1
 DEAD_LETTERS = {"errors.deadletterqueue.group.enable": "true"}

@@ -1,7 +1,8 @@
 """Group settings: the resource type 32 of the configuration APIs."""
 
+from system.harness.schema import values_of
 from system.kafka4.actors import Member, ShareMember
-from system.kafka4.script import GROUP_RESOURCE, values_of
+from system.kafka4.script import GROUP_RESOURCE
 
 SET, DELETE, APPEND = range(3)
 

@@ -1,13 +1,10 @@
 """Reads uncompressed record batches."""
 
-import struct
 from dataclasses import dataclass
 
-from system.kafka4.schema import Decoder
+from system.harness import wire
+from system.harness.schema import Decoder
 
-HEADER = struct.Struct(">qiibIhiqqqhii")
-# The length field counts the bytes after itself.
-LOG_OVERHEAD = 12
 TRANSACTIONAL, CONTROL = 0x10, 0x20
 
 
@@ -43,14 +40,10 @@ def read_record(decoder: Decoder, base_offset: int) -> Record:
 def read_batches(data: bytes) -> list[Batch]:
     """The whole batches of `data`. A response may end in a partial one."""
     found, position = [], 0
-    while position + HEADER.size <= len(data):
-        first, length, _, _, _, attributes, last_delta, _, _, producer_id, *_, count = HEADER.unpack_from(data, position)
-        end = position + LOG_OVERHEAD + length
-        if end > len(data):
-            break
-        decoder = Decoder(data[position + HEADER.size:end])
-        records = [read_record(decoder, first) for _ in range(count)]
-        is_transactional, is_control = bool(attributes & TRANSACTIONAL), bool(attributes & CONTROL)
-        found.append(Batch(first, first + last_delta, producer_id, is_transactional, is_control, records))
-        position = end
+    for header in wire.stored_batches(data):
+        first, decoder = header.base_offset, Decoder(data[position + header.SIZE:position + header.size])
+        records = [read_record(decoder, first) for _ in range(header.count)]
+        is_transactional, is_control = bool(header.attributes & TRANSACTIONAL), bool(header.attributes & CONTROL)
+        found.append(Batch(first, first + header.last_delta, header.producer_id, is_transactional, is_control, records))
+        position += header.size
     return found

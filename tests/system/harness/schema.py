@@ -1,5 +1,6 @@
-"""A codec for Kafka's messages, driven by the schemas in the jars of Kafka 4.4.0. It shares nothing with Thalweg's codecs.
+"""A codec for Kafka's messages, driven by the schemas in Kafka's jars, and a connection that uses it.
 
+It shares nothing with Thalweg's codecs. The schemas are those of Kafka 4.4.0, unless the caller names another `release`.
 A message is a dict with Kafka's field names. A missing field has its default, and a field that a version lacks is left out.
 """
 
@@ -8,12 +9,16 @@ import re
 import struct
 import threading
 import zipfile
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cache
 from io import BytesIO
 from typing import Any
 
-from system.kafka4.single_broker import jars
+from system.harness import wire
+from system.harness.expectation import DEADLINE_S
+from system.harness.node import KAFKA_VERSION, jars
+from system.harness.wire import unsigned_varint
 
 Message = dict[str, Any]
 NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d"}
@@ -71,22 +76,18 @@ def parse_field(source: Message, shared: dict[str, Any]) -> Field:
 
 
 @cache
-def clients_jar() -> zipfile.ZipFile:
-    return zipfile.ZipFile(next(jars().glob("kafka-clients-*.jar")))
+def clients_jar(release: str) -> zipfile.ZipFile:
+    return zipfile.ZipFile(next(jars(release).glob("kafka-clients-*.jar")))
 
 
 @cache
-def schema(name: str) -> Schema:
+def schema(name: str, release: str = KAFKA_VERSION) -> Schema:
     with JAR_LOCK:
-        text = clients_jar().read(f"common/message/{name}.json").decode()
+        text = clients_jar(release).read(f"common/message/{name}.json").decode()
     source = json.loads(re.sub(r"(?m)^\s*//.*$", "", text))
     shared = {common["name"]: common["fields"] for common in source.get("commonStructs", [])}
     return Schema(source.get("apiKey", -1), versions(source["validVersions"]), versions(source["flexibleVersions"]),
                   [parse_field(item, shared) for item in source["fields"]])
-
-
-def unsigned_varint(value: int) -> bytes:
-    return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + unsigned_varint(value >> 7)
 
 
 class Encoder:
@@ -181,15 +182,59 @@ class Decoder:
         return self.unsigned_varint() - 1 if self.is_flexible else int(self.number(form))
 
 
-def encode(name: str, version: int, message: Message) -> bytes:
-    found = schema(name)
+def encode(name: str, version: int, message: Message, release: str = KAFKA_VERSION) -> bytes:
+    found = schema(name, release)
     return Encoder(version, version in found.flexible).struct(found.fields, message)
 
 
-def decode(name: str, version: int, data: bytes) -> Message:
-    found = schema(name)
+def decode(name: str, version: int, data: bytes, release: str = KAFKA_VERSION) -> Message:
+    found = schema(name, release)
     decoder = Decoder(data, version, version in found.flexible)
     message = decoder.struct(found.fields)
     if rest := decoder.source.read():
         raise ValueError(f"{len(rest)} bytes follow {name} v{version}")
     return message
+
+
+def values_of(name: str, value: Any) -> Iterator[Any]:
+    """The values of all fields of this name, at any depth."""
+    if isinstance(value, dict):
+        if name in value:
+            yield value[name]
+        value = list(value.values())
+    for inner in value if isinstance(value, list) else []:
+        yield from values_of(name, inner)
+
+
+def succeeded(response: Message) -> bool:
+    return not any(values_of("ErrorCode", response))
+
+
+class Channel:
+    """One connection. Several requests may be in flight. Every failure of the connection is an OSError."""
+
+    def __init__(self, address: str, release: str = KAFKA_VERSION) -> None:
+        self.connection, self.release = wire.Connection(address, DEADLINE_S + 20), release
+        self.connection.client_id = "test"
+
+    def send(self, api: str, version: int, request: Message) -> None:
+        found, body = schema(f"{api}Request", self.release), encode(f"{api}Request", version, request, self.release)
+        try:
+            self.connection.send(found.api_key, version, body, version in found.flexible)
+        except wire.Closed as error:
+            raise ConnectionError(f"the broker closed the connection before {api} v{version} was sent") from error
+
+    def receive(self, api: str, version: int) -> Message:
+        try:
+            _, reader = self.connection.receive()
+        except wire.Closed as error:
+            raise ConnectionError(f"the broker closed the connection instead of answering {api} v{version}") from error
+        has_tags = version in schema(f"{api}Response", self.release).flexible and api != "ApiVersions"
+        return decode(f"{api}Response", version, reader.data[reader.position + has_tags:], self.release)
+
+    def call(self, api: str, version: int, **request: Any) -> Message:
+        self.send(api, version, request)
+        return self.receive(api, version)
+
+    def close(self) -> None:
+        self.connection.socket.close()
