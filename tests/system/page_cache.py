@@ -170,7 +170,7 @@ def run(driver: str, durability: str) -> bool:
 def main() -> int:
     drivers = ["uring", "epoll"] if has_io_uring() else ["epoll"]
     if "uring" not in drivers:
-        print("skipped page-cache on uring: io_uring is not available")
+        print("skipped page-cache-on-uring: io_uring is not available")
     with ProcessPoolExecutor(4) as processes:
         runs = [processes.submit(run, driver, durability) for driver in drivers for durability in ("disk", "os")]
     results = [finished.result() for finished in runs]

@@ -90,7 +90,7 @@ def check(broker: Broker) -> str:
 def main() -> int:
     if subprocess.run([*as_own_user(), "true"], check=False).returncode != 0:
         print("skipped thread-limit: it needs root or user namespaces")
-        return 0
+        return 77
     home, failed = Path(tempfile.mkdtemp(prefix="thalweg-thread-limit.")), 0
     for driver in ("uring", "epoll"):
         if driver == "uring" and not has_io_uring():

@@ -147,6 +147,8 @@ class Backup(Case):
     def test_permissions_and_the_owner_are_kept(self):
         server = self.filled()
         server.stop()
+        if os.geteuid() != 0:
+            print("\nskipped backup-of-another-owner: changing the owner of a file needs root", flush=True)
         for path in [server.directory, *server.directory.rglob("*")]:
             path.chmod(path.stat().st_mode & ~0o007)
             if os.geteuid() == 0:

@@ -300,7 +300,7 @@ def main() -> int:
     if work := os.environ.get("THALWEG_ISOLATED_IN"):
         return run(Path(work), "".join(sys.argv[1:2]))
     if not shutil.which("unshare") or subprocess.run([*NAMESPACES, "true"], check=False).returncode != 0:
-        print("cannot create user, network and mount namespaces")
+        print("skipped from-env: cannot create user, network and mount namespaces")
         return 77
     with tempfile.TemporaryDirectory(prefix="thalweg-from-env.") as work:
         inside = os.environ | {"THALWEG_ISOLATED_IN": work}
