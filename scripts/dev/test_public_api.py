@@ -69,7 +69,7 @@ def document(source):
     with tempfile.NamedTemporaryFile("w", suffix=".rs") as file:
         file.write(source)
         file.flush()
-        return API["rustdoc"](Path(file.name), "sample")
+        return API["rustdoc"](API["Library"]("sample", Path(file.name)))
 
 
 class PublicApi(unittest.TestCase):

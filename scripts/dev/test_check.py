@@ -1,0 +1,84 @@
+"""scripts/check runs, skips, counts and records its steps correctly, in a repository whose tools and tests are stand-ins."""
+
+import json
+import os
+import runpy
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+TOOL = runpy.run_path(str(ROOT / "scripts/dev/slow-steps"))
+Checkout, TABLE = TOOL["Checkout"], TOOL["TABLE"]
+SLOW = list(Checkout(ROOT).steps)
+FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "test", "api", "doc", "benches", "simulation-short"]
+STAND_INS = ["target/checked/thalweg-simulation",
+             *(f"bin/{name}" for name in ("cc", "c++", "make", "kcat", "openssl", "shellcheck")),
+             *(f"scripts/dev/{name}" for name in ("crates", "doc", "features", "links", "lint-scripts", "public-api"))]
+
+
+class Check(unittest.TestCase):
+    """Every slow step has passed, and then the file that `crash` covers has changed."""
+
+    def setUp(self):
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.script("tests/run", 'eval "${TEST_DOES:-}"')
+        self.script("bin/cargo", 'exit "${CARGO_EXITS:-0}"')
+        for name in STAND_INS:
+            self.script(name, "")
+        for test in ROOT.glob("scripts/dev/test_*.py"):
+            (self.root / test.relative_to(ROOT)).touch()
+        for name in ("scripts/check", "scripts/dev/slow-steps"):
+            shutil.copy(ROOT / name, self.root / name)
+        steps = "".join(f"{step} = {json.dumps(f'src/{step}')}\n" for step in SLOW)
+        (self.root / TABLE).write_text(f"shared = []\nwithout-slow-step = []\n[steps]\n{steps}")
+        subprocess.run(["git", "init", "-q"], cwd=self.root, check=True)
+        self.checkout = Checkout(self.root)
+        self.checkout.store(dict.fromkeys(SLOW, self.checkout.hash("crash")))
+        self.script("src/crash", "")
+
+    def script(self, name, text):
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"#!/bin/sh\n{text}\n")
+        path.chmod(0o755)
+
+    def check(self, *arguments, code=0, **variables):
+        environment = {"PATH": f"{self.root / 'bin'}:{os.environ['PATH']}", "HOME": os.environ["HOME"], **variables}
+        done = subprocess.run([self.root / "scripts/check", *arguments], env=environment, capture_output=True, text=True)
+        self.assertEqual((done.returncode, done.stderr), (code, ""), done.stdout)
+        return done.stdout.splitlines()
+
+    def is_recorded(self):
+        return self.checkout.passed().get("crash") == self.checkout.hash("crash")
+
+    def test_the_default_runs_the_fast_steps_and_the_changed_one_and_counts_the_others_as_skipped(self):
+        lines = self.check()
+        self.assertEqual([line.split()[1] for line in lines if line.startswith("ok ")], [*FAST, "crash"])
+        skipped = [line.split()[1].rstrip(":") for line in lines if line.startswith("skipped ")]
+        self.assertCountEqual(skipped, [*(set(SLOW) - {"crash"}), "upgrade", "fuzz", "packages"])
+        self.assertEqual(lines[-1], f"{len(FAST) + 1} passed, 0 failed, {len(skipped)} skipped")
+        self.assertTrue(self.is_recorded())
+
+    def test_a_named_step_runs_although_it_is_recorded_and_its_failure_removes_the_record(self):
+        self.checkout.record("crash", self.checkout.hash("crash"))
+        self.assertEqual(self.check("crash", code=1, TEST_DOES="exit 1")[-1], "1 passed, 1 failed")
+        self.assertFalse(self.is_recorded())
+
+    def test_a_step_is_recorded_only_if_all_its_tests_ran_on_the_current_code(self):
+        cases = [({"TEST_DOES": "echo needs root; exit 77"}, 0, "1 passed, 0 failed, 1 skipped"),
+                 ({"TEST_DOES": "echo skipped one: needs root"}, 0, "2 passed, 0 failed, 1 skipped"),
+                 ({"THALWEG_SERVER": "/another/server"}, 0, "2 passed, 0 failed"),
+                 ({"CARGO_EXITS": "1"}, 1, "1 passed, 1 failed"),
+                 ({"TEST_DOES": "echo edit >>src/crash"}, 0, "2 passed, 0 failed")]
+        before = self.checkout.passed()
+        for variables, code, summary in cases:
+            with self.subTest(variables):
+                self.assertEqual(self.check("crash", code=code, **variables)[-1], summary)
+                self.assertEqual(self.checkout.passed(), before)
+
+
+if __name__ == "__main__":
+    unittest.main()
