@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-/// Task polls between two driver turns. Bounds how long a completion can wait behind ready tasks.
+/// Task polls in one turn of the event loop. Bounds how long an I/O completion can wait behind ready tasks.
 pub const TASK_POLLS_PER_TURN_MAX: usize = 256;
 
-/// A turn that has taken this long leaves what is still ready to the next one:
-/// completions are looked at in between.
+/// After this long, a turn of the event loop leaves the remaining ready tasks to the next turn, so that I/O
+/// completions are handled in between.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(3);
 
-/// The consecutive turns, and the time in them, that other tasks get before a deferred one runs.
+/// Deferred tasks run at the latest after other tasks have had this many consecutive turns, or this much time.
 pub(crate) const DEFERRED_SKIPPED_TURNS_MAX: u32 = 8;
 pub(crate) const DEFERRED_SKIPPED_TIME_MAX: Duration = Duration::from_micros(500);
 
-/// Deferred tasks then get the time of those tasks, divided by this.
+/// On a busy shard, deferred tasks get the time that the other tasks have used, divided by this.
 pub(crate) const DEFERRED_TIME_DIVISOR: u32 = 2;
 
-/// Deferred tasks that one turn resumes.
+/// Deferred tasks that one turn of the event loop resumes.
 pub(crate) const DEFERRED_PER_TURN_MAX: usize = TASK_POLLS_PER_TURN_MAX / 4;
 
 /// How often background work yields the CPU to one buffered write. The scheduler may pick another thread, and a write that waits for
@@ -26,7 +26,7 @@ pub(crate) const WRITE_YIELDS_MAX: u32 = 8;
 /// A task poll or loop turn longer than this is logged.
 pub const STALL_WARN: Duration = Duration::from_millis(5);
 
-/// How often a busy shard looks how long it had to wait for a CPU, which is not a stall of its own.
+/// How often a busy shard samples its wait for a CPU. The stall detector does not count that time as a stall.
 pub const CPU_WAIT_EVERY: Duration = Duration::from_millis(10);
 
 /// Entries of a ring's submission queue; more wait in memory and are submitted in the same turn.
@@ -35,21 +35,23 @@ pub const SUBMISSION_ENTRIES: u32 = 1024;
 /// Entries of a ring's completion queue; more wait in the kernel.
 pub const COMPLETION_ENTRIES: u32 = 8192;
 
-/// A shard does not poll while it makes durable writes of this size, bytes: they take much longer than a wake-up.
+/// A shard does not busy-poll while it makes durable writes of at least this many bytes: they take much
+/// longer than a wake-up.
 pub const UNPOLLED_WRITE_BYTES: usize = 96 << 10;
 
 /// Events that one `epoll_wait` returns; more wait in the kernel for the next turn.
 pub const EPOLL_EVENTS_MAX: usize = 1024;
 
-/// Buffers of one gathering send; a longer list is sent in several.
+/// Buffers in one vectored send. A longer list takes several sends.
 pub const SEND_BUFFERS_MAX: usize = 64;
 
-/// Bytes of one zero-copy send. Below the minimum, pinning pages and the notification cost more than a copy. A longer response
-/// takes several sends, so that its memory is released as it goes, and one send fits the usual locked memory limit.
+/// Minimum and maximum bytes of one zero-copy send. Below the minimum, pinning pages and the notification
+/// cost more than a copy. A longer response takes several sends, so that its memory is released
+/// incrementally, and one send fits the usual locked memory limit.
 pub const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
 pub const ZERO_COPY_BYTES_MAX: usize = 1 << 20;
 
-/// The minimum average size of its buffers: each takes one of a packet's 17 fragments.
+/// Minimum average size of the buffers of a zero-copy send: each buffer takes one of a packet's 17 fragments.
 pub const ZERO_COPY_PART_BYTES_MIN: usize = 4 << 10;
 
 /// Bytes that a shard's zero-copy sends may be charged; further sends are copied. A buffer keeps its whole chunk in memory, so
@@ -59,16 +61,17 @@ pub const ZERO_COPY_PINNED_BYTES_MAX: usize = 32 << 20;
 /// Sends that a connection copies after the kernel has refused one for lack of memory, that one included.
 pub const ZERO_COPY_BACKOFF_SENDS: u32 = 16;
 
-/// A longer response is copied. It may hold a [large batch](LARGE_BATCH_BYTES), whose memory other readers wait for.
+/// A longer response is not sent zero-copy. It may hold a [large batch](LARGE_BATCH_BYTES), whose memory
+/// other readers wait for.
 pub const ZERO_COPY_RESPONSE_BYTES_MAX: usize = LARGE_BATCH_BYTES;
 
 const _: () = assert!(ZERO_COPY_BYTES_MIN <= ZERO_COPY_BYTES_MAX);
 const _: () = assert!(ZERO_COPY_PINNED_BYTES_MAX.is_multiple_of(ZERO_COPY_BYTES_MAX));
 
-/// What a record of TLS holds at most (RFC 8446, section 5.1).
+/// Maximum plaintext bytes of a TLS record (RFC 8446, section 5.1).
 pub const TLS_RECORD_BYTES_MAX: usize = 16 << 10;
 
-/// Headers of gathering sends that a ring keeps for reuse (about 1 KiB each).
+/// Headers of vectored sends that a ring keeps for reuse (about 1 KiB each).
 pub const SEND_HEADERS_KEPT_MAX: usize = 256;
 
 /// Bytes of one read, write, receive or send; a longer one completes partially. Below the
@@ -78,7 +81,7 @@ pub const TRANSFER_BYTES_MAX: usize = 1 << 30;
 /// Calls in flight from one shard to another; more callers wait for a credit, in order.
 pub const MESH_CALLS_PER_PAIR_MAX: usize = 1024;
 
-/// Incoming mesh messages for each shard, after which a loop turn takes no further delivery.
+/// A turn of the event loop stops receiving cross-shard messages after this many, times the number of shards.
 pub const MESH_MESSAGES_PER_TURN_MAX: usize = 256;
 
 const _: () = assert!(TURN_TIME_MAX.as_nanos() < STALL_WARN.as_nanos());
@@ -88,60 +91,67 @@ const _: () = assert!(SEND_BUFFERS_MAX <= 1024);
 const _: () = assert!(TRANSFER_BYTES_MAX.is_multiple_of(crate::io::PAGE_BYTES));
 const _: () = assert!(MESH_MESSAGES_PER_TURN_MAX <= MESH_CALLS_PER_PAIR_MAX);
 
-/// Size of a journal's first file, bytes: small, so that a start is quick and an idle shard takes little.
+/// Size of a journal's first file, bytes. It is small, so that startup is quick and an idle shard uses little
+/// disk space.
 pub const JOURNAL_FIRST_FILE_BYTES: u64 = 8 << 20;
 
-/// The same for a shard that gets its first partition while the disk is nearly full, bytes.
+/// Size of the first journal file of a shard that gets its first partition while the disk is nearly full, bytes.
 pub const JOURNAL_SMALL_FILE_BYTES: u64 = 256 << 10;
 
 /// Size of a journal's further files, bytes.
 pub const JOURNAL_FILE_BYTES: u64 = 64 << 20;
 
-/// What a journal grows to before its checkpoints have shown that it needs more, bytes.
+/// Initial target size of a journal, bytes. The target rises once checkpoints show that the journal needs more.
 pub const JOURNAL_YOUNG_BYTES: u64 = 64 << 20;
 
-/// A journal has room for so many times what is committed during a checkpoint. Checkpoints begin when half of
-/// it is in use, so with appends at full speed they run for about an eighth of the time.
+/// A journal's target size is this multiple of the bytes committed during a checkpoint. Checkpoints begin
+/// when half of the journal is in use, so with appends at full speed they run for about an eighth of the
+/// time.
 pub const JOURNAL_BYTES_PER_CHECKPOINTED: u64 = 16;
 
-/// The cached journal lies in the kernel's memory, which writes what was used of it every half minute, and without a pause once it
-/// has much to write. So it goes round in little, in more only while its logs are many.
+/// Maximum size of the cached journal, bytes. The kernel writes its dirty pages back every 30 s, and
+/// continuously once many pages are dirty. So the journal reuses a small set of files, and grows only while
+/// it serves many logs.
 pub const CACHED_JOURNAL_BYTES_MAX: u64 = 256 << 20;
 
-/// So much is enough for it while segments keep up, and its logs are few, bytes.
+/// Target size of the cached journal while flushes keep up and it serves few logs, bytes.
 pub const CACHED_JOURNAL_CALM_BYTES: u64 = 16 << 20;
 
-/// It may have so many times what is enough, for when they do not.
+/// While flushes lag, the cached journal may grow to this multiple of its target size.
 pub const CACHED_JOURNAL_ROOM: u64 = 4;
 
-/// Its largest files are one in so many of that: some are free while others are emptied.
+/// A file of the cached journal has at most the journal's limit divided by this, so that some files are free
+/// while others are flushed.
 pub const CACHED_JOURNAL_FILES: u64 = 8;
 
-/// Logs that had to write less than this each, bytes, before the cached journal could free a file have it grow.
+/// The cached journal grows if freeing one of its files makes the logs flush less than this many bytes each,
+/// on average.
 pub const WRITE_WORTH_BYTES: u64 = 64 << 10;
 
-/// While segments take over what is in the cached journal, its files are freed so often.
+/// While the cached journal is being flushed to segments, its files are released at this interval.
 pub const CACHED_RELEASE_EVERY: Duration = Duration::from_millis(10);
 
-/// Ranges of segments that the kernel is told to write at a time, per shard and directory.
+/// Segment ranges under writeback (sync_file_range) at a time, per shard and directory.
 pub const WRITE_BACKS_MAX: usize = 4;
 
-/// Bytes of each, joined from writes that follow one another; and after one that took so long. Then the kernel has filled the disk's
-/// queue by itself, each takes as long whatever its size, and appends wait for room although the disk makes some.
+/// Bytes of one writeback request, merged from adjacent writes. The larger size applies after a request took
+/// `WRITE_BACK_QUEUED`: the kernel's own writeback has then filled the disk's queue, so each request takes
+/// equally long whatever its size, and small ones would make appends wait although the disk makes progress.
 pub const WRITE_BACK_BYTES: u64 = 1 << 20;
 pub const WRITE_BACK_QUEUED_BYTES: u64 = 4 << 20;
 pub const WRITE_BACK_QUEUED: Duration = Duration::from_millis(200);
 
-/// While the disk lags, so long passes before each [`CHECKPOINT_SYNCS_MAX`] syncs of logs that do not wait for it: thousands in a
-/// row would take all writes that it has.
+/// While the disk lags, logs with `durability=os` or `memory` pause this long before each
+/// [`CHECKPOINT_SYNCS_MAX`] syncs. Thousands of syncs in a row would use up the disk's IOPS.
 pub const LAGGING_SYNC_PAUSE: Duration = Duration::from_millis(500);
 
-/// Changes of names and sizes and syncs that a shard has in flight in one log directory, and as many closes; more wait for their
-/// turn. Each takes a thread, which exists only while it is used.
+/// Metadata changes and syncs that a shard has in flight in one log directory; closes have an equal quota.
+/// Further operations queue. Each takes a thread, which exists only while it is used.
 pub const WORKERS_PER_DIRECTORY: usize =
     2 * CHECKPOINT_SYNCS_MAX + SEGMENT_CLOSINGS_MAX + 2 * WRITE_BACKS_MAX;
 
-/// The same of opens and reads, and of writes. The engine's own bounds are lower, unless hundreds of logs have left the journal.
+/// Opens and reads, and writes, that a shard has in flight in one log directory. The engine's own bounds are
+/// lower, unless hundreds of logs bypass the journal.
 pub const DIRECTORY_READS_MAX: usize = 64;
 pub const DIRECTORY_WRITES_MAX: usize = 4 * SEGMENT_WRITERS;
 
@@ -149,13 +159,13 @@ pub const DIRECTORY_WRITES_MAX: usize = 4 * SEGMENT_WRITERS;
 /// each for reads, durable writes and other direct writes, which wait for the device.
 pub const DEVICE_THREADS_MAX: usize = 16;
 
-/// The same for writes to the page cache, which mostly take CPU time.
+/// Threads per shard and log directory for writes to the page cache, which mostly take CPU time.
 pub const BUFFERED_WRITE_THREADS_MAX: usize = 8;
 
-/// The same for syncs and changes of names and sizes. A checkpoint's syncs leave threads for the rest.
+/// Threads per shard and log directory for syncs and metadata changes. A checkpoint's syncs leave threads for the rest.
 pub const CHANGE_THREADS_MAX: usize = 2 * CHECKPOINT_SYNCS_MAX;
 
-/// The same for closing files.
+/// Threads per shard and log directory for closing files.
 pub const CLOSE_THREADS_MAX: usize = 4;
 
 /// Threads that list directories, per shard and log directory. All shards share as many per directory to look up its free space.
@@ -164,58 +174,63 @@ pub const QUERY_THREADS_MAX: usize = 4;
 /// A ring that could not start a kernel worker tries again after this long.
 pub const RING_WORKER_RETRY: Duration = Duration::from_secs(1);
 
-/// A thread for blocking calls ends after so long without work.
+/// A thread for blocking calls exits after being idle for this long.
 pub const POOL_IDLE: Duration = Duration::from_secs(5);
 pub const POOL_STACK_BYTES: usize = 256 << 10;
 
-/// Parts of one gathering write (IOV_MAX).
+/// Buffers in one vectored write (IOV_MAX).
 pub const GATHERED_PARTS_MAX: usize = 1024;
 
-/// A directory whose checkpoints have failed for so long, and not for lack of space or descriptors, is fenced.
+/// A log directory is fenced once its checkpoints have failed for this long, unless they lack disk space or
+/// file descriptors.
 pub const CHECKPOINT_FAILING_MAX: Duration = Duration::from_secs(10);
 
-/// A disk counts as full for so long after a write said so. Failed writes are retried more often, so this ends it only where
-/// nothing is left to retry.
+/// A disk counts as full for this long after a write failed with ENOSPC. Failed writes are retried more often
+/// than that, so the state expires only if no write is left to retry.
 pub const DISK_FULL_FOR: Duration = Duration::from_millis(3 * CHECKPOINT_EVERY_MS);
 
-/// A shard whose thread wanted its core for more than this share of the last milliseconds waits for that and not for the disk.
+/// A shard counts as CPU-bound, not disk-bound, if its thread was runnable for more than this share of the
+/// time, averaged over `CORE_MEMORY`.
 pub const CORE_BUSY_SHARE: f64 = 0.75;
 pub const CORE_MEMORY: Duration = Duration::from_millis(20);
 
-/// It asks the kernel no more often.
+/// Minimum interval between two samples of a shard's CPU use.
 pub const CORE_LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// What `os` and `memory` may leave to the kernel to write: one of so many bytes of the memory that there is. With the cached
-/// journal that stays below a tenth (`vm.dirty_background_ratio`), from where on the kernel writes by itself: in an order of its
-/// own, and the journal over and over.
+/// By default, dirty segment pages of logs with `durability=os` or `memory` may take the available memory
+/// divided by this. Together with the cached journal that stays below a tenth (`vm.dirty_background_ratio`).
+/// Above that, the kernel starts its own writeback, in its own order, and writes the journal over and over.
 pub const WRITE_BEHIND_SHARE: u64 = 16;
 
-/// Of that, the cached journal has at most one in so many.
+/// The cached journal takes at most the write-behind limit divided by this.
 pub const CACHED_JOURNAL_SHARE: u64 = 4;
 
-/// The same while it overflows, because the disk has stalled.
+/// While the disk is stalled, the cached journal may overflow to the write-behind limit divided by this.
 pub(crate) const JOURNAL_OVERFLOW_SHARE: u64 = 2;
 
-/// It does not start to overflow with less than one in so many bytes of the write-behind limit left: then the disk is too slow, and
-/// producers have to wait.
+/// The cached journal does not start to overflow if less than the write-behind limit divided by this is left:
+/// then the disk is too slow, and producers need backpressure.
 pub(crate) const WRITE_BEHIND_EXHAUSTED_SHARE: usize = 8;
 
 const _: () = assert!(JOURNAL_OVERFLOW_SHARE <= CACHED_JOURNAL_SHARE);
 const _: () = assert!(10 * (JOURNAL_OVERFLOW_SHARE + 1) < WRITE_BEHIND_SHARE * JOURNAL_OVERFLOW_SHARE);
 
-/// The disk lags while the kernel has more than one in so many of it to write, and while what it has written last had been there for
-/// longer: who writes past it waits as long.
+/// The disk counts as lagging while dirty bytes exceed the write-behind limit divided by this, or while the
+/// range that was last written back had been dirty for longer than `WRITE_BEHIND_LAG`. A direct write would
+/// wait equally long.
 pub const WRITE_BEHIND_LAG_SHARE: usize = 16;
 pub const WRITE_BEHIND_LAG: Duration = Duration::from_millis(100);
 
-/// A file of which the kernel has more than one in so many to write is synced later: once less of it is left, which for the file
-/// that a log writes to may be when the next one is begun.
+/// The sync of a file is postponed while its dirty bytes exceed the write-behind limit divided by this. For
+/// an active segment, that may last until the log rolls.
 pub const WRITE_BEHIND_SYNC_SHARE: usize = 64;
 
-/// Percent of a journal in use from which on segments should take over, for `disk` with a checkpoint.
+/// With more than this percentage of a journal in use, its oldest records are flushed to segments. The
+/// durable lane does so with a checkpoint.
 pub const JOURNAL_PRESSED_PERCENT: u64 = 50;
 
-/// The same for a cached journal that has grown for many logs. What it holds, less one file, is what they can gather for a write.
+/// The flush threshold, in percent, of a cached journal that has grown for many logs. The logs can accumulate
+/// that much, less one file, before they have to write.
 pub const GATHERING_PRESSED_PERCENT: u64 = 68;
 
 const _: () = assert!(GATHERING_PRESSED_PERCENT < JOURNAL_SHORT_PERCENT);
@@ -223,80 +238,84 @@ const _: () = assert!(GATHERING_PRESSED_PERCENT < JOURNAL_SHORT_PERCENT);
 /// Bytes of one step of pre-writing a journal file.
 pub const JOURNAL_PREWRITE_BYTES: usize = 1 << 20;
 
-/// The same for a file that is not needed yet, and the pause after each step: this many times as long as the
-/// step took, but at most so long.
+/// Bytes of one step of pre-writing a journal file that is not needed yet. After each step the writer pauses
+/// for `PREWRITE_PAUSE_SHARE` times as long as the step took, but at most `PREWRITE_PAUSE_MAX`.
 pub const PREWRITE_AHEAD_BYTES: usize = 256 << 10;
 pub const PREWRITE_PAUSE_SHARE: u32 = 4;
 pub const PREWRITE_PAUSE_MAX: Duration = Duration::from_millis(10);
 
-/// Pre-writing ends when this share of the active file is in use: the new one has yet to be synced.
+/// Pre-writing stops when this share of the active journal file is in use, which leaves time to sync the new file.
 pub const PREWRITE_UNTIL_SHARE: f64 = 0.875;
 
-/// Payload bytes of one commit; a single larger batch still makes one. With several in
-/// flight, more in one adds nothing.
+/// Maximum payload bytes of one journal commit; a single larger batch gets a commit of its own. With several
+/// commits in flight, larger ones gain nothing.
 pub const COMMIT_BYTES_MAX: usize = 1 << 20;
 
-/// Commits of one journal in flight: while one is being synced, the next one's bytes are on their way. Four
+/// Commits of one journal in flight: while one is being synced, the next one is being transferred. Four
 /// gained nothing over two in measurements, and each is one more that a crash may leave unfinished.
 pub const COMMITS_IN_FLIGHT_MAX: usize = 2;
 
-/// Payload bytes for which a further commit is started beside those in flight; less waits and gathers.
+/// While a commit is in flight, the next one starts only once it has this many payload bytes.
 pub const COMMIT_BYTES_WORTH_A_WRITE: usize = 64 << 10;
 
-/// On a crowded core others go first so often at most, before a commit that has fewer bytes.
+/// On a CPU-contended core, the journal writer yields the CPU at most this many times before a commit smaller
+/// than `COMMIT_YIELDS_BELOW_BYTES`, so that more batches can join it.
 pub const COMMIT_YIELDS_MAX: usize = 4;
 pub const COMMIT_YIELDS_BELOW_BYTES: usize = 256 << 10;
 
-/// Batches of one commit.
+/// Maximum number of batches in one journal commit.
 pub const COMMIT_ENTRIES_MAX: usize = 8192;
 
-/// A journal that is quiet for this long attests its last commit with an empty one, milliseconds.
+/// A journal that is idle for this many milliseconds writes an empty commit, which records that the previous
+/// ones are durable.
 pub const ATTEST_AFTER_MS: u64 = 20;
 
-/// Largest batch that is appended, bytes. A commit with it makes the journal a file of its size. What lies in
-/// segments may be larger: Kafka stores up to 2 GiB as one batch.
+/// Largest batch that can be appended, bytes. The journal creates a file of the commit's size if necessary.
+/// Batches in segments may be larger: Kafka stores up to 2 GiB as one batch.
 pub const BATCH_BYTES_MAX: usize = 100 << 20;
 
-/// A stored batch above this is read alone, and counts among those that a shard has in memory until its last
-/// reader lets it go, bytes. One is read however large it is, several only within the sum.
+/// A stored batch above this many bytes is read alone, and counts toward the shard's
+/// `LARGE_BATCHES_BYTES_MAX` until its last reader drops it. A single batch may exceed that limit.
 pub const LARGE_BATCH_BYTES: usize = 8 << 20;
 pub const LARGE_BATCHES_BYTES_MAX: usize = 128 << 20;
 
-/// How often a reader looks for the memory of a large batch, and for how long: less than clients wait by
-/// default (`request.timeout.ms`, 30 s).
+/// Retry interval and timeout of a reader that waits for memory for a large batch. The timeout is below the
+/// clients' default (`request.timeout.ms`, 30 s).
 pub const LARGE_BATCH_PAUSE: Duration = Duration::from_millis(5);
 pub const LARGE_BATCH_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Of the memory that is available, this share is left to others when a large batch is read.
+/// The read of a large batch leaves at least the available memory divided by this unused.
 pub const LARGE_BATCH_SPARES_SHARE: u64 = 4;
 
 /// Largest commit of batches in a spill file, bytes: one large batch, or many
 /// small ones with their table.
 pub const REST_COMMIT_BYTES_MAX: u64 = (BATCH_BYTES_MAX + 2 * COMMIT_BYTES_MAX) as u64;
 
-/// With so much of a log with `disk` on its way at a time, so often in a row, it is worth writes of its own: they go to its
-/// segments, and no longer to the journal.
+/// A log with `durability=disk` bypasses the journal, and writes directly to its segments, once it has had
+/// this many bytes in flight `DIRECT_AFTER` times in a row.
 pub const DIRECT_BYTES_MIN: u64 = 160 << 10;
 pub const DIRECT_AFTER: i32 = 16;
 
-/// So much is enough where logs share their syncs.
+/// The lower threshold for bypassing the journal that applies while logs share their syncs, bytes in flight.
 pub const SHARED_BYTES_MIN: u64 = 48 << 10;
 
-/// How often it is decided whether they do.
+/// Measurement window after which a shard decides whether its logs share their syncs.
 pub const SHARING_WINDOW: Duration = Duration::from_secs(2);
 
-/// It is tried on a disk that takes fewer bytes a second of what nobody waits for, if there was so much of that to tell by.
+/// Shared syncs are tried on a disk whose background flushes reach less than this rate, measured over at
+/// least `SLOW_EVIDENCE_BYTES`.
 pub const SLOW_BYTES_PER_S: f64 = 250e6;
 pub const SLOW_EVIDENCE_BYTES: u64 = 16 << 20;
 
-/// It stays if so many times as much is durable in a second; then for so long, until it has to prove itself once more. If not, it is
-/// tried again after so long.
+/// Shared syncs stay on for `SHARING_KEPT` if they raise durable throughput by this factor, and are then
+/// measured again. Otherwise the next trial is after `SHARING_AGAIN`.
 pub const SHARING_WORTH: f64 = 1.1;
 pub const SHARING_KEPT: Duration = Duration::from_secs(300);
 pub const SHARING_AGAIN: Duration = Duration::from_secs(600);
 
-/// Such a write waits at most so long for more batches, if that has paid: both ways are tried for so many writes, and the better
-/// one is kept for so many. Waiting is the better one if it is worth so many times as much.
+/// A write that bypasses the journal lingers at most this long for more batches. Writing at once and
+/// lingering are each tried for `GATHERING_TRIED` writes, and the better one is kept for `GATHERING_KEPT`
+/// writes. Lingering wins if its score (throughput over latency) is `GATHERING_WORTH` times as high.
 pub const GATHERING_MAX: Duration = Duration::from_millis(1);
 pub const GATHERING_TRIED: u32 = 32;
 pub const GATHERING_KEPT: u32 = 2_000;
@@ -305,23 +324,23 @@ pub const GATHERING_WORTH: f64 = 4.0 / 3.0;
 /// Bytes submitted to one journal and not yet committed; further appends wait, in order.
 pub const UNCOMMITTED_BYTES_MAX: usize = 32 << 20;
 
-/// Idle slabs of 2 MiB that a busy shard has ready, mapped and touched.
+/// Idle slabs of 2 MiB that a busy shard keeps ready, mapped and prefaulted.
 pub const SLABS_AHEAD: usize = 2;
 
-/// A shard counts as busy for that purpose with this many slabs in use.
+/// A shard starts prefaulting slabs once this many are in use.
 pub const SLABS_AHEAD_FROM: usize = 4;
 
-/// Buffers that a shard without slabs takes from the heap before it gets its first, bytes.
+/// Bytes of buffers that a shard allocates from the heap before it gets its first slab.
 pub const SLABS_AFTER_BYTES: usize = 4 << 20;
 
-/// Idle slabs of 2 MiB that a shard keeps for good while it is busy. More are kept as long as they are used
-/// again: logs that fill their chunks in step let go of many at once and take as many a little later.
+/// Idle slabs of 2 MiB that a busy shard always keeps. It keeps more as long as they are reused: logs that
+/// fill their chunks at the same rate free many at once, and allocate as many a little later.
 pub const SLABS_KEPT: usize = 8;
 
-/// A slab beyond those goes back to the kernel when none as deep in the pile was taken for so many looks.
+/// Slabs beyond [`SLABS_KEPT`] are returned to the kernel once they have stayed unused for this many trims of the pool.
 pub const SLABS_LOOKS: u32 = 20;
 
-/// Slabs that go back to the kernel at one look: each is a system call of some 50 us.
+/// Slabs that one trim of the pool returns to the kernel. Each takes a system call of about 50 us.
 pub const SLABS_RELEASED_AT_ONCE: usize = 4;
 
 const _: () = assert!(SLABS_AHEAD <= SLABS_KEPT);
@@ -333,32 +352,33 @@ pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// However many logs share a shard's memory, a chunk may grow to this, bytes, unless appends wait for memory.
 pub const CHUNK_SHARE_MIN: usize = 64 << 10;
 
-/// A chunk that filled faster than this is followed by one twice its size, milliseconds.
+/// A chunk that filled within this many milliseconds is followed by one of twice its size.
 pub const CHUNK_GROWS_WITHIN_MS: u64 = 500;
 
-/// A tail chunk that is on disk and untouched for this long is dropped, milliseconds.
+/// A tail chunk that is flushed and unused for this many milliseconds is evicted.
 pub const CHUNK_IDLE_MS: u64 = 10_000;
 
-/// Bytes of segment writes in flight per shard and directory. Bytes and not writes: a turn that takes a megabyte of appends
-/// has to write as much, in however many pieces.
+/// Bytes of segment writes in flight per shard and directory. The limit counts bytes and not writes, because
+/// a loop turn that appends a megabyte has to flush as much, in any number of pieces.
 pub const SEGMENT_WRITES_BYTES_MAX: usize = 8 * CHUNK_BYTES_MAX;
 
-/// Logs whose turn to write full chunks has come. Where many are new, most of them wait for the kernel to make their files.
+/// Logs per shard and directory that flush full chunks concurrently. If many logs are new, most of them wait
+/// for their files to be created.
 pub const SEGMENT_WRITERS: usize = 64;
 
-/// Writes of full chunks in flight while writing keeps up. Few, because the journal's commits share the
-/// device with them, and clients wait for those.
+/// Writes of full chunks in flight while flushes keep up. Few, because they share the device with journal
+/// commits, which clients wait for.
 pub const SEGMENT_WRITES_PACED: usize = 2;
 
-/// One write of a chunk while writing keeps up, bytes.
+/// Bytes of one segment write while flushes keep up.
 pub const SEGMENT_WRITE_BYTES: usize = 256 << 10;
 
-/// An append that waits for memory looks so often whether there is some, milliseconds.
+/// Interval at which an append that waits for memory checks again, milliseconds.
 pub const MEMORY_EVERY_MS: u64 = 10;
 
-/// Appended and not yet in segments, bytes per shard and directory: with more, writing has fallen behind and
-/// is not paced. Chunks that still fill count, so many busy partitions are never paced. Nor is it with more
-/// than [`JOURNAL_SHORT_PERCENT`] of the journal in use: appends would soon have to wait.
+/// Unflushed bytes per shard and directory above which flushes count as lagging and are not throttled. Chunks
+/// that are still filling count too, so flushes of many busy partitions are never throttled. Nor are they
+/// throttled with more than [`JOURNAL_SHORT_PERCENT`] of the journal in use: appends would soon have to wait.
 pub const SEGMENT_BACKLOG_BYTES: u64 = 32 << 20;
 pub const JOURNAL_SHORT_PERCENT: u64 = 75;
 
@@ -369,83 +389,86 @@ pub const ALLOCATE_BYTES_MAX: u64 = 64 << 20;
 /// After a segment that filled within this time, the next one is expected to become as large.
 pub const SEGMENT_FILLED_QUICKLY: Duration = Duration::from_secs(30);
 
-/// Segments per shard and directory that are closed or synced at the same time beside appends, of one log or of several: each
-/// takes a worker, and its indexes' memory once more.
+/// Segments per shard and directory that are closed or synced concurrently in the background, of one log or
+/// of several. Each takes a worker thread and a second copy of its indexes in memory.
 pub const SEGMENT_CLOSINGS_MAX: usize = 8;
 
-/// After a segment could not be closed, milliseconds.
+/// Backoff before the failed close of a segment is retried, milliseconds.
 pub const CLOSING_RETRY_MS: u64 = 500;
 
 /// Longest time between two checkpoints of a shard that has appended, milliseconds.
 pub const CHECKPOINT_EVERY_MS: u64 = 5_000;
 
-/// Partitions of a shard and directory that leave it at the same time. No checkpoint is made meanwhile.
+/// Partitions that are removed or moved from a shard's log directory concurrently. No checkpoint runs meanwhile.
 pub const DEPARTURES_MAX: usize = 32;
 
 /// Logs that one checkpoint writes and syncs at the same time.
 pub const CHECKPOINT_SYNCS_MAX: usize = 16;
 
-/// Logs that a checkpoint takes down before the shard's other tasks get their turn.
+/// Logs whose state a checkpoint captures before it yields to the shard's other tasks.
 pub const SNAPSHOT_LOGS_PER_TURN: usize = 32;
 
 /// Free disk space below which appends are refused, bytes.
 pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 
-/// A shard claims disk space for its next appends in blocks: one in so many of the bytes beside the reserve, and at most so many.
+/// A shard claims disk space for its next appends in blocks: the free bytes above the reserve divided by
+/// this, and at most `DISK_CREDIT_BYTES_MAX`.
 pub const DISK_CREDIT_SHARE: u64 = 128;
 pub const DISK_CREDIT_BYTES_MAX: u64 = 1 << 20;
 
-/// Bytes of a removed file that are freed at a time: usually, and at most. A truncation within a folio would zero the rest of it,
-/// which a socket may still hold.
+/// Usual and maximum bytes of a deleted file that one step frees. A truncation within a folio would zero the
+/// rest of that folio, which a socket may still hold.
 pub const DISCARD_STEP_BYTES: u64 = FOLIO_BYTES_MAX;
 pub const DISCARD_STEP_BYTES_MAX: u64 = 64 << 20;
 
-/// A file that is open elsewhere is looked at this many times, with this pause: the broker's own descriptors close in the background.
+/// A file that is open elsewhere is checked this many times, with this pause, because the broker's own
+/// descriptors close in the background.
 pub const OWN_CLOSE_CHECKS: u32 = 10;
 pub const OWN_CLOSE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Removed files are freed at least this many times as fast as producers append.
 pub const DISCARD_PER_APPENDED: f64 = 2.0;
 
-/// They are freed without pauses once nothing has been appended for this long.
+/// Deleted files are freed without pauses once nothing has been appended for this long.
 pub const DISCARD_IDLE_AFTER: Duration = Duration::from_millis(100);
 
-/// They are freed as fast as possible while less than one in so many bytes of the disk is free.
+/// Deleted files are freed as fast as possible while the free space is below the disk's size divided by this.
 pub const DISCARD_URGENT_SHARE: u64 = 20;
 
 const _: () = assert!(DISCARD_STEP_BYTES_MAX.is_multiple_of(DISCARD_STEP_BYTES));
 
-/// The pause after a step: this many times as long as it took, but at most so long.
+/// After each step of freeing a deleted file, the pause is this multiple of the step's duration, but at most
+/// `DISCARD_PAUSE_MAX`.
 pub const DISCARD_PAUSE_SHARE: u32 = 3;
 pub const DISCARD_PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Room that a shard keeps in each directory for the checkpoints of a full disk, bytes: a checkpoint of
-/// 10,000 idempotent producers takes about 1 MB.
+/// Size of the reserve file that a shard keeps in each directory so that it can write checkpoints on a full
+/// disk, bytes. A checkpoint of 10,000 idempotent producers takes about 1 MB.
 pub const BALLAST_BYTES: u64 = 2 << 20;
 
-/// The same for a shard without a partition in the directory, whose checkpoint is only a header.
+/// Size of the reserve file of a shard without a partition in the directory, whose checkpoint is only a header.
 pub const BALLAST_UNUSED_BYTES: u64 = 64 << 10;
 
-/// How often free disk space is looked up, milliseconds; and how often with less than this free, bytes: a
-/// fast device fills gigabytes in a second.
+/// How often free disk space is queried, milliseconds. The shorter interval applies below `DISK_SHORT_BYTES`
+/// of free space, because a fast device fills gigabytes in a second.
 pub const DISK_SPACE_EVERY_MS: u64 = 500;
 pub const DISK_SPACE_EVERY_MS_WHEN_SHORT: u64 = 10;
 pub const DISK_SHORT_BYTES: u64 = 2 << 30;
 
-/// While a query of the free space takes longer than this, the last sample stands as it is.
+/// While a query of the free space takes longer than this, the last sample is used without subtracting later flushes.
 pub const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One segment is allocated ahead by at most this share of the room that is left: many may be growing.
+/// One preallocation step of a segment takes at most the remaining disk space divided by this, because many
+/// segments may be growing.
 pub const ALLOCATE_SHARE_OF_ROOM: u64 = 16;
 
 /// Producers whose state a partition keeps; the least recently used go first.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
-/// Batches remembered per producer to answer duplicates (as Kafka's
-/// `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
+/// Batches remembered per producer to detect duplicates (Kafka's `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
 pub const PRODUCER_BATCHES_MAX: usize = 5;
 
-/// The largest unit of the page cache where pages have 4 KiB. Each starts at a multiple of its size.
+/// Size of the largest folio, the page cache's allocation unit, with 4 KiB pages. A folio is aligned to its size.
 pub const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 /// How far beyond a read the kernel is assumed to read ahead: twice a `read_ahead_kb` of 16 MiB.
@@ -454,55 +477,57 @@ pub const KERNEL_READAHEAD_BYTES_MAX: u64 = 32 << 20;
 /// Fewer bytes are copied into the socket: sendfile takes three more packets and system calls than one send.
 pub const SEND_FILE_BYTES_MIN: usize = 64 << 10;
 
-/// Bytes of one sendfile call, for which the shard does nothing else.
+/// Bytes of one sendfile call, which runs on the shard's thread.
 pub const SEND_FILE_STEP_BYTES: u64 = 1 << 20;
 
-/// Batches are described together up to this size. A response from a file may fall short of its limit by as much.
+/// A span of validated batches grows up to this size. A response that uses sendfile may fall short of its
+/// size limit by as much.
 pub const SPAN_BYTES_MAX: usize = 64 << 10;
 
-/// Spans take at most one part in this many of the cold cache. A gigabyte of segments needs 0.7 to 1.3 MB.
+/// Spans take at most the cold cache's size divided by this. A gigabyte of segments needs 0.7 to 1.3 MB.
 pub const SPAN_MEMORY_SHARE: usize = 8;
 
-/// Cached bytes are validated again after this long, and expired spans are looked for this often.
+/// Cached bytes are validated again after this long. Expired spans are removed every `SPAN_EXPIRY_INTERVAL`.
 pub const SPAN_LIFETIME: Duration = Duration::from_secs(600);
 pub const SPAN_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Beside producers, a byte from the page cache counts as this fraction of one from the disk against the read rate.
+/// While producers are active, bytes read from the page cache count toward the cold read throttle divided by this.
 pub const CACHED_READ_COST_SHARE: usize = 4;
 
 /// Up to this many bytes and batches per second, a shard has CPU to spare for writing through the page cache.
 pub const MODERATE_BYTE_RATE_MAX: f64 = 160e6;
 pub const MODERATE_BATCH_RATE_MAX: f64 = 20_000.0;
 
-/// It does so for logs that get at least this many bytes per second.
+/// Under moderate load, a log is flushed through the page cache if it gets at least this many bytes per second.
 pub const CACHED_LOG_RATE_MIN: f64 = 100e3;
 
 /// A log's writes go through the page cache for this long after a fetch below its tail.
 pub const READER_BEHIND_FOR: Duration = Duration::from_secs(10);
 
-/// They also do while its last fetch is between these ages, and has not seen the end of the log.
+/// A log's writes also go through the page cache while the age of its last fetch is between these two, and
+/// that fetch has not reached the log end.
 pub const READER_SILENT_AFTER: Duration = Duration::from_millis(100);
 pub const READER_FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
-/// Readers of a log's segments whose position is remembered between their reads. Further ones search the index.
+/// Readers per log whose segment position is remembered between their reads. Further readers search the index.
 pub(crate) const READ_ENDS_MAX: usize = 8;
 
 /// Bytes of one cold chunk, the unit of reading and caching segments.
 pub const COLD_CHUNK_BYTES: usize = 256 << 10;
 
-/// What a shard's cold cache holds until readers have come back to what it dropped, bytes.
+/// Initial size of a shard's cold cache, bytes. It grows when readers request chunks that it has evicted.
 pub const COLD_CACHE_FIRST_BYTES: usize = 16 << 20;
 
 /// Cold chunks read ahead of a reader that moves forward.
 pub const READ_AHEAD_CHUNKS: u64 = 4;
 
-/// Without effect.
+/// Has no effect.
 #[deprecated = "the kernel reads ahead"]
 pub const IDLE_READ_AHEAD_READS: u64 = 2;
-/// Without effect.
+/// Has no effect.
 #[deprecated = "the kernel reads ahead"]
 pub const IDLE_READ_AHEAD_CHUNKS_MAX: u64 = 16;
-/// Without effect.
+/// Has no effect.
 #[deprecated = "the kernel reads ahead"]
 pub const IDLE_READ_AHEAD_LOADS_MAX: usize = 32;
 
@@ -510,28 +535,29 @@ pub const IDLE_READ_AHEAD_LOADS_MAX: usize = 32;
 /// batch again is as cheap as looking it up.
 pub const VALIDATED_BATCH_BYTES_MIN: usize = 256;
 
-/// Segment files kept open per shard and directory, beside those in use: a share of the
-/// process's limit, within these.
+/// Minimum and maximum number of idle segment files kept open per shard and directory. Between them, the
+/// number is a share of the process's open file limit.
 pub const OPEN_SEGMENTS_MIN: usize = 64;
 pub const OPEN_SEGMENTS_MAX: usize = 4096;
 
-/// One of so many files and sockets that may be open is kept for checkpoints, journals and the like.
+/// The open file limit divided by this is reserved for checkpoints, journals and similar files.
 pub const OTHER_FILES_SHARE: usize = 16;
 
-/// No longer used: indexes are bounded in bytes, by [`INDEX_BLOCKS_SHARE`] and [`INDEX_ENTRIES_SHARE`].
+/// Has no effect: indexes are bounded in bytes, by [`INDEX_BLOCKS_SHARE`] and [`INDEX_ENTRIES_SHARE`].
 pub const CACHED_INDEXES_MAX: usize = 64;
 
-/// The unit of reading and caching index files, bytes: whole entries of both kinds.
+/// The unit of reading and caching index files, bytes: a multiple of the entry sizes of offset and time indexes.
 pub const INDEX_BLOCK_BYTES: usize = 4080;
 
-/// Of a shard's cold cache, cached blocks may take the first share, and index entries that are in no file yet the second.
+/// Cached index blocks may take the size of a shard's cold cache divided by the first value, and unwritten
+/// index entries that size divided by the second.
 pub const INDEX_BLOCKS_SHARE: usize = 8;
 pub const INDEX_ENTRIES_SHARE: usize = 4;
 
 /// The indexes that a shard rebuilds at the same time in one directory, bytes. A larger one is rebuilt alone.
 pub const INDEX_BUILDS_BYTES_MAX: usize = 8 << 20;
 
-/// An offset index that ends so far before its segment does has lost entries, bytes.
+/// An offset index whose last entry is more than this many bytes before the end of its segment has lost entries.
 pub const UNINDEXED_BYTES_MAX: u64 = 32 << 20;
 
 /// How much of a segment is compared with the last entry of its time index, after that entry and at the end, bytes.
@@ -551,56 +577,59 @@ const _: () = assert!(CHUNK_BYTES_MIN <= CHUNK_SHARE_MIN && CHUNK_SHARE_MIN <= C
 const _: () = assert!(COLD_CHUNK_BYTES.is_multiple_of(crate::io::PAGE_BYTES));
 const _: () = assert!(ALLOCATE_BYTES_MIN.is_multiple_of(crate::io::PAGE_BYTES as u64));
 
-/// Cold reads in flight per shard, few because commits share the device with them. Read-ahead begins only
-/// while more than half of them are free.
+/// Cold reads in flight per shard: few, because they share the device with journal commits. Read-ahead starts
+/// only while more than half of these slots are free.
 pub const COLD_READS_MAX: usize = 2;
 
-/// A directory without an append (other than offset commits) for this long, or up to twice as long, allows up to this many times
-/// as many. Each read that is slower than the last value lowers the number again.
+/// A directory without appends (other than offset commits) for this long, or up to twice as long, allows up
+/// to `COLD_READS_IDLE_FACTOR` times as many cold reads. Each read slower than `COLD_READ_SLOW` lowers the
+/// number again.
 pub const COLD_READS_IDLE_AFTER: Duration = Duration::from_millis(500);
 pub const COLD_READS_IDLE_FACTOR: usize = 8;
 pub const COLD_READ_SLOW: Duration = Duration::from_millis(5);
 
 const _: () = assert!(RECOVERY_READS_MAX * COLD_READS_IDLE_FACTOR <= DIRECTORY_READS_MAX);
 
-/// For so long after an append consumers' cold reads are paced: a few appends a second cost a replay little.
+/// Consumers' cold reads are throttled for this long after an append, so a few appends per second barely slow
+/// a lagging consumer.
 pub const COLD_PACED_FOR: Duration = Duration::from_millis(10);
 
-/// They get so many times what is appended in any case, as it was over so long, and wait no longer for a chunk.
+/// Throttled consumers always get this multiple of the append rate, measured over `PRODUCED_RATE_WINDOW`, and
+/// wait at most `COLD_WAIT_MAX` for a chunk.
 pub const CATCH_UP_FACTOR: f64 = 3.0;
 pub const PRODUCED_RATE_WINDOW: Duration = Duration::from_millis(100);
 pub const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// A log's newest chunks that tell how fast it grows.
+/// A log's append rate is estimated from this many of its newest chunks.
 pub const GROWTH_CHUNKS: usize = 8;
 
-/// Cold reads in flight per directory in recovery, at first. Nobody appends then, so a fast disk gets up to
-/// [`COLD_READS_IDLE_FACTOR`] times as many.
+/// Initial limit on cold reads in flight per directory during recovery. There are no appends then, so a fast
+/// disk gets up to [`COLD_READS_IDLE_FACTOR`] times as many.
 pub const RECOVERY_READS_MAX: usize = 8;
 
-/// Bytes that a batch may unpack to where it is looked into: for a lookup by timestamp, for the cleaner, for
-/// a topic whose `compression.type` or `cleanup.policy` asks for it.
+/// Maximum decompressed size of a batch whose records are inspected: for a lookup by timestamp, by the
+/// cleaner, or because the topic's `compression.type` or `cleanup.policy` requires it.
 pub const UNPACKED_BYTES_MAX: usize = 128 << 20;
 
 const _: () = assert!(BATCH_BYTES_MAX <= UNPACKED_BYTES_MAX);
 
-/// Batches of a shard and directory that are unpacked at a time to be appended: each may
-/// take `UNPACKED_BYTES_MAX`.
+/// Batches per shard and directory that are decompressed concurrently for an append. Each may take
+/// `UNPACKED_BYTES_MAX`.
 pub const UNPACKING_MAX: usize = 2;
 
-/// Records that a refusal names.
+/// Maximum number of invalid records that the error for a rejected batch lists.
 pub const REFUSED_RECORDS_MAX: usize = 100;
 
-/// Bytes that are unpacked, and records that are looked at, before the shard's other tasks get their turn.
+/// Bytes that are decompressed, and records that are inspected, before a task yields to the shard's other tasks.
 pub const UNPACK_SLICE_BYTES: u64 = 64 << 10;
 pub const LOOKUP_RECORDS_PER_TURN: usize = 4096;
 
-/// Bytes of one read while looking through a journal: the smallest, behind a commit whose payload is passed
-/// over, and the largest, where page after page is looked at.
+/// Smallest and largest read of a journal scan, bytes. The smallest follows a skipped payload; the largest
+/// applies where every page is examined.
 pub const JOURNAL_PEEK_BYTES: usize = 16 << 10;
 pub const JOURNAL_SCAN_BYTES: usize = 1 << 20;
 
-/// Journal files that recovery looks through side by side.
+/// Journal files that recovery scans concurrently.
 pub const JOURNAL_SCANS_MAX: usize = 8;
 
 /// Bytes of commits that recovery reads ahead of the one it replays; a single larger commit is read alone.
@@ -623,15 +652,15 @@ pub const RECOVERY_COMPARISONS_MAX: usize = 16;
 pub const HELD_WRITERS_MAX: usize = 128;
 pub const HELD_COMMIT_BYTES: usize = 128 << 10;
 
-/// Kernel workers of recovery's ring: its creations, allocations and syncs are calls that block one each.
+/// Kernel workers of recovery's ring. Each file creation, allocation or sync blocks one of them.
 pub const RECOVERY_WORKERS: u32 = RECOVERY_LOGS_MAX as u32;
 
 /// Largest checkpoint that a start reads, bytes: one read(2). Ten thousand idempotent
 /// producers take about 1 MB.
 pub const CHECKPOINT_BYTES_MAX: u64 = 0x7fff_f000;
 
-/// How long a commit waits for a place in the journal before its clients are told, milliseconds: less than
-/// they wait by default (`request.timeout.ms`, 30 s).
+/// How long a commit waits for journal space before its producers get an error, milliseconds. It is below the
+/// clients' default (`request.timeout.ms`, 30 s).
 pub const COMMIT_PATIENCE_MS: u64 = 20_000;
 
 /// How long a journal that cannot grow waits before it tries again, milliseconds.
@@ -640,23 +669,23 @@ pub const JOURNAL_RETRY_MS: u64 = 200;
 /// Bytes of one read and of one write of the cleaner.
 pub const CLEAN_WINDOW_BYTES: usize = 256 << 10;
 
-/// What the cleaner needs in memory for a batch, as a multiple of it: the batch, what is left of its records, the
-/// batch made of those, and that on its way to the disk.
+/// The cleaner's memory for a batch, as a multiple of the batch's size: the batch, its retained records, the
+/// rebuilt batch, and the write buffer.
 pub const CLEAN_COPIES: usize = 4;
 
-/// Bytes of records that the cleaner looks at before the shard's other tasks get their turn.
+/// Bytes of records that the cleaner processes before it yields to the shard's other tasks.
 pub const CLEAN_SLICE_BYTES: usize = 64 << 10;
 
-/// While a shard takes batches the cleaner pauses this many times as long as it worked ...
+/// While a shard receives appends, the cleaner pauses for this multiple of the time that it has worked.
 pub const CLEAN_BUSY_SHARE: u32 = 4;
-/// ... but at most this long at a time.
+/// The longest single pause of the cleaner while the shard receives appends.
 pub const CLEAN_PAUSE_MAX: Duration = Duration::from_millis(10);
 
-/// Between two looks for a log that is worth cleaning, whatever `log.cleaner.backoff.ms` says:
-/// each goes through all of them.
+/// Minimum interval between two searches for a log to clean, whatever `log.cleaner.backoff.ms` says: each
+/// search visits all logs.
 pub const CLEAN_REST_MIN: Duration = Duration::from_millis(10);
 
-/// How long compaction waits for the room that replaced segments give back, and how often it looks.
+/// How long compaction waits for replaced segments to free their disk space, and how often it checks.
 pub const CLEAN_ROOM_WAIT: Duration = Duration::from_secs(10);
 pub const CLEAN_ROOM_PAUSE: Duration = Duration::from_millis(100);
 
@@ -669,11 +698,12 @@ pub const RELOCATION_STEP_BYTES: u64 = 8 << 20;
 /// Files of a copy that are synced at the same time.
 pub const RELOCATION_SYNCS_MAX: usize = 32;
 
-/// With no more than this left to copy, bytes, appends are held up for the rest.
+/// Once a move between log directories has at most this many bytes left to copy, appends are blocked while it
+/// copies the rest.
 pub const RELOCATION_LAG_BYTES: u64 = 512 << 10;
 
-/// How long the change of directories waits, with appends held up, for what was appended before to be
-/// committed, milliseconds; and how long it rests before it tries again.
+/// How long the switch to another log directory blocks appends while it waits for earlier ones to commit,
+/// milliseconds. It is also the backoff before the next attempt.
 pub const RELOCATION_PATIENCE_MS: u64 = 50;
 
 const _: () = assert!(RELOCATION_WINDOW_BYTES.is_multiple_of(crate::io::PAGE_BYTES));

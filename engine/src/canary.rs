@@ -17,7 +17,7 @@ pub enum Canary {
     RetentionWithDefaults,
     /// A truncation does not rebuild producer and transaction state.
     ProducerStateNotRebuilt,
-    /// The transaction coordinator takes a topic that it has not heard of for deleted.
+    /// The transaction coordinator treats a topic that is not in its metadata yet as deleted.
     UnknownTopicIsDeleted,
     /// A replica in the ISR replaces its lost log with an empty one.
     EmptyReplicaLeads,
@@ -29,13 +29,13 @@ pub enum Canary {
     SettingsOverwritten,
     /// A new epoch under the same leader fails the writes that wait for `acks=all`.
     EpochChangeFailsWrites,
-    /// A new leader answers ListOffsets before its high watermark has caught up.
+    /// A new leader responds to ListOffsets before its high watermark has caught up.
     LatestOffsetGoesBack,
     /// DeleteRecords does not wait for followers.
     DeleteRecordsOnLeaderOnly,
     /// The controller keeps the deletion mark of a topic that does not exist.
     StaleDeletionMarkKept,
-    /// A restarted leader goes on in the epoch in which followers may have fetched batches that it has lost.
+    /// A restarted leader continues in the epoch in which followers may have fetched batches that it has lost.
     RestartedLeaderKeepsEpoch,
     /// Followers fetch uncommitted batches before the log has a committed batch of the epoch.
     FirstBatchReplicatedEarly,
@@ -51,9 +51,9 @@ pub enum Canary {
     LateRequestApplied,
     /// A member of a consumer group gets a partition that its previous owner has not revoked.
     PartitionAssignedBeforeRevoked,
-    /// A share acknowledgement is answered before it is stored.
+    /// The response to a share acknowledgement is sent before the acknowledgement is stored.
     AcknowledgedBeforeStored,
-    /// A share partition's new leader starts behind the records that were in flight.
+    /// A share partition's new leader skips the records that were in flight.
     InFlightRecordsSkipped,
     /// An initialization of share state is repeated with the same state epoch.
     InitializationKeepsEpoch,
@@ -73,17 +73,18 @@ pub enum Canary {
     SharedSegmentOverwritten,
     /// A directory listing describes a symbolic link instead of its target.
     LinksNotFollowed,
-    /// A partition behind a dangling or duplicate link counts as missing or as sound.
+    /// A partition behind a dangling or duplicate symbolic link counts as missing or as healthy.
     BrokenLinkIgnored,
-    /// A start does not rebuild what missing or damaged transaction indexes, snapshots and epoch checkpoints held.
+    /// Recovery does not rebuild missing or damaged transaction indexes, producer snapshots and leader epoch
+    /// checkpoints.
     DerivedFilesNotRebuilt,
-    /// A read takes zeros for the end of a closed segment, and does not get past damage.
+    /// A read treats zeros as the end of a closed segment, and does not skip damage.
     ZeroedBlockEndsSegment,
     /// Retention takes the age of the active segment from its file's modification time after a restart.
     AgeFromFileTime,
     /// Recovery applies a checkpoint to a directory that lacks its last synced batch.
     AnchorNotCompared,
-    /// Recovery replays the journal over whatever the segments have after the checkpoint.
+    /// Recovery replays the journal without comparing it with the segment data after the checkpoint.
     SegmentsNotCompared,
     /// Recovery drops the journal's batches of a partition whose directory is missing.
     MissingDirectoryForgotten,

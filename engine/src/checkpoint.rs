@@ -1,9 +1,11 @@
-//! What recovery may rely on without the journal: per partition, up to where its segments are synced, its
-//! producers and its epochs. Bytes only; written and read by `storage` and `recovery`.
+//! The checkpoint format: the state that recovery may rely on without the journal. For each partition it has
+//! the synced position, the producers and the leader epochs. This module only encodes and decodes; `storage`
+//! and `recovery` do the I/O.
 //!
-//! Two kinds of file in a directory. The *base* (`thalweg-checkpoint`) is written once per start, when
-//! recovery has made everything durable: it opens a generation. A shard's *running* checkpoint
-//! (`thalweg-checkpoint.N`) replaces the base for the partitions in it; one of another generation is ignored.
+//! A directory has two kinds of checkpoint. The *base* (`thalweg-checkpoint`) is written once per start, when
+//! recovery has made everything durable, and begins a generation. A shard's *running* checkpoint
+//! (`thalweg-checkpoint.N`) overrides the base for the partitions in it; one of another generation is
+//! ignored.
 
 use std::collections::VecDeque;
 
@@ -19,8 +21,8 @@ use crate::log::{
 };
 
 const MAGIC: u64 = u64::from_le_bytes(*b"THWCHKPT");
-/// 2 added `cleaned`, 3 `moves`, 4 from where on the epochs are exact, 5 `leads`, 6 transactions, 7 `told` and
-/// `cut_below`, 8 the [`LogIdentity`]; the older ones are still read.
+/// Version 2 added `cleaned`, 3 `moves`, 4 the offset from which epochs are exact, 5 `leads`, 6 transactions,
+/// 7 `told` and `cut_below`, and 8 the [`LogIdentity`]. All older versions can be read.
 const VERSION: u16 = 8;
 const VERSION_MIN: u16 = 1;
 /// Magic and checksum.
@@ -28,7 +30,7 @@ const PREFIX_BYTES: usize = 12;
 
 pub const BASE_NAME: &str = "thalweg-checkpoint";
 
-/// `thalweg-checkpoint.N`
+/// The file name of a shard's running checkpoint: `thalweg-checkpoint.N`.
 pub fn running_name(shard: u16) -> String {
     format!("{BASE_NAME}.{shard}")
 }
@@ -43,7 +45,7 @@ pub struct Checkpoint {
     pub shards: u16,
     /// Leader epoch that this generation's appends are stamped with.
     pub leader_epoch: i32,
-    /// Written by a clean stop: the segments are at their true sizes and nothing follows in the journal.
+    /// Written by a clean shutdown: the segments are trimmed to their data, and the journal has nothing newer.
     pub clean: bool,
     /// Lowest sequence still needed of the shard's durable and cached journals (running checkpoints only).
     pub needed: [u64; 2],
@@ -56,30 +58,32 @@ pub struct PartitionCheckpoint {
     pub id: PartitionId,
     pub name: TopicPartition,
     pub log_start: i64,
-    /// Everything before it is in synced segments.
+    /// All records before this position are in synced segments.
     pub synced: LogPosition,
-    /// Everything below it was compacted.
+    /// The log is compacted below this offset.
     pub cleaned: i64,
-    /// How often it was moved to another log directory: tells what was written before it
-    /// came back from what was after.
+    /// How often the log was moved to another log directory. If it returns to a directory, this distinguishes
+    /// its new checkpoint entries from those of its earlier stay.
     pub moves: u32,
-    /// More may follow `synced` in the segments that no journal has any more: what the kernel has outlives the process.
+    /// The segments may have records after `synced` that are in no journal, so recovery has to scan them.
+    /// Data in the page cache survives a process crash.
     pub leads: bool,
-    /// Producers' and epochs' state; may be ahead of `synced`, replaying onto it is idempotent.
+    /// The leader epochs. Like the producer state, they may be ahead of `synced`; replay onto them is idempotent.
     pub epochs: EpochHistory,
     pub producers: Vec<ProducerEntry>,
-    /// Transactions that are open at the end of `synced`, whatever became of them since.
+    /// Transactions that are open at `synced`, even if they have ended since.
     pub open: Vec<OpenTransaction>,
-    /// Those aborted before that which no transaction index has.
+    /// Transactions that were aborted before `synced` and are in no transaction index yet.
     pub aborted: Vec<AbortedTransaction>,
-    /// What consumers were last allowed to see, where the partition has other copies. May be behind.
+    /// The last high watermark of a replicated partition. It may be stale.
     pub told: Option<i64>,
-    /// By lane: what commits of this generation below these sequences have of the log was cut off.
+    /// By lane: the log's batches in this generation's commits below this sequence were truncated, and must
+    /// not be replayed.
     pub cut_below: [u64; 2],
 }
 
 impl PartitionCheckpoint {
-    /// Of a log that has never had a record.
+    /// The entry of a log that has never had a record.
     pub(crate) fn empty(id: PartitionId, name: TopicPartition) -> PartitionCheckpoint {
         PartitionCheckpoint {
             id,
@@ -98,17 +102,17 @@ impl PartitionCheckpoint {
         }
     }
 
-    /// What there is to say of a log now.
+    /// The entry for the log's current state.
     pub(crate) fn of(log: &Log) -> PartitionCheckpoint {
         PartitionCheckpoint::up_to(log, log.with_state(|state| state.synced()))
     }
 
-    /// The same, with everything before `synced` in synced segments.
+    /// The entry for a log whose records before `synced` are in synced segments.
     pub(crate) fn up_to(log: &Log, synced: LogPosition) -> PartitionCheckpoint {
         log.with_state(|state| PartitionCheckpoint {
             id: log.id(),
             name: log.name().clone(),
-            // With less than `Disk`, a deletion may have outlived what it deleted.
+            // Below `Disk` durability, a crash may keep a new log start offset but lose the records before it.
             log_start: state.log_start().min(state.end()),
             synced,
             cleaned: state.cleaned(),
@@ -124,7 +128,7 @@ impl PartitionCheckpoint {
     }
 }
 
-/// Bytes that are not a checkpoint.
+/// Why bytes are not a valid checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("byte {position}: {what}")]
 pub struct CheckpointFault {
@@ -143,17 +147,17 @@ pub fn encode(checkpoint: &Checkpoint) -> Vec<u8> {
 pub struct Encoder {
     out: Vec<u8>,
     count: u32,
-    /// Checksum of what is settled: all after `needed` and the count.
+    /// Checksum of the partitions encoded so far. The header is added last, when `needed` and the count are known.
     crc: u32,
     crc_to: usize,
 }
 
-/// Where the fields lie that are known last.
+/// Position of the header fields that `finish` fills in.
 const NEEDED_AT: usize = PREFIX_BYTES + 2 + 16 + 8 + 2 + 4 + 1;
 const PARTITIONS_AT: usize = NEEDED_AT + 8 + 8 + 4;
 
 impl Encoder {
-    /// All of `checkpoint` but its partitions, and what is needed.
+    /// Encodes the header of `checkpoint`, without its partitions and its `needed` sequences.
     pub fn new(checkpoint: &Checkpoint) -> Encoder {
         let mut out = Vec::with_capacity(64 + checkpoint.partitions.len() * 128);
         out.extend_from_slice(&MAGIC.to_le_bytes());
@@ -232,7 +236,7 @@ fn encode_identity(out: &mut Vec<u8>, identity: &LogIdentity) {
 
 const NO_ANCHOR: Anchor = Anchor { position: 0, base_offset: -1, crc: 0 };
 
-/// In place of an offset.
+/// Encodes a missing high watermark.
 const NOT_TOLD: i64 = -1;
 
 fn encode_transactions(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
@@ -275,18 +279,18 @@ fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
 }
 
-/// Decodes a checkpoint and proves it whole.
+/// Decodes a checkpoint and verifies its checksum.
 ///
 /// # Errors
-/// Where and what is wrong.
+/// The position and the kind of the fault.
 pub fn decode(bytes: &[u8]) -> Result<Checkpoint, CheckpointFault> {
     decode_with_identities(bytes).map(|(checkpoint, _)| checkpoint)
 }
 
-/// As [`decode`], with one identity for each partition, in their order. None before version 8.
+/// Like [`decode`], but also returns each partition's identity, in the same order. Versions before 8 have none.
 ///
 /// # Errors
-/// Where and what is wrong.
+/// The position and the kind of the fault.
 pub fn decode_with_identities(
     bytes: &[u8],
 ) -> Result<(Checkpoint, Option<Vec<LogIdentity>>), CheckpointFault> {
@@ -347,7 +351,7 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
     let synced = LogPosition { segment: reader.i64()?, position: reader.u64()?, offset: reader.i64()? };
     let cleaned = if version >= 2 { reader.i64()? } else { 0 };
     let moves = if version >= 3 { reader.u32()? } else { 0 };
-    // Older versions did not tell what Kafka wrote from what we did.
+    // Older versions do not distinguish Kafka's records from Thalweg's.
     let exact_from = if version >= 4 { reader.i64()? } else { synced.offset };
     let leads = version >= 5 && reader.array::<1>()?[0] != 0;
     let mut starts = Vec::new();
@@ -395,7 +399,7 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
     })
 }
 
-/// They are in the order of the producers.
+/// Markers are stored in the same order as their producers.
 fn decode_markers(reader: &mut Reader<'_>, producers: &mut [ProducerEntry]) -> Result<(), CheckpointFault> {
     let mut producers = producers.iter_mut();
     for _ in 0..reader.u32()? {
@@ -427,13 +431,13 @@ fn decode_producer(reader: &mut Reader<'_>) -> Result<ProducerEntry, CheckpointF
 }
 
 impl PartitionCheckpoint {
-    /// The producers as the log keeps them.
+    /// The producer state in the form that the log uses.
     pub fn producers(&self) -> Producers {
         Producers::from_entries(self.producers.iter().cloned())
     }
 }
 
-/// Bounds-checked little-endian reading; memory grows only with bytes that are there.
+/// A bounds-checked little-endian reader. A length field cannot make it allocate more than the input has.
 struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -529,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back() {
+    fn a_checkpoint_round_trips() {
         assert_eq!(decode(&encode(&checkpoint())).unwrap(), checkpoint());
     }
 
@@ -558,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn what_versions_before_wrote_is_read() {
+    fn versions_1_to_6_can_be_decoded() {
         for version in 1_u16..=6 {
             let mut expected = checkpoint();
             let partition = &mut expected.partitions[0];
@@ -567,7 +571,7 @@ mod tests {
                 (partition.open, partition.aborted, partition.producers[0].marker) = (vec![], vec![], None);
             }
             let mut old = encode(&expected);
-            // Three numbers, and before them the counts of three lists.
+            // Removes the three numbers of version 7, and the three list counts of version 6.
             old.truncate(old.len() - IDENTITY_BYTES - if version < 6 { 24 + 12 } else { 24 });
             let cleaned = old.windows(8).position(|bytes| bytes == 12_i64.to_le_bytes()).unwrap();
             let kept = [0, 0, 8, 12, 20, 21, 21][usize::from(version)];
@@ -591,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn every_bit_flip_and_every_truncation_is_detected() {
         let bytes = encode(&checkpoint());
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();

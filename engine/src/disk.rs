@@ -3,7 +3,8 @@
 //! Acknowledged records must fit when they are flushed to segments, so appends are rejected while less than a
 //! reserve is free, or after a segment write found the disk full. Some appends are still accepted then,
 //! depending on their [`Claim`], because freeing space depends on them. Free space is queried off the shard's
-//! thread, so decisions use the latest result, less what any shard has claimed that it does not include (`ledger`).
+//! thread. Decisions use the latest sample, minus the claims of all shards that it does not include yet
+//! (`ledger`).
 
 mod ledger;
 
@@ -26,13 +27,13 @@ use crate::recovery::OfflineLinks;
 use ledger::Account;
 pub(crate) use ledger::{Ledger, Ledgers, SpaceClaim};
 
-/// Set once any shard has seen a directory fail; all shards have the same one.
+/// A flag that is set once any shard has seen a log directory fail. All shards share it.
 #[derive(Clone, Debug, Default)]
 pub struct FailedMark {
     has_failed: Arc<AtomicBool>,
-    /// The other fact about a directory that its shards share.
+    /// Whether the directory has recent appends, which its shards also share.
     pub(crate) producers: ProducerActivity,
-    /// These two are the same for all directories of a broker.
+    /// The ledgers and the offline links are shared by all directories of a broker.
     pub(crate) ledgers: Ledgers,
     pub(crate) offline_links: OfflineLinks,
 }
@@ -47,7 +48,7 @@ impl FailedMark {
     }
 }
 
-/// Until when a log directory counts as having producers. All shards have the same one.
+/// The time until which a log directory counts as having active producers. All shards share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProducerActivity(Arc<AtomicU64>);
 
@@ -64,14 +65,15 @@ impl ProducerActivity {
     }
 }
 
-/// How far an append may go into the room of a disk.
+/// How much of a disk's reserve an append may use.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Claim {
-    /// It leaves the reserve alone.
+    /// The append may not use the reserve.
     Spare,
-    /// It may take half of the reserve. The other half is for a stop, a start, and what makes room.
+    /// The append may use half of the reserve. The other half is for shutdown, startup, and operations that free space.
     Reserve,
-    /// Changes of metadata, among them removals and shorter retention, which make room: whatever there is.
+    /// The append may use all free space. This is for metadata changes, such as deletions and shorter
+    /// retention, which free space.
     All,
 }
 
@@ -79,37 +81,37 @@ pub enum Claim {
 struct PendingQuery {
     result: Query<(u64, u64)>,
     began: Monotonic,
-    /// The ledger's count when it began: its result may not include what was settled later.
+    /// The ledger's settled bytes when the query began. The result may not include bytes that were settled later.
     settled_bytes: u64,
 }
 
-/// The room on the disk, as one shard sees it.
+/// The free space of a disk, as one shard sees it.
 pub struct DiskRoom {
     io: Io,
     dir: PathBuf,
     free_bytes: Cell<u64>,
     total_bytes: Cell<u64>,
-    /// When an append last asked for a look, and when one was last made for any reason.
+    /// When an append last triggered a query of the free space. `refreshed` is the last query for any reason.
     looked: Cell<Option<Monotonic>>,
     refreshed: Cell<Option<Monotonic>>,
     query: RefCell<Option<PendingQuery>>,
     account: Account,
     /// The part of the ledger's claims that `free_bytes` includes.
     sampled_bytes: Cell<u64>,
-    /// The last look failed; said once.
+    /// The last query failed. The failure is logged only once.
     is_unknown: Cell<bool>,
     appended_bytes: Cell<u64>,
-    /// When a segment write last met ENOSPC, unless one has succeeded since.
+    /// When a segment write last failed with ENOSPC, unless one has succeeded since.
     full: Cell<Option<Monotonic>>,
-    /// Commits that met ENOSPC and are being retried.
+    /// Commits that failed with ENOSPC and are being retried.
     blocked_commits: Cell<usize>,
-    /// Less than the reserve was free at the last look.
+    /// Less than the reserve was free at the last check.
     short: Cell<bool>,
-    /// Writes that an acknowledgement waits for.
+    /// Latency of the writes that an acknowledgement waits for.
     pub awaited_writes: Histogram,
 }
 
-/// Appends are refused while this lives.
+/// A guard that makes the disk count as full, so that appends are rejected until it is dropped.
 pub(crate) struct BlockedCommit<'a>(&'a DiskRoom);
 
 impl Drop for BlockedCommit<'_> {
@@ -120,7 +122,7 @@ impl Drop for BlockedCommit<'_> {
 }
 
 impl DiskRoom {
-    /// For a file system that nothing else of this process writes to.
+    /// Tracks a file system that nothing else in this process writes to.
     pub fn new(io: &Io, dir: &Path) -> DiskRoom {
         DiskRoom::with_ledger(io, dir, Arc::default())
     }
@@ -150,7 +152,7 @@ impl DiskRoom {
     pub fn check(&self) -> Result<(), AppendError> {
         self.look();
         let (reserve_bytes, free_bytes) = (self.reserve_bytes(), self.free_bytes());
-        // Some more than the reserve must be free before it ends: not to refuse and take by turns.
+        // Hysteresis: appends resume only with a margin above the reserve, so that the state does not flap.
         let enough = if self.short.get() { reserve_bytes + reserve_bytes / 4 } else { reserve_bytes };
         self.note_short(free_bytes < enough, free_bytes);
         if self.is_full() || self.short.get() {
@@ -159,7 +161,7 @@ impl DiskRoom {
         Ok(())
     }
 
-    /// Whether `bytes` more may be written for something that has this claim.
+    /// Checks that an append with this claim may write `bytes` more.
     ///
     /// # Errors
     /// [`AppendError::NoSpace`].
@@ -179,7 +181,7 @@ impl DiskRoom {
         self.account.credit() >= bytes
     }
 
-    /// Claims `bytes` if they leave the reserve alone.
+    /// Claims `bytes` if they fit without using the reserve.
     pub(crate) fn claim_spare(&self, bytes: u64) -> Option<SpaceClaim> {
         if !self.has_beside_reserve(bytes) {
             return None;
@@ -226,7 +228,7 @@ impl DiskRoom {
         }
     }
 
-    /// Whether `bytes` more would leave the reserve alone.
+    /// Whether `bytes` more fit without using the reserve.
     pub fn has_beside_reserve(&self, bytes: u64) -> bool {
         self.check().is_ok() && self.spare_bytes() >= bytes
     }
@@ -237,7 +239,8 @@ impl DiskRoom {
         self.free_bytes().saturating_sub(self.reserve_bytes())
     }
 
-    /// What is free once everything that any shard has claimed is written, apart from this shard's credit.
+    /// The bytes that will be free once all shards have written what they claimed. This shard's unused credit
+    /// counts as free.
     fn free_bytes(&self) -> u64 {
         let covered = self.sampled_bytes.get() + self.account.credit();
         self.free_bytes.get().saturating_sub(self.account.ledger.claimed().saturating_sub(covered))
@@ -248,7 +251,7 @@ impl DiskRoom {
         DISK_RESERVE_BYTES.min(self.total_bytes.get() / 50)
     }
 
-    /// Free and total bytes of the file system at the last look; None if that failed.
+    /// Free and total bytes of the file system in the last sample; None if that query failed.
     pub fn space(&self) -> Option<(u64, u64)> {
         self.look();
         (!self.is_unknown.get()).then(|| (self.free_bytes.get(), self.total_bytes.get()))
@@ -262,7 +265,7 @@ impl DiskRoom {
         self.take_result();
     }
 
-    /// To be called several times a second: keeps what is known up to date while nothing is appended.
+    /// Keeps the sample current while nothing is appended. Call it several times a second.
     pub(crate) fn refresh(&self) {
         self.account.release_credit();
         self.account.settle();
@@ -281,12 +284,12 @@ impl DiskRoom {
         last.is_none_or(|at| self.io.recent().since(at).as_millis() >= u128::from(every_ms))
     }
 
-    /// One query at a time: a file system that hangs holds one thread.
+    /// Starts a query of the free space unless one is in flight, so that a hung file system blocks only one thread.
     fn ask(&self) {
         self.account.settle();
         let settled_bytes = self.account.ledger.settled();
         if self.refreshed.replace(Some(self.io.recent())).is_none() {
-            // The first look is made when the volume is opened, and nothing can be decided without it.
+            // The first query blocks: it runs when the volume is opened, and every decision needs its result.
             self.sampled_bytes.set(settled_bytes);
             return self.note_space(self.io.driver().disk_space(&self.dir));
         }
@@ -327,7 +330,7 @@ impl DiskRoom {
         }
     }
 
-    /// Does a write that an acknowledgement waits for, and notes how long it took.
+    /// Runs a write that an acknowledgement waits for, and records its latency.
     pub async fn awaited<T>(&self, write: impl Future<Output = T>) -> T {
         let began = self.io.now();
         let output = write.await;
@@ -335,13 +338,13 @@ impl DiskRoom {
         output
     }
 
-    /// `bytes` were appended.
+    /// Records that `bytes` were appended.
     pub fn appended(&self, bytes: u64) {
         self.account.append(bytes);
         self.appended_bytes.set(self.appended_bytes.get() + bytes);
     }
 
-    /// Since the start, through the journal or past it.
+    /// Bytes appended since startup, including those that bypassed the journal.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.get()
     }
@@ -353,17 +356,17 @@ impl DiskRoom {
         }
     }
 
-    /// `bytes` no longer wait to be written: they were dropped with their log.
+    /// Records that `bytes` of appended data will never be flushed, because their log was dropped.
     pub fn written(&self, bytes: u64) {
         self.account.discard(bytes);
     }
 
-    /// A segment write or allocation met a full disk, or went through again.
+    /// Records that a segment write or allocation failed with ENOSPC (`true`), or succeeded again (`false`).
     pub fn set_full(&self, full: bool) {
         self.change(|| self.full.set(full.then(|| self.io.recent())));
     }
 
-    /// A commit met a full disk, and is retried.
+    /// Records that a commit failed with ENOSPC and is being retried.
     pub(crate) fn block_commit(&self) -> BlockedCommit<'_> {
         self.change(|| self.blocked_commits.set(self.blocked_commits.get() + 1));
         BlockedCommit(self)
@@ -373,7 +376,7 @@ impl DiskRoom {
         self.full.get().is_some() || self.blocked_commits.get() > 0
     }
 
-    /// Logs it if `change` makes the disk count as full, or no longer.
+    /// Applies `change`, and logs a message if the disk becomes full or stops being full.
     fn change(&self, change: impl FnOnce()) {
         let was_full = self.is_full();
         change();
@@ -424,9 +427,9 @@ mod tests {
         assert!(room.check().is_err());
     }
 
-    /// Each shard counted only its own records, so together they took the spare space several times over.
+    /// If each shard counted only its own records, together they would use the free space several times over.
     #[test]
-    fn shards_together_take_no_more_than_one_would() {
+    fn all_shards_together_claim_no_more_than_the_free_space() {
         const BATCH_BYTES: u64 = 100_000;
         let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(1) });
         let (runner, ledger) = (SimRunner::new(&world, 8), Arc::<Ledger>::default());

@@ -24,23 +24,23 @@ impl IoFailure {
         IoFailure { action, path: path.into(), source: Arc::new(source) }
     }
 
-    /// Whether the file system is full (ENOSPC, EDQUOT): making room mends it.
+    /// Whether the file system is full (ENOSPC, EDQUOT), so that freeing space fixes the error.
     pub fn is_no_space(&self) -> bool {
         is_no_space(&self.source)
     }
 
-    /// Whether the file system takes no more writes (EROFS), as ext4 and btrfs after an error of their own.
+    /// Whether the file system is read-only (EROFS), as ext4 and btrfs become after an internal error.
     pub fn is_read_only(&self) -> bool {
         self.source.raw_os_error() == Some(nix::libc::EROFS)
     }
 
-    /// Whether the file system, or what lies under it, has no such operation.
+    /// Whether the file system or its device does not support the operation.
     pub fn is_unsupported(&self) -> bool {
         self.source.kind() == io::ErrorKind::Unsupported
             || self.source.raw_os_error() == Some(nix::libc::ENODEV)
     }
 
-    /// Whether something ran out that comes back: space, or file descriptors.
+    /// Whether the error is a temporary lack of disk space or file descriptors.
     pub fn is_shortage(&self) -> bool {
         self.is_no_space() || is_out_of_descriptors(&self.source)
     }
@@ -50,17 +50,17 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(code) if code == nix::libc::ENOSPC || code == nix::libc::EDQUOT)
 }
 
-/// Whether the process, or the machine, has as many files and sockets open as it may (EMFILE, ENFILE).
+/// Whether the process or the machine has reached its open file limit (EMFILE, ENFILE).
 pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(code) if code == nix::libc::EMFILE || code == nix::libc::ENFILE)
 }
 
-/// Bytes on the medium that are not what was written there.
+/// Data on disk that differs from what was written.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub struct Corruption {
     pub path: PathBuf,
     pub position: u64,
-    /// Log offset of the batch concerned; -1 when it cannot be told.
+    /// Log offset of the affected batch; -1 if it is unknown.
     pub offset: i64,
     pub what: String,
 }
@@ -72,7 +72,7 @@ impl Corruption {
         self.position == Corruption::WHOLE_FILE
     }
 
-    /// Of a file or directory that is sound by itself, but contradicts another.
+    /// The corruption of a file or directory that is valid by itself, but contradicts another.
     pub(crate) fn of_file(path: PathBuf, what: String) -> Corruption {
         Corruption { path, position: Corruption::WHOLE_FILE, offset: -1, what }
     }
@@ -88,12 +88,13 @@ impl std::fmt::Display for Corruption {
     }
 }
 
-/// Why a partition does not take a batch that is well-formed.
+/// Why a partition rejects a well-formed batch.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Rejection {
     #[error("the batch of {bytes} bytes is larger than max.message.bytes ({max})")]
     TooLarge { bytes: usize, max: usize },
-    /// Records by their place in the batch (the first so many of them), and the limit that the first of them exceeds.
+    /// Timestamps are out of range. `records` has the batch indexes of the first few such records, and
+    /// `difference_max_ms` is the limit that the first one exceeds.
     #[error(
         "The record timestamp differs from the broker's time ({now_ms}) by more than \
          the topic's limit of {difference_max_ms} ms."
@@ -111,7 +112,7 @@ pub enum Rejection {
     NotInTransaction { producer_id: i64 },
     #[error("Producer {producer_id} has no ongoing transaction that includes this partition")]
     NoTransaction { producer_id: i64 },
-    /// Records without a key, by their place in the batch (the first so many of them).
+    /// A compacted topic got records without a key. `records` has the batch indexes of the first few.
     #[error("Compacted topic cannot accept message without key in topic partition {partition}.")]
     WithoutKey { partition: TopicPartition, records: Vec<i32> },
     #[error("failed to decode the records: {what}")]
@@ -143,7 +144,7 @@ pub enum AppendError {
     Closing,
 }
 
-/// An [`AppendError`] with the records that have caused it, as a producer is told (KIP-467).
+/// An [`AppendError`] with the records that caused it, for the Produce response (KIP-467).
 #[derive(Debug, Clone, Error)]
 #[error("{error}")]
 pub struct ProduceError {
@@ -161,7 +162,7 @@ impl<E: Into<AppendError>> From<E> for ProduceError {
 /// Why one record of a batch is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its position in the batch.
+    /// The record's index in the batch.
     pub index: i32,
     pub message: String,
 }
@@ -177,7 +178,7 @@ pub enum ReadError {
     Corrupt(#[from] Corruption),
     #[error("the partition was removed")]
     Removed,
-    /// A batch leaves whole. It is still there; a later read may find the room.
+    /// A batch is read as a whole, and this one does not fit in memory. A later read may succeed.
     #[error(
         "not enough memory to read a batch of {bytes} bytes ({available} are available). Give the broker more memory"
     )]
@@ -201,7 +202,7 @@ pub enum StorageError {
     Closing,
 }
 
-/// Why the engine did not start. Each says what to change.
+/// Why the engine did not start. Each message says what to change.
 #[derive(Debug, Error)]
 pub enum StartError {
     #[error(transparent)]

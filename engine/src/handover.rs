@@ -4,8 +4,9 @@
 //! subdirectory that is no partition, and prints its name. The *guard* is such a subdirectory: recovery creates it before the first
 //! append, and a clean shutdown removes it last.
 //!
-//! Invariant: the guard of a KRaft broker keeps the clean shutdown marker that the start has found until the broker has registered. So a start that
-//! gets no further neither loses the previous broker epoch nor makes one up.
+//! Invariant: until a KRaft broker has registered, its guard keeps a copy of the clean shutdown marker that
+//! was found at startup. So a start that ends before registration neither loses the previous broker epoch nor
+//! invents one.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -21,9 +22,10 @@ use crate::small_file::{read_file, replace_file};
 /// The guard of a KRaft broker. It has no `-`, so it is not the name of a partition.
 pub const GUARD_NAME: &str = "thalweg.running.stop.thalweg.cleanly.before.starting.kafka";
 
-/// The guard of every other broker. Earlier releases take [`GUARD_NAME`] for the mark of a KRaft cluster.
+/// The guard of a broker that is not in a KRaft cluster. Earlier releases treat [`GUARD_NAME`] as the mark of
+/// a KRaft cluster.
 pub const PLAIN_GUARD_NAME: &str = "thalweg.not.shut.down.stop.thalweg.cleanly.before.starting.kafka";
-/// A log directory with either of these has not been shut down cleanly.
+/// A log directory with either of these guards has not been shut down cleanly.
 pub const GUARD_NAMES: [&str; 2] = [GUARD_NAME, PLAIN_GUARD_NAME];
 
 /// A file that says that Thalweg's last run in this directory was as a broker of a KRaft cluster.
@@ -32,13 +34,13 @@ pub const KRAFT_MARK_NAME: &str = "thalweg.kraft";
 /// The directory of the metadata log, Kafka's or a standalone broker's.
 pub(crate) const METADATA_LOG_NAME: &str = "__cluster_metadata-0";
 
-/// In the guard: a copy of the clean shutdown marker.
+/// A file in the guard directory: a copy of the clean shutdown marker.
 const PREVIOUS_NAME: &str = "previous.shutdown";
 
-/// In the guard: no broker has registered with this directory since it got the KRaft mark.
+/// A file in the guard directory: no broker has registered with this log directory since it got the KRaft mark.
 const UNREGISTERED_NAME: &str = "unregistered";
 
-/// In the guard. It also keeps backup tools from dropping an empty directory.
+/// A file in the guard directory that explains it. It also keeps backup tools from dropping an empty directory.
 const README_NAME: &str = "README";
 
 const README: &str = "Thalweg is running, or was not shut down cleanly. Its write-ahead log may hold acknowledged records that Kafka\n\
@@ -47,19 +49,19 @@ const README: &str = "Thalweg is running, or was not shut down cleanly. Its writ
 
 const KRAFT_MARK: &str = "This log directory belongs to a broker of a KRaft cluster.\n";
 
-/// With whom the log directories are shared.
+/// Which kind of Kafka broker may take over the log directories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Handover {
-    /// With nobody, or with a Kafka broker under ZooKeeper.
+    /// None, or a Kafka broker under ZooKeeper.
     #[default]
     Plain,
-    /// With a Kafka broker under KRaft controllers. Kafka's metadata log is not opened, the directories are guarded, and a clean
-    /// shutdown stores the broker epoch.
+    /// A Kafka broker under KRaft controllers. Kafka's metadata log is not opened, the directories are
+    /// guarded, and a clean shutdown stores the broker epoch.
     KRaft,
 }
 
-/// The broker epoch of the clean shutdown before this start, or [`NO_BROKER_EPOCH`]. After recovery.
+/// The broker epoch of the clean shutdown before this start, or [`NO_BROKER_EPOCH`]. Call it after recovery.
 ///
 /// # Errors
 /// If the file cannot be read.
@@ -68,10 +70,10 @@ pub async fn previous_broker_epoch(io: &Io, dir: &Path) -> Result<i64, IoFailure
     Ok(marker.and_then(|bytes| clean_shutdown::decode(&bytes)).map_or(NO_BROKER_EPOCH, |it| it.broker_epoch))
 }
 
-/// Makes the next start see a crash, unless a clean shutdown follows. Once the broker has registered.
+/// Makes the next start see a crash, unless a clean shutdown follows. Call it once the broker has registered.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub async fn forget_previous_broker_epoch(io: &Io, dir: &Path) -> Result<(), IoFailure> {
     unlink(io, &previous_path(dir)).await?;
     unlink(io, &dir.join(GUARD_NAME).join(UNREGISTERED_NAME)).await?;
@@ -125,14 +127,15 @@ pub(crate) async fn remove_guard(io: &Io, dir: &Path, name: &str) -> Result<(), 
     sync(io, dir).await
 }
 
-/// For a directory that leaves its KRaft cluster. The mark goes first: without the guard, it means that Kafka may have run.
+/// Removes the KRaft mark and the guard from a directory that leaves its KRaft cluster. The mark goes first:
+/// without the guard, it would mean that Kafka may have run.
 pub(crate) async fn release(io: &Io, dir: &Path) -> Result<(), IoFailure> {
     unlink(io, &dir.join(KRAFT_MARK_NAME)).await?;
     sync(io, dir).await?;
     remove_guard(io, dir, GUARD_NAME).await
 }
 
-/// Whether this run is that of a KRaft broker.
+/// Whether the directory has the KRaft mark, which means that it is used by a KRaft broker.
 pub(crate) async fn is_kraft(io: &Io, dir: &Path) -> Result<bool, IoFailure> {
     Ok(read_file(io, &dir.join(KRAFT_MARK_NAME)).await?.is_some())
 }
@@ -144,7 +147,7 @@ async fn write_if_missing(io: &Io, path: &Path, text: &'static str) -> Result<()
     }
 }
 
-/// A file that does not exist is no error.
+/// Removes a file, if it exists.
 pub(crate) async fn unlink(io: &Io, path: &Path) -> Result<(), IoFailure> {
     match io.unlink(path).await {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(IoFailure::new("remove", path, error)),

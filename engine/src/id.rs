@@ -1,4 +1,4 @@
-//! The identities that everything else is keyed by.
+//! Identifiers of shards and partitions.
 
 use std::collections::HashMap;
 
@@ -7,26 +7,26 @@ use uuid::Uuid;
 /// `__cluster_metadata`: the topic id that Kafka's KRaft reserves for it (`Uuid.METADATA_TOPIC_ID`).
 pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
-/// A shard: one core, one thread, one ring. Dense from 0.
+/// The number of a shard, which has one core, one thread and one ring. Shards are numbered consecutively from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct ShardId(pub u16);
 
-/// A partition for as long as it lives: a topic deleted and created again has another topic id.
+/// Identifies a partition by topic id, so a topic that is deleted and created again has different ids.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct PartitionId {
     pub topic: Uuid,
     pub index: i32,
 }
 
-/// What there is of each partition. Nobody chooses a topic's id, so nobody can make keys collide, and a quick hash will do.
-/// Its seed is fixed so that a simulation iterates in the same order each time.
+/// A map by partition. Clients cannot choose topic ids, so they cannot force collisions, and a fast hash is
+/// enough. Its seed is fixed so that a simulation iterates in the same order each time.
 pub type ByPartition<T> = HashMap<PartitionId, T, foldhash::fast::FixedState>;
 
 impl PartitionId {
     /// The shard that owns this partition when there are `shards` of them.
     ///
-    /// Topics start at a shard chosen by their id, and a topic's partitions go round from there, so that the
-    /// partitions of one topic never differ by more than one per shard.
+    /// The topic id selects the first shard, and the partitions are assigned round-robin from there. So the
+    /// partition counts of a topic differ by at most one between shards.
     pub fn home(self, shards: u16) -> ShardId {
         assert!(shards > 0, "placement over no shards");
         if self.topic == METADATA_TOPIC_ID {
@@ -46,7 +46,7 @@ impl std::fmt::Display for PartitionId {
     }
 }
 
-/// A partition by the name people use.
+/// Identifies a partition by topic name.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct TopicPartition {
     pub topic: String,

@@ -1,13 +1,13 @@
-//! Numbers that one thread raises while it works and any thread may read: counters, and durations in fixed buckets.
+//! Counters and latency histograms that one thread updates and any thread may read.
 //!
-//! Invariants: only its owner writes a number, so that counting needs neither a lock nor an atomic addition. A reader sees each
-//! number whole, and several of them perhaps not of the same moment.
+//! Invariants: only its owner writes a value, so counting needs neither a lock nor an atomic addition. A
+//! reader never sees a torn value, but several values may be from different moments.
 
 use std::ops::AddAssign;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the buckets, ascending; one more bucket has what took longer.
+/// Upper bounds of the buckets, ascending. One more bucket counts all longer durations.
 pub const BUCKET_BOUNDS: [Duration; 17] = [
     Duration::from_micros(50),
     Duration::from_micros(100),
@@ -30,7 +30,7 @@ pub const BUCKET_BOUNDS: [Duration; 17] = [
 
 const BUCKETS: usize = BUCKET_BOUNDS.len() + 1;
 
-/// A number that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -46,7 +46,7 @@ impl Counter {
     }
 }
 
-/// How often something took how long.
+/// A histogram of durations with fixed buckets.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [Counter; BUCKETS],
@@ -66,10 +66,10 @@ impl Histogram {
     }
 }
 
-/// What a [`Histogram`] had counted when it was read.
+/// A snapshot of a [`Histogram`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Durations {
-    /// How many there are in each bucket alone.
+    /// The count of each bucket, not cumulative.
     pub buckets: [u64; BUCKETS],
     pub sum: Duration,
 }

@@ -1,7 +1,8 @@
-//! What says of a directory that it is a partition, and of which topic: `partition.metadata`, with the topic's id.
+//! Marks a directory as a partition of a topic, with a `partition.metadata` file that has the topic id.
 //!
-//! Partitions of a topic whose id comes from its name have no such file, as with the Kafka that made the topic: a
-//! newer one gives the topic an id of its own and would refuse them for any other. There a segment is the mark.
+//! A topic whose id is derived from its name has no such file, as under the old Kafka version that created
+//! it. A newer Kafka assigns the topic its own id, and would refuse partitions with any other. Their mark is
+//! a segment file.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ use crate::small_file::{read_file, replace_file, write_synced};
 /// The topic id in a partition's directory, if there is one.
 ///
 /// # Errors
-/// When the file cannot be read, or not understood.
+/// If the file cannot be read or parsed.
 pub(crate) async fn topic_of(io: &Io, directory: &Path) -> Result<Option<Uuid>, StartError> {
     let file = directory.join(partition_metadata::FILE_NAME);
     let Some(bytes) = read_file(io, &file).await? else { return Ok(None) };
@@ -26,11 +27,11 @@ pub(crate) async fn topic_of(io: &Io, directory: &Path) -> Result<Option<Uuid>, 
     partition_metadata::decode(&bytes).map(Some).map_err(damaged)
 }
 
-/// Marks a directory without segments as a partition of `topic`. Durable when it returns, but for the directory's
-/// own name.
+/// Marks a directory without segments as a partition of `topic`. The mark is durable on return, but the
+/// caller has to sync the parent directory.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub(crate) async fn mark(io: &Io, directory: &Path, topic: &str, id: Uuid) -> Result<(), IoFailure> {
     if id != topic_id::of_name(topic) {
         return mark_with_id(io, directory, id).await;
@@ -42,16 +43,16 @@ pub(crate) async fn mark(io: &Io, directory: &Path, topic: &str, id: Uuid) -> Re
 /// Writes the topic's id into a partition's directory.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub(crate) async fn mark_with_id(io: &Io, directory: &Path, id: Uuid) -> Result<(), IoFailure> {
     let content = Bytes::from(partition_metadata::encode(id));
     replace_file(io, &directory.join(partition_metadata::FILE_NAME), content).await
 }
 
-/// Takes the topic's id out of a partition's directory, which has a segment.
+/// Removes `partition.metadata` from a partition's directory, which must have a segment.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub(crate) async fn unmark(io: &Io, directory: &Path) -> Result<(), IoFailure> {
     let file = directory.join(partition_metadata::FILE_NAME);
     io.unlink(&file).await.map_err(|error| IoFailure::new("remove", &file, error))?;

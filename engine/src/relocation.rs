@@ -1,10 +1,9 @@
-//! A log's way to another directory of its shard: the copy of its files, which follows the log
-//! until it may take its place.
+//! Moves a log to another log directory of its shard: a copy of its files (Kafka's future replica) follows
+//! the log until it can replace it.
 //!
-//! The copy lies in `TOPIC-N.ID-future` and has the segments of the log, byte for byte, so that nothing that
-//! is known of positions changes with the directory. What is copied is read back and every batch checked
-//! before it counts: the original is about to go. [`Log::hand_over`](crate::log::Log) ends it,
-//! `Storage::relocate` runs it.
+//! The copy is in `TOPIC-N.ID-future`. Its segments equal the log's byte for byte, so all known file
+//! positions stay valid. Copied data is read back and every batch is verified, because the original is about
+//! to be deleted. `Storage::relocate` runs the move, and [`Log::hand_over`](crate::log::Log) completes it.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -26,11 +25,11 @@ use crate::reactor::{File, Io};
 use crate::small_file::{create_with, read_file, replace_file};
 use crate::volume::Volume;
 
-/// In a partition's directory: the copy was whole. A checkpoint with this partition alone,
-/// as it was when it came here.
+/// A file in a partition's directory that shows that the copy was complete. It is a checkpoint of this one
+/// partition at the time of the move.
 pub(crate) const ARRIVAL_NAME: &str = "thalweg.arrival";
 
-/// A move that was asked for, as others may look at it.
+/// The progress and state of a requested move between log directories.
 pub struct Relocation {
     pub(crate) target: Rc<Volume>,
     /// The copy's directory.
@@ -43,7 +42,7 @@ pub struct Relocation {
     end_offset: Cell<i64>,
 }
 
-/// Why a log stays where it is.
+/// Why a move between log directories failed.
 #[derive(Debug, Error)]
 pub(crate) enum RelocationError {
     #[error("the move was cancelled")]
@@ -54,7 +53,7 @@ pub(crate) enum RelocationError {
     Corrupt(#[from] Corruption),
     #[error("not enough disk space in {}", .0.display())]
     NoRoom(PathBuf),
-    /// Both directories have all of it, and the next start finds out which one counts.
+    /// Both directories have the whole log, and the next start determines which copy is live.
     #[error("{0}. The next start determines which log directory holds the partition")]
     Undecided(IoFailure),
 }
@@ -80,32 +79,33 @@ impl Relocation {
         self.target.dir()
     }
 
-    /// Bytes that are copied.
+    /// Bytes copied so far.
     pub fn size_bytes(&self) -> u64 {
         self.bytes.get()
     }
 
-    /// Offset after the last batch that is copied.
+    /// The log end offset of the copy.
     pub fn end(&self) -> i64 {
         self.end_offset.get()
     }
 
-    /// Whether the copy has caught up, where [moves need approval](crate::storage::Storage::require_move_approval). It stays true.
+    /// Whether the copy has caught up, if [moves need
+    /// approval](crate::storage::Storage::require_move_approval). Once true, it stays true.
     pub fn has_requested_approval(&self) -> bool {
         self.has_requested_approval.get()
     }
 
-    /// Notes that whoever approves moves has the log in the directory that it is moving from.
+    /// Records that the approver of moves has the log assigned to the source directory.
     pub fn confirm_origin(&self) {
         self.is_origin_confirmed.set(true);
     }
 
-    /// Whether that is known, and nobody has been told of the new directory since.
+    /// Whether the source directory is confirmed, and approval for the target directory has not been requested yet.
     pub(crate) fn is_unannounced(&self) -> bool {
         self.is_origin_confirmed.get() && !self.has_requested_approval.get()
     }
 
-    /// Lets the copy take over.
+    /// Allows the copy to replace the log.
     pub fn approve(&self) {
         self.approved.set();
     }
@@ -127,7 +127,7 @@ impl Relocation {
         self.stopped.set();
     }
 
-    /// Whether to go on.
+    /// Returns an error if the move was cancelled or cannot continue.
     pub(crate) fn check(&self, log: &Log) -> Result<(), RelocationError> {
         if self.stopped.is_set() || log.is_removed() {
             return Err(RelocationError::Stopped);
@@ -145,23 +145,23 @@ impl Relocation {
 /// A segment of the copy.
 #[derive(Clone, Copy)]
 struct Part {
-    /// Bytes in its file.
+    /// Bytes copied to the segment's file.
     copied: u64,
-    /// Bytes of whole batches that were read back, and the offset after them.
+    /// Bytes of whole batches that were read back and verified. `end_offset` is the offset after them.
     proven: u64,
     end_offset: i64,
-    /// It is closed, and its indexes are there too.
+    /// The segment is closed, and its indexes are copied too.
     is_whole: bool,
 }
 
-/// See the module.
+/// The copy of a log in the target directory.
 pub(crate) struct Copy {
     io: Io,
     relocation: Rc<Relocation>,
     parts: BTreeMap<i64, Part>,
     /// Files that were written since they were last synced.
     unsynced: Vec<(PathBuf, File)>,
-    /// None while the log grows faster than a paced copy.
+    /// The throttle. None if the log grows faster than a throttled copy.
     pace: Option<Pace>,
 }
 
@@ -172,7 +172,7 @@ impl Copy {
         Copy { io, relocation: Rc::clone(relocation), parts: BTreeMap::new(), unsynced: Vec::new(), pace }
     }
 
-    /// Does not give way to appends any more.
+    /// Removes the throttle, so that the copy stops yielding to appends.
     pub fn hurry(&mut self) {
         self.pace = None;
     }
@@ -181,10 +181,10 @@ impl Copy {
         self.parts.values().map(|part| part.copied).sum()
     }
 
-    /// Copies what the log's files have more than the copy, durably, and drops what the log has dropped.
+    /// Durably copies what the log has written since the last call, and deletes the segments that the log has deleted.
     ///
     /// # Errors
-    /// The first failed step; the copy is of no use then.
+    /// The first failed step. The copy is unusable then.
     pub async fn follow(&mut self, log: &Log) -> Result<(), RelocationError> {
         for segment in log.written_segments() {
             let is_whole = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_whole);
@@ -201,7 +201,7 @@ impl Copy {
         let gone: Vec<i64> = self.parts.keys().copied().filter(|base| !is_kept(base)).collect();
         for base in gone {
             for kind in FileKind::ALL {
-                // What is left of it lies below the log start, and goes at a start.
+                // A file that remains is below the log start offset, so the next start deletes it.
                 let _ = self.io.unlink(kind.path(&self.relocation.directory, base)).await;
             }
             self.parts.remove(&base);
@@ -210,12 +210,13 @@ impl Copy {
         Ok(())
     }
 
-    /// Brings one segment up to date. One that the log does not have any more is passed over.
+    /// Brings the copy of one segment up to date. A segment that the log has deleted meanwhile is skipped.
     async fn copy_segment(&mut self, log: &Log, segment: &WrittenSegment) -> Result<(), RelocationError> {
         let base = segment.base_offset;
         let known = self.parts.get(&base).copied();
         if known.is_none() {
-            // Of an open segment what Kafka left of it: the rest comes in what is said of the log at its arrival.
+            // For an active segment this copies only the entries that Kafka left. The rest is in the arrival
+            // checkpoint.
             self.copy_files(log, base, &[FileKind::TransactionIndex]).await?;
         }
         let mut part = known.unwrap_or(Part { copied: 0, proven: 0, end_offset: base, is_whole: false });
@@ -259,7 +260,7 @@ impl Copy {
         }
         if segment.is_closed {
             target.truncate(segment.bytes).await.map_err(|error| IoFailure::new("truncate", &to, error))?;
-            // One that is missing is made again when it is needed.
+            // A missing index is rebuilt when it is needed.
             self.copy_files(
                 log,
                 base,
@@ -273,7 +274,7 @@ impl Copy {
         Ok(())
     }
 
-    /// All at the same time: each waits mostly for the disk.
+    /// Syncs the written files concurrently, because each sync mostly waits for the disk.
     async fn sync(&mut self) -> Result<(), IoFailure> {
         let sync = |(path, file): (PathBuf, File)| {
             let synced =
@@ -288,7 +289,7 @@ impl Copy {
         outcome
     }
 
-    /// Reads back what was copied last, every byte against its CRC.
+    /// Reads back the newly copied batches and verifies their CRCs.
     async fn prove(&self, path: &Path, part: &mut Part) -> Result<(), IoFailure> {
         let mut scan = SegmentScan::open_at(&self.io, path, part.copied).await?;
         scan.position = part.proven;
@@ -298,14 +299,14 @@ impl Copy {
         Ok(())
     }
 
-    /// Kafka leaves zeros behind the batches of a segment that it allocated ahead.
+    /// Whether only zeros follow the verified batches, as in a segment that Kafka has preallocated.
     async fn rest_is_blank(&self, path: &Path, part: &Part) -> Result<bool, IoFailure> {
         let mut scan = SegmentScan::open_at(&self.io, path, part.copied).await?;
         scan.position = part.proven;
         scan.rest_is_blank().await
     }
 
-    /// Copies what the open segments have written of their indexes. The caller keeps those files from changing.
+    /// Copies the index files of the segments that are not closed. The caller keeps those files from changing.
     pub async fn copy_open_indexes(&mut self, log: &Log) -> Result<(), IoFailure> {
         for segment in log.written_segments().iter().filter(|segment| !segment.is_closed) {
             self.copy_files(log, segment.base_offset, &[FileKind::Index, FileKind::TimeIndex]).await?;
@@ -313,7 +314,7 @@ impl Copy {
         self.sync().await
     }
 
-    /// Copies small files of a segment, those that there are.
+    /// Copies a segment's small files of these kinds, skipping those that do not exist.
     async fn copy_files(&mut self, log: &Log, base: i64, kinds: &[FileKind]) -> Result<(), IoFailure> {
         for kind in kinds {
             if let Some(content) = read_file(&self.io, &kind.path(&log.directory(), base)).await? {
@@ -325,8 +326,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Notes, durably, that the copy is whole, and what no checkpoint of its new directory
-    /// says of the partition yet.
+    /// Durably marks the copy as complete, with the partition's state, which no checkpoint of the target
+    /// directory has yet.
     pub async fn complete(&self, partition: PartitionCheckpoint, head: &Checkpoint) -> Result<(), IoFailure> {
         let arrival = Checkpoint { partitions: vec![partition], ..head.clone() };
         let path = self.relocation.directory.join(ARRIVAL_NAME);
@@ -334,8 +335,8 @@ impl Copy {
     }
 }
 
-/// Copies from byte `at` on, to at most `end`; returns up to where. Whole pages: what the last one has behind
-/// `end` is written as zeros, and again with the next window.
+/// Copies one window from byte `at` to at most `end`, and returns the position reached. Writes are whole
+/// pages: the last page is padded with zeros after `end`, and the next window writes it again.
 pub(crate) async fn copy_window(
     (source, from): (&File, &Path),
     (target, to): (&File, &Path),

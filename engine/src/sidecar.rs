@@ -1,4 +1,5 @@
-//! Names of the small files beside the partitions that tell a start what an operator or a crash has left. Pure; no I/O.
+//! Names of the marker files in a log directory from which recovery learns what an operator or a crash has
+//! changed. Pure; no I/O.
 //!
 //! All but the held files are empty, so they need no disk space and cannot be torn.
 
@@ -7,7 +8,7 @@ use std::str::Split;
 use crate::id::{PartitionId, ShardId};
 use crate::journal::{JournalFileId, Lane};
 
-/// The operator has accepted that journal files are lost. The next start removes it.
+/// A file by which the operator accepts the loss of journal files. The next start removes it.
 pub(crate) const ACCEPT_LOSS_NAME: &str = "thalweg.accept.loss";
 
 /// `thalweg.expects.GENERATION.SHARD.LANE.NUMBER`: this journal file exists, and may hold acknowledged records.
@@ -37,13 +38,13 @@ impl Expected {
     }
 }
 
-/// `thalweg-removed.GENERATION.TOPICID.N.D.C`: the broker itself has taken this partition out of the log directory, so its commits
-/// below these sequences belong to no missing directory.
+/// `thalweg-removed.GENERATION.TOPICID.N.D.C`: the broker itself has removed this partition from the log
+/// directory, so its commits below these sequences do not indicate a missing directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     pub generation: u64,
     pub partition: PartitionId,
-    /// By lane.
+    /// The commit sequence for each lane.
     pub below: [u64; 2],
 }
 
@@ -86,9 +87,9 @@ impl Rewound {
 #[non_exhaustive]
 pub struct HeldId {
     pub partition: PartitionId,
-    /// Of the journal that its batches come from.
+    /// The generation of the journal that the batches come from.
     pub generation: u64,
-    /// The partition goes on without these batches. Otherwise it is offline until they are applied.
+    /// True if the partition stays online without these batches. Otherwise it is offline until they are applied.
     pub is_aside: bool,
 }
 
@@ -134,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn names_parse_back_and_longer_ones_do_not(
+        fn file_names_round_trip_and_suffixes_are_rejected(
             topic: u128, index in 0..i32::MAX, generation: u64, below: [u64; 2], flag: bool, suffix in "\\.(tmp|x|7)",
         ) {
             let partition = PartitionId { topic: Uuid::from_u128(topic), index };

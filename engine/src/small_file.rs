@@ -1,4 +1,5 @@
-//! Small cold files: read whole, and replaced so that a reader after a crash sees the old content or the new.
+//! Small, rarely used files. They are read whole, and replaced atomically: after a crash they have the old
+//! content or the new.
 
 use std::path::Path;
 
@@ -11,20 +12,20 @@ use crate::reactor::Io;
 /// Largest small file that is read whole, bytes.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// Writes `content` beside the file and renames it over. Durable when it returns.
+/// Writes `content` to a temporary file and renames it over `path`. The change is durable on return.
 ///
 /// # Errors
-/// The step that failed; the old content is still there.
+/// The error of the step that failed. The file keeps its old content.
 pub async fn replace_file(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
     rename_into_place(io, path, content).await?;
     let parent = path.parent().unwrap_or(Path::new("."));
     io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
 }
 
-/// As [`replace_file`], but the old content may come back until the caller has synced the directory.
+/// Like [`replace_file`], but a power loss may restore the old content until the caller has synced the directory.
 ///
 /// # Errors
-/// The step that failed; the old content is still there.
+/// The error of the step that failed. The file keeps its old content.
 pub(crate) async fn rename_into_place(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".tmp");
@@ -34,18 +35,18 @@ pub(crate) async fn rename_into_place(io: &Io, path: &Path, content: Bytes) -> R
     io.rename(beside, path).await.map_err(|error| IoFailure::new("rename", beside, error))
 }
 
-/// Writes a file without making it durable: for what can be made again.
+/// Writes a file without syncing it, for data that can be rebuilt.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub async fn write_file(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
     create_with(io, path, content).await.map(drop)
 }
 
-/// Writes a file and makes its content durable; its name is once the directory is synced.
+/// Writes and syncs a file. Its name is durable only once the directory is synced.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub async fn write_synced(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
     let file = create_with(io, path, content).await?;
     file.sync().await.map_err(|error| IoFailure::new("sync", path, error))
@@ -54,7 +55,7 @@ pub async fn write_synced(io: &Io, path: &Path, content: Bytes) -> Result<(), Io
 /// Writes a file and returns it, for the caller to sync.
 ///
 /// # Errors
-/// The step that failed.
+/// The error of the step that failed.
 pub async fn create_with(io: &Io, path: &Path, content: Bytes) -> Result<crate::reactor::File, IoFailure> {
     let created = io.open(path, OpenMode::BufferedCreate).await;
     let file = created.map_err(|error| IoFailure::new("create", path, error))?;
@@ -65,12 +66,12 @@ pub async fn create_with(io: &Io, path: &Path, content: Bytes) -> Result<crate::
 /// The content of a small file; None when it does not exist.
 ///
 /// # Errors
-/// As open(2) and read(2), or a file too large to be one of these.
+/// As open(2) and read(2), or if the file exceeds the size limit.
 pub async fn read_file(io: &Io, path: &Path) -> Result<Option<Vec<u8>>, IoFailure> {
     read_file_within(io, path, FILE_BYTES_MAX).await
 }
 
-/// As [`read_file`], with a bound of its own on the size, bytes.
+/// Like [`read_file`], with a size limit of `bytes_max`.
 ///
 /// # Errors
 /// As [`read_file`].

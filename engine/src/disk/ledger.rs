@@ -1,19 +1,21 @@
 //! The space that all shards have claimed on one file system, and that a sample of its free space may not show yet.
 //!
-//! A shard claims bytes before it checks what is left, so two shards never both get the last of it. Appends are paid from a credit
-//! that the shard claims in blocks: they only read the shared count, which changes once per block.
+//! A shard claims bytes before it checks what is left, so two shards never both get the last free bytes.
+//! Appends draw on a credit that the shard claims in blocks, so they only read the shared count, which
+//! changes once per block.
 
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// On cache lines of its own.
+/// An atomic counter, aligned to prevent false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Counter(AtomicU64);
 
-/// Bytes since the start. What a sample misses is `claimed` now, less `settled` when its query began.
+/// Byte counts since startup. A sample of the free space misses the current `claimed`, minus the value of
+/// `settled` when its query began.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     claimed: Counter,
@@ -33,14 +35,14 @@ impl Ledger {
         self.claimed.0.fetch_add(bytes, Ordering::SeqCst);
     }
 
-    /// Claimed bytes will not be written.
+    /// Releases claimed bytes that will not be written.
     pub fn release(&self, bytes: u64) {
         if bytes > 0 {
             self.claimed.0.fetch_sub(bytes, Ordering::SeqCst);
         }
     }
 
-    /// The file system knows of these claimed bytes, so every later sample includes them.
+    /// Records that the file system has allocated these claimed bytes, so every later sample includes them.
     pub fn settle(&self, bytes: u64) {
         if bytes > 0 {
             self.settled.0.fetch_add(bytes, Ordering::SeqCst);
@@ -58,7 +60,7 @@ impl Ledgers {
     }
 }
 
-/// Space for an allocation or a write that is about to be made. Drop it when that has ended.
+/// Disk space claimed for an upcoming allocation or write. Drop it when that operation has ended.
 #[must_use]
 pub(crate) struct SpaceClaim {
     ledger: Arc<Ledger>,
@@ -71,7 +73,7 @@ impl SpaceClaim {
         SpaceClaim { ledger: Arc::clone(ledger), bytes }
     }
 
-    /// Nothing was written.
+    /// Releases the claim, because nothing was written.
     pub(super) fn cancel(mut self) {
         self.ledger.release(std::mem::take(&mut self.bytes));
     }
@@ -83,14 +85,14 @@ impl Drop for SpaceClaim {
     }
 }
 
-/// One shard's appends in a ledger.
+/// One shard's share of a ledger, for its appends.
 pub(super) struct Account {
     pub ledger: Arc<Ledger>,
-    /// Claimed and not appended yet.
+    /// Bytes that are claimed and not appended yet.
     credit: Cell<u64>,
-    /// Appended and not flushed yet.
+    /// Bytes that are appended and not flushed yet.
     unwritten: Cell<u64>,
-    /// Flushed and not settled yet.
+    /// Bytes that are flushed and not settled yet.
     flushed: Cell<u64>,
 }
 
@@ -135,7 +137,7 @@ impl Account {
         self.ledger.settle(self.flushed.take());
     }
 
-    /// Appended bytes will not be written.
+    /// Releases appended bytes that will never be flushed.
     pub fn discard(&self, bytes: u64) {
         self.ledger.release(self.take_unwritten(bytes));
     }

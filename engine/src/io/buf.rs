@@ -1,8 +1,8 @@
-//! Memory that may cross the seam: page-aligned regions that the disk reads into and writes from.
+//! Page-aligned buffers for direct I/O.
 //!
-//! Two shapes: [`AlignedBuf`] has one owner and is the destination of a direct read; [`SharedRegion`] is
-//! filled from its front by one shard while its filled part is already read by sends, segment writes and
-//! other shards. Everything above `crate::io` sees `Bytes`.
+//! There are two kinds. [`AlignedBuf`] has one owner and is the destination of a direct read.
+//! [`SharedRegion`] is filled from its front by one shard, while sends, segment writes and other shards
+//! already read its filled part. Everything above `crate::io` sees `Bytes`.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::cell::Cell;
@@ -20,13 +20,13 @@ thread_local! {
     static POOL: Arc<Pool> = Pool::new();
 }
 
-/// Has this thread's next memory brought ahead of need; see [`Pool::keep_ahead`].
+/// Enables prefaulting for this thread's buffer pool; see [`Pool::enable_prefault`].
 pub(super) fn keep_ahead() {
     POOL.with(|pool| pool.keep_ahead());
 }
 
-/// Gives some of the memory that this thread keeps for reuse, and does not need, back to the
-/// kernel; see [`Pool::trim`].
+/// Returns some of this thread's unused pooled memory to the kernel. With `is_idle`, recently used memory is
+/// returned too. See [`Pool::trim`].
 pub fn trim_recycled(rests: bool) {
     POOL.with(|pool| pool.trim(rests));
 }
@@ -35,12 +35,11 @@ pub fn trim_recycled(rests: bool) {
 struct Region {
     start: NonNull<u8>,
     bytes: usize,
-    /// Where it goes back to; the heap if nowhere.
+    /// The pool slot that the region is returned to. None if it was allocated from the heap.
     home: Option<Home>,
 }
 
-// SAFETY: a Region is plain memory with a unique owner; who may touch which bytes is
-// decided by its wrappers below.
+// SAFETY: a Region is plain memory with a unique owner. Its wrappers below control the access to its bytes.
 unsafe impl Send for Region {}
 // SAFETY: as above; shared access goes only through `SharedRegion`, which never hands out unfilled bytes.
 unsafe impl Sync for Region {}
@@ -62,8 +61,7 @@ impl Region {
         Region { start, bytes, home: None }
     }
 
-    /// As `zeroed`, but rounded up to a power of two and with whatever an earlier
-    /// user of the memory left in it.
+    /// Like `zeroed`, but rounded up to a power of two, and the memory may still hold an earlier user's bytes.
     fn recycled(bytes: usize) -> Region {
         let bytes = bytes.max(PAGE_BYTES).next_power_of_two();
         if bytes > REGION_BYTES_MAX {
@@ -103,13 +101,13 @@ impl AlignedBuf {
         AlignedBuf { region: Region::recycled(bytes) }
     }
 
-    /// Copies `bytes` to `at` past this core's caches, for memory that only the device reads next. The
-    /// lines of a buffer that was written to disk before sit in the caches of whoever moved them there
-    /// (in a virtual machine, another core): a store that first reads its line waits for that, one
-    /// that replaces it does not.
+    /// Copies `bytes` to `at` with non-temporal stores, which bypass the CPU caches. It is for memory that
+    /// only the device reads next. The cache lines of a buffer that was written to disk before are in the
+    /// cache of the core that transferred them (in a virtual machine, another core). An ordinary store waits
+    /// to fetch its line from there, and a non-temporal one does not.
     ///
     /// # Panics
-    /// If they do not fit.
+    /// If the bytes do not fit.
     pub fn stream(&mut self, at: usize, bytes: &[u8]) {
         super::stream::copy(&mut self[at..at + bytes.len()], bytes);
     }
@@ -149,8 +147,7 @@ impl std::fmt::Debug for AlignedBuf {
 
 /// A page-aligned region filled from the front by its one writer, and readable up to what was filled.
 ///
-/// Bytes below `filled()` never change again, so views of them may live on any
-/// shard for as long as they like.
+/// Bytes below `filled()` never change again, so views of them may live on any shard for any time.
 pub struct SharedRegion {
     region: Arc<Region>,
     filled: Cell<usize>,
@@ -190,7 +187,7 @@ impl SharedRegion {
     /// Appends `bytes` after letting `patch` change them in place, and returns where they start.
     ///
     /// # Panics
-    /// If they do not fit: the caller rolls to a new region first.
+    /// If the bytes do not fit. The caller has to start a new region first.
     pub fn append(&self, bytes: &[u8], patch: impl FnOnce(&mut [u8])) -> usize {
         let start = self.filled.get();
         assert!(bytes.len() <= self.capacity() - start, "append past the end of a region");

@@ -1,4 +1,4 @@
-//! Which real driver runs: the operator's choice, and what the kernel makes of it.
+//! Selects the real I/O driver, from the operator's setting and the kernel's capabilities.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::kernel::backend::Backend;
 use super::probe::{self, RingSupport};
 use super::{Capabilities, Driver, EpollDriver, StartError, UringDriver};
 
-/// The driver that is asked for.
+/// The I/O driver that the operator has configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DriverChoice {
     /// io_uring, or epoll where that is forbidden, missing or too old.
@@ -53,7 +53,7 @@ impl DriverChoice {
         }
     }
 
-    /// Asks the kernel.
+    /// Probes the kernel, and selects the driver.
     ///
     /// # Errors
     /// With `Uring`, if io_uring cannot be used. With `Auto`, only if the kernel has it but lacks the resources for a ring.
@@ -69,7 +69,7 @@ impl DriverChoice {
         }))
     }
 
-    /// A driver for the calling thread that knows of no log directory.
+    /// A driver for the calling thread, without any per-directory settings.
     ///
     /// # Errors
     /// As [`select`](Self::select) and [`SelectedDriver::open`].

@@ -1,4 +1,4 @@
-//! The contract between the reactor and the world: submit an operation, reap its completion.
+//! The interface between the reactor and the operating system: submit an operation, reap its completion.
 //!
 //! Rules every driver keeps:
 //! - Exactly one completion per submitted operation, also after `cancel` and also on error; a buffer that was
@@ -20,9 +20,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::{AlignedBuf, FileUsers, PathStatus, PinnedBuffers, RecordType, SharedFile, Symlink, TlsKey};
 
-/// Names one operation in flight; chosen by the reactor: a dense slab index (low 32 bits), which a driver may
-/// use to index storage of its own, and above it a generation of 31 bits. The highest bit is the driver's,
-/// for operations that it starts itself.
+/// Identifies an operation in flight. The reactor chooses it: the low 32 bits are a dense slab index, which a
+/// driver may use to index its own storage, and the next 31 bits are a generation. The highest bit is
+/// reserved for operations that the driver starts itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OpId(pub u64);
 
@@ -30,7 +30,7 @@ impl OpId {
     /// Generations count modulo this.
     pub const GENERATIONS: u32 = 1 << 31;
 
-    /// The id of slot `index` in its life number `generation` (below [`OpId::GENERATIONS`]).
+    /// The id of slot `index` in the given `generation` (below [`OpId::GENERATIONS`]).
     pub fn new(index: u32, generation: u32) -> OpId {
         debug_assert!(generation < OpId::GENERATIONS);
         OpId((u64::from(generation) << 32) | u64::from(index))
@@ -71,9 +71,11 @@ impl Monotonic {
     }
 }
 
-/// How a file is opened. Every file is opened read-write, close-on-exec, and through symbolic links.
+/// How a file is opened. Every file is opened close-on-exec and through symbolic links, and read-write except
+/// with `Buffered`.
 ///
-/// Creating never truncates a file that [others can see](FileUsers::is_shared): a new file takes its name atomically.
+/// Creating never truncates a file that [has another link or reader](FileUsers::is_shared): a new file
+/// replaces it atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
     /// Existing file, O_DIRECT: offsets, lengths and buffers are whole pages.
@@ -82,11 +84,11 @@ pub enum OpenMode {
     DirectCreate,
     /// Existing file through the page cache, read-only; for small cold files.
     Buffered,
-    /// Create or truncate through the page cache; for small cold files (they go to a
-    /// kernel worker, never the shard).
+    /// Create or truncate, through the page cache; for small, rarely used files. Their I/O runs on a kernel
+    /// worker, never on the shard's thread.
     BufferedCreate,
-    /// Existing file through the page cache, to be read and written: the kernel takes the bytes at once and writes them later.
-    /// In a kernel worker, too.
+    /// Existing file through the page cache, for reads and writes: the kernel accepts the bytes at once and
+    /// writes them back later. The I/O also runs on a kernel worker.
     WriteBehind,
 }
 
@@ -104,7 +106,7 @@ pub enum Op {
         path: PathBuf,
         mode: OpenMode,
     },
-    /// Completes with [`Outcome::Done`]; the file id is dead at submission.
+    /// Completes with [`Outcome::Done`]. The file id is invalid from the submission on.
     CloseFile {
         file: FileId,
     },
@@ -123,7 +125,7 @@ pub enum Op {
         data: Bytes,
         durable: bool,
     },
-    /// As a `Write` of both parts, one behind the other.
+    /// Like a `Write` of the concatenation of both parts.
     WriteBoth {
         file: FileId,
         offset: u64,
@@ -134,8 +136,8 @@ pub enum Op {
     Sync {
         file: FileId,
     },
-    /// Has the kernel write what it holds of a range in its memory; completes when the device has taken it. That is no
-    /// promise against power loss.
+    /// Starts the writeback of a range's dirty pages, and completes when the device has accepted them. They
+    /// may still be lost in a power loss.
     WriteBack {
         file: FileId,
         offset: u64,
@@ -185,8 +187,8 @@ pub enum Op {
         buf: BytesMut,
         max: usize,
     },
-    /// Sends a prefix of the concatenation of `data`; completes with [`Outcome::Count`].
-    /// `more`: more follows at once. `record`: what it is, where the kernel [encrypts](Driver::encrypt).
+    /// Sends a prefix of the concatenation of `data`; completes with [`Outcome::Count`]. `more` means that
+    /// further data follows at once. `record` is the TLS record type under [kernel TLS](Driver::encrypt).
     Send {
         socket: SocketId,
         data: Vec<Bytes>,
@@ -218,7 +220,7 @@ pub enum Buffer {
     Stream(BytesMut),
 }
 
-/// The end of one operation.
+/// The result of one operation, with its buffer.
 #[derive(Debug)]
 pub struct Completion {
     pub id: OpId,
@@ -229,9 +231,9 @@ pub struct Completion {
 /// How long a turn may wait for a completion when none is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Park {
-    /// Submit, reap what is there, return.
+    /// Submit, reap the available completions, and return without waiting.
     Poll,
-    /// Wait for a completion or the doorbell, at most until then.
+    /// Wait for a completion or the doorbell, at most until this deadline.
     Until(Monotonic),
     /// Wait for a completion or the doorbell.
     Forever,
@@ -242,14 +244,15 @@ pub trait Doorbell: Send + Sync {
     fn ring(&self);
 }
 
-/// A name in a directory. A symbolic link is described as its target, or as an empty file of unknown age if that is unreachable.
+/// A directory entry. A symbolic link is described as its target, or as an empty file of unknown age if that
+/// is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
     pub name: String,
     pub is_dir: bool,
     /// Size in bytes of a file; 0 for a directory.
     pub len: u64,
-    /// When it was last written, by the wall clock, milliseconds since 1970; 0 when that is not known.
+    /// The modification time in milliseconds since the Unix epoch; 0 if it is unknown.
     pub modified_ms: i64,
 }
 
@@ -266,7 +269,7 @@ pub struct ListenOptions {
 /// The result of a call that was started already. It may be polled with any waker, or dropped.
 pub type Query<T> = Pin<Box<dyn Future<Output = io::Result<T>>>>;
 
-/// One thread's way to the outside world. See the module for the rules.
+/// One thread's interface to files, sockets, clocks and random numbers. The module documentation has the rules.
 pub trait Driver {
     /// Starts an operation. Never blocks and never fails: an error is the operation's completion.
     fn submit(&self, id: OpId, op: Op);
@@ -281,23 +284,25 @@ pub trait Driver {
         false
     }
 
-    /// Starts a [`Send`](Op::Send) from the caller's memory. It completes when the socket has taken the bytes. However it ends, the
-    /// driver keeps `buffers` until the kernel reads them no more, and then [releases](PinnedBuffers::release) them.
+    /// Starts a zero-copy [`Send`](Op::Send). It completes when the socket has accepted the bytes. Whatever
+    /// the result, the driver keeps `buffers` until the kernel has stopped reading them, and then
+    /// [releases](PinnedBuffers::release) them.
     fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
         self.submit(id, buffers.into_plain_send(socket));
     }
 
-    /// Starts an operation that completes when the socket can take bytes, or has failed. It counts as a [`Send`](Op::Send).
+    /// Starts an operation that completes when the socket is writable, or has failed. It counts as a
+    /// [`Send`](Op::Send).
     fn submit_writable(&self, id: OpId, socket: SocketId) {
         self.submit(id, Op::Send { socket, data: Vec::new(), more: false, record: None });
     }
 
-    /// Whether the page cache has all of a range that is not empty. False if that is unknown. It neither blocks nor reads.
+    /// Whether all of a non-empty range is in the page cache. False if that is unknown. It neither blocks nor reads.
     fn is_cached(&self, _file: FileId, _range: Range<u64>) -> bool {
         false
     }
 
-    /// Another descriptor of a file that was not opened for direct I/O, for [`send_file`](Self::send_file).
+    /// Duplicates the descriptor of a file that was not opened for direct I/O, for [`send_file`](Self::send_file).
     ///
     /// # Errors
     /// As dup(2); `Unsupported` where sending from files is not safe.
@@ -305,8 +310,9 @@ pub trait Driver {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Gives the socket the pages of a prefix of the range, and returns its length. The range must be [cached](Self::is_cached), or
-    /// this waits for the disk. The socket reads the pages until the peer has them, so they must not be changed or zeroed.
+    /// Sends a prefix of the range with sendfile, and returns its length. The range must be
+    /// [cached](Self::is_cached), or this waits for the disk. The socket reads the pages until the peer has
+    /// received them, so they must not be changed or zeroed.
     ///
     /// # Errors
     /// As sendfile(2); `WouldBlock` if the socket is full.
@@ -324,42 +330,41 @@ pub trait Driver {
         Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())))
     }
 
-    /// Asks for an early end of an operation in flight; it still completes (as
-    /// cancelled, or as it would have).
+    /// Requests the cancellation of an operation in flight. It still completes, either as cancelled or with
+    /// its normal result.
     fn cancel(&self, id: OpId);
 
     /// Submits what is queued, waits as `park` allows, and appends what has completed to `completions`.
     ///
     /// # Errors
-    /// Only when the driver itself is broken; the shard cannot go on.
+    /// Only if the driver itself is broken. The shard cannot continue then.
     fn turn(&self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()>;
 
     fn now(&self) -> Monotonic;
 
-    /// How long this thread has been ready to run without getting a CPU, since it
-    /// began. Zero where nobody knows.
+    /// The total time that this thread has been runnable without getting a CPU. Zero if that is unknown.
     fn cpu_wait(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// How long this thread has had a CPU, or been ready to run without getting one. Zero where nobody knows.
+    /// The total time that this thread has been running or runnable. Zero if that is unknown.
     fn cpu_wanted(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether others wait for this thread's CPU who will soon be done with it.
+    /// Whether this thread's CPU is contended by other threads that run only briefly.
     fn is_crowded(&self) -> bool;
 
-    /// Lets them run first.
+    /// Lets other runnable threads on this CPU run first.
     fn yield_cpu(&self);
 
-    /// Yields the CPU if a buffered write is in flight, a few times for each: the thread that carries it out may be waiting for this core.
-    /// Returns whether it has yielded.
+    /// Yields the CPU if a buffered write is in flight, a few times per write, because the thread that
+    /// performs it may be waiting for this core. Returns whether it has yielded.
     fn yield_to_write(&self) -> bool {
         false
     }
 
-    /// Milliseconds since the Unix epoch, as record timestamps want them. May jump.
+    /// Milliseconds since the Unix epoch, as in record timestamps. May jump.
     fn wall_clock_ms(&self) -> i64;
 
     /// 64 random bits (from the seed in a simulation).
@@ -367,8 +372,8 @@ pub trait Driver {
 
     fn doorbell(&self) -> Arc<dyn Doorbell>;
 
-    /// Opens a listening TCP socket with SO_REUSEADDR. Blocking, at start only. Returns
-    /// the bound address (port 0).
+    /// Opens a listening TCP socket with SO_REUSEADDR. Blocking: for startup only. Also returns the bound
+    /// address, which has the actual port if `address` has port 0.
     ///
     /// # Errors
     /// As bind(2) and listen(2).
@@ -377,20 +382,22 @@ pub trait Driver {
     /// Closes a listener; an `Accept` in flight completes with an error.
     fn close_listener(&self, listener: ListenerId);
 
-    /// Forgets a socket that stays open, before another driver uses it or anything else closes it. No operation on it may be in flight.
+    /// Deregisters a socket that stays open, before another driver uses it or other code closes it. No
+    /// operation on it may be in flight.
     fn release_socket(&self, _socket: SocketId) {}
 
-    /// Asks the kernel to take over the TLS of a connection, which goes on as before until it has [keys](Self::encrypt).
-    /// Blocking but quick, as are the next two.
+    /// Prepares a connection for kernel TLS. Nothing changes until it has [keys](Self::encrypt). Blocking but
+    /// quick, like `encrypt` and `take_record`.
     ///
     /// # Errors
-    /// As setsockopt(2) with TCP_ULP: the kernel has no TLS, or the other side has ended the connection. It can still be used.
+    /// As setsockopt(2) with TCP_ULP: the kernel lacks TLS, or the peer has closed the connection. The socket
+    /// stays usable.
     fn offer_tls(&self, _socket: SocketId) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Has the kernel encrypt what is sent from now on, and decrypt what comes, on a connection that it was offered. A `Recv` ends with
-    /// EIO where a record of another type than [`RecordType::DATA`] is next.
+    /// Turns on kernel TLS in both directions, after `offer_tls`. A `Recv` then fails with EIO if the next
+    /// record's type is not [`RecordType::DATA`].
     ///
     /// # Errors
     /// As setsockopt(2) with TLS_TX and TLS_RX; the connection is of no use afterwards.
@@ -398,7 +405,7 @@ pub trait Driver {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Takes the record that a `Recv` ended before, or several of its type.
+    /// Reads the TLS control record that made a `Recv` fail with EIO, or several records of that type.
     ///
     /// # Errors
     /// As recvmsg(2); `WouldBlock` if nothing is there.
@@ -412,7 +419,7 @@ pub trait Driver {
     /// As readdir(3).
     fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// As [`list_dir`](Self::list_dir), without blocking this thread.
+    /// Like [`list_dir`](Self::list_dir), without blocking this thread.
     fn query_dir(&self, path: &Path) -> Query<Vec<DirEntry>> {
         Box::pin(std::future::ready(self.list_dir(path)))
     }
@@ -425,7 +432,7 @@ pub trait Driver {
         Ok(Vec::new())
     }
 
-    /// What a path leads to. Blocking, but answered from the inode.
+    /// The status of a path, after following symbolic links. Blocking, but it only reads the inode.
     ///
     /// # Errors
     /// As stat(2).
@@ -433,7 +440,7 @@ pub trait Driver {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Who else can see a file. Blocking, but answered from the inode.
+    /// A file's hard links, and whether it is open elsewhere. Blocking, but it only reads the inode.
     ///
     /// # Errors
     /// As fstat(2).
@@ -441,30 +448,31 @@ pub trait Driver {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Size of a file in bytes. Blocking, but answered from the inode.
+    /// Size of a file in bytes. Blocking, but it only reads the inode.
     ///
     /// # Errors
     /// As fstat(2).
     fn file_len(&self, file: FileId) -> io::Result<u64>;
 
-    /// Maps the first `len` bytes of a file, all of them allocated, for [`store`](Self::store); until it is closed.
+    /// Maps the first `len` bytes of a file for [`store`](Self::store), until the file is closed. They must
+    /// all be allocated.
     ///
     /// # Errors
-    /// As mmap(2); `Unsupported` on a file system that may have no room for a store although the file has it.
+    /// As mmap(2); `Unsupported` on a file system on which a store to allocated blocks can still run out of space.
     fn map(&self, file: FileId, len: u64) -> io::Result<()>;
 
-    /// Copies bytes into the pages of a mapped file, at once and without a system call. They are there for whoever reads
-    /// the file, and outlive the process. The kernel writes them when it likes, in any order: for stable storage, as
-    /// for any write that was not synced, it takes a `Sync`.
+    /// Copies bytes into the pages of a mapped file, without a system call. Readers of the file see them at
+    /// once, and they survive a process crash. The kernel writes them back at any time and in any order, so
+    /// they are durable only after a `Sync`.
     ///
-    /// Not for a shard's thread: on a frozen file system the thread waits in a page fault, and on one that has failed the process
-    /// ends with SIGBUS.
+    /// Do not call it on a shard's thread: on a frozen file system the thread waits in a page fault, and on
+    /// one that has failed the process ends with SIGBUS.
     ///
     /// # Errors
-    /// When the machine is down: a simulated one stops between two stores, or within one.
+    /// Only in a simulation, if the machine has crashed before or during the store.
     ///
     /// # Panics
-    /// If they do not lie within what was mapped.
+    /// If the bytes do not lie within the mapping.
     fn store(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Free and total bytes of the file system that holds `path`. Blocking: for start and recovery only.
@@ -473,7 +481,7 @@ pub trait Driver {
     /// As statvfs(3).
     fn disk_space(&self, path: &Path) -> io::Result<(u64, u64)>;
 
-    /// As [`disk_space`](Self::disk_space), without blocking this thread.
+    /// Like [`disk_space`](Self::disk_space), without blocking this thread.
     fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
         Box::pin(std::future::ready(self.disk_space(path)))
     }
@@ -481,7 +489,7 @@ pub trait Driver {
     /// How many files and sockets the process may have open.
     fn open_files_max(&self) -> usize;
 
-    /// Memory that the process may still take, bytes; more than anybody has where nobody knows. Blocking but
-    /// quick: for what is unusually large.
+    /// The memory that the process can still allocate, bytes; a huge value if that is unknown. Blocking but
+    /// quick: call it only before unusually large allocations.
     fn memory_available(&self) -> u64;
 }

@@ -1,13 +1,12 @@
-//! The memory of the process: its limit, and how much it may still take. Both are the machine's, or less where a control group
-//! allows less.
+//! The process's memory limit and available memory. Both are the machine's, or lower if a control group allows less.
 //!
-//! Each answer reads a few small files of the kernel, so ask at startup or before an unusually large allocation.
+//! Each call reads a few small kernel files, so call these only at startup or before an unusually large allocation.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-/// One version of control groups: where its hierarchy for memory is mounted, what a line of /proc/self/cgroup has in front of
-/// the group there, and the files of a group: its limit, what it uses, and what of that.
+/// Describes one version of control groups: the mount point of its memory hierarchy, a parser for this
+/// process's line in /proc/self/cgroup, and a group's files for its limit, usage and statistics.
 struct Version {
     mount: &'static str,
     own: fn(&str) -> Option<&str>,
@@ -30,7 +29,7 @@ const VERSIONS: [Version; 2] = [
     },
 ];
 
-/// What the process may still take. Bytes; `u64::MAX` where it is not known.
+/// The memory that the process can still allocate, bytes; `u64::MAX` if it is unknown.
 pub(crate) fn available_bytes() -> u64 {
     lowest("MemAvailable:", Version::available_bytes)
 }
@@ -52,13 +51,13 @@ fn lowest(machine_field: &str, of_group: fn(&Version, &Path) -> Option<u64>) -> 
 }
 
 impl Version {
-    /// The directories of this process's group and of those above it.
+    /// The directories of this process's control group and of its ancestors.
     fn groups(&self, own: &str) -> Vec<PathBuf> {
         let group = Path::new(self.mount).join(own.lines().find_map(self.own).unwrap_or_default());
         group.ancestors().take_while(|group| group.starts_with(self.mount)).map(Path::to_path_buf).collect()
     }
 
-    /// None for a group without a limit, as in the next.
+    /// A control group's memory limit. None if it has no limit.
     fn limit_bytes(&self, group: &Path) -> Option<u64> {
         read_to_string(group.join(self.files[0])).ok()?.trim().parse().ok()
     }
@@ -69,13 +68,14 @@ impl Version {
     }
 }
 
-/// A line of /proc/meminfo, in bytes.
+/// The value of a field of /proc/meminfo, in bytes.
 fn field(meminfo: &str, name: &str) -> Option<u64> {
     let kib = meminfo.lines().find_map(|line| line.strip_prefix(name)?.trim().strip_suffix(" kB"));
     kib?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// None for a group without a bound. What it holds of files that were not used lately makes room when it is asked to.
+/// The memory that a control group can still allocate. None if it has no limit. Inactive file pages count as
+/// available, because the kernel can reclaim them.
 fn of_group(max: &str, current: &str, stat: &str, idle: &str) -> Option<u64> {
     let idle = stat.lines().find_map(|line| line.strip_prefix(idle)?.trim().parse::<u64>().ok());
     let used = current.trim().parse::<u64>().ok()?.saturating_sub(idle.unwrap_or(0));
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_kernel_says_is_understood() {
+    fn meminfo_and_cgroup_files_are_parsed() {
         assert_eq!(field("MemTotal:  8 kB\nMemAvailable:    3 kB\n", "MemAvailable:"), Some(3072));
         assert_eq!(field("MemTotal:  8 kB\n", "MemAvailable:"), None);
         assert_eq!(of_group("1000\n", "700\n", "anon 5\ninactive_file 200\n", "inactive_file "), Some(500));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_some() {
+    fn available_memory_is_positive_and_within_the_limit() {
         assert!((1..=memory_limit_bytes()).contains(&available_bytes()));
     }
 }

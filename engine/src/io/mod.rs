@@ -1,9 +1,9 @@
-//! The one I/O seam: everything the engine and the server do to the outside world goes through [`Driver`].
+//! The I/O layer: all I/O of the engine and the server goes through [`Driver`].
 //!
-//! `UringDriver` and `EpollDriver` are the real ones, and [`DriverChoice`] selects between them. `SimDriver` is deterministic,
-//! with virtual time and a disk that forgets what was not synced.
-//! Code above this module reaches clock, random numbers, files and sockets only through
-//! the seam, so that one u64 seed replays a whole run. All `unsafe` of engine and server is in here.
+//! `UringDriver` and `EpollDriver` are the real drivers, and [`DriverChoice`] selects between them.
+//! `SimDriver` is deterministic, with virtual time and a disk that loses unsynced data. Code above this
+//! module reaches clocks, random numbers, files and sockets only through the driver, so that one u64 seed
+//! replays a whole run. All `unsafe` code of engine and server is in this module.
 
 mod buf;
 mod choice;

@@ -11,7 +11,7 @@ use std::path::Path;
 pub fn is_private_name(name: &OsStr) -> bool {
     let own = ["thalweg-journal.", "thalweg-rest.", "thalweg-held.", "thalweg-checkpoint"];
     let name = name.as_bytes();
-    // A topic may be called like one of the engine's files, but its directory ends in `-PARTITION`.
+    // A topic's name may start like one of the engine's files, but its directory ends in `-PARTITION`.
     let is_own =
         |prefix: &&str| name.strip_prefix(prefix.as_bytes()).is_some_and(|rest| !rest.contains(&b'-'));
     own.iter().any(is_own)
@@ -21,7 +21,7 @@ pub fn is_private_name(name: &OsStr) -> bool {
 
 const METADATA: &[u8] = b"__cluster_metadata-0";
 
-/// The permissions with which `path` is created, where others would get `usual`.
+/// The permissions for a new file at `path`: `usual`, restricted to the owner if the path is private.
 pub(crate) fn mode(path: &Path, usual: u32) -> u32 {
     let mut names = path.iter().rev().take(2);
     if names.any(is_private_name) { usual & 0o700 } else { usual }

@@ -16,21 +16,21 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use super::uring::RingMode;
 use super::{AlignedBuf, PAGE_BYTES};
 
-/// Asks the kernel, the limits and the file systems.
+/// Probes the kernel, the resource limits and the file systems.
 pub struct Probe;
 
-/// What there is.
+/// The results of the startup probe.
 #[derive(Clone, Debug)]
 pub struct Capabilities {
-    /// The ring truncates files itself (Linux 6.9); else a thread does.
+    /// Whether io_uring can truncate files (Linux 6.9). Otherwise a thread does.
     pub ring_truncates: bool,
     /// The limit on open files, after raising it as far as allowed.
     pub open_files_max: u64,
-    /// A sentence for each thing that is missing and was replaced; to be logged once.
+    /// A warning for each missing capability and its fallback, to be logged once.
     pub notes: Vec<String>,
     /// Directories that cannot be written to, and why.
     pub failed_dirs: Vec<(PathBuf, String)>,
-    /// Directories whose file systems take direct writes, but not of single pages: their files are opened
+    /// Directories whose file systems support direct writes, but not of single pages. Their files are opened
     /// without O_DIRECT.
     pub buffered_dirs: Vec<PathBuf>,
 }
@@ -64,7 +64,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// The error, and the way around it.
+    /// The error message, with the hint to use epoll instead.
     pub fn with_alternative(&self) -> String {
         format!("{self}. Alternatively, set io.driver=epoll to run without io_uring")
     }
@@ -94,13 +94,14 @@ impl Probe {
     /// [`DriverChoice`](super::DriverChoice) does the same for either driver.
     ///
     /// # Errors
-    /// If io_uring cannot be used here. A directory that cannot be written to is no such reason.
+    /// If io_uring cannot be used here. A directory that cannot be written to is not an error, but is listed
+    /// in the result.
     pub fn run(dirs: &[impl AsRef<Path>]) -> Result<Capabilities, StartError> {
         Ok(machine(Some(ring()?), dirs))
     }
 }
 
-/// `ring`: None if the engine does not run on io_uring.
+/// Probes the limits and the directories. `ring` is None if the engine does not run on io_uring.
 pub(super) fn machine(ring: Option<RingSupport>, dirs: &[impl AsRef<Path>]) -> Capabilities {
     let mut notes = ring.map(RingSupport::notes).unwrap_or_default();
     let open_files_max = raise_open_files(&mut notes);
@@ -120,7 +121,7 @@ pub(super) fn machine(ring: Option<RingSupport>, dirs: &[impl AsRef<Path>]) -> C
     Capabilities { ring_truncates, open_files_max, notes, failed_dirs, buffered_dirs }
 }
 
-/// What this kernel's io_uring has beyond the necessary.
+/// The optional io_uring features of this kernel.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RingSupport {
     mode: RingMode,
@@ -142,7 +143,8 @@ pub(super) fn ring() -> Result<RingSupport, StartError> {
 }
 
 impl RingSupport {
-    /// Receives use a flag of Linux 5.19 that cannot be probed. That version also added the cooperative mode.
+    /// Rejects kernels before Linux 5.19. Receives use a flag of that version which cannot be probed, so this
+    /// checks for its cooperative mode instead.
     pub(super) fn unless_outdated(self) -> Result<RingSupport, StartError> {
         if self.mode == RingMode::Plain {
             let missing = "the setup flag IORING_SETUP_COOP_TASKRUN".into();
@@ -181,10 +183,11 @@ fn check_features(ring: &IoUring) -> Result<(), StartError> {
     Err(StartError::TooOld { missing: missing.into(), release: release() })
 }
 
-/// `disabled`: the value of kernel.io_uring_disabled, if there is one. `filtered`: seccomp decides on this process's system calls.
+/// Determines why io_uring was refused. `disabled` is the value of kernel.io_uring_disabled, if it exists,
+/// and `filtered` says whether the process has a seccomp filter.
 fn explain_refusal(error: io::Error, disabled: Option<u32>, filtered: bool) -> StartError {
     match error.raw_os_error() {
-        // Podman's profile has the kernel deny that it knows the call.
+        // Podman's seccomp profile returns ENOSYS for forbidden calls.
         Some(libc::ENOSYS) if filtered => StartError::Forbidden,
         Some(libc::EPERM | libc::EACCES) => match disabled {
             Some(value) if value > 0 => StartError::SwitchedOff(value),
@@ -199,7 +202,8 @@ fn explain_refusal(error: io::Error, disabled: Option<u32>, filtered: bool) -> S
     }
 }
 
-/// What setting up a ring failed with, together with what mends it: the probe's small ring may have fitted where this one does not.
+/// Adds the remedy to an error from setting up a ring. The probe's small ring may have fitted in the locked
+/// memory limit although this one does not.
 pub(super) fn with_remedy(error: io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(libc::ENOMEM) => io::Error::other(StartError::NoMemory(error).with_alternative()),
@@ -211,7 +215,7 @@ fn io_uring_disabled() -> Option<u32> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?.trim().parse().ok()
 }
 
-/// Whether a seccomp filter is in force (proc(5), `Seccomp` of /proc/PID/status).
+/// Whether a seccomp filter is active (proc(5), `Seccomp` of /proc/PID/status).
 fn is_filtered() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     status.lines().filter_map(|line| line.strip_prefix("Seccomp:")).any(|mode| mode.trim() == "2")
@@ -224,7 +228,7 @@ fn release() -> String {
     }
 }
 
-/// Below this, descriptors for segments and connections run short soon.
+/// Below this open file limit, segments and connections soon run out of descriptors.
 const OPEN_FILES_COMFORTABLE: u64 = 10_000;
 
 fn raise_open_files(notes: &mut Vec<String>) -> u64 {
@@ -255,28 +259,28 @@ fn raise_open_files(notes: &mut Vec<String>) -> u64 {
 
 const PROBE_FILE: &str = ".thalweg-probe";
 
-/// Largest block that a direct write is tried with, bytes: no disk has larger ones.
+/// Largest block that the probe tries a direct write with, bytes. No disk has larger logical blocks.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
 
-/// What a directory's file system makes of O_DIRECT.
+/// How a directory's file system supports O_DIRECT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum DirectWrites {
-    /// It takes single pages.
+    /// Direct writes of single pages work.
     Pages,
-    /// It takes no less than so many bytes: the disk's logical blocks are larger than a page.
+    /// Direct writes need at least this many bytes, because the disk's logical blocks are larger than a page.
     Blocks(usize),
-    /// It has none, and says so when a file is opened.
+    /// Opening a file with O_DIRECT fails.
     Absent,
 }
 
 impl DirectWrites {
-    /// Found out by trying: the kernel tells (statx(2), STATX_DIOALIGN) only since Linux 6.1, and not of every
-    /// file system.
+    /// Probes with test writes, because statx(2) reports STATX_DIOALIGN only since Linux 6.1, and not for
+    /// every file system.
     fn of(dir: &Path) -> io::Result<DirectWrites> {
         let path = dir.join(PROBE_FILE);
         let tried = DirectWrites::tried_with(&path);
         match std::fs::remove_file(&path) {
-            // A disk may be too full even for its name.
+            // NotFound is fine: a full disk may have had no space to create the probe file.
             Err(error) if error.kind() != io::ErrorKind::NotFound => tried.and(Err(error)),
             _ => tried,
         }
@@ -304,7 +308,7 @@ impl DirectWrites {
         Ok(if bytes == PAGE_BYTES { DirectWrites::Pages } else { DirectWrites::Blocks(bytes) })
     }
 
-    /// What the operator should know of it.
+    /// The warning for the operator, if direct writes of single pages do not work.
     fn note(self, dir: &Path) -> Option<String> {
         let what = match self {
             DirectWrites::Pages => return None,
@@ -336,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_fit_or_says_why() {
+    fn the_probe_succeeds_on_this_machine_and_leaves_no_file() {
         let dir = tempfile::tempdir().unwrap();
         let found = DriverChoice::Auto.select().unwrap().probe(&[dir.path()]);
         assert!(found.open_files_max > 0 && found.failed_dirs.is_empty());
@@ -344,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_their_remedy() {
+    fn io_uring_setup_errors_name_their_remedy() {
         let explained = |number, disabled, filtered| {
             explain_refusal(io::Error::from_raw_os_error(number), disabled, filtered).to_string()
         };
@@ -358,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_system_makes_of_direct_writes_is_said() {
+    fn missing_support_for_direct_writes_gives_a_warning() {
         let note = |writes: DirectWrites| writes.note(Path::new("/data")).unwrap_or_default();
         assert_eq!(note(DirectWrites::Pages), "");
         assert!(note(DirectWrites::Absent).contains("/data does not support O_DIRECT"));
@@ -369,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_there_is_named() {
+    fn a_missing_directory_is_reported_as_failed() {
         let found = DriverChoice::Epoll.select().unwrap().probe(&["/nonexistent/thalweg"]);
         let [(dir, _)] = &found.failed_dirs[..] else { panic!("{:?}", found.failed_dirs) };
         assert_eq!(dir, Path::new("/nonexistent/thalweg"));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::FileId;
 
-/// See the module. The file stays open until the last clone is dropped, on any thread, and counts as
-/// [open elsewhere](super::FileUsers::is_open_elsewhere) for its other descriptors.
+/// A descriptor for sendfile that all shards can use. The file stays open until the last clone is dropped, on
+/// any thread, and counts as [open elsewhere](super::FileUsers::is_open_elsewhere) for its other descriptors.
 #[derive(Clone, Debug)]
 pub struct SharedFile {
     id: FileId,
@@ -19,7 +19,8 @@ impl SharedFile {
         SharedFile { id, _descriptor: descriptor }
     }
 
-    /// For [`Driver::is_cached`](super::Driver::is_cached) of any driver. It cannot be used in an [`Op`](super::Op).
+    /// The file's id, for [`Driver::is_cached`](super::Driver::is_cached) of any driver. It cannot be used in
+    /// an [`Op`](super::Op).
     pub fn id(&self) -> FileId {
         self.id
     }

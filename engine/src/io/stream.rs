@@ -1,9 +1,9 @@
-//! Copying past the caches, with the stores that x86-64 has for it. Elsewhere an ordinary copy.
+//! Copies with x86-64's non-temporal stores, which bypass the CPU caches. Other architectures use an ordinary copy.
 
 /// Shorter copies are ordinary ones: the fence at the end would cost more than the stores save.
 const STREAMED_BYTES_MIN: usize = 4 << 10;
 
-/// Copies `source` to `target`, which are of the same length; long ones past this core's caches.
+/// Copies `source` to `target`, which must have the same length. A long copy bypasses the CPU caches.
 ///
 /// # Panics
 /// If the lengths differ.
@@ -33,7 +33,7 @@ fn stream(target: &mut [u8], source: &[u8]) {
             unsafe { _mm_stream_si128(to.add(part), _mm_loadu_si128(from.add(part))) };
         }
     }
-    // Streamed stores are ordered with nothing else: whoever is told of the buffer next must see them.
+    // Non-temporal stores are weakly ordered, so a fence makes them visible to the buffer's next user.
     // SAFETY: SSE belongs to every x86-64.
     unsafe { _mm_sfence() };
     target[copied..].copy_from_slice(&source[copied..]);
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_arrives_wherever_the_copy_begins_and_ends() {
+    fn a_copy_is_correct_for_every_alignment_and_length() {
         let source: Vec<u8> = (0..3 * STREAMED_BYTES_MIN).map(|n| (n * 7 % 251) as u8).collect();
         for start in 0..70 {
             for length in [0, 1, 63, STREAMED_BYTES_MIN - 1, STREAMED_BYTES_MIN, STREAMED_BYTES_MIN + 65] {

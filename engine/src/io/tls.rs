@@ -1,8 +1,8 @@
-//! TLS in the kernel (kTLS): which ciphers it has, and what it is given to go on with a connection.
+//! Kernel TLS (kTLS): which ciphers the kernel supports, and the key material that it needs to take over a connection.
 //!
-//! A connection is [offered](super::Driver::offer_tls) first, which changes nothing for it. Once it has
-//! [keys](super::Driver::encrypt), what is sent leaves in encrypted records, and what is received has been taken out of them. The
-//! kernel does not shake hands, and leaves all records but those with application data to its user.
+//! A connection is first [prepared](super::Driver::offer_tls), which changes nothing yet. Once it has
+//! [keys](super::Driver::encrypt), the kernel encrypts sent data and decrypts received data. It does not
+//! perform the handshake, and leaves all records other than application data to the caller.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -25,21 +25,21 @@ pub enum TlsCipher {
     Chacha20Poly1305,
 }
 
-/// How one direction of a connection goes on.
+/// The key material and record sequence number for one direction of a connection.
 #[derive(Clone)]
 pub struct TlsKey {
     pub version: TlsVersion,
     pub cipher: TlsCipher,
     /// 16 bytes for AES-128, 32 for the others.
     pub key: Vec<u8>,
-    /// With AES in TLS 1.2 the nonce of the next record, from which the kernel counts on. Otherwise what the number of each record is
-    /// combined with.
+    /// With AES in TLS 1.2, the nonce of the next record, which the kernel increments. Otherwise the IV that
+    /// is combined with each record's sequence number.
     pub nonce: [u8; 12],
-    /// The number of the next record.
+    /// The sequence number of the next record.
     pub sequence: u64,
 }
 
-/// What a record is about, as the records say it (RFC 8446, section 5.1).
+/// The content type of a TLS record (RFC 8446, section 5.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordType(pub u8);
 
@@ -59,12 +59,13 @@ impl TlsCipher {
     }
 }
 
-/// With what this kernel encrypts and decrypts.
+/// The TLS versions and ciphers that this kernel supports.
 #[derive(Debug, Default)]
 pub struct KernelTls(Vec<(TlsVersion, TlsCipher)>);
 
 impl KernelTls {
-    /// Tries it out. Blocking, at start only: the kernel may have to load modules, which takes many milliseconds.
+    /// Probes the kernel. Blocking: for startup only, because the kernel may have to load modules, which
+    /// takes many milliseconds.
     pub fn ask() -> KernelTls {
         let ciphers = [TlsCipher::Aes128Gcm, TlsCipher::Aes256Gcm, TlsCipher::Chacha20Poly1305];
         let versions = [TlsVersion::Tls12, TlsVersion::Tls13];
@@ -72,19 +73,19 @@ impl KernelTls {
         KernelTls(all.filter(|(version, cipher)| try_out(*version, *cipher).is_ok()).collect())
     }
 
-    /// Whether it has these.
+    /// Whether the kernel supports this version with this cipher.
     pub fn has(&self, version: TlsVersion, cipher: TlsCipher) -> bool {
         self.0.contains(&(version, cipher))
     }
 
-    /// Whether it has nothing at all.
+    /// Whether the kernel supports no cipher at all.
     pub fn is_absent(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// With a connection from here to here: which ciphers there are says only the call that sets a key, and a connection whose keys are
-/// refused is lost.
+/// Probes a cipher on a loopback connection. Only setting a key reveals whether it is supported, and a
+/// connection whose key is refused is unusable.
 fn try_out(version: TlsVersion, cipher: TlsCipher) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let socket = TcpStream::connect(listener.local_addr()?)?;
@@ -101,12 +102,12 @@ pub(super) fn offer(socket: &impl AsFd) -> io::Result<()> {
 /// See [`Driver::encrypt`](super::Driver::encrypt).
 pub(super) fn encrypt(socket: &impl AsFd, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
     setsockopt(socket, TcpTlsTx, &sends.as_kernel_has_it()?)?;
-    // TLS_RX_EXPECT_NO_PAD would save a copy, and have what Java sends decrypted twice: its records are padded.
+    // TLS_RX_EXPECT_NO_PAD would save a copy, but Java pads its records, which would then be decrypted twice.
     Ok(setsockopt(socket, TcpTlsRx, &receives.as_kernel_has_it()?)?)
 }
 
 impl TlsKey {
-    /// See linux/tls.h.
+    /// The key in the kernel's format; see linux/tls.h.
     fn as_kernel_has_it(&self) -> io::Result<TlsCryptoInfo> {
         let version = match self.version {
             TlsVersion::Tls12 => libc::TLS_1_2_VERSION,

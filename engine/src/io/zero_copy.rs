@@ -1,4 +1,4 @@
-//! Zero-copy sends: which bytes qualify, and who holds their memory until the kernel releases it.
+//! Zero-copy sends: which responses qualify, and how their memory is held until the kernel releases it.
 //!
 //! The kernel reads the pages of such a send until the peer has acknowledged them, long after the send has completed. Meanwhile
 //! the driver keeps a [`PinnedBuffers`], so the memory cannot return to a pool, and nothing writes to the memory of a live `Bytes`.
@@ -29,11 +29,11 @@ pub struct ZeroCopyStats {
     pub pinned_bytes: usize,
     /// Connections that went back to plain sends because the kernel copied anyway.
     pub copied_connections: u64,
-    /// Connections that did so because the kernel refused a send.
+    /// Connections that went back to plain sends because the kernel refused a zero-copy send.
     pub refused_connections: u64,
-    /// Connections that did so for a while, at least once, because the kernel lacked memory.
+    /// Connections that paused zero-copy sends at least once because the kernel lacked memory.
     pub paused_connections: u64,
-    /// What counts toward [`ZERO_COPY_PINNED_BYTES_MAX`].
+    /// The bytes that count toward [`ZERO_COPY_PINNED_BYTES_MAX`].
     charged_bytes: usize,
 }
 
@@ -94,12 +94,14 @@ impl ZeroCopyConnection {
     /// # Errors
     /// `error`, if it concerns the connection itself.
     pub fn fall_back_after(&self, error: io::Error) -> io::Result<()> {
-        // The locked memory limit (since Linux 6.15) and net.core.optmem_max, which free up as peers acknowledge.
+        // These errors come from the locked memory limit (since Linux 6.15) and net.core.optmem_max, and
+        // clear as peers acknowledge.
         if matches!(error.raw_os_error(), Some(libc::ENOMEM | libc::ENOBUFS)) {
             self.pause();
             return Ok(());
         }
-        // A kernel without usage reports, a socket that cannot do it, and pages that cannot be pinned.
+        // These errors mean a kernel without usage reports, a socket without zero-copy support, and pages
+        // that cannot be pinned.
         let refusals = [libc::EINVAL, libc::EOPNOTSUPP, libc::EFAULT];
         if !error.raw_os_error().is_some_and(|code| refusals.contains(&code)) {
             return Err(error);
@@ -141,7 +143,7 @@ fn prefix(data: &[Bytes]) -> Vec<Bytes> {
 }
 
 impl PinnedBuffers {
-    /// What is to be sent, in order.
+    /// The buffers to send, in order.
     pub fn parts(&self) -> &[Bytes] {
         &self.parts
     }
@@ -151,7 +153,8 @@ impl PinnedBuffers {
         Op::Send { socket, data: std::mem::take(&mut self.parts), more: false, record: None }
     }
 
-    /// The kernel reads the memory no more. It has taken `sent_bytes` of it, and `was_copied` if it made a copy of any.
+    /// Releases the memory once the kernel has stopped reading it. It has sent `sent_bytes`, and `was_copied`
+    /// says whether it copied any of them.
     pub fn release(self, sent_bytes: usize, was_copied: bool) {
         if !was_copied {
             self.connection.update(|stats| stats.sent_bytes += sent_bytes as u64);

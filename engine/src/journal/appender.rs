@@ -1,4 +1,4 @@
-//! The appending end of a journal: batches queue here for the next commit, and their appenders wait for it.
+//! The append side of a journal: batches are queued here for the next commit, and their callers wait for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,20 +19,20 @@ use crate::id::ShardId;
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit};
 
-/// What a journal is made of.
+/// The settings of one journal.
 pub struct JournalSettings {
     pub dir: PathBuf,
-    /// Random per directory; see `commit`.
+    /// The journal id, which is random per log directory; see `commit`.
     pub journal: Uuid,
     pub shard: ShardId,
     pub lane: Lane,
     pub generation: u64,
     pub bytes_max: u64,
-    /// Told when half of the journal is in use, or, in the cached lane, when a commit waits for a place.
+    /// Notified when half of the journal is in use or, in the cached lane, when a commit waits for space.
     pub checkpoint_wanted: Notify,
-    /// Of the directory: growth leaves its reserve alone.
+    /// The free space of the log directory. The journal's growth does not use its reserve.
     pub room: Rc<DiskRoom>,
-    /// Of the directory; set with this journal's first failure.
+    /// The log directory's failure flag, which is set when this journal first fails.
     pub has_failed: FailedMark,
 }
 
@@ -44,9 +44,9 @@ pub(crate) enum FirstFile {
     Deferred,
 }
 
-/// Where an entry went.
+/// The commit that a submitted entry has joined.
 pub struct Submitted {
-    /// Sequence of the commit that carries it.
+    /// Sequence of the commit that contains the entry.
     pub sequence: u64,
     pub ticket: CommitTicket,
 }
@@ -63,7 +63,7 @@ pub struct Journal {
     /// Commits that are being written.
     pub(super) in_flight: Cell<usize>,
     pub(super) failure: RefCell<Option<IoFailure>>,
-    /// The next commit has had no place, or no room on the disk, for long: nothing more is taken on until it has.
+    /// Set while the next commit has waited too long for journal or disk space. New appends are rejected meanwhile.
     pub(super) stuck: RefCell<Option<IoFailure>>,
     pub(super) closing: Cell<bool>,
     pub(super) work: Notify,
@@ -134,8 +134,8 @@ impl Journal {
         self.settings.lane
     }
 
-    /// Queues a stamped batch for the next commit. Never waits: what it submits was `admitted` before, and
-    /// gives that room back when the commit has ended.
+    /// Queues a batch, whose offsets are assigned, for the next commit. It never waits: the caller has
+    /// already acquired the permit `admitted`, which is released when the commit ends.
     pub fn submit(
         &self,
         entry: Entry,
@@ -163,9 +163,9 @@ impl Journal {
         Group::new(sequence)
     }
 
-    /// Whether the next commit is worth its write: at once when none is being written, beside others only
-    /// with enough in it, since each write costs the device and this core about the same. The page cache takes one write to a
-    /// file at a time.
+    /// Whether the next commit may start. It may if none is in flight, and otherwise only if it is large
+    /// enough, since each write costs the device and this core about the same. The cached lane has one commit
+    /// in flight, because the kernel serializes buffered writes to a file.
     pub(super) fn may_start(&self) -> bool {
         let in_flight = self.in_flight.get();
         let queue = self.queue.borrow();
@@ -181,13 +181,13 @@ impl Journal {
         self.failure.borrow().clone()
     }
 
-    /// Why the next commit has had no place for longer than clients wait, if so. What
-    /// is queued is still to come.
+    /// The cause, if the next commit has waited for space for longer than its timeout. Queued commits are
+    /// still written later.
     pub fn stuck(&self) -> Option<IoFailure> {
         self.stuck.borrow().clone()
     }
 
-    /// A commit has failed: nothing is acknowledged any more.
+    /// Records that a commit has failed. Nothing is acknowledged after that.
     pub(super) fn fail(&self, failure: &IoFailure) {
         self.settings.has_failed.note();
         if self.failure.borrow_mut().replace(failure.clone()).is_none() {
@@ -200,7 +200,7 @@ impl Journal {
         }
     }
 
-    /// Stops acknowledging, as a failed commit does: for a failed sync elsewhere in the directory.
+    /// Stops acknowledging, as after a failed commit. It is called when another sync in the log directory fails.
     pub fn fence(&self, failure: &IoFailure) {
         self.failure.borrow_mut().get_or_insert_with(|| failure.clone());
         self.work.notify_all();
@@ -220,12 +220,12 @@ impl Journal {
         self.settings.generation
     }
 
-    /// So much is in use that its oldest part should be in segments now.
+    /// Whether the journal is full enough that its oldest records should be flushed to segments now.
     pub fn is_pressed(&self) -> bool {
         self.space.is_pressed()
     }
 
-    /// So much is in use that appends would soon have to wait.
+    /// Whether the journal is so full that appends would soon have to wait.
     pub fn is_short(&self) -> bool {
         self.space.is_short()
     }
@@ -235,17 +235,18 @@ impl Journal {
         self.space.committed_bytes()
     }
 
-    /// The last commit in the oldest full file; None unless one is needed.
+    /// The sequence of the last commit in the oldest full file; None if no full file has needed commits.
     pub fn oldest_full(&self) -> Option<u64> {
         self.space.oldest_full()
     }
 
-    /// Removes a file that nothing is in, for its room. Returns whether there was one.
+    /// Deletes an unused journal file to free disk space. Returns whether there was one.
     pub async fn give_back(&self) -> bool {
         self.space.give_back().await
     }
 
-    /// So many logs have to write so many bytes that the oldest file of a cached journal is free.
+    /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file of a cached journal.
+    /// Small flushes make it grow.
     pub fn gathered(&self, logs: usize, bytes: u64) {
         self.space.gathered(logs, bytes);
     }
@@ -255,17 +256,19 @@ impl Journal {
         self.space.allow_overflow(bytes_max);
     }
 
-    /// Gives back a little of what a cached journal had to grow by, once it is calm.
+    /// Shrinks a cached journal that has grown by at most one file, once its load has dropped.
     pub async fn shrink(&self) {
         self.space.shrink().await;
     }
 
-    /// No commit below `needed` will be wanted again, says a checkpoint that began at `committed_bytes`.
+    /// Frees the files that hold only commits below `needed`. The checkpoint that allows this began at
+    /// `committed_bytes`.
     pub fn release(&self, needed: u64, committed_bytes: u64) {
         self.space.release(needed, committed_bytes);
     }
 
-    /// Waits until everything submitted is durable or failed, attests it, and ends the task.
+    /// Waits until all submitted commits are durable or have failed, records that with an empty commit, and
+    /// ends the writer task.
     pub async fn close(&self) {
         self.closing.set(true);
         self.work.notify_all();

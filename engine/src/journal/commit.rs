@@ -1,11 +1,11 @@
 //! The bytes of one commit: header, entry table, payload, padding to whole pages. Pure; no I/O.
 //!
-//! The checksum covers header and table. Payload bytes are covered by each batch's own CRC-32C, whose value
-//! stands in the table, and by the table's copy of the fields that the batch CRC leaves out. So a commit
-//! costs no second pass over its data when it is written, and recovery still proves every byte.
+//! The checksum covers header and table. Payload bytes are covered by each batch's own CRC-32C, which is
+//! stored in the table, and by the table's copy of the fields that the batch CRC leaves out. So writing a
+//! commit needs no second pass over its data, and recovery still verifies every byte.
 //!
-//! The journal id is random per data directory and secret to it: a record whose payload looks like a
-//! commit is not taken for one.
+//! The journal id is random per log directory and unknown to clients, so a record whose payload looks like a
+//! commit is not mistaken for one.
 
 use std::fmt;
 
@@ -22,11 +22,13 @@ use crate::io::{AlignedBuf, PAGE_BYTES};
 /// "THWCOMIT", little-endian.
 const MAGIC: u64 = u64::from_le_bytes(*b"THWCOMIT");
 const VERSION: u16 = 2;
-/// Commits were written one at a time: each attested all before it.
+/// In this version, commits were written one at a time, so each implies that all earlier ones are durable.
 const VERSION_ONE_AT_A_TIME: u16 = 1;
-/// Some entry follows on a gap. Versions before that would take the gap for a loss.
+/// The version of a commit with an entry that follows an offset gap. Older readers would mistake the gap for
+/// lost records.
 const VERSION_WITH_GAPS: u16 = 3;
-/// Some entry is a message of the record format 0 or 1. Versions before that would take it for damage.
+/// The version of a commit with an entry in message format 0 or 1. Older readers would mistake the entry for
+/// corruption.
 const VERSION_WITH_OLD_FORMATS: u16 = 4;
 
 /// Bytes of the commit header; the entry table follows.
@@ -36,10 +38,10 @@ pub const ENTRY_BYTES: usize = 48;
 /// Where the checksum's coverage starts (right after the checksum itself).
 const COVERED_FROM: usize = 12;
 
-/// Identifies a commit among all that a directory ever saw.
+/// Identifies a commit within a journal, across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct CommitId {
-    /// Raised at every start.
+    /// Incremented at every start of the broker.
     pub generation: u64,
     /// Contiguous within a journal and generation, from 1.
     pub sequence: u64,
@@ -61,7 +63,7 @@ pub struct CommitHeader {
     /// This commit's own checksum.
     pub crc: u32,
     pub entries: u32,
-    /// When this commit was made, all commits up to this sequence were durable; 0 for none.
+    /// When this commit was built, all commits up to this sequence were durable; 0 for none.
     pub attests: u64,
     /// Bytes used: header, table and payload, without padding.
     pub used_bytes: u64,
@@ -79,7 +81,7 @@ impl CommitHeader {
     }
 }
 
-/// How a commit follows on from those before it.
+/// The header fields that link a commit to the previous ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Follows {
     pub id: CommitId,
@@ -111,18 +113,19 @@ impl EntryHeader {
 /// Why bytes are not a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CommitFault {
-    /// Nothing here was ever meant as a commit of this journal.
+    /// There is no commit of this journal at this position.
     Absent,
-    /// It starts as one and does not hold together.
+    /// The bytes start like a commit, but are inconsistent.
     Damaged(String),
 }
 
-/// A batch on its way into a commit. `bytes` are already stamped.
+/// A batch for a commit. `bytes` already has its base offset and leader epoch.
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub partition: PartitionId,
     pub bytes: Bytes,
-    /// How many offsets lie between the log's end and the batch: a copy has none where compaction left none in the original.
+    /// The number of offsets between the log end and the batch. A follower gets such gaps from a compacted
+    /// log of its leader.
     pub gap: u32,
 }
 
@@ -135,7 +138,7 @@ pub fn used_bytes(entries: usize, payload_bytes: usize) -> usize {
 /// zeroed) and returns its header.
 ///
 /// # Panics
-/// If `target` is too small or an entry is no batch: both are bugs, not input.
+/// If `target` is too small or an entry is not a batch. Both are bugs; input cannot cause them.
 pub fn encode(target: &mut AlignedBuf, journal: Uuid, follows: Follows, entries: &[Entry]) -> CommitHeader {
     let mut at = front_bytes(entries.len());
     let header = encode_front(&mut target[..at], journal, follows, entries);
@@ -152,10 +155,11 @@ pub fn front_bytes(entries: usize) -> usize {
     HEADER_BYTES + entries * ENTRY_BYTES
 }
 
-/// Encodes header and table of a commit, which the entries' bytes follow, into `table`: [`front_bytes`] long.
+/// Encodes a commit's header and table into `table`, which is [`front_bytes`] long. The caller writes the
+/// entries' bytes after it.
 ///
 /// # Panics
-/// If an entry is no batch: a bug, not input.
+/// If an entry is not a batch. That is a bug; input cannot cause it.
 pub fn encode_front(table: &mut [u8], journal: Uuid, follows: Follows, entries: &[Entry]) -> CommitHeader {
     let Follows { id, previous_crc, attests } = follows;
     let payload_bytes = entries.iter().map(|entry| entry.bytes.len()).sum();
@@ -183,7 +187,7 @@ fn version_for(entries: &[Entry]) -> u16 {
     }
 }
 
-/// A header without its checksum.
+/// Encodes a commit header without its checksum.
 fn encode_header(
     version: u16,
     journal: Uuid,
@@ -204,9 +208,9 @@ fn encode_header(
     header
 }
 
-/// Makes the header of a commit anew of which nothing else is damaged: its fields follow from the
-/// commits around it and from its table, and the commit after it has its checksum, `crc`, which proves
-/// them. None when it does not.
+/// Rebuilds the header of a commit whose other parts are intact. The fields follow from the adjacent commits
+/// and the entry table, and are verified against `crc`, the checksum that the next commit has stored. None if
+/// no candidate matches.
 pub fn rebuild_header(
     bytes: &[u8],
     journal: Uuid,
@@ -253,11 +257,11 @@ fn encode_entry(slot: &mut [u8], entry: &Entry) {
     slot[44..48].copy_from_slice(&entry.gap.to_le_bytes());
 }
 
-/// Reads a commit's header. `available` is how many bytes of the journal lie from its start on; nothing else
-/// bounds what a damaged length may claim. The checksum is not checked here: see [`decode_table`].
+/// Decodes a commit's header. `available` is the number of journal bytes from the commit's start, and is the
+/// only bound on a damaged length field. The checksum is not checked here: see [`decode_table`].
 ///
 /// # Errors
-/// [`CommitFault::Absent`] when the magic or journal id is another's.
+/// [`CommitFault::Absent`] if the magic number or the journal id does not match.
 pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<CommitHeader, CommitFault> {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(CommitFault::Absent) };
     if u64_at(header, 0) != MAGIC || header[16..32] != *journal.as_bytes() {
@@ -291,8 +295,8 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
     Ok(decoded)
 }
 
-/// Whether a page that [`decode_header`] made nothing of was a commit of this journal: its magic or the
-/// journal's id is still there.
+/// Whether a page that [`decode_header`] rejected is the remnant of a commit of this journal: its magic
+/// number or journal id is intact.
 pub fn is_ruin(page: &[u8], journal: Uuid) -> bool {
     page.first_chunk::<HEADER_BYTES>()
         .is_some_and(|header| u64_at(header, 0) == MAGIC || header[16..32] == *journal.as_bytes())
@@ -339,10 +343,10 @@ fn decode_entry(slot: &[u8]) -> EntryHeader {
     }
 }
 
-/// Checks one payload against its table entry, to the last byte.
+/// Verifies every byte of one payload against its table entry.
 ///
 /// # Errors
-/// What differs, in words.
+/// A description of the mismatch.
 pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> {
     let batch = match StoredBatch::first(payload) {
         Ok(Some(batch)) if batch.bytes.len() == payload.len() => batch,
@@ -408,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_comes_back_as_it_went_in() {
+    fn a_commit_round_trips() {
         let entries = [entry(0, 5), entry(1, 1_000_000_000_000)];
         let (bytes, header, journal) = encoded(&entries);
         let decoded = decode_header(&bytes, journal, bytes.len() as u64).unwrap();
@@ -424,9 +428,9 @@ mod tests {
         }
     }
 
-    /// A copy of a partition has them as its leader has.
+    /// A follower stores messages in the format that its leader has.
     #[test]
-    fn messages_of_old_formats_are_entries_too() {
+    fn messages_of_formats_0_and_1_can_be_journal_entries() {
         for format in [0, 1] {
             let mut bytes = Vec::new();
             let message = Message {
@@ -462,13 +466,13 @@ mod tests {
     }
 
     #[test]
-    fn another_journals_commit_is_absent() {
+    fn a_commit_with_another_journal_id_is_ignored() {
         let (bytes, _, _) = encoded(&[entry(0, 0)]);
         assert_eq!(decode_header(&bytes, Uuid::from_u128(78), 8192), Err(CommitFault::Absent));
     }
 
     #[test]
-    fn no_flipped_bit_goes_unnoticed() {
+    fn every_bit_flip_is_detected() {
         let (bytes, header, journal) = encoded(&[entry(0, 5), entry(1, 6)]);
         for bit in 0..header.used_bytes as usize * 8 {
             let mut damaged = bytes.to_vec();

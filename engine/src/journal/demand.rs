@@ -1,19 +1,19 @@
-//! How large a journal should be: as large as its checkpoints need, which is less than it may be.
+//! The target size of a journal: as large as its checkpoints need, which is usually below the configured maximum.
 //!
-//! Every new file costs the device as many zeros as it has bytes, and blocks that were never written before
-//! cost it most. So a journal goes round in what it has for as long as checkpoints free it in time, and
-//! only what is committed *during* a checkpoint says how much that takes: the faster the appends and the
-//! slower the syncs, the more.
+//! Every new file is pre-written with zeros, and blocks that were never written before are the most expensive
+//! for the device. So a journal reuses its files for as long as checkpoints free them in time. The size that
+//! this takes depends only on the bytes committed *during* a checkpoint, which grow with faster appends and
+//! slower syncs.
 
 use std::cell::Cell;
 
 use crate::bounds::{JOURNAL_BYTES_PER_CHECKPOINTED, JOURNAL_YOUNG_BYTES};
 
 pub(super) struct Demand {
-    /// `journal.bytes`.
+    /// The value of `journal.bytes`.
     bytes_max: u64,
     wanted: Cell<u64>,
-    /// Of all commits so far.
+    /// Total bytes of all commits so far.
     committed: Cell<u64>,
 }
 
@@ -22,12 +22,12 @@ impl Demand {
         Demand { bytes_max, wanted: Cell::new(JOURNAL_YOUNG_BYTES.min(bytes_max)), committed: Cell::new(0) }
     }
 
-    /// All files together have no more.
+    /// The limit on the total size of the journal's files.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max
     }
 
-    /// A commit of so many bytes was given a place.
+    /// Records that a commit of `bytes` got its space in the journal.
     pub fn commit(&self, bytes: u64) {
         self.committed.set(self.committed.get() + bytes);
     }
@@ -37,14 +37,14 @@ impl Demand {
         self.committed.get()
     }
 
-    /// A checkpoint has ended that began at `committed_bytes`.
+    /// Updates the target size after a checkpoint that began at `committed_bytes`.
     pub fn checkpointed(&self, committed_bytes: u64) {
         let meanwhile = self.committed.get().saturating_sub(committed_bytes);
         let wanted = meanwhile.saturating_mul(JOURNAL_BYTES_PER_CHECKPOINTED);
         self.wanted.set(wanted.max(JOURNAL_YOUNG_BYTES).min(self.bytes_max));
     }
 
-    /// Size of all files together that lets a checkpoint free some before the others are full.
+    /// The total file size at which a checkpoint frees some files before the others are full.
     pub fn wanted_bytes(&self) -> u64 {
         self.wanted.get()
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_checkpoints_want_a_larger_journal_within_its_bound() {
+    fn slow_checkpoints_raise_the_target_size_up_to_the_limit() {
         let demand = Demand::new(1 << 30);
         assert_eq!(demand.wanted_bytes(), JOURNAL_YOUNG_BYTES);
         let begun = demand.committed_bytes();

@@ -1,7 +1,8 @@
-//! Keeps an empty [`Expected`] file for each journal file that is in use, so that a start notices a journal file that is missing.
+//! Keeps an empty [`Expected`] marker file for each journal file in use, so that recovery detects a missing
+//! journal file.
 //!
-//! Invariant: the empty file never exists on disk without its journal file, whatever a power loss undoes. The reverse may happen,
-//! and only costs the detection.
+//! Invariant: a marker never exists on disk without its journal file, even after a power loss. A journal file
+//! may lack its marker, which only disables the detection.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -20,9 +21,9 @@ pub(super) struct Expectations {
     dir: PathBuf,
     generation: u64,
     files: RefCell<BTreeSet<JournalFileId>>,
-    /// Those whose names no sync has begun to make durable.
+    /// Journal files whose directory sync has not started yet.
     unsynced: RefCell<Vec<JournalFileId>>,
-    /// A removal must not overtake the creation.
+    /// Keeps the removal of a marker from overtaking its creation.
     lock: Semaphore,
 }
 
@@ -36,7 +37,7 @@ impl Expectations {
         self.dir.join(Expected { generation: self.generation, file }.file_name())
     }
 
-    /// For a journal file whose name is durable.
+    /// Creates the marker of a journal file whose name is durable.
     pub async fn add(&self, file: JournalFileId) {
         self.files.borrow_mut().insert(file);
         self.create(file).await;
@@ -44,13 +45,14 @@ impl Expectations {
         let _ = self.io.sync_dir(&self.dir).await;
     }
 
-    /// For a journal file whose name is not durable yet. It is expected after [`sync_in_background`](Self::sync_in_background).
+    /// Registers a journal file whose name is not durable yet.
+    /// [`sync_in_background`](Self::sync_in_background) creates its marker.
     pub fn add_unsynced(&self, file: JournalFileId) {
         self.files.borrow_mut().insert(file);
         self.unsynced.borrow_mut().push(file);
     }
 
-    /// Makes the names of those files durable, and then creates their empty files. No commit waits for that.
+    /// Makes the names of new journal files durable, and then creates their markers. No commit waits for that.
     pub fn sync_in_background(self: &Rc<Self>) {
         let unsynced = self.unsynced.take();
         if unsynced.is_empty() {
@@ -75,12 +77,12 @@ impl Expectations {
         }
     }
 
-    /// Returns whether the journal file may be deleted now.
+    /// Durably removes a marker. Returns whether its journal file may be deleted now.
     pub async fn remove(&self, file: JournalFileId) -> bool {
         self.unlink(file).await && self.io.sync_dir(&self.dir).await.is_ok()
     }
 
-    /// After the checkpoint of a clean shutdown, which needs no journal file.
+    /// Removes all markers after the checkpoint of a clean shutdown, which needs no journal file.
     pub async fn remove_all(&self) {
         let files = self.files.borrow().clone();
         for file in files {

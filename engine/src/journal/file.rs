@@ -1,4 +1,4 @@
-//! A journal file: one header page, then commits to its end. Names, and the header's bytes. Pure; no I/O.
+//! The names and the header format of journal files. A file has one header page, followed by commits. Pure; no I/O.
 
 use thalweg_protocol::checksum::crc32c;
 use uuid::Uuid;
@@ -10,21 +10,20 @@ const MAGIC: u64 = u64::from_le_bytes(*b"THWJRNL1");
 const COVERED_FROM: usize = 12;
 const COVERED_TO: usize = 64;
 
-/// Commits start here.
+/// The position of the first commit in a journal file.
 pub const FIRST_COMMIT: u64 = PAGE_BYTES as u64;
 
-/// How a journal makes its commits survive.
+/// The durability of a journal's commits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
 pub enum Lane {
     /// O_DIRECT and O_DSYNC: a finished write survives power loss.
     Durable,
-    /// Written into the page cache: a finished commit survives the process, and nobody knows what a
-    /// power loss leaves of it.
+    /// Written to the page cache: a finished commit survives a process crash, but not necessarily a power loss.
     Cached,
 }
 
 impl Lane {
-    /// Its place where something is kept for each lane.
+    /// The index of this lane in an array with one element per lane.
     pub(crate) fn index(self) -> usize {
         match self {
             Lane::Durable => 0,
@@ -40,7 +39,7 @@ impl Lane {
     }
 }
 
-/// Which file of a directory's journals this is.
+/// Identifies a journal file within a log directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
 pub struct JournalFileId {
     pub shard: ShardId,
@@ -49,7 +48,8 @@ pub struct JournalFileId {
 }
 
 impl JournalFileId {
-    /// Plain files, never directories: Kafka takes every directory in `log.dirs` for a partition.
+    /// The file's name. It is never in a subdirectory, because Kafka treats every directory in `log.dirs` as
+    /// a partition.
     pub fn file_name(self) -> String {
         format!("thalweg-journal.{}.{}.{}", self.shard.0, self.lane.letter(), self.number)
     }
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_back() {
+    fn journal_file_names_round_trip() {
         let id = JournalFileId { shard: ShardId(3), lane: Lane::Cached, number: 12 };
         assert_eq!(id.file_name(), "thalweg-journal.3.c.12");
         assert_eq!(JournalFileId::parse(&id.file_name()), Some(id));

@@ -1,8 +1,10 @@
-//! How much a cached journal holds before segments take it over: enough for its logs to gather what is worth a write each.
+//! The target size of a cached journal: large enough that each log accumulates an efficient write before it
+//! has to flush.
 //!
-//! Not much more than that, whatever the disk does: the kernel writes every half minute what was used of the journal, and a page
-//! that is used for the first time costs more than the copy into it. While much of segments waits in its memory for a slow disk, it
-//! writes the journal as well, over and over: one of 256 MiB took 38 % of a cloud volume.
+//! The journal does not grow much beyond that, even on a slow disk. The kernel writes its dirty pages back
+//! every 30 s, and the first use of a page costs more than the copy into it. While many segment pages wait
+//! for a slow disk, the kernel also writes the journal back over and over: one of 256 MiB took 38 % of a
+//! cloud volume's bandwidth.
 
 use std::cell::Cell;
 
@@ -11,33 +13,34 @@ use crate::bounds::{CACHED_JOURNAL_CALM_BYTES, CACHED_JOURNAL_ROOM, WRITE_WORTH_
 pub(super) struct Gathering {
     bytes_max: u64,
     bytes: Cell<u64>,
-    /// No file was freed since the last look.
+    /// No file was freed since the last call of `decay`.
     is_idle: Cell<bool>,
 }
 
 impl Gathering {
-    /// For a journal that may have so many bytes.
+    /// `bytes_max` is the journal's hard limit.
     pub fn new(bytes_max: u64) -> Gathering {
         let bytes = Cell::new(calm_bytes(bytes_max));
         Gathering { bytes_max, bytes, is_idle: Cell::new(true) }
     }
 
-    /// What the journal goes round in while segments keep up.
+    /// The target size, which the journal stays within while flushes keep up.
     pub fn bytes(&self) -> u64 {
         self.bytes.get()
     }
 
-    /// Whether many logs have made it larger than it is otherwise.
+    /// Whether many logs have raised the target size above its base value.
     pub fn has_grown(&self) -> bool {
         self.bytes.get() > calm_bytes(self.bytes_max)
     }
 
-    /// What it may have now, for when they do not.
+    /// The size that the journal may reach while flushes lag.
     pub fn bytes_max(&self) -> u64 {
         (self.bytes.get() * CACHED_JOURNAL_ROOM).min(self.bytes_max)
     }
 
-    /// A file is freed, for which so many logs have to write so many bytes before they come to it by themselves.
+    /// Records that `logs` logs have to flush `bytes` early to free a file. The target size doubles if those
+    /// writes are small.
     pub fn gathered(&self, logs: usize, bytes: u64) {
         self.is_idle.set(false);
         if bytes < logs as u64 * WRITE_WORTH_BYTES {
@@ -45,7 +48,7 @@ impl Gathering {
         }
     }
 
-    /// To be called now and then: goes back once there is little to do.
+    /// Halves the target size, down to its base value, if no file was freed since the last call. Call it periodically.
     pub fn relax(&self) {
         if self.is_idle.replace(true) {
             self.bytes.set((self.bytes.get() / 2).max(calm_bytes(self.bytes_max)));
@@ -62,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_logs_gather_more_and_a_pause_ends_it() {
+    fn small_flushes_grow_the_cached_journal_and_idle_periods_shrink_it() {
         let gathering = Gathering::new(256 << 20);
         let calm = gathering.bytes();
         assert_eq!(gathering.bytes_max(), CACHED_JOURNAL_ROOM * calm);

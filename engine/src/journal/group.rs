@@ -10,22 +10,22 @@ use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX};
 use crate::error::IoFailure;
 use crate::reactor::sync::OwnedPermit;
 
-/// Told, in commit order, that what it appended is as durable as the journal makes it.
+/// Is notified, in commit order, when its entries have reached the journal's durability.
 pub trait CommitObserver {
-    /// Everything of the observer's up to and excluding `end_offset` is durable, of which so many bytes were not before.
+    /// The observer's records below `end_offset` are durable. `bytes` of them have just become so.
     fn committed(self: Rc<Self>, end_offset: i64, bytes: usize);
 
-    /// What it appended is not committed for now, and who waits for it may be told so.
+    /// The observer's entry is delayed, so requests that wait for it may get an error. It may still be committed later.
     fn delayed(self: Rc<Self>);
 
-    /// What it appended failed, and so will everything after it.
+    /// The commit of the observer's entry has failed, and so will all later commits.
     fn failed(self: Rc<Self>);
 }
 
 #[derive(Default)]
 struct TicketState {
     outcome: Option<Result<(), IoFailure>>,
-    /// Why whoever does not want to wait longer is answered; the commit is still to come.
+    /// The error for callers that accept a timeout. The commit itself is still pending.
     given_up: Option<IoFailure>,
     waiting: Vec<Waker>,
 }
@@ -35,15 +35,16 @@ struct TicketState {
 pub struct CommitTicket(Rc<RefCell<TicketState>>);
 
 impl CommitTicket {
+    /// Waits until the commit is durable, has failed or has timed out.
+    ///
     /// # Errors
-    /// The failed write or sync, after which nothing more is ever committed by this journal; or why there has
-    /// been no place for the commit for so long that its clients should hear of it. It is still queued then.
+    /// The failed write or sync, after which this journal commits nothing more. Or the reason why the commit
+    /// has waited too long for space; it is still queued then.
     pub async fn done(&self) -> Result<(), IoFailure> {
         self.wait(true).await
     }
 
-    /// As [`done`](Self::done), but for as long as it takes: an error means that it
-    /// did not and will not happen.
+    /// Like [`done`](Self::done), but without a timeout: an error means that the commit will never succeed.
     ///
     /// # Errors
     /// The failed write or sync.
@@ -93,13 +94,13 @@ pub(super) struct Group {
     pub entries: Vec<Entry>,
     pub payload_bytes: usize,
     pub ticket: CommitTicket,
-    /// Room for its bytes among what is not committed yet; given back with the group.
+    /// The permits for the group's bytes in the limit on uncommitted data. They are released with the group.
     admitted: Vec<OwnedPermit>,
     observers: Vec<(Rc<dyn CommitObserver>, i64)>,
 }
 
 impl Group {
-    /// A group without entries; written as it is, it attests the commits before it.
+    /// A group without entries. If it is written empty, it records that the commits before it are durable.
     pub fn new(sequence: u64) -> Group {
         Group {
             sequence,
@@ -124,8 +125,8 @@ impl Group {
         self.admitted.push(admitted);
     }
 
-    /// Has those answered who wait for it, because it may take long. It is committed
-    /// all the same when it can be.
+    /// Fails the callers that accept a timeout, because the commit may take long. The group is still
+    /// committed once there is space.
     pub fn give_up(&self, failure: &IoFailure) {
         self.ticket.give_up(failure);
         for (observer, _) in &self.observers {
@@ -133,7 +134,7 @@ impl Group {
         }
     }
 
-    /// Tells everybody, the logs before those who wait for the ticket.
+    /// Reports the outcome: first to the logs, then to the tasks that wait for the ticket.
     pub fn finish(self, outcome: Result<(), IoFailure>) {
         for ((observer, end), entry) in self.observers.into_iter().zip(&self.entries) {
             if outcome.is_ok() { observer.committed(end, entry.bytes.len()) } else { observer.failed() }

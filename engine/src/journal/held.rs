@@ -1,4 +1,5 @@
-//! Held files: what checkpoint and journal had of a partition whose directory was missing, or was not the one that they describe.
+//! Held files: the checkpoint entry and journal records of a partition whose directory was missing, or did
+//! not match them.
 //!
 //! The file starts with a checkpoint of this one partition: its length (4 bytes), its bytes, and zeros up to a page boundary. The
 //! batches follow as in a [spill file](super::rest), but in journal order. It depends on no other file, gets its name once it is
@@ -95,11 +96,11 @@ impl HeldWriter {
 /// An open held file.
 #[non_exhaustive]
 pub struct HeldFile {
-    /// The log as the last checkpoint had it. An empty log without a topic name if no checkpoint had it.
+    /// The log's state in the last checkpoint. If no checkpoint had the log, it is empty and has no topic name.
     pub partition: PartitionCheckpoint,
     pub identity: LogIdentity,
-    /// All that precedes the first batch was durable. Otherwise a power loss may have taken some of it. Stored as the
-    /// checkpoint's `clean` flag.
+    /// All records before the first batch were durable. Otherwise a power loss may have lost some. Stored as
+    /// the checkpoint's `clean` flag.
     pub is_attested: bool,
     pub batches: RestReader,
 }

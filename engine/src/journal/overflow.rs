@@ -1,9 +1,9 @@
 //! How large a cached journal may become beyond its usual size, so that a stalled disk does not delay producers.
 //!
-//! A stall holds whatever a flush waits for: a direct write, the creation or truncation of a segment, or a checkpoint. The journal needs
-//! none of these, so it keeps taking commits. The limit is twice what is in use, which leaves room for the appends that arrive while
-//! the backlog is flushed. It falls by half of what is released, so it is gone soon after the stall, and producers never wait for the
-//! whole backlog.
+//! A stall blocks whatever a flush waits for: a direct write, the creation or truncation of a segment, or a
+//! checkpoint. The journal needs none of these, so it keeps accepting commits. The limit is twice what is in
+//! use, which leaves room for the appends that arrive while the backlog is flushed. It falls by half of what
+//! is released, so it is gone soon after the stall, and producers never wait for the whole backlog.
 
 use std::cell::Cell;
 
@@ -13,7 +13,7 @@ pub(super) struct Overflow {
 }
 
 impl Overflow {
-    /// The journal's limit, if this is more than its usual one.
+    /// The overflow limit. It applies only if it exceeds the journal's usual limit.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max.get()
     }

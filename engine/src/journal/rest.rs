@@ -20,10 +20,10 @@ use crate::id::PartitionId;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
 
-/// Which file it is. In order of what they hold of a partition.
+/// Identifies a spill file. The files of a partition sort by the offsets that they hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd, Ord)]
 pub struct RestId {
-    /// Of the journal that it stands in for: of no use with another.
+    /// The generation of the journal whose batches the file replaces. It is not valid for any other.
     pub generation: u64,
     pub partition: PartitionId,
     /// Offset of the first batch.
@@ -52,7 +52,7 @@ impl RestId {
     }
 }
 
-/// Writes such a file, front to back.
+/// Writes a spill file sequentially.
 pub struct RestWriter {
     file: File,
     path: PathBuf,
@@ -77,10 +77,10 @@ impl RestWriter {
         Ok(RestWriter { file, path: path.to_path_buf(), journal, next, previous_crc: 0, position: 0 })
     }
 
-    /// Adds batches; none: the end.
+    /// Appends one commit with these batches. An empty list marks the end of the file.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// If the write fails.
     pub async fn add(&mut self, batches: &[Entry]) -> Result<(), IoFailure> {
         let payload_bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
         let padded = commit::used_bytes(batches.len(), payload_bytes).next_multiple_of(PAGE_BYTES);
@@ -93,7 +93,7 @@ impl RestWriter {
         Ok(())
     }
 
-    /// Adds whole pages that are no commit.
+    /// Appends raw pages that are not a commit.
     pub(super) async fn add_pages(&mut self, pages: Bytes) -> Result<(), IoFailure> {
         let bytes = pages.len() as u64;
         let written = self.file.write_at(pages, self.position, false).await;
@@ -105,22 +105,22 @@ impl RestWriter {
     /// Ends the file. Its content is durable when it returns.
     ///
     /// # Errors
-    /// The step that failed.
+    /// The error of the step that failed.
     pub async fn finish(mut self) -> Result<(), IoFailure> {
         self.add(&[]).await?;
         self.file.sync().await.map_err(|error| IoFailure::new("sync", &self.path, error))
     }
 }
 
-/// Some batches of such a file, each checked to its last byte.
+/// The batches of one commit in a spill file, fully verified.
 pub struct RestPart {
     pub bytes: Bytes,
-    /// Where in `bytes` they are, and how many offsets lie before each.
+    /// Each batch's range in `bytes`, and the offset gap before it.
     pub batches: Vec<(Range<usize>, u32)>,
 }
 
 impl RestPart {
-    /// Each batch with the number of offsets before it.
+    /// Each batch with the offset gap before it.
     pub(crate) fn stored_batches(&self) -> impl Iterator<Item = (StoredBatch<'_>, u32)> {
         self.batches.iter().map(|(range, gap)| match StoredBatch::first(&self.bytes[range.clone()]) {
             Ok(Some(batch)) => (batch, *gap),
@@ -129,7 +129,7 @@ impl RestPart {
     }
 }
 
-/// Reads such a file, front to back.
+/// Reads a spill file sequentially.
 pub struct RestReader {
     file: File,
     path: PathBuf,
@@ -160,7 +160,7 @@ impl RestReader {
         })
     }
 
-    /// For a file whose first commit is at this byte.
+    /// Makes the reader start at `position`, for a file whose first commit is not at byte 0.
     pub(super) fn starting_at(self, position: u64) -> RestReader {
         RestReader { position, ..self }
     }
@@ -168,7 +168,7 @@ impl RestReader {
     /// The next batches; None at the end.
     ///
     /// # Errors
-    /// [`ReadError::Io`], and [`ReadError::Corrupt`] for anything that was not written so.
+    /// [`ReadError::Io`], and [`ReadError::Corrupt`] if the data differs from what was written.
     pub async fn next(&mut self) -> Result<Option<RestPart>, ReadError> {
         let page = self.read(PAGE_BYTES).await?;
         let left = self.bytes.saturating_sub(self.position);
@@ -208,7 +208,7 @@ impl RestReader {
         commit::check_payload(entry, batch)
     }
 
-    /// `len` bytes from `position` on; zeros where the file has less.
+    /// Reads `len` bytes from `position`, padded with zeros after the end of the file.
     async fn read(&self, len: usize) -> Result<Bytes, IoFailure> {
         read_padded(&self.file, &self.path, self.position, len).await
     }
@@ -241,7 +241,7 @@ mod tests {
         Entry { partition: ID.partition, bytes: bytes.into(), gap: 0 }
     }
 
-    /// The batches that a file with `content` is read as, or the first error.
+    /// Reads a spill file with this content. Returns the number of batches, or the first error.
     fn read(world: &SimWorld, content: &[u8]) -> Result<usize, ReadError> {
         world.put_file("/rest", content).unwrap();
         let runner = SimRunner::new(world, 1);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_back() {
+    fn spill_file_names_round_trip() {
         assert_eq!(RestId::parse(&ID.file_name()), Some(ID));
         for other in ["tmp", "refused", "9"] {
             assert_eq!(RestId::parse(&format!("{}.{other}", ID.file_name())), None);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_whole_or_is_damaged() {
+    fn a_truncated_or_modified_spill_file_is_corrupt() {
         let world = SimWorld::new(SimOptions::new(1));
         let whole = written(&world);
         assert_eq!(read(&world, &whole).unwrap(), 3);

@@ -1,6 +1,6 @@
 //! Scans a directory's journals at startup: which commits exist, in which order, and where they end.
 //!
-//! Recycled files can hold commits of earlier laps and generations anywhere, so every page is examined.
+//! Recycled files can hold stale commits of this or earlier generations anywhere, so every page is examined.
 //! Commits are then ordered by sequence. Each records the commit up to which all were durable when it was
 //! built. A damaged or missing commit up to that point is corruption; after it, it is a write that a crash
 //! interrupted and that was never acknowledged.
@@ -26,9 +26,9 @@ pub struct FoundCommit {
     pub file: usize,
     pub position: u64,
     pub header: CommitHeader,
-    /// Why it cannot be used; None when header and table are sound.
+    /// Why the commit cannot be used; None if its header and table are valid.
     pub damage: Option<String>,
-    /// The header that it has to have, where the one on the disk is damaged.
+    /// The rebuilt header, if the one on disk is damaged.
     repaired: Option<Bytes>,
 }
 
@@ -47,7 +47,7 @@ pub struct Scan {
     pub files: Vec<ScannedFile>,
     /// Sorted by sequence.
     pub commits: Vec<FoundCommit>,
-    /// Pages with a commit's remains, of which not even the generation can be believed: file and position.
+    /// File and position of pages with the remnant of a commit, in which not even the generation can be trusted.
     ruins: Vec<(usize, u64)>,
     /// The newest generation of any commit seen.
     pub newest_generation: u64,
@@ -57,10 +57,10 @@ pub struct Scan {
 pub(crate) type TableObserver = Rc<dyn Fn(&CommitHeader, &[EntryHeader])>;
 
 impl Scan {
-    /// Looks through the files for commits of `generation`.
+    /// Scans the files for commits of `generation`.
     ///
     /// # Errors
-    /// When a file cannot be read at all: then nothing is known of what it held.
+    /// If a file cannot be read, because its commits are unknown then.
     pub async fn of(
         io: &Io,
         dir: &Path,
@@ -71,7 +71,8 @@ impl Scan {
         Scan::observed(io, dir, ids, (journal, generation), Rc::new(|_, _| ())).await
     }
 
-    /// As [`of`](Self::of), and shows `observer` each sound commit of any generation, in no order.
+    /// Like [`of`](Self::of), but also passes each valid commit of any generation to `observer`, in no
+    /// particular order.
     pub(crate) async fn observed(
         io: &Io,
         dir: &Path,
@@ -80,7 +81,7 @@ impl Scan {
         observer: TableObserver,
     ) -> Result<Scan, IoFailure> {
         let mut scan = Scan::default();
-        // A file is read front to back; several side by side keep the disk busy.
+        // Each file is read sequentially, so several are scanned concurrently to keep the disk busy.
         let (slots, spawner) = (Semaphore::new(JOURNAL_SCANS_MAX), io);
         let looks: Vec<_> = ids
             .iter()
@@ -113,7 +114,7 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Finds commits of which only the header is damaged, between two that are sound.
+    /// Rebuilds damaged headers of otherwise intact commits that lie between two valid ones.
     async fn repair_headers(&mut self, journal: Uuid, observer: &TableObserver) -> Result<(), IoFailure> {
         let sound: Vec<&FoundCommit> = self.commits.iter().filter(|found| found.damage.is_none()).collect();
         let mut repaired = Vec::new();
@@ -177,25 +178,25 @@ impl Scan {
     /// A commit's bytes: header, table and payload.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// If the read fails.
     pub async fn bytes_of(&self, found: &FoundCommit) -> Result<Bytes, IoFailure> {
         self.files[found.file].read(found.position, padded_len(found)).await
     }
 
-    /// The sound commits from sequence `needed` on, in order, with their bytes.
+    /// The valid commits from sequence `needed` on, in order, with their bytes.
     pub fn sound_from<'s>(&'s self, io: &'s Io, needed: u64) -> SoundCommits<'s> {
         let from = self.commits.partition_point(|found| found.header.id.sequence < needed);
         SoundCommits { scan: self, io, next: from, coming: VecDeque::new(), coming_bytes: 0 }
     }
 
-    /// Highest sequence that a sound commit says was durable, with all before it.
+    /// The highest sequence up to which a valid commit records all commits as durable.
     pub fn attested(&self) -> u64 {
         let sound = self.commits.iter().filter(|found| found.damage.is_none());
         sound.map(|found| found.header.attests).max().unwrap_or(0)
     }
 
-    /// Damaged commits of which something may have been acknowledged: their sequence is `expected` or above,
-    /// or they lie where the commit after `last` would be, whatever their damaged header says.
+    /// The damaged commits that may have been acknowledged: their sequence is at least `expected`, or they
+    /// lie where the commit after `last` would be, whatever their damaged header says.
     pub fn damaged_behind<'s>(
         &'s self,
         expected: u64,
@@ -207,14 +208,14 @@ impl Scan {
         })
     }
 
-    /// A ruin where the next commit after `last` would be: in a durable journal it may have been
-    /// acknowledged. A ruin further on is of an earlier lap.
+    /// The remnant of a commit where the one after `last` would be. In a durable journal it may have been
+    /// acknowledged. A remnant elsewhere is from an earlier use of its file.
     pub fn ruin_behind(&self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> {
         let (file, position) = self.ruins.iter().find(|(file, position)| follows(last, *file, *position))?;
         Some((self.files[*file].path.as_path(), *position))
     }
 
-    /// Whether the place right behind `last` holds what is left of a commit.
+    /// Whether a damaged commit, or the remnant of one, directly follows `last`.
     pub fn is_damaged_after(&self, last: Option<&FoundCommit>) -> bool {
         let Some(last) = last else { return false };
         let after = (last.file, last.position + last.header.padded_bytes());
@@ -223,10 +224,10 @@ impl Scan {
         self.ruins.contains(&after) || self.commits.iter().any(is_damaged)
     }
 
-    /// The bytes of a ruin, as far as they can be its own: at most as many as one read takes.
+    /// The bytes that may belong to the remnant of a commit, limited to the size of one read.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// If the read fails.
     pub async fn bytes_of_ruin(&self, path: &Path, position: u64) -> Result<Bytes, IoFailure> {
         let Some(file) = self.files.iter().find(|file| file.path == path) else {
             return Ok(Bytes::new());
@@ -249,15 +250,14 @@ fn follows(last: Option<&FoundCommit>, file: usize, position: u64) -> bool {
     behind || opens_another
 }
 
-/// A commit's table and payloads, checked.
+/// A commit's verified table entries, each with the byte range of its payload.
 pub struct OpenedCommit {
     pub entries: Vec<(EntryHeader, std::ops::Range<usize>)>,
 }
 
 impl OpenedCommit {
     /// # Errors
-    /// When header or table are damaged. Payloads are checked one by one by the
-    /// caller, who can refuse just one.
+    /// If the header or the table is damaged. The caller verifies each payload, so that it can reject a single one.
     pub fn decode(header: &CommitHeader, bytes: &[u8]) -> Result<OpenedCommit, CommitFault> {
         let table = commit::decode_table(header, bytes)?;
         let mut at = header.table_end();
@@ -270,7 +270,7 @@ impl OpenedCommit {
     }
 }
 
-/// Commits with their bytes, read ahead: what the next ones hold is on its way while one is looked at.
+/// Iterates over valid commits and their bytes, and reads ahead while the caller processes one.
 pub struct SoundCommits<'s> {
     scan: &'s Scan,
     io: &'s Io,
@@ -315,7 +315,7 @@ fn padded_len(found: &FoundCommit) -> usize {
     usize::try_from(found.header.padded_bytes()).unwrap_or(0)
 }
 
-/// `len` bytes; zeros where the file has less.
+/// Reads `len` bytes, padded with zeros after the end of the file.
 pub(super) async fn read_padded(
     file: &File,
     path: &Path,
@@ -328,20 +328,20 @@ pub(super) async fn read_padded(
     Ok(buf.freeze().slice(..len))
 }
 
-/// What a look through one file found: commits, and places of ruins.
+/// The result of scanning one file: its commits, and the positions of remnants.
 type Looked = (Vec<FoundCommit>, Vec<(usize, u64)>);
 
 impl ScannedFile {
     async fn open(io: &Io, path: PathBuf, id: JournalFileId) -> Result<ScannedFile, IoFailure> {
         let failed = |action, error| IoFailure::new(action, &path, error);
-        // The kernel may have much of a cached journal that the disk has not: a direct read would wait for that.
+        // A cached journal may have many dirty pages, and a direct read would wait for their writeback.
         let mode = if id.lane == Lane::Cached { OpenMode::Buffered } else { OpenMode::Direct };
         let file = io.open(&path, mode).await.map_err(|error| failed("open", error))?;
         let bytes = file.len().map_err(|error| failed("stat", error))?;
         Ok(ScannedFile { id, path, bytes, file })
     }
 
-    /// `len` bytes; zeros where the file has less.
+    /// Reads `len` bytes, padded with zeros after the end of the file.
     async fn read(&self, position: u64, len: usize) -> Result<Bytes, IoFailure> {
         read_padded(&self.file, &self.path, position, len).await
     }
@@ -370,7 +370,7 @@ impl ScannedFile {
             let damage = table.map(|entries| observer(&header, &entries)).err().map(in_words);
             let sound = damage.is_none();
             found.push(FoundCommit { file: index, position, header, damage, repaired: None });
-            // What a damaged header says of its length is not believed.
+            // The length in a damaged header is not trusted.
             position += if sound { header.padded_bytes() } else { PAGE_BYTES as u64 };
         }
         Ok((found, ruins))
@@ -384,15 +384,15 @@ pub(crate) fn in_words(fault: CommitFault) -> String {
     }
 }
 
-/// A stretch of a file in memory, read forward. What is read at a time grows while page after page is looked
-/// at, and is little behind a jump over payload, which is none of a scan's business.
+/// A read buffer that moves forward through a file. Reads grow while the scan examines consecutive pages, and
+/// are small again after it skips a payload.
 struct Window {
     start: u64,
     bytes: Bytes,
 }
 
 impl Window {
-    /// `len` bytes from a page boundary on; the file has them.
+    /// Returns `len` bytes from a page-aligned position. The range must lie within the file.
     async fn bytes(&mut self, file: &ScannedFile, position: u64, len: usize) -> Result<&[u8], IoFailure> {
         let end = position + len as u64;
         let held_to = self.start + self.bytes.len() as u64;

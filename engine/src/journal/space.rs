@@ -1,12 +1,13 @@
 //! Journal space allocation: the file and position of the next commit.
 //!
-//! Invariants: a file is written front to back, and is not reused until all of its contents are in synced
+//! Invariants: a file is written sequentially, and is not reused until all of its contents are in synced
 //! segments under a durable checkpoint (`release`). Files are pre-written with zeros before their first use,
-//! so that a durable write does not have to journal file-system metadata. That is only an optimisation, and no commit waits for it:
-//! what is not pre-written in time is allocated, reads as zeros too, and is written by the first commits.
+//! so that a durable write does not have to journal file-system metadata. That is only an optimisation, and
+//! no commit waits for it: blocks that are not pre-written in time are allocated, also read as zeros, and are
+//! first written by commits.
 //!
-//! The cached lane's files are only allocated: its commits go to the page cache, and are no longer needed
-//! once the kernel has their batches as part of a segment.
+//! The cached lane's files are only allocated. Its commits go to the page cache, and are not needed once
+//! their batches have been written to segments.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -37,7 +38,7 @@ use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
 use crate::reactor::sync::Notify;
 use crate::reactor::{File, Io};
 
-/// A place for one commit.
+/// The file and position for one commit.
 #[derive(Clone)]
 pub(super) struct Slot {
     pub file: File,
@@ -50,7 +51,7 @@ struct JournalFile {
     file: File,
     path: Rc<Path>,
     bytes: u64,
-    /// Sequence of the last commit in it; 0 when nothing in it is needed.
+    /// Sequence of the file's last commit; 0 if none of its commits is needed.
     last_sequence: u64,
 }
 
@@ -69,13 +70,13 @@ pub(super) struct Space {
     /// Index of the file being written, and where in it the next commit goes.
     active: Cell<Option<(usize, u64)>>,
     growing: Cell<bool>,
-    /// For the file that is about to be allocated.
+    /// The disk space claimed for the file that is about to be allocated.
     growth_claim: Cell<Option<SpaceClaim>>,
-    /// A commit waits for a place.
+    /// A commit is waiting for space.
     awaited: Cell<bool>,
-    /// The last growth failed; said once.
+    /// The last attempt to grow failed. The failure is logged only once.
     growth_failed: Cell<bool>,
-    /// Nothing will be freed any more.
+    /// The failure after which no checkpoint will free a file.
     interrupted: RefCell<Option<IoFailure>>,
     next_number: Cell<u32>,
     changed: Notify,
@@ -108,8 +109,7 @@ impl Space {
         }
     }
 
-    /// Takes over a file that recovery has done with. Files whose header is not this
-    /// journal's are not adopted.
+    /// Reuses a file that recovery has finished with. Returns false if its header does not belong to this journal.
     pub async fn adopt(&self, id: JournalFileId) -> Result<bool, IoFailure> {
         let path: Rc<Path> = self.dir.join(id.file_name()).into();
         let failed = |action, error| IoFailure::new(action, &*path, error);
@@ -126,9 +126,10 @@ impl Space {
         Ok(true)
     }
 
-    /// Removes a file that recovery has done with, instead: one of the cached lane is made at once, and this may be large.
+    /// Deletes a cached-lane file that recovery has finished with, instead of reusing it: a new one is quick
+    /// to create, and the old one may be large.
     pub async fn discard(&self, id: JournalFileId) {
-        // If it stays, or comes back: it is of a past generation.
+        // If the file remains or reappears after a power loss, its commits are of an old generation and are ignored.
         let _ = self.io.unlink(self.dir.join(id.file_name())).await;
     }
 
@@ -140,7 +141,8 @@ impl Space {
         self.grow_first(self.next_file_bytes()).await
     }
 
-    /// A small file has to do where there is no room for `bytes`: a broker on a full disk must start, so that topics can be deleted.
+    /// Creates the first file. If `bytes` do not fit, it falls back to a small one: a broker on a full disk
+    /// must start, so that topics can be deleted.
     async fn grow_first(&self, bytes: u64) -> Result<(), IoFailure> {
         match self.grow(bytes).await {
             Err(failure) if failure.is_no_space() && self.lane == Lane::Durable && self.shard.0 > 0 => {
@@ -150,7 +152,8 @@ impl Space {
         }
     }
 
-    /// As [`prepare`](Self::prepare), while the broker runs: many shards may do so at once, and must not use up the disk's reserve.
+    /// Like [`prepare`](Self::prepare), while the broker runs. Many shards may call it at once, and must not
+    /// use up the disk's reserve.
     pub async fn prepare_late(&self) -> Result<(), IoFailure> {
         while !self.has_files() && self.growing.get() {
             self.changed.notified().await;
@@ -166,7 +169,7 @@ impl Space {
         !self.files.borrow().is_empty()
     }
 
-    /// Waits for a place of `bytes` for the commit with this sequence.
+    /// Waits for `bytes` of journal space for the commit with this sequence.
     pub async fn take(self: &Rc<Self>, bytes: u64, sequence: u64) -> Result<Slot, IoFailure> {
         loop {
             if let Some(slot) = self.take_now(bytes, sequence) {
@@ -179,13 +182,14 @@ impl Space {
             }
             let changed = self.changed.notified();
             self.awaited.set(true);
-            // Past the bound if no file there is has the size: no checkpoint would help.
+            // The journal exceeds its limit if no file is large enough for the commit, because no checkpoint
+            // would help then.
             if !self.growing.get() && (self.claim_growth() || !self.could_fit(bytes)) {
                 match self.grow_for(bytes).await {
-                    // A checkpoint will free a file that is there already; nothing that
-                    // is acknowledged needs more.
+                    // A checkpoint will free an existing file, so the acknowledged records need no new one.
                     Err(_) if self.could_fit(bytes) => self.pause().await,
-                    // Who waits is told so after a while; the others' commits must not end with it.
+                    // Waiting requests time out, but a temporary shortage must not fail the journal for all
+                    // other commits.
                     Err(failure) if failure.is_shortage() => self.pause().await,
                     grown => grown?,
                 }
@@ -198,13 +202,13 @@ impl Space {
         }
     }
 
-    /// Ends the wait for a place: after a failure no checkpoint will free one.
+    /// Ends the wait for journal space, because no checkpoint will free any after a failure.
     pub fn interrupt(&self, failure: &IoFailure) {
         self.interrupted.borrow_mut().get_or_insert_with(|| failure.clone());
         self.changed.notify_all();
     }
 
-    /// A place that is there now; a further file is made ahead of need.
+    /// Returns space for a commit if some is free now. It may also start creating the next file.
     pub fn take_now(self: &Rc<Self>, bytes: u64, sequence: u64) -> Option<Slot> {
         let slot = self.find(bytes, sequence)?;
         self.grow_ahead();
@@ -237,7 +241,7 @@ impl Space {
         Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position })
     }
 
-    /// The first file that `fits` and may be overwritten. One with another hard link or a reader is deleted instead.
+    /// The first file that `fits` and may be overwritten. A file with another hard link or a reader is deleted instead.
     fn first_private(
         &self,
         files: &mut Vec<JournalFile>,
@@ -252,15 +256,15 @@ impl Space {
             }
             let (io, expectations) = (self.io.clone(), Rc::clone(&self.expectations));
             let shared = self.take_out(files, index);
-            // If it stays, none of its commits is needed.
+            // If the deletion fails, no harm is done: none of the file's commits is needed.
             let delete =
                 async move { expectations.remove(shared.id).await && io.unlink(&*shared.path).await.is_ok() };
             self.io.spawn("journal deletion", delete).detach();
         }
     }
 
-    /// Starts a new file in the background when the last free one is in use and the journal is smaller than
-    /// it should be; or, up to its bound, when the checkpoint that should free one is late.
+    /// Starts a new file in the background when the last free one is in use and the journal is below its
+    /// target size. If the checkpoint that should free a file is late, the journal may grow up to its limit.
     fn grow_ahead(self: &Rc<Self>) {
         let free = self.files.borrow().iter().any(|file| file.last_sequence == 0);
         let is_late = self.used_share() > 0.75;
@@ -269,7 +273,7 @@ impl Space {
         if !is_due || self.growing.get() || !self.claim_growth() {
             return;
         }
-        // Now, not when the task is first polled: another commit may come before that.
+        // The flag is set before the task is first polled, because another commit may come in between.
         self.growing.set(true);
         let space = Rc::clone(self);
         self.io
@@ -280,7 +284,7 @@ impl Space {
             .detach();
     }
 
-    /// Within the bound, and without touching what the disk keeps for what is acknowledged.
+    /// Claims disk space for the next file, if the journal is below its limit and the disk's reserve stays untouched.
     fn claim_growth(&self) -> bool {
         self.total_bytes() < self.bytes_max() && self.claim_next_file()
     }
@@ -293,7 +297,7 @@ impl Space {
         has_room
     }
 
-    /// Removes a file that nothing is in: the disk is full. The journal grows again when there is room.
+    /// Deletes an unused file because the disk is full. The journal grows again when there is space.
     pub async fn give_back(&self) -> bool {
         let Some(idle) = self.drop_idle() else { return false };
         tracing::warn!("Deleting unused journal file {} to free space on a full disk", idle.path.display());
@@ -306,7 +310,7 @@ impl Space {
         self.changed.notify_all();
     }
 
-    /// Removes a file of a cached journal that had to grow, once segments keep up again or its overflow has ended.
+    /// Deletes one file of a cached journal that has grown, once flushes keep up again or its overflow has ended.
     pub async fn shrink(&self) {
         self.gathering.relax();
         let has_grown = self.lane == Lane::Cached && self.total_bytes() > self.gathering.bytes();
@@ -315,12 +319,13 @@ impl Space {
         if let Some(idle) = idle
             && self.expectations.remove(idle.id).await
         {
-            // If it stays, it is of a past generation at the next start.
+            // If the deletion fails, the next start ignores the file as one of an old generation.
             let _ = self.io.unlink(&*idle.path).await;
         }
     }
 
-    /// Forgets the largest file that nothing is in. One of the size that the largest commit may need stays.
+    /// Removes the largest unused file from the list. One file of the maximum size stays, because the largest
+    /// commit may need it.
     fn drop_idle(&self) -> Option<JournalFile> {
         let mut files = self.files.borrow_mut();
         let most = files.iter().map(|file| file.bytes).max().unwrap_or(0);
@@ -331,7 +336,7 @@ impl Space {
         Some(self.take_out(&mut files, index))
     }
 
-    /// Forgets a file that is not the active one.
+    /// Removes a file from the list. It must not be the active one.
     fn take_out(&self, files: &mut Vec<JournalFile>, index: usize) -> JournalFile {
         if let Some((active, position)) = self.active.get().filter(|(active, _)| *active > index) {
             self.active.set(Some((active - 1, position)));
@@ -339,20 +344,20 @@ impl Space {
         files.remove(index)
     }
 
-    /// As much as there is already, so that a young journal is not busy with files that it will need much
-    /// later. No further past the bound than the smallest file.
+    /// The next file doubles the journal, so that a new journal does not pre-write files long before it needs
+    /// them. The total exceeds the limit by at most the minimum file size.
     fn next_file_bytes(&self) -> u64 {
         let total = self.total_bytes();
         let bytes = total.min(self.bytes_max().saturating_sub(total));
         let most = match self.lane {
             Lane::Durable => JOURNAL_FILE_BYTES,
-            // Nothing is written beforehand, and small files are free again soon.
+            // Cached files need no pre-writing, and small ones can be reused sooner.
             Lane::Cached => (self.gathering.bytes_max() / CACHED_JOURNAL_FILES).max(2 * PAGE_BYTES as u64),
         };
         bytes.clamp(JOURNAL_FIRST_FILE_BYTES.min(most), most).next_multiple_of(PAGE_BYTES as u64)
     }
 
-    /// All files together have no more bytes, but for one that a single commit needs.
+    /// The limit on the total size of the files. Only a file for a single oversized commit may exceed it.
     fn bytes_max(&self) -> u64 {
         match self.lane {
             Lane::Durable => self.demand.bytes_max(),
@@ -364,20 +369,20 @@ impl Space {
         self.files.borrow().iter().any(|file| FIRST_COMMIT + bytes <= file.bytes)
     }
 
-    /// Until something was freed, but not for long: room on the disk comes without notice.
+    /// Waits until a file is freed, but only briefly, because there is no notification when disk space becomes free.
     async fn pause(&self) {
         let changed = self.changed.notified();
         let _ = self.io.timeout(Duration::from_millis(JOURNAL_RETRY_MS), changed).await;
     }
 
-    /// Of the active file, 0 to 1.
+    /// The used fraction of the active file, from 0 to 1.
     fn used_share(&self) -> f64 {
         let Some((index, position)) = self.active.get() else { return 0.0 };
         position as f64 / self.files.borrow()[index].bytes as f64
     }
 
-    /// Makes a file of the usual size, or where the disk has no room for that and no file is
-    /// large enough, one for this commit alone.
+    /// Creates a file of the usual size. If the disk has no space for that and no existing file is large
+    /// enough, it creates one just for this commit.
     async fn grow_for(&self, bytes: u64) -> Result<(), IoFailure> {
         let least = (FIRST_COMMIT + bytes).next_multiple_of(PAGE_BYTES as u64);
         let wanted = self.next_file_bytes().max(least);
@@ -397,7 +402,7 @@ impl Space {
             if !self.growth_failed.replace(true) {
                 tracing::warn!("Failed to extend the journal in {}: {failure}", self.dir.display());
             }
-            // What there is of it only takes room.
+            // A partly created file only wastes space.
             let _ = self.io.unlink(self.dir.join(id.file_name())).await;
         }
         self.files.borrow_mut().push(grown?);
@@ -405,7 +410,7 @@ impl Space {
         Ok(())
     }
 
-    /// Creates a file: every block is allocated, and with the header it is durable.
+    /// Creates a journal file with all blocks allocated. In the durable lane, the file and its header are synced.
     async fn create(&self, id: JournalFileId, bytes: u64) -> Result<JournalFile, IoFailure> {
         let path: Rc<Path> = self.dir.join(id.file_name()).into();
         let failed = |action, error| IoFailure::new(action, &*path, error);
@@ -416,8 +421,8 @@ impl Space {
             file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
             file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
             self.expectations.add_unsynced(id);
-            // Otherwise flushes lag, and the next release does it. On a stalled disk, a sync of the directory would block the creation
-            // of the next file: ext4 locks a directory block while it is written.
+            // If flushes lag, the next release syncs the directory instead. On a stalled disk, that sync
+            // would block the creation of the next file: ext4 locks a directory block while it is written.
             if self.used_bytes() <= self.gathering.bytes() {
                 self.expectations.sync_in_background();
             }
@@ -434,7 +439,8 @@ impl Space {
         Ok(JournalFile { id, file, path, bytes, last_sequence: 0 })
     }
 
-    /// Writes zeros to a new file until it is full or needed. Beside commits, which share the device, it pauses after each step.
+    /// Writes zeros to a new file until it is full or needed. While commits share the device, it pauses after
+    /// each step.
     async fn prewrite(&self, file: &File, bytes: u64) -> io::Result<()> {
         let zeros: Bytes = AlignedBuf::zeroed(JOURNAL_PREWRITE_BYTES).freeze();
         let mut position = 0;
@@ -475,7 +481,7 @@ impl Space {
         self.files.borrow().iter().map(|file| file.bytes).sum()
     }
 
-    /// Bytes in files that hold needed commits, the active one up to where it is written.
+    /// Bytes of the files that hold needed commits. The active file counts up to its write position.
     fn used_bytes(&self) -> u64 {
         let active = self.active.get();
         let files = self.files.borrow();
@@ -487,8 +493,8 @@ impl Space {
         .sum()
     }
 
-    /// The last sequence in the oldest file that is full; None unless one holds needed commits. While a commit waits for a place,
-    /// the active file counts as full.
+    /// The last sequence in the oldest full file; None if no full file holds needed commits. While a commit
+    /// waits for space, the active file counts as full.
     pub fn oldest_full(&self) -> Option<u64> {
         let active = self.active.get().filter(|_| !self.awaited.get()).map(|(index, _)| index);
         let files = self.files.borrow();
@@ -496,7 +502,7 @@ impl Space {
         full.map(|(_, file)| file.last_sequence).filter(|last| *last != 0).min()
     }
 
-    /// So many logs have to write so many bytes that the oldest file is free.
+    /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file.
     pub fn gathered(&self, logs: usize, bytes: u64) {
         self.gathering.gathered(logs, bytes);
     }
@@ -508,10 +514,11 @@ impl Space {
         files.iter().enumerate().any(|(index, file)| file.last_sequence != 0 && Some(index) != active)
     }
 
-    /// So much is in use that its oldest part should be in segments now.
+    /// Whether the journal is full enough that its oldest records should be flushed to segments now.
     pub fn is_pressed(&self) -> bool {
         if self.gathering.has_grown() {
-            // Not by the files that there are: it gets more only when these are all in use.
+            // This uses the target size, not the size of the existing files: the journal adds a file only
+            // when all are in use.
             return self.uses_more_than(GATHERING_PRESSED_PERCENT, self.gathering.bytes());
         }
         let capacity_bytes = match self.lane {
@@ -521,20 +528,20 @@ impl Space {
         self.uses_more_than(JOURNAL_PRESSED_PERCENT, capacity_bytes)
     }
 
-    /// So much is in use that appends would soon have to wait.
+    /// Whether the journal is so full that appends would soon have to wait.
     pub fn is_short(&self) -> bool {
-        // The cached lane's files are there in no time.
+        // The cached lane creates files almost instantly, so its limit counts as its capacity.
         let capacity_bytes =
             if self.lane == Lane::Cached { self.gathering.bytes_max() } else { self.capacity_bytes() };
         self.uses_more_than(JOURNAL_SHORT_PERCENT, capacity_bytes)
     }
 
-    /// So it does, too, while a commit waits for a place.
+    /// Whether more than `percent` of the capacity is in use. It is always true while a commit waits for space.
     fn uses_more_than(&self, percent: u64, capacity_bytes: u64) -> bool {
         self.awaited.get() || self.used_bytes() * 100 > capacity_bytes * percent
     }
 
-    /// What there is, or soon will be.
+    /// The journal's current size, or its target size if that is larger.
     fn capacity_bytes(&self) -> u64 {
         self.demand.wanted_bytes().max(self.total_bytes())
     }

@@ -1,7 +1,7 @@
 //! The commits that are being written, in order of their sequence.
 //!
-//! Their writes end in any order; they leave the window in order only, and once one has failed none behind it
-//! leaves as written. So what is acknowledged is always a contiguous prefix of the journal.
+//! Their writes complete in any order, but commits leave the window in sequence order, and after a failure no
+//! later one counts as written. So the acknowledged commits are always a contiguous prefix of the journal.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,11 +16,11 @@ use crate::error::IoFailure;
 
 type Write = Pin<Box<dyn Future<Output = io::Result<()>>>>;
 
-/// A commit on its way to the disk.
+/// A commit whose write has been started.
 struct InFlight {
     group: Group,
     path: Rc<Path>,
-    /// What the commit's header says is durable: see `commit`.
+    /// The sequence up to which this commit's header records all commits as durable; see `commit`.
     attests: u64,
     state: State,
 }
@@ -30,14 +30,14 @@ enum State {
     Ended(io::Result<()>),
 }
 
-/// A commit that has ended, and all before it too.
+/// A commit whose write has ended, like those of all earlier commits.
 pub(super) struct Ended {
     pub group: Group,
     pub attests: u64,
     pub outcome: Result<(), IoFailure>,
 }
 
-/// See the module.
+/// The commits in flight, oldest first.
 #[derive(Default)]
 pub(super) struct Window {
     commits: VecDeque<InFlight>,
@@ -68,7 +68,7 @@ impl Window {
         self.commits.push_back(InFlight { group, path, attests, state });
     }
 
-    /// Looks after all writes; ready with the oldest commit once it has ended.
+    /// Polls all writes, and returns the oldest commit once its write has ended.
     pub fn poll_oldest(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
         for commit in &mut self.commits {
             if let State::Writing(write) = &mut commit.state
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_leave_in_order_whatever_order_their_writes_end_in() {
+    fn commits_complete_in_sequence_order_even_if_their_writes_do_not() {
         let ended = [Rc::new(Cell::new(false)), Rc::new(Cell::new(false))];
         let path: Rc<Path> = PathBuf::from("journal").into();
         let mut window = Window::default();

@@ -1,4 +1,4 @@
-//! One commit's bytes on their way to a journal file.
+//! Encodes one commit and writes it to a journal file.
 
 use std::io;
 use std::rc::Rc;
@@ -19,7 +19,8 @@ static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 /// A commit, padded to whole pages.
 pub(super) enum Encoded {
     Copied(Bytes),
-    /// Header and table, the batches where they lie in their tail chunks, and padding: the kernel makes the only copy.
+    /// Buffers for a vectored write: header and table, the batches in their tail chunks, and padding. The
+    /// kernel makes the only copy.
     Gathered(Vec<Bytes>),
 }
 
@@ -42,11 +43,11 @@ impl Encoded {
         (Encoded::Gathered(parts), crc)
     }
 
-    /// Writes it, and waits for room if need be: a copy-on-write file system (btrfs, ZFS) needs some even to overwrite. All of
-    /// it is written again then, so nothing depends on what the failed write left.
+    /// Writes the commit, and retries on ENOSPC: a copy-on-write file system (btrfs, ZFS) needs free space
+    /// even to overwrite. A retry writes the whole commit, so nothing depends on what the failed write left.
     ///
     /// # Errors
-    /// As write(2). ENOSPC only when the journal closes or is fenced meanwhile.
+    /// As write(2). ENOSPC only if the journal closes or is fenced meanwhile.
     pub async fn write(self, journal: Rc<Journal>, slot: Slot) -> io::Result<()> {
         match self.write_once(&journal, &slot).await {
             Err(error) if is_no_space(&error) => {
@@ -77,7 +78,7 @@ impl Encoded {
         let began = journal.io.now();
         let outcome = loop {
             if !is_no_space(&error) || journal.closing.get() || journal.failure().is_some() {
-                // No room was made.
+                // The commit fails, so the disk keeps counting as full.
                 journal.settings.room.set_full(true);
                 break Err(error);
             }

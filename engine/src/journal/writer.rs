@@ -25,7 +25,7 @@ pub(super) struct CommitWriter {
     journal: Rc<Journal>,
     window: Window,
     previous_crc: u32,
-    /// Highest sequence that a durable commit says is durable, with all before it.
+    /// The highest sequence up to which a durable commit records all commits as durable.
     attested: u64,
     /// Sequence of the last durable commit with batches in it.
     carried: u64,
@@ -36,7 +36,7 @@ impl CommitWriter {
         CommitWriter { journal, window: Window::default(), previous_crc: 0, attested: 0, carried: 0 }
     }
 
-    /// Until the journal closes and everything queued has ended.
+    /// Writes commits until the journal closes and all queued ones have ended.
     pub async fn run(&mut self) {
         loop {
             self.let_more_arrive().await;
@@ -53,8 +53,8 @@ impl CommitWriter {
         self.attest().await;
     }
 
-    /// On a crowded core, those who would add to a small commit are waiting for that core: other shards, and clients. They go first,
-    /// for as long as that brings more.
+    /// Yields the CPU before a small commit, for as long as that adds batches to it. On a contended core, the
+    /// shards and clients that would send them are waiting for this core.
     async fn let_more_arrive(&self) {
         let io = &self.journal.io;
         if !self.window.is_empty() || !io.driver().is_crowded() {
@@ -70,14 +70,14 @@ impl CommitWriter {
             }
             before = entries;
             io.driver().yield_cpu();
-            // One turn brings what they have sent, and the next has appended it.
+            // The first loop turn receives their requests, and the second appends them.
             io.yield_now().await;
             io.yield_now().await;
         }
     }
 
-    /// Starts what is worth it. Waits only for a place in the journal, and only with nothing in flight: a
-    /// place comes from a checkpoint, which wants commits to end.
+    /// Starts the commits that are ready. It waits for journal space only with no commit in flight, because
+    /// the checkpoint that frees space waits for those commits.
     async fn start_commits(&mut self) {
         while self.journal.may_start() {
             if let Some(failure) = self.journal.failure() {
@@ -119,7 +119,7 @@ impl CommitWriter {
         }
     }
 
-    /// The group is taken off the queue first: it must not grow past the place that is waited for.
+    /// Dequeues the next group and waits for its space. A group that stayed in the queue could outgrow that space.
     async fn start_when_there_is_room(&mut self, bytes: u64, sequence: u64) {
         let Some(group) = self.pop() else { return };
         let journal = Rc::clone(&self.journal);
@@ -128,7 +128,8 @@ impl CommitWriter {
             let patience = Duration::from_millis(COMMIT_PATIENCE_MS);
             match journal.io.timeout(patience, place.as_mut()).await {
                 Ok(slot) => break slot,
-                // A stop has to end. It is an unclean one: what is acknowledged is in the journal.
+                // Shutdown must not hang. It is unclean then, and the acknowledged records are recovered from
+                // the journal.
                 Err(_) if journal.closing.get() => break Err(self.no_place()),
                 Err(_) => {
                     let failure = self.no_place();
@@ -162,7 +163,7 @@ impl CommitWriter {
         journal.in_flight.set(self.window.len());
     }
 
-    /// Until a commit has ended, or another may be started.
+    /// Waits until a commit has ended, or another may be started.
     async fn progress(&mut self) {
         let mut work = pin!(self.journal.work.notified());
         let window = &mut self.window;
@@ -181,8 +182,8 @@ impl CommitWriter {
         }
     }
 
-    /// A commit has left the window: everybody is told. After a failure nothing counts as written any more,
-    /// also what was in flight behind it.
+    /// Reports the outcome of a commit that has left the window. After a failure, no later commit counts as
+    /// written, even if it was already in flight.
     fn finish(&mut self, ended: Ended) {
         let Ended { group, attests, outcome } = ended;
         let outcome = match (self.journal.failure(), outcome) {
@@ -202,7 +203,7 @@ impl CommitWriter {
         group.finish(outcome);
     }
 
-    /// Nothing is pending: after a short quiet, attest the last commits; then wait for work.
+    /// Waits for work. If none arrives soon, it writes an empty commit to record that the last ones are durable.
     async fn rest(&mut self) {
         let work = self.journal.work.notified();
         if self.is_attested() {
@@ -212,14 +213,15 @@ impl CommitWriter {
         }
     }
 
-    /// In the cached lane nothing can be said of what a power loss leaves.
+    /// Whether no empty commit is needed. The cached lane never needs one, because it promises nothing about
+    /// a power loss.
     fn is_attested(&self) -> bool {
         let needs_none = self.journal.lane() == Lane::Cached;
         needs_none || self.attested >= self.carried || self.journal.failure.borrow().is_some()
     }
 
-    /// Writes an empty commit, which says that everything before it is durable.
-    /// Nothing is queued or in flight.
+    /// Writes an empty commit, which records that all earlier commits are durable. No commit may be queued or
+    /// in flight.
     async fn attest(&mut self) {
         if self.is_attested() {
             return;

@@ -1,7 +1,8 @@
-//! The tasks that wait in [`Io::defer`](super::Io::defer), and how much of a turn they get.
+//! The tasks that wait in [`Io::defer`](super::Io::defer), and their share of each turn of the event loop.
 //!
-//! They run one at a time, in turns in which no other task is ready. A request takes a few consecutive turns, so it waits for one of
-//! them at most. A shard without such turns gives them time in proportion to that of the other tasks, so none starves.
+//! They run one at a time, in turns in which no other task is ready. A request takes a few consecutive turns,
+//! so it waits for at most one deferred task. A shard that has no idle turns gives them time in proportion to
+//! that of the other tasks, so they do not starve.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -28,7 +29,8 @@ impl Deferred {
         resumed
     }
 
-    /// For how long tasks are resumed in a turn whose other tasks took `busy`, if there were any. Zero allows one, and None none.
+    /// The time for deferred tasks in this turn. `busy` is the time that other tasks took, if any ran. A
+    /// result of zero allows one deferred task, and None allows none.
     pub(super) fn allowance(&self, busy: Option<Duration>) -> Option<Duration> {
         let (turns, time) = self.skipped.take();
         let Some(time) = busy.map(|busy| time + busy) else { return Some(Duration::ZERO) };
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_short_turns_are_left_to_other_tasks_and_then_count_together() {
+    fn deferred_tasks_skip_a_few_short_turns_and_then_get_a_share_of_their_time() {
         let (deferred, short, long) =
             (Deferred::default(), Duration::from_micros(2), Duration::from_millis(2));
         assert_eq!((deferred.allowance(Some(short)), deferred.allowance(None)), (None, Some(Duration::ZERO)));

@@ -1,4 +1,4 @@
-//! Files: open, read, write, sync, and the names in directories.
+//! Asynchronous file operations (open, read, write, sync) and directory operations.
 
 use std::cell::OnceCell;
 use std::io;
@@ -15,7 +15,7 @@ use super::turn::Io;
 use crate::error::is_out_of_descriptors;
 use crate::io::{AlignedBuf, Buffer, DirEntry, FileId, FileUsers, Op, OpenMode, Outcome, PAGE_BYTES};
 
-/// How long [`Io::sync_dir`] waits for a file descriptor before it looks again.
+/// How long [`Io::sync_dir`] waits before it retries when the process is out of file descriptors.
 const DESCRIPTOR_RETRY: Duration = Duration::from_millis(100);
 
 /// An open file. Clones share it; the last one dropped closes it, in the background.
@@ -27,10 +27,9 @@ pub struct File {
 struct OpenFile {
     io: Io,
     id: FileId,
-    /// Transfers that go on after a short one start at a multiple of this: a page for
-    /// direct I/O, a byte otherwise.
+    /// The alignment at which a short read or write is resumed: a page for direct I/O, otherwise a byte.
     unit: usize,
-    /// For [`File::sync_alone`].
+    /// Serializes the calls of [`File::sync_alone`].
     syncing: OnceCell<Semaphore>,
 }
 
@@ -105,11 +104,12 @@ impl Io {
         self.run(Op::RemoveDir { path: path.into() }).await
     }
 
-    /// Makes the names in a directory durable as they are now. That takes a file descriptor for a moment;
-    /// while there is none it waits: those who call have changed names already, and cannot go back.
+    /// Makes the current entries of a directory durable. That briefly needs a file descriptor. If none is
+    /// available, it waits and retries, because the caller has already changed the entries and cannot roll
+    /// back.
     ///
     /// # Errors
-    /// As open(2), but for EMFILE and ENFILE, and as fsync(2).
+    /// As open(2), except for EMFILE and ENFILE, and as fsync(2).
     pub async fn sync_dir(&self, path: impl Into<PathBuf>) -> io::Result<()> {
         let path = path.into();
         let mut waits = false;
@@ -132,15 +132,15 @@ impl Io {
 }
 
 impl File {
-    /// The driver's name of the file, as long as a clone of self lives.
+    /// The driver's id of the file. It is valid as long as a clone of this `File` exists.
     pub fn id(&self) -> FileId {
         self.open.id
     }
 
-    /// Reads `len` bytes (at most the buffer) from `offset` into the front of `buf`, fewer only at the end of
-    /// the file. Directly opened files take whole pages.
+    /// Reads `len` bytes (at most the buffer's size) from `offset` into the front of `buf`, fewer only at the
+    /// end of the file. With direct I/O, `offset` and `len` must be multiples of the page size.
     ///
-    /// The buffer comes back, except if the future is dropped before.
+    /// The buffer is returned, unless the future is dropped first.
     pub async fn read_at(&self, buf: AlignedBuf, len: usize, offset: u64) -> (io::Result<usize>, AlignedBuf) {
         assert!(len <= buf.len(), "read of {len} bytes into a buffer of {}", buf.len());
         let (first, mut buf) = self.read_once(buf, len, offset).await;
@@ -149,8 +149,8 @@ impl File {
             whole => return (whole, buf),
         };
         while done < len {
-            // The end of the file or a short read: only another read can tell. A direct
-            // one starts on a page again.
+            // Only another read distinguishes the end of the file from a short read. A direct read has to
+            // restart at a page boundary.
             let from = done - done % self.open.unit;
             let rest = AlignedBuf::zeroed(len - from);
             let (more, rest) = self.read_once(rest, len - from, offset + from as u64).await;
@@ -175,18 +175,18 @@ impl File {
         (count(completion.result), buf)
     }
 
-    /// Writes all of `data` at `offset`. With `durable` it is on stable storage when this returns. Directly
-    /// opened files take whole pages. A failed write may have written a part.
+    /// Writes all of `data` at `offset`. With `durable` it is on stable storage when this returns. With
+    /// direct I/O, it must consist of whole pages. A failed write may have written a part.
     ///
     /// # Errors
-    /// As write(2); `WriteZero` if the device stops taking bytes.
+    /// As write(2); `WriteZero` if a write makes no progress.
     pub async fn write_at(&self, mut data: Bytes, mut offset: u64, durable: bool) -> io::Result<()> {
         while !data.is_empty() {
             let rest = data.len();
             let file = self.open.id;
             let write = Op::Write { file, offset, data: data.clone(), durable };
             let written = count(self.open.io.submit(write).await.result)?;
-            // What follows a short direct write starts on a page again.
+            // After a short direct write, the next one has to start at a page boundary.
             let kept = if written >= rest { rest } else { written - written % self.open.unit };
             if kept == 0 {
                 return Err(io::Error::new(io::ErrorKind::WriteZero, "the write made no progress"));
@@ -197,7 +197,7 @@ impl File {
         Ok(())
     }
 
-    /// Writes both parts, one behind the other, in one go where the device takes them so.
+    /// Writes `first` followed by `second`, with a single vectored write unless that is short.
     ///
     /// # Errors
     /// As [`write_at`](Self::write_at).
@@ -216,13 +216,14 @@ impl File {
         if written == first.len() + second.len() {
             return Ok(());
         }
-        // What follows a short direct write starts on a page again.
+        // After a short direct write, the next one has to start at a page boundary.
         let kept = (written - written % self.open.unit).min(first.len());
         self.write_at(first.slice(kept..), offset + kept as u64, durable).await?;
         self.write_at(second, offset + first.len() as u64, durable).await
     }
 
-    /// Writes all parts, one behind the other, into the page cache: they outlive the process. Not for directly opened files.
+    /// Writes the concatenation of `parts` to the page cache, where it survives a process crash. The file
+    /// must not use direct I/O.
     ///
     /// # Errors
     /// As [`write_at`](Self::write_at).
@@ -243,14 +244,15 @@ impl File {
         self.open.io.run(Op::Sync { file: self.open.id }).await
     }
 
-    /// As [`sync`](Self::sync), after other such calls have returned. The kernel reports a failure to only one of the syncs that
-    /// overlap, so another could otherwise succeed before that one is known to have failed.
+    /// Like [`sync`](Self::sync), but serialized with other calls of this method. The kernel reports a
+    /// failure to only one of several overlapping syncs, so another could otherwise succeed before that
+    /// failure is known.
     pub(crate) async fn sync_alone(&self) -> io::Result<()> {
         let _one = self.open.syncing.get_or_init(|| Semaphore::new(1)).acquire(1).await;
         self.sync().await
     }
 
-    /// Has the kernel write what it holds of a range in its memory, and waits until the device has taken it.
+    /// Starts the writeback of a range's dirty pages, and waits until the device has accepted them.
     ///
     /// # Errors
     /// As sync_file_range(2). After an error the range may be lost.
@@ -261,7 +263,7 @@ impl File {
     /// Reserves space for `[offset, offset + len)`; with `extend` the file's size grows over it, with zeros.
     ///
     /// # Errors
-    /// As fallocate(2). A file system without it reserves nothing; the size grows all the same.
+    /// As fallocate(2). On a file system without fallocate, nothing is reserved, but the size still grows.
     pub async fn allocate(&self, offset: u64, len: u64, extend: bool) -> io::Result<()> {
         match self.open.io.run(Op::Allocate { file: self.open.id, offset, len, extend }).await {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
@@ -281,14 +283,14 @@ impl File {
     /// Reserves space for the first `len` bytes, which read as zeros, and maps them: see [`store`](Self::store).
     ///
     /// # Errors
-    /// As fallocate(2) and mmap(2); `Unsupported` where the file system has no such thing.
+    /// As fallocate(2) and mmap(2); `Unsupported` if the file system lacks either.
     pub async fn map(&self, len: u64) -> io::Result<()> {
         let (file, io) = (self.open.id, &self.open.io);
         io.run(Op::Allocate { file, offset: 0, len, extend: true }).await?;
         io.driver().map(file, len)
     }
 
-    /// Puts bytes into a mapped file at once. They outlive the process; the kernel writes them later.
+    /// Copies bytes into a mapped file synchronously. They survive a process crash; the kernel writes them back later.
     ///
     /// # Errors
     /// See [`Driver::store`](crate::io::Driver::store).
@@ -317,7 +319,7 @@ impl File {
         self.open.io.driver().is_cached(self.open.id, range)
     }
 
-    /// Who else can see the file.
+    /// The file's hard links, and whether it is open elsewhere.
     ///
     /// # Errors
     /// As fstat(2).
@@ -325,7 +327,7 @@ impl File {
         self.open.io.driver().file_users(self.open.id)
     }
 
-    /// Whether the file holds no byte.
+    /// Whether the file is empty.
     ///
     /// # Errors
     /// As fstat(2).

@@ -1,11 +1,11 @@
-//! Messages between shards, carried a turn's worth at a time.
+//! Messages between shards, delivered in one batch per turn of the event loop.
 //!
-//! What crosses between cores costs by the cache lines that both write to. So a message first goes into a list that its sender
-//! alone knows, and the whole list changes hands when the turn ends: one write to a queue, and one ring of the doorbell of a shard
-//! that may be parked.
+//! The cost of communication between cores depends on the cache lines that both write to. So a message first
+//! goes into a list that is private to its sender, and the whole list is handed over when the turn ends. That
+//! takes one write to a queue, and one wake-up if the receiver may be parked.
 //!
-//! Invariant: what one shard sends to another arrives in order, and the last to arrive is the news of its end. Nothing is bounded
-//! here: that is for `mesh`, by its credits.
+//! Invariant: messages from one shard to another arrive in order, and the last delivery reports the sender's
+//! shutdown. The queues are unbounded; `mesh` bounds the messages with its credits.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,21 +23,22 @@ pub(super) struct Delivery<M> {
     pub is_last: bool,
 }
 
-/// What others need to reach a shard. No two share a cache line, nor the pair of them that is fetched together.
+/// The handles by which other shards reach a shard. The alignment prevents false sharing, also within a pair
+/// of prefetched cache lines.
 #[repr(align(128))]
 struct Address<M> {
     deliveries: Sender<Delivery<M>>,
     has_mail: AtomicBool,
-    /// Set when the shard has started; mail sent before is found then.
+    /// Set when the shard has started. It then receives the messages that were sent earlier.
     gate: OnceLock<Arc<Gate>>,
 }
 
-/// One shard's way to all others, and theirs to it. Dropped, it is closed.
+/// One shard's endpoint for messages to and from all other shards. Dropping it closes it.
 pub(super) struct Mailbox<M> {
     me: ShardId,
     addresses: Arc<[Address<M>]>,
     incoming: Receiver<Delivery<M>>,
-    /// By shard.
+    /// The unsent messages, by target shard.
     outgoing: Vec<RefCell<Vec<M>>>,
     /// The shards that have outgoing messages, so that a turn costs nothing for the others.
     recipients: RefCell<Vec<ShardId>>,
@@ -45,7 +46,7 @@ pub(super) struct Mailbox<M> {
 }
 
 impl<M> Mailbox<M> {
-    /// Those of so many shards, in their order.
+    /// Creates connected mailboxes for `shards` shards, in shard order.
     pub fn wire(shards: u16) -> Vec<Mailbox<M>> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| channel()).unzip();
         let address =
@@ -74,13 +75,13 @@ impl<M> Mailbox<M> {
         &self.addresses[usize::from(self.me.0)]
     }
 
-    /// From now on mail wakes the reactor behind this gate.
+    /// From now on, incoming messages wake the reactor behind this gate.
     pub fn open(&self, gate: &Arc<Gate>) {
         assert!(self.own().gate.set(Arc::clone(gate)).is_ok(), "a mailbox is opened once");
         self.own().has_mail.swap(true, Ordering::AcqRel);
     }
 
-    /// It leaves with the next [`flush`](Self::flush).
+    /// Queues a message for the next [`flush`](Self::flush).
     pub fn send(&self, to: ShardId, message: M) {
         let mut outgoing = self.outgoing[usize::from(to.0)].borrow_mut();
         if outgoing.is_empty() {
@@ -100,16 +101,16 @@ impl<M> Mailbox<M> {
     fn deliver(&self, to: ShardId) {
         let (address, messages) =
             (&self.addresses[usize::from(to.0)], self.outgoing[usize::from(to.0)].take());
-        // Whoever is not there to take it has said so.
+        // The send fails only if the receiver has stopped, which its last delivery has already reported.
         drop(address.deliveries.send(Delivery { from: self.me, messages, is_last: self.is_closed.get() }));
-        // A swap, as in `open`: either the gate is seen here, or the delivery there.
+        // A swap, as in `open`: either this shard sees the gate, or the receiver sees the delivery.
         address.has_mail.swap(true, Ordering::AcqRel);
         if let Some(gate) = address.gate.get() {
             gate.knock();
         }
     }
 
-    /// Sends what is left, and tells all others that nothing follows.
+    /// Flushes the remaining messages, and notifies all other shards that no more will follow.
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
             self.recipients.replace((0..self.shards()).map(ShardId).collect());
@@ -121,12 +122,12 @@ impl<M> Mailbox<M> {
         self.own().has_mail.load(Ordering::Acquire)
     }
 
-    /// Hands over deliveries until they had `messages_max`. Returns whether there were any.
+    /// Passes deliveries to `take` until their total reaches `messages_max` messages. Returns whether there were any.
     pub fn receive(&self, messages_max: usize, mut take: impl FnMut(&mut Delivery<M>)) -> bool {
         if !self.has_mail() {
             return false;
         }
-        // Cleared before looking: what is queued while we look sets it again.
+        // The flag is cleared before the queue is read, so a delivery that arrives meanwhile sets it again.
         self.own().has_mail.swap(false, Ordering::AcqRel);
         let mut taken = 0;
         while taken < messages_max {
@@ -139,7 +140,8 @@ impl<M> Mailbox<M> {
         true
     }
 
-    /// A list goes back with the answers to it: a new one would have to grow, and the old one be freed on another core.
+    /// Reuses a received list for the responses. A new list would have to grow, and the old one would be
+    /// freed on a core that did not allocate it.
     fn reuse(&self, mut delivery: Delivery<M>) {
         delivery.messages.clear();
         let mut outgoing = self.outgoing[usize::from(delivery.from.0)].borrow_mut();
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turns_messages_arrive_together_and_the_end_comes_last() {
+    fn messages_arrive_in_batches_and_the_shutdown_notice_arrives_last() {
         let mut both = Mailbox::wire(2);
         let (to, from) = (both.remove(1), both.remove(0));
         from.send(to.me(), 1);
@@ -182,7 +184,7 @@ mod tests {
         assert!(!to.has_mail());
     }
 
-    /// Every turn of every shard looked at the lists of all shards.
+    /// Otherwise each turn of each shard would cost time in proportion to the number of shards.
     #[test]
     fn a_flush_touches_only_the_lists_of_its_recipients() {
         let all = Mailbox::wire(64);

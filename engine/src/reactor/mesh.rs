@@ -7,7 +7,7 @@
 //!
 //! A dropped caller keeps its slot and credit until the reply arrives; the remote future runs to completion.
 //! A shard that stops fails all pending and later calls with [`ShardGone`]. A call holds its credit while it
-//! waits on the other shard, so long waits belong in registrations, not in calls.
+//! waits on the other shard, so for a long wait it should register a waiter there and return.
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -29,12 +29,13 @@ use crate::id::ShardId;
 #[error("the target shard of a cross-shard call has stopped")]
 pub struct ShardGone;
 
-/// A call on its way there.
+/// A type-erased call that is sent to the target shard.
 trait Request<C>: Send {
     fn start(self: Box<Self>, there: &Rc<Attached<C>>);
 }
 
-/// It goes there with the work and comes back with the output: memory that another core frees costs more than the call.
+/// Carries the closure to the target shard and the output back. One allocation makes the round trip, because
+/// freeing memory on another core costs more than the call.
 struct Envelope<F, R> {
     caller: ShardId,
     call: CallKey,
@@ -59,7 +60,7 @@ where
     }
 }
 
-/// An [`Envelope`] that has come back; its caller knows the type.
+/// A returned [`Envelope`], which its caller downcasts.
 type Output = Box<dyn Any + Send>;
 
 /// A caller's slab index of a call.
@@ -70,29 +71,29 @@ enum Message<C> {
     Reply(CallKey, Output),
 }
 
-/// One shard's end of a mesh that has not started: goes to the shard's thread, which attaches it.
+/// One shard's endpoint of a mesh that has not started. It is moved to the shard's thread, which attaches it.
 pub struct MeshEnd<C> {
     mailbox: Mailbox<Message<C>>,
     calls_per_pair: usize,
 }
 
 impl<C: 'static> MeshEnd<C> {
-    /// The ends of a mesh of `shards`, by shard.
+    /// Creates the endpoints of a mesh of `shards` shards, in shard order.
     pub fn wire(shards: u16) -> Vec<MeshEnd<C>> {
         MeshEnd::wire_bounded(shards, MESH_CALLS_PER_PAIR_MAX)
     }
 
-    /// As [`MeshEnd::wire`], with `calls_per_pair` calls in flight from one shard to another.
+    /// Like [`MeshEnd::wire`], with `calls_per_pair` calls in flight from one shard to another.
     pub fn wire_bounded(shards: u16, calls_per_pair: usize) -> Vec<MeshEnd<C>> {
         Mailbox::wire(shards).into_iter().map(|mailbox| MeshEnd { mailbox, calls_per_pair }).collect()
     }
 
-    /// Which shard it belongs to.
+    /// The shard that this endpoint belongs to.
     pub fn me(&self) -> ShardId {
         self.mailbox.me()
     }
 
-    /// Starts taking calls on this reactor; they see `context`.
+    /// Starts serving calls on this reactor. Each call receives `context`.
     pub fn attach(self, io: &Io, context: Rc<C>) -> Mesh<C> {
         let MeshEnd { mailbox, calls_per_pair } = self;
         let targets = (0..mailbox.shards()).map(|_| Target::default()).collect();
@@ -110,7 +111,7 @@ impl<C: 'static> MeshEnd<C> {
     }
 }
 
-/// This shard's way to the others. Cheap to clone.
+/// A shard's handle for calls to other shards. Cheap to clone.
 pub struct Mesh<C>(Rc<Attached<C>>);
 
 impl<C> Clone for Mesh<C> {
@@ -119,7 +120,8 @@ impl<C> Clone for Mesh<C> {
     }
 }
 
-/// There is one for each pair of shards, so it allocates nothing before the first call.
+/// The state of calls to one target shard. There is one for each pair of shards, so it allocates nothing
+/// before the first call.
 #[derive(Default)]
 struct Target {
     credits: OnceCell<Credits>,
@@ -128,7 +130,7 @@ struct Target {
 
 struct Credits {
     calls: Semaphore,
-    /// Held by calls that may take long, so that they leave credits to the others.
+    /// Limits the calls that may take long, so that they leave credits for short calls.
     long_calls: Semaphore,
 }
 
@@ -141,11 +143,11 @@ struct Attached<C> {
     calls: RefCell<Slab<Call>>,
 }
 
-/// A call in flight, at its caller.
+/// The caller's state of a call in flight.
 struct Call {
     target: ShardId,
     state: CallState,
-    /// Comes back with the slot.
+    /// The credit is returned when the call's slot is freed.
     _credit: OwnedPermit,
 }
 
@@ -166,15 +168,15 @@ impl<C: 'static> Mesh<C> {
         self.0.mailbox.shards()
     }
 
-    /// To be held during a [`call`](Self::call) that may wait for a disk: a part of the credits stays free for
-    /// those that do not. Given out in order; calls on this very shard need none.
+    /// A permit to hold during a [`call`](Self::call) that may wait for a disk, so that some credits stay
+    /// free for other calls. Permits are granted in FIFO order. A call to the caller's own shard needs none.
     pub async fn long_call(&self, target: ShardId) -> Option<OwnedPermit> {
         if target == self.me() { None } else { Some(self.0.credits(target).long_calls.acquire(1).await) }
     }
 
-    /// Runs the future that `f` makes from the target's context, on the target, and returns its output. Calls
-    /// from one shard to another start in the order in which they got their credit. On this very shard the
-    /// future runs in place, as part of the caller.
+    /// Runs the future that `f` creates from the target's context on the target shard, and returns its
+    /// output. Calls from one shard to another start in the order in which they got their credit. If the
+    /// target is the caller's own shard, the future runs inline.
     ///
     /// # Errors
     /// [`ShardGone`].
@@ -231,7 +233,7 @@ impl<C> Attached<C> {
         }
     }
 
-    /// A shard has ended: what it has not answered, it never will.
+    /// Fails the pending calls to a shard that has stopped, because it will never reply.
     fn give_up(&self, shard: ShardId) {
         self.target(shard).is_gone.set(true);
         let is_open = |call: &Call| call.target == shard && !matches!(call.state, CallState::Answered(_));
@@ -250,7 +252,7 @@ impl<C> Attached<C> {
     }
 }
 
-/// Gives back its slot and its credit.
+/// Frees a call's slot and returns its credit.
 fn end_call(calls: &RefCell<Slab<Call>>, key: CallKey) -> CallState {
     let call = calls.borrow_mut().remove(key);
     call.state
@@ -324,7 +326,7 @@ mod tests {
         served: Cell<u64>,
     }
 
-    /// Runs one shard that serves calls until `stop` of all shards is set.
+    /// Runs one shard that makes `calls` calls, and serves the other shard until both are done.
     fn shard(end: MeshEnd<Counter>, stopped: Arc<AtomicBool>, calls: u64, at_once: u64) -> u64 {
         let io = reactor();
         let context = Rc::new(Counter { me: end.me(), served: Cell::new(0) });
@@ -349,7 +351,7 @@ mod tests {
             for caller in callers {
                 caller.await;
             }
-            // Both have called all they want when the one who is second sees the flag of the first.
+            // The first shard to finish sets the flag and keeps serving. The second sees the flag and clears it.
             if !stopped.swap(true, Ordering::AcqRel) {
                 while stopped.load(Ordering::Acquire) {
                     waiting.sleep(Duration::from_millis(1)).await;
@@ -379,7 +381,7 @@ mod tests {
         }
     }
 
-    /// Two shards on this thread, stepped by hand.
+    /// Two shards on this thread, which the test steps manually.
     fn pair() -> (Io, Mesh<Counter>, Io, Mesh<Counter>) {
         let mut ends = MeshEnd::wire_bounded(2, 1).into_iter().map(|end| {
             let io = reactor();
@@ -400,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_that_goes_away_gets_its_credit_back_with_the_reply() {
+    fn a_cancelled_call_returns_its_credit_when_the_reply_arrives() {
         let (io_a, a, io_b, b) = pair();
         let call = |mesh: Mesh<Counter>| async move {
             mesh.call(ShardId(1), |there| async move { there.served.set(there.served.get() + 1) }).await
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_that_ends_answers_with_its_end() {
+    fn pending_calls_fail_when_the_target_shard_stops() {
         let (io_a, a, io_b, b) = pair();
         let results = Rc::new(RefCell::new(Vec::new()));
         for _ in 0..3 {
@@ -455,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_that_never_starts_is_gone() {
+    fn a_call_to_a_shard_that_never_starts_fails() {
         let io = reactor();
         let mesh = MeshEnd::wire(2).remove(0).attach(&io, Rc::new(()));
         assert_eq!(io.block_on(mesh.call(ShardId(1), |_| async {})).unwrap(), Err(ShardGone));
@@ -463,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_to_the_own_shard_runs_in_place() {
+    fn a_call_to_the_same_shard_runs_inline() {
         let (io_a, a, _io_b, _b) = pair();
         let me = io_a.block_on(a.call(ShardId(0), |here| async move { here.me })).unwrap();
         assert_eq!(me, Ok(ShardId(0)));
@@ -471,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_shard_that_is_called_gets_credits() {
+    fn credits_are_allocated_only_for_shards_that_are_called() {
         let io = reactor();
         let mesh = MeshEnd::wire(64).remove(0).attach(&io, Rc::new(()));
         assert_eq!(io.block_on(mesh.call(ShardId(9), |_| async {})).unwrap(), Err(ShardGone));

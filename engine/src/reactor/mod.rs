@@ -1,14 +1,14 @@
 //! The shard's executor: tasks, timers and operations of one thread, over one [`Driver`].
 //!
-//! A loop turn is: run ready tasks (bounded), let the driver submit and wait, deliver completions, fire
-//! timers. Tasks start in the order in which they were woken. Everything here belongs to the thread that made
-//! it; only wakers and the mesh's queues are used from others.
+//! One turn of the event loop runs a bounded number of ready tasks, lets the driver submit and wait, delivers
+//! completions, and fires timers. Tasks start in the order in which they were woken. Everything here belongs
+//! to the thread that created it; other threads use only wakers and the mesh's queues.
 //!
 //! A panic in a task is not caught: it unwinds out of [`Io::step`] and ends the shard, because state shared
 //! by tasks may be half changed.
 //!
-//! It deliberately does not steal work or know what tasks are for. They have no priority, but one can let the others go first with
-//! [`Io::defer`].
+//! There is deliberately no work stealing, and the reactor knows nothing of what tasks do. Tasks have no
+//! priority, but a task can let the others go first with [`Io::defer`].
 
 mod deferred;
 mod file;

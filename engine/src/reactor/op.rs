@@ -1,7 +1,7 @@
 //! Operations in flight: which task waits for which completion.
 //!
-//! A slab with generations. An operation whose future was dropped stays in its slot until the driver gives it
-//! back, with its buffer; what it opened or accepted meanwhile is closed.
+//! The slots form a slab with generations. An operation whose future was dropped stays in its slot until the
+//! driver returns it with its buffer. A file or socket that it opened meanwhile is closed.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -71,7 +71,7 @@ impl Slots {
     }
 }
 
-/// The operations of one reactor that its driver has not given back, or whose tasks have not looked yet.
+/// The operations of one reactor that are in flight, or whose tasks have not taken the completion yet.
 pub(super) struct Operations {
     slots: RefCell<Slots>,
 }
@@ -89,7 +89,7 @@ impl Operations {
         self.slots.borrow_mut().take_free(state)
     }
 
-    /// Hands a completion to its task; returns it if nobody waits for it any more.
+    /// Passes a completion to its task. Returns the completion if its future was dropped.
     pub(super) fn complete(&self, completion: Completion) -> Option<Completion> {
         let mut slots = self.slots.borrow_mut();
         let id = completion.id;
@@ -124,7 +124,7 @@ impl Operations {
         Poll::Pending
     }
 
-    /// The future is gone. Returns the completion if it was there already.
+    /// Records that an operation's future was dropped. Returns the completion if it had already arrived.
     fn abandon(&self, id: OpId) -> Option<Completion> {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.slot(id);
@@ -143,7 +143,7 @@ impl Operations {
 pub(super) struct Pending {
     io: Io,
     id: OpId,
-    /// Whether it may wait for a peer for ever, so that dropping the future must end it.
+    /// Whether the operation may wait forever for a peer, so that dropping the future must cancel it.
     endless: bool,
     finished: bool,
 }
@@ -158,28 +158,28 @@ impl Io {
         Pending { io: self.clone(), id, endless, finished: false }
     }
 
-    /// The same for a write of several parts.
+    /// Like `submit`, for a vectored write.
     pub(super) fn submit_gathered(&self, file: FileId, offset: u64, parts: Vec<Bytes>) -> Pending {
         let id = self.operations().start(State::Waiting(None));
         self.driver().submit_gathered(id, file, offset, parts);
         Pending { io: self.clone(), id, endless: false, finished: false }
     }
 
-    /// The same for a zero-copy send.
+    /// Like `submit`, for a zero-copy send.
     pub(super) fn submit_zero_copy(&self, socket: SocketId, buffers: PinnedBuffers) -> Pending {
         let id = self.operations().start(State::Waiting(None));
         self.driver().submit_zero_copy(id, socket, buffers);
         Pending { io: self.clone(), id, endless: true, finished: false }
     }
 
-    /// The same for the wait until a socket can take bytes.
+    /// Like `submit`, for the wait until a socket is writable.
     pub(super) fn submit_writable(&self, socket: SocketId) -> Pending {
         let id = self.operations().start(State::Waiting(None));
         self.driver().submit_writable(id, socket);
         Pending { io: self.clone(), id, endless: true, finished: false }
     }
 
-    /// Submits an operation whose end nobody waits for.
+    /// Submits an operation and discards its completion.
     pub(super) fn submit_detached(&self, op: Op) {
         let id = self.operations().start(State::Orphan);
         self.driver().submit(id, op);
@@ -190,7 +190,7 @@ impl Io {
         self.submit(op).await.result.map(drop)
     }
 
-    /// Closes what an operation brought that nobody waits for any more.
+    /// Closes the file or socket that an abandoned operation has opened.
     pub(super) fn reclaim(&self, completion: Completion) {
         match completion.result {
             Ok(Outcome::File(file)) => self.submit_detached(Op::CloseFile { file }),
@@ -225,7 +225,7 @@ impl Drop for Pending {
     }
 }
 
-/// The error of a driver that answered an operation with another kind of outcome.
+/// The error for a completion whose kind of outcome does not match its operation.
 pub(super) fn unexpected(outcome: Outcome) -> io::Error {
     io::Error::other(format!("the driver answered with {outcome:?}"))
 }

@@ -1,8 +1,8 @@
-//! The run queue, which wakers of any thread push to, and the gate that decides whether a
-//! push must ring the doorbell.
+//! The run queue, which wakers of any thread push to, and the gate that decides whether a push has to wake
+//! the reactor's thread.
 //!
-//! No push is lost: the owner first announces that it is about to park and then looks at the queue; a pusher
-//! first pushes and then looks for the announcement. One of the two sees the other.
+//! No wake-up is lost: the owner first sets its parked flag and then checks the queue, while a waker first
+//! pushes and then checks the flag. At least one of them sees the other's write.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -34,7 +34,7 @@ impl Gate {
         Gate { parked: AtomicBool::new(false), doorbell }
     }
 
-    /// Called after the message is visible in its queue.
+    /// Wakes the reactor if it may be parked. Call it after the message is visible in its queue.
     pub(super) fn knock(&self) {
         fence(Ordering::SeqCst);
         if self.parked.load(Ordering::Relaxed) && self.parked.swap(false, Ordering::AcqRel) {
@@ -42,7 +42,7 @@ impl Gate {
         }
     }
 
-    /// Called by the owner before its last look at the queues.
+    /// Sets the parked flag. The owner calls this before its last check of the queues.
     pub(super) fn announce_park(&self) {
         self.parked.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
@@ -88,7 +88,7 @@ impl RunQueue {
         }
     }
 
-    /// Moves everything that is ready behind what is left in `batch`.
+    /// Appends all ready tasks to `batch`.
     pub(super) fn take(&self, batch: &mut VecDeque<Runnable<TaskName>>) {
         let mut ready = self.ready();
         if batch.is_empty() {

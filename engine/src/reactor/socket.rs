@@ -20,9 +20,9 @@ use crate::io::{
 pub struct Socket {
     io: Io,
     id: Option<SocketId>,
-    /// What it sends, where the kernel encrypts that.
+    /// The TLS record type of sends, if kernel TLS is on.
     record: Option<RecordType>,
-    /// Set at the first send that is large enough.
+    /// The zero-copy state, created at the first send that is large enough.
     zero_copy: OnceCell<Rc<ZeroCopyConnection>>,
 }
 
@@ -38,7 +38,7 @@ impl Io {
         }
     }
 
-    /// Opens a connection. How long that may take is the caller's to say ([`Io::timeout`]): the kernel tries for minutes.
+    /// Opens a connection. The caller should set a timeout ([`Io::timeout`]), because the kernel retries for minutes.
     ///
     /// # Errors
     /// As connect(2).
@@ -63,9 +63,9 @@ impl Socket {
         }
     }
 
-    /// Appends up to `max` (at least 1) bytes to `buf`, within its spare capacity, which the caller reserved.
-    /// `Ok(0)`: the peer has closed. The buffer comes back, except if the future is dropped before; then
-    /// bytes that arrived meanwhile are lost, so drop it only to give the connection up.
+    /// Appends up to `max` (at least 1) bytes to `buf`, within the spare capacity that the caller has
+    /// reserved. `Ok(0)` means that the peer has closed. If the future is dropped, the buffer and any bytes
+    /// received into it are lost, so drop it only to abandon the connection.
     pub async fn recv(&self, buf: BytesMut, max: usize) -> (io::Result<usize>, BytesMut) {
         assert!(max > 0 && buf.capacity() > buf.len(), "receive into no space");
         let completion = self.io.submit(Op::Recv { socket: self.id(), buf, max }).await;
@@ -75,8 +75,8 @@ impl Socket {
         (count(completion.result), buf)
     }
 
-    /// Sends all of `data`, in order. `more`: more follows at once, so that the kernel
-    /// may hold back a short packet.
+    /// Sends all of `data`, in order. Set `more` if further data follows at once, so that the kernel may hold
+    /// back a short packet (MSG_MORE).
     ///
     /// # Errors
     /// As send(2); the connection is of no use afterwards.
@@ -84,8 +84,8 @@ impl Socket {
         self.send_counting(data, more, |_| ()).await
     }
 
-    /// As [`send_all`](Self::send_all); `sent_bytes` is told the bytes of each step.
-    /// Memory is given back as they go.
+    /// Like [`send_all`](Self::send_all), but calls `sent_bytes` with the size of each partial send. Buffers
+    /// are released as they are sent.
     ///
     /// # Errors
     /// As send(2); the connection is of no use afterwards.
@@ -98,8 +98,8 @@ impl Socket {
         self.send(data, more, self.record, sent_bytes).await
     }
 
-    /// As [`send_counting`](Self::send_counting), without a copy where that pays and the kernel allows it. It does not wait for the
-    /// peer's acknowledgement: the driver holds the memory until then.
+    /// Like [`send_counting`](Self::send_counting), but zero-copy if that is cheaper and the kernel allows
+    /// it. It does not wait for the peer's acknowledgement: the driver holds the memory until then.
     ///
     /// # Errors
     /// As send(2); the connection is of no use afterwards.
@@ -127,14 +127,14 @@ impl Socket {
     /// See [`Driver::send_file`](crate::io::Driver::send_file). Returns 0 if the socket is full.
     pub(crate) fn send_file(&self, file: &SharedFile, range: Range<u64>) -> io::Result<usize> {
         match self.io.driver().send_file(self.id(), file, range) {
-            // Somebody else has truncated the file.
+            // Another program has truncated the file.
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             sent => sent,
         }
     }
 
-    /// Waits until the socket can take bytes.
+    /// Waits until the socket is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         self.io.submit_writable(self.id()).await.result.map(drop)
     }
@@ -170,25 +170,26 @@ impl Socket {
         Ok(())
     }
 
-    /// Asks the kernel to take over the connection's TLS; see [`Driver::offer_tls`](crate::io::Driver::offer_tls).
+    /// Prepares the connection for kernel TLS; see [`Driver::offer_tls`](crate::io::Driver::offer_tls).
     ///
     /// # Errors
-    /// As there. The connection goes on as before in any case.
+    /// As the driver's method. The connection stays usable in any case.
     pub fn offer_tls(&self) -> io::Result<()> {
         self.io.driver().offer_tls(self.id())
     }
 
-    /// Has the kernel encrypt and decrypt from now on; see [`Driver::encrypt`](crate::io::Driver::encrypt). Nothing may be in flight.
+    /// Turns on kernel TLS in both directions; see [`Driver::encrypt`](crate::io::Driver::encrypt). No
+    /// operation may be in flight.
     ///
     /// # Errors
-    /// As there; the connection is of no use afterwards.
+    /// As the driver's method. The connection is unusable afterwards.
     pub fn encrypt(&mut self, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
         self.io.driver().encrypt(self.id(), sends, receives)?;
         self.record = Some(RecordType::DATA);
         Ok(())
     }
 
-    /// What a receive that ended with EIO has come upon, where the kernel decrypts: a record, or several of its type.
+    /// Under kernel TLS, reads the control record that made a receive fail with EIO, or several records of that type.
     ///
     /// # Errors
     /// As recvmsg(2).
@@ -196,7 +197,7 @@ impl Socket {
         self.io.driver().take_record(self.id())
     }
 
-    /// Sends a record that is no application data, where the kernel encrypts.
+    /// Under kernel TLS, sends a control record, such as an alert.
     ///
     /// # Errors
     /// As send(2).
@@ -209,8 +210,8 @@ impl Socket {
         drop(self);
     }
 
-    /// Gives the connection up without closing it, for another shard to [`Io::adopt`]. No
-    /// operation may be in flight, and the kernel may not encrypt.
+    /// Releases the connection without closing it, for another shard to [`Io::adopt`]. No operation may be in
+    /// flight, and kernel TLS must be off.
     pub fn into_id(mut self) -> SocketId {
         let id = self.id();
         self.id = None;
@@ -249,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sent_is_skipped_over_buffer_edges() {
+    fn sent_bytes_are_skipped_across_buffer_boundaries() {
         let parts = || vec![Bytes::from("ab"), Bytes::new(), Bytes::from("cde"), Bytes::from("f")];
         for sent in 0..=6 {
             let left: Vec<u8> = skip(parts(), sent).concat();

@@ -1,8 +1,8 @@
-//! The stall detector: what held the shard's thread for too long, and how often.
+//! The stall detector: records which tasks blocked the shard's thread for too long, and how often.
 //!
-//! Owned by one reactor. Time spent in a waiting driver turn does not count, nor does time in which the
-//! thread was ready and the kernel ran something else: that is the machine's doing. Everything else counts,
-//! waiting for a page or a lock of the kernel too.
+//! Owned by one reactor. Time in which the driver waits for I/O does not count, nor does time in which the
+//! thread was runnable but had no CPU. Everything else counts, including page faults and waits for kernel
+//! locks.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::io::{Driver, Monotonic};
 pub struct Stalls {
     /// The longest task poll or loop turn.
     pub longest: Duration,
-    /// Which task it was (`turn` for a whole loop turn).
+    /// The name of the task with the longest poll, or `turn` for a whole loop turn.
     pub longest_name: &'static str,
     /// Polls and turns over [`STALL_WARN`].
     pub over_warn: u64,
-    /// Time in tasks, all together.
+    /// Total time spent in tasks.
     pub busy: Duration,
 }
 
@@ -27,12 +27,12 @@ pub struct Stalls {
 pub(super) struct StallDetector {
     seen: Cell<Stalls>,
     busy: Cell<Duration>,
-    /// When it was last asked how long the thread had waited for a CPU, and the answer.
+    /// The time of the last sample, and the thread's total wait for a CPU at that moment.
     asked: Cell<(Monotonic, Duration)>,
 }
 
 impl StallDetector {
-    /// A loop turn begins. Now and then looks how long the thread has waited for a CPU so far.
+    /// Starts a loop turn, and periodically samples the thread's wait for a CPU.
     #[inline]
     pub(super) fn begin_turn(&self, now: Monotonic, driver: &dyn Driver) {
         if now.since(self.asked.get().0) >= CPU_WAIT_EVERY {
@@ -40,14 +40,14 @@ impl StallDetector {
         }
     }
 
-    /// A loop turn has polled its tasks for so long.
+    /// Ends a loop turn whose task polls lasted `took`.
     #[inline]
     pub(super) fn end_turn(&self, took: Duration, driver: &dyn Driver) {
         self.busy.set(self.busy.get() + took);
         self.observe("turn", took, driver);
     }
 
-    /// Judges one task poll or loop turn.
+    /// Checks one task poll or loop turn for a stall.
     #[inline]
     pub(super) fn observe(&self, name: &'static str, took: Duration, driver: &dyn Driver) {
         if took > STALL_WARN {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_cpu_is_not_held_against_a_task() {
+    fn waiting_for_a_cpu_does_not_count_as_a_stall() {
         let detector = StallDetector::default();
         detector.asked.set((Monotonic(0), Duration::from_secs(7)));
         let waited = Duration::from_secs(7) + 10 * STALL_WARN;

@@ -1,4 +1,4 @@
-//! Spawning: a future becomes a task with a name, known to its reactor until it ends.
+//! Spawns futures as named tasks, which their reactor tracks until they end.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -13,20 +13,20 @@ use slab::Slab;
 
 use super::queue::RunQueue;
 
-/// What the stall detector calls a task.
+/// A task's name in the reports of the stall detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskName(pub &'static str);
 
-/// A spawned task: await it for its output, `detach()` it to let it run alone, drop it to cancel it.
+/// A spawned task: await it for its output, `detach()` it to let it run in the background, or drop it to cancel it.
 pub type Task<T> = async_task::Task<T, TaskName>;
 
-/// The live tasks of one reactor, so that all can be ended.
+/// The live tasks of one reactor, so that shutdown can cancel all of them.
 #[derive(Default)]
 pub(super) struct Tasks {
     live: RefCell<Slab<Waker>>,
 }
 
-/// Forgets a task when its future is dropped, however it ended.
+/// Unregisters a task when its future is dropped, however it ended.
 struct Membership {
     tasks: Rc<Tasks>,
     key: usize,
@@ -40,8 +40,8 @@ impl Drop for Membership {
 }
 
 impl Tasks {
-    /// The future is boxed, so that what a task is made of is compiled for each output and not for each future: that
-    /// was a sixth of the server's code.
+    /// The future is boxed, so that the task machinery is compiled once per output type and not once per
+    /// future. Otherwise it makes up a sixth of the server's code.
     pub(super) fn spawn<T: 'static>(
         self: &Rc<Self>,
         queue: &Arc<RunQueue>,
@@ -64,7 +64,7 @@ impl Tasks {
         task
     }
 
-    /// Drops the futures of all tasks, also of those that dropping them spawns.
+    /// Drops the futures of all tasks, including tasks that are spawned by those drops.
     pub(super) fn end_all(&self, queue: &RunQueue, batch: &RefCell<VecDeque<Runnable<TaskName>>>) {
         loop {
             let wakers: Vec<Waker> = self.live.borrow().iter().map(|(_, waker)| waker.clone()).collect();

@@ -1,4 +1,4 @@
-//! The loop over the real driver: order, timers, cancellation, wakes from other threads, stalls.
+//! Tests of the event loop on the real driver: order, timers, cancellation, wake-ups from other threads, and stalls.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -69,7 +69,7 @@ fn a_ready_task_overtakes_the_deferred_ones_which_keep_their_order() {
 }
 
 #[test]
-fn a_shard_whose_turns_are_always_full_resumes_deferred_tasks_in_bulk() {
+fn a_saturated_shard_resumes_deferred_tasks_in_bulk() {
     let io = reactor();
     let busy = std::future::poll_fn(|cx| {
         cx.waker().wake_by_ref();
@@ -101,7 +101,7 @@ fn sleeps_end_in_the_order_of_their_deadlines() {
 }
 
 #[test]
-fn a_time_limit_drops_what_it_limits() {
+fn a_timeout_drops_its_future() {
     let io = reactor();
     let held = Rc::new(());
     let kept = Rc::clone(&held);
@@ -165,7 +165,7 @@ fn a_waker_used_on_another_thread_wakes_a_parked_shard() {
 }
 
 #[test]
-fn a_task_that_always_wakes_itself_does_not_keep_completions_waiting() {
+fn a_task_that_always_wakes_itself_does_not_starve_completions() {
     let io = reactor();
     let polls = Rc::new(Cell::new(0usize));
     let counted = Rc::clone(&polls);
@@ -185,7 +185,7 @@ fn a_task_that_always_wakes_itself_does_not_keep_completions_waiting() {
 }
 
 #[test]
-fn yielding_gives_way_for_a_whole_turn() {
+fn yield_now_lets_other_tasks_run_for_a_whole_turn() {
     let io = reactor();
     let turns = Rc::new(Cell::new(0));
     let counted = Rc::clone(&turns);
@@ -208,7 +208,7 @@ fn yielding_gives_way_for_a_whole_turn() {
 }
 
 #[test]
-fn a_task_that_holds_the_thread_is_named() {
+fn the_stall_detector_names_a_task_that_blocks_the_thread() {
     let io = reactor();
     let task = io.spawn("sluggard", async { thread::sleep(2 * STALL_WARN) });
     io.block_on(task).unwrap();
@@ -218,7 +218,7 @@ fn a_task_that_holds_the_thread_is_named() {
 }
 
 #[test]
-fn a_oneshot_between_tasks_arrives() {
+fn a_oneshot_channel_delivers_its_value_between_tasks() {
     let io = reactor();
     let (sender, receiver) = oneshot();
     let later = io.clone();

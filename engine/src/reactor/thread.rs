@@ -15,8 +15,7 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
     Ok((0..CpuSet::count()).filter(|cpu| set.is_set(*cpu).unwrap_or(false)).collect())
 }
 
-/// Starts a thread and pins it to `cpu`; with `None`, or where pinning is refused (a
-/// warning says so), it floats.
+/// Starts a thread and pins it to `cpu`. It runs unpinned with `None`, or after a warning if pinning fails.
 ///
 /// # Errors
 /// As pthread_create(3).
@@ -56,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_thread_runs_on_its_cpu_alone() {
+    fn a_shard_thread_is_named_and_pinned_to_its_cpu() {
         let cpus = allowed_cpus().unwrap();
         let last = *cpus.last().unwrap();
         let seen = spawn_shard("shard-test", Some(last), || {

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use super::turn::Io;
 use crate::io::Monotonic;
 
-/// The time of [`Io::timeout`] was over first.
+/// The error of an [`Io::timeout`] that expired before its future was ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timed out")]
 pub struct Elapsed;
@@ -29,7 +29,7 @@ struct TimerState {
     set: u64,
 }
 
-/// What a timer and its owner share, so that a look at it costs no look at the clock.
+/// The state that a timer shares with its future, so that a poll does not have to read the clock.
 struct Alarm {
     fired: Cell<bool>,
     waker: RefCell<Waker>,
@@ -66,7 +66,7 @@ impl Timers {
         self.state.borrow().waiting.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
-    /// Wakes whatever is due, and returns how many were.
+    /// Fires all timers that are due, and returns their number.
     pub(super) fn fire(&self, now: Monotonic) -> usize {
         let mut fired = 0;
         while let Some(alarm) = self.pop_due(now) {
@@ -87,7 +87,7 @@ impl Timers {
 pub struct Sleep {
     io: Io,
     deadline: Monotonic,
-    /// Set at the first poll that is too early.
+    /// The timer, which is registered at the first poll before the deadline.
     timer: Option<(TimerKey, Rc<Alarm>)>,
 }
 

@@ -1,4 +1,4 @@
-//! The loop: [`Io`], the handle through which a shard's code spawns, waits and does I/O.
+//! The event loop, and [`Io`], the handle through which a shard's code spawns tasks, waits and does I/O.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,13 +27,13 @@ pub struct Io(Rc<Reactor>);
 
 /// The messages between this shard and others.
 pub(super) trait Inbox {
-    /// Takes some messages; whether there were any.
+    /// Processes a bounded number of incoming messages. Returns whether there were any.
     fn drain(self: Rc<Self>) -> bool;
-    /// Whether no message is known to wait.
+    /// Whether no incoming message is pending.
     fn is_empty(&self) -> bool;
     /// Delivers what was sent since the last call. Called before each driver turn.
     fn flush(&self);
-    /// The same for the last time: the shard has ended.
+    /// Delivers the remaining messages, because the shard is stopping.
     fn close(&self);
 }
 
@@ -56,7 +56,7 @@ struct Reactor {
     stalls: StallDetector,
     zero_copy: Rc<Cell<ZeroCopyStats>>,
     stepping: Cell<bool>,
-    /// The latest look at the clock.
+    /// The most recent clock reading.
     looked: Cell<Monotonic>,
 }
 
@@ -106,13 +106,13 @@ impl Io {
         }))
     }
 
-    /// Starts a task. `name` is what the stall detector calls it. Await the handle for the output, `detach()`
+    /// Starts a task. The stall detector reports it by `name`. Await the handle for the output, `detach()`
     /// it, or drop it to cancel the task.
     pub fn spawn<T: 'static>(&self, name: &'static str, f: impl Future<Output = T> + 'static) -> Task<T> {
         self.0.tasks.spawn(&self.0.queue, name, Box::pin(f))
     }
 
-    /// Runs the loop until `f` is ready. Other tasks stay where they are then.
+    /// Runs the event loop until `f` is ready. Other tasks are then left suspended.
     ///
     /// # Errors
     /// If the driver breaks.
@@ -134,9 +134,9 @@ impl Io {
         }
     }
 
-    /// One loop turn, which waits no longer than `park` and not at all when a task is ready. Returns
-    /// whether anything happened. For a simulation, which steps several reactors on one thread; a
-    /// shard uses [`Io::block_on`].
+    /// Runs one turn of the event loop, which waits no longer than `park`, and not at all if a task is ready.
+    /// Returns whether anything happened. It is for a simulation, which steps several reactors on one thread;
+    /// a shard uses [`Io::block_on`].
     ///
     /// # Errors
     /// If the driver breaks.
@@ -152,7 +152,7 @@ impl Io {
         Ok(progress)
     }
 
-    /// The driver's part of a turn, and what it brings.
+    /// The I/O phase of a turn: submits operations, waits, delivers completions and fires timers.
     fn drive(&self, park: Park) -> io::Result<bool> {
         self.0.inboxes.borrow().iter().for_each(|inbox| inbox.flush());
         let park = self.park_for(park);
@@ -179,7 +179,7 @@ impl Io {
         Ok(progress)
     }
 
-    /// How long the driver may really wait.
+    /// How long the driver may wait, given the pending work and the next timer.
     fn park_for(&self, park: Park) -> Park {
         let busy = |reactor: &Reactor| {
             !reactor.batch.borrow().is_empty()
@@ -208,8 +208,8 @@ impl Io {
         inboxes.iter().fold(false, |any, inbox| Rc::clone(inbox).drain() | any)
     }
 
-    /// Polls ready tasks until there is none, or the turn has had its polls or its time. One task at least
-    /// is polled.
+    /// Polls ready tasks until none is left, or the turn's budget of polls or time is used up. It polls at
+    /// least one ready task.
     fn run_ready(&self, started: Monotonic, mut ran: Ran) -> Ran {
         while ran.polls < TASK_POLLS_PER_TURN_MAX && (ran.polls == 0 || ran.at.since(started) < TURN_TIME_MAX)
         {
@@ -223,7 +223,8 @@ impl Io {
         ran
     }
 
-    /// Resumes deferred tasks for their allowance. A turn whose budget is used up wakes the maximum, and they run in the next.
+    /// Resumes deferred tasks for their share of the time. If the turn's budget is used up, it wakes the
+    /// maximum number, which run in the next turn.
     fn run_deferred(&self, started: Monotonic, mut ran: Ran) -> Ran {
         if !self.has_deferred() {
             return ran;
@@ -255,8 +256,8 @@ impl Io {
         self.0.inboxes.borrow_mut().push(inbox);
     }
 
-    /// Drops every task and mailbox of the reactor. Operations in flight stay with
-    /// the driver. Not from a task.
+    /// Drops every task and mailbox of the reactor. Operations in flight stay with the driver. It must not be
+    /// called from a task.
     pub fn shutdown(&self) {
         let _stepping = Stepping::enter(&self.0.stepping);
         self.0.tasks.end_all(&self.0.queue, &self.0.batch);
@@ -276,8 +277,9 @@ impl Io {
         now
     }
 
-    /// The latest time that anyone here looked at the clock: not before the running task's poll began. For
-    /// timeouts, where that is near enough and a look at the clock for each request is not.
+    /// The most recent clock reading on this shard, which is no older than the start of the running task's
+    /// poll. It is for timeouts, where that precision is enough and reading the clock for each request would
+    /// cost too much.
     pub fn recent(&self) -> Monotonic {
         self.0.looked.get()
     }
@@ -292,7 +294,7 @@ impl Io {
         self.0.driver.random()
     }
 
-    /// The driver below.
+    /// The reactor's I/O driver.
     pub fn driver(&self) -> &Rc<dyn Driver> {
         &self.0.driver
     }
@@ -302,12 +304,12 @@ impl Io {
         self.0.stalls.seen()
     }
 
-    /// What has come of [`Socket::send_zero_copy`](super::Socket::send_zero_copy) on this shard.
+    /// This shard's statistics of [`Socket::send_zero_copy`](super::Socket::send_zero_copy).
     pub fn zero_copy_stats(&self) -> ZeroCopyStats {
         self.0.zero_copy.get()
     }
 
-    /// Operations that the driver has not given back, or whose tasks have not looked yet.
+    /// Operations that are in flight, or whose tasks have not taken the completion yet.
     pub fn operations_in_flight(&self) -> usize {
         self.0.operations.in_flight()
     }
@@ -385,7 +387,7 @@ impl Io {
     }
 }
 
-/// How far a turn has come: the time of its last look at the clock, and its task polls.
+/// The progress of a turn: its last clock reading, and its number of task polls.
 struct Ran {
     at: Monotonic,
     polls: usize,

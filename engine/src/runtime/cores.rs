@@ -1,13 +1,14 @@
 //! Which CPUs the shards run on.
 //!
-//! A shard has a CPU of its own where there are enough that no other broker of this machine has. What a broker has is
-//! claimed by the names of Unix sockets: they are seen by every process of a network namespace, whoever runs it, and are
-//! gone with their process however it ends. Brokers in containers of their own do not see each other. While others want a shard's
-//! CPU it may run on those of the broker's other shards (`io/kernel/crowding.rs`).
+//! Each shard gets its own CPU if there are enough that no other broker on this machine has claimed. A broker
+//! claims a CPU by binding an abstract Unix socket: every process in the network namespace sees it, whatever
+//! its user, and it disappears when its process ends. Brokers in separate containers do not see each other.
+//! While a shard's CPU is contended, the shard may run on those of the broker's other shards
+//! (`io/kernel/contention.rs`).
 //!
-//! Under a quota of CPU time (control groups) nothing is pinned: the CPUs are shared with others, and a thread that may
-//! not leave a busy one loses what it is entitled to on the others. Nor does a shard look for work before it sleeps, as
-//! that takes from the quota, and what has used it up stands still.
+//! Under a cgroup CPU quota nothing is pinned: the CPUs are shared with other programs, and a thread that is
+//! pinned to a busy one cannot use its quota on the others. Shards do not busy-poll either, because that uses
+//! up the quota, and the kernel then throttles the process.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -15,11 +16,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use crate::reactor::allowed_cpus;
 
-/// The CPUs of a broker's shards, for as long as it lives.
+/// The CPUs of a broker's shards. They stay claimed until this is dropped.
 pub struct Cores {
-    /// By shard. None where shards run on any CPU.
+    /// The claimed CPU of each shard. None if shards are not pinned.
     claimed: Option<Vec<Claim>>,
-    /// Whether shards may look for work before they sleep.
+    /// Whether shards may busy-poll before they sleep.
     pub may_linger: bool,
 }
 
@@ -32,7 +33,7 @@ impl Cores {
     pub fn claim(shards: usize) -> Cores {
         let allowed = allowed_cpus().unwrap_or_default();
         let usable = std::thread::available_parallelism().map_or(1, usize::from);
-        // More shards than CPUs share them; a pinned pair would only get in each other's way.
+        // With more shards than CPUs, two shards that are pinned to one CPU would only block each other.
         if usable < allowed.len() || shards > allowed.len() {
             tracing::debug!(
                 shards,
@@ -48,7 +49,8 @@ impl Cores {
         Cores { claimed, may_linger: true }
     }
 
-    /// Where a pinned shard may go while others want its CPU: to those of the broker's other shards. None without such.
+    /// The CPUs of all shards, to which a pinned shard may move while its own is contended. None unless
+    /// several shards are pinned.
     pub fn shared(&self) -> Option<Vec<usize>> {
         let claimed = self.claimed.as_ref().filter(|claimed| claimed.len() > 1)?;
         Some(claimed.iter().map(|claim| claim.cpu).collect())
@@ -60,13 +62,13 @@ impl Cores {
     }
 }
 
-/// The first `count`, if there are as many.
+/// The first `count` items; None if there are fewer.
 fn enough<T>(count: usize, all: impl Iterator<Item = T>) -> Option<Vec<T>> {
     let taken: Vec<T> = all.take(count).collect();
     (taken.len() == count).then_some(taken)
 }
 
-/// None if another process has it. Where names cannot be had, every CPU is free.
+/// Claims a CPU. None if another process has claimed it. Without abstract sockets, every CPU counts as free.
 fn claim(cpu: usize) -> Option<Claim> {
     let bound = SocketAddr::from_abstract_name(format!("thalweg cpu {cpu}"))
         .and_then(|name| UnixDatagram::bind_addr(&name));
@@ -81,8 +83,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cpu_is_claimed_once_and_free_again_without_its_owner() {
-        // No machine has these, nor another run of this test.
+    fn a_cpu_claim_is_exclusive_until_it_is_dropped() {
+        // These CPU numbers exist on no machine, and differ from those of a concurrent run of this test.
         let base = (1 << 20) + 3 * std::process::id() as usize;
         let cpus = || base..base + 3;
         let first = enough(1, cpus().filter_map(claim)).unwrap();

@@ -1,4 +1,4 @@
-//! What Kafka looks for in a directory that was stopped cleanly: its offset checkpoints and its mark.
+//! Writes the files that Kafka expects after a clean shutdown: its offset checkpoints and its clean shutdown marker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,14 +21,14 @@ use crate::reactor::Io;
 use crate::small_file::replace_file;
 use crate::volume::Volume;
 
-/// A partition at a clean stop.
+/// A partition's offsets at a clean shutdown.
 #[derive(Clone, Debug)]
 pub struct CleanPartition {
     pub dir: PathBuf,
     pub name: TopicPartition,
     pub log_start: i64,
     pub end: i64,
-    /// Of a compacted log: everything below it was compacted.
+    /// The offset below which the log is compacted. None unless it is a compacted log.
     pub cleaned: Option<i64>,
 }
 
@@ -50,7 +50,7 @@ impl CleanPartition {
 #[derive(Clone, Debug)]
 pub struct CleanStop {
     logs: Vec<Stopped>,
-    /// The log directories that work on this shard.
+    /// The log directories that are online on this shard.
     dirs: Vec<PathBuf>,
     broker_epoch: Option<i64>,
 }
@@ -74,9 +74,9 @@ impl CleanStop {
     }
 }
 
-/// Writes Kafka's offset checkpoints and, last, its mark of a clean shutdown, in every directory that has partitions. A KRaft broker
-/// does so in all directories. Then it removes their [guards](handover). `shards` are all shards of the broker: the files are about
-/// whole directories.
+/// Writes Kafka's offset checkpoints and, last, its clean shutdown marker, in every directory that has
+/// partitions. A KRaft broker does so in all directories. Then it removes their [guards](handover). `shards`
+/// must be all shards of the broker, because each file covers a whole directory.
 ///
 /// # Errors
 /// The first file that cannot be written. Thalweg's next start does not need any of them.
@@ -120,7 +120,8 @@ async fn close_directory(
     handover::hand_back(io, dir).await
 }
 
-/// A topic whose id comes from its name may have no `partition.metadata`. Kafka in KRaft mode would take such a log for a stray.
+/// Writes `partition.metadata` for topics whose id is derived from their name. Kafka in KRaft mode treats a
+/// log without it as a stray.
 async fn store_topic_ids(io: &Io, dir: &Path, all: &[&Stopped]) -> Result<(), IoFailure> {
     for stopped in
         all.iter().filter(|stopped| stopped.topic_id == topic_id::of_name(&stopped.partition.name.topic))

@@ -1,5 +1,5 @@
-//! From options to running shards, and back: probe, recovery, one pinned thread per shard,
-//! the marks of a clean stop.
+//! Starts and stops the shards: it probes the machine, runs recovery, starts one pinned thread per shard, and
+//! finally writes the clean shutdown markers.
 
 mod cores;
 mod marks;
@@ -26,35 +26,37 @@ use cores::Cores;
 pub use marks::{CleanPartition, CleanStop, write_clean_stop};
 use start_gate::StartGate;
 
-/// How to run.
+/// The engine's settings.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
     pub dirs: Vec<PathBuf>,
     pub shards: u16,
     /// Upper bound of each journal (per shard and directory), bytes.
     pub journal_bytes_max: u64,
-    /// Acknowledged with `os` or `memory`, and in the kernel's memory alone: bytes of all shards together. None: a share
-    /// of the memory that there is.
+    /// Maximum dirty bytes in the page cache for logs with `durability=os` or `memory`, over all shards.
+    /// None: a share of the available memory.
     pub write_behind_bytes: Option<u64>,
-    /// Batches from which on a log with `disk` writes them to its segments alone, bytes.
+    /// A log with `durability=disk` bypasses the journal, and writes only to its segments, if it has this
+    /// many bytes in flight.
     pub direct_bytes_min: u64,
-    /// Whether such logs share their syncs.
+    /// Whether logs that bypass the journal share their syncs.
     pub shared_syncs: SharedSyncs,
     /// Memory for tail chunks and cold chunks of all shards together, bytes.
     pub cache_bytes: u64,
-    /// Bytes that a shard reads from segments for consumers in a second while it takes appends. None: as many as it can.
+    /// Throttle for a shard's cold reads for consumers while it receives appends, bytes per second. None: unlimited.
     pub cold_read_rate: Option<u64>,
-    /// Other brokers may have copies of the logs: what consumers see of each is told (`Log::tell_high_watermark`).
+    /// The logs may have replicas on other brokers, so the caller sets each high watermark
+    /// (`Log::tell_high_watermark`).
     pub in_cluster: bool,
-    /// How long a shard that has been busy looks for work before its thread sleeps, at most; zero never.
+    /// The longest time for which a shard busy-polls before its thread sleeps. Zero disables busy polling.
     pub idle_poll: Duration,
-    /// For partitions found on disk, until the server sets their topic's own.
+    /// The options of partitions found on disk, until the server sets those of their topic.
     pub default_log_options: LogOptions,
     pub retention_check_interval: Duration,
     pub cleaner: CleanerOptions,
 }
 
-/// What a shard's code gets to work with.
+/// The resources that the engine passes to each shard's code.
 pub struct ShardContext {
     pub id: ShardId,
     pub shards: u16,
@@ -63,11 +65,12 @@ pub struct ShardContext {
 }
 
 /// Opens and recovers every directory, then runs `main` once per shard, each on its own pinned thread. `make`
-/// builds the shard's context, which other shards' calls will see; `attach` hands it its end of the mesh.
-/// Returns when every shard's `main` has returned. The shards run on the driver that [`DriverChoice::Auto`] selects.
+/// builds the shard's context, which cross-shard calls receive; `attach` gives the context its end of the
+/// mesh. Returns when every shard's `main` has returned. The shards run on the driver that
+/// [`DriverChoice::Auto`] selects.
 ///
 /// # Errors
-/// What keeps the engine from starting, with what to change.
+/// Why the engine cannot start, and what to change.
 ///
 /// A panic on a shard's thread ends the process.
 pub fn run<C: 'static>(
@@ -80,7 +83,7 @@ pub fn run<C: 'static>(
     run_on(&driver, options, make, attach, main)
 }
 
-/// As [`run`], on this driver.
+/// Like [`run`], on this driver.
 ///
 /// # Errors
 /// As [`run`].
@@ -94,7 +97,7 @@ pub fn run_on<C: 'static>(
     run_with(driver, options, Handover::Plain, make, attach, main)
 }
 
-/// As [`run_on`], with directories that are shared as `handover` says.
+/// Like [`run_on`], with directories that are shared as `handover` says.
 ///
 /// # Errors
 /// As [`run`].
@@ -111,7 +114,8 @@ pub fn run_with<C: 'static>(
     let shared = Arc::new((make, attach, main));
     let cores = Cores::claim(usize::from(options.shards));
     let linger = if cores.may_linger { options.idle_poll } else { Duration::ZERO };
-    // The threads start before recovery, so a start that cannot have them changes nothing. Without a seed they end.
+    // The threads start before recovery, so a start that fails to create them changes no file. They exit if
+    // they get no seed.
     let (mut threads, mut senders) = (Vec::new(), Vec::new());
     let gates = StartGate::for_shards(usize::from(options.shards));
     for ((shard, end), gate) in (0..options.shards).zip(MeshEnd::wire(options.shards)).zip(gates) {
@@ -135,7 +139,7 @@ pub fn run_with<C: 'static>(
     let recovered = recover_all(driver, &options, handover, &capabilities)?;
     report(&recovered.report, recovered.leader_epoch);
     for (sender, seed) in senders.into_iter().zip(seeds(&options, &recovered)) {
-        // A thread ends only after it has received.
+        // The send cannot fail, because a thread exits only after it has received its seed.
         let _ = sender.send(seed);
     }
     let mut stopped = Vec::new();
@@ -169,7 +173,7 @@ fn recover_all(
         failed_dirs: capabilities.failed_dirs.clone(),
         shards: options.shards,
         options: Arc::new(options.default_log_options.clone()),
-        // No shard has a cache yet.
+        // Recovery may use the whole cache budget, because no shard has a cache yet.
         memory_bytes_max: options.cache_bytes,
     };
     with_reactor(driver, capabilities, RECOVERY_WORKERS, |io| async move {
@@ -177,7 +181,7 @@ fn recover_all(
     })?
 }
 
-/// Runs one future on a reactor of its own, on this thread, with this many calls of it blocking at a time.
+/// Runs one future on a temporary reactor on this thread, with up to `workers` blocking calls at a time.
 fn with_reactor<T, F: Future<Output = T>>(
     driver: &SelectedDriver,
     capabilities: &Capabilities,
@@ -216,7 +220,7 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
     }
 }
 
-/// What each shard starts from: every recovered log goes to its home.
+/// The initial state of each shard. Every recovered log is assigned to its owning shard.
 pub fn seeds(options: &EngineOptions, recovered: &Recovered) -> Vec<StorageSeed> {
     let shards = options.shards;
     let default_options = Arc::new(options.default_log_options.clone());
@@ -254,8 +258,8 @@ pub fn seeds(options: &EngineOptions, recovered: &Recovered) -> Vec<StorageSeed>
     (0..shards).zip(logs).map(seed).collect()
 }
 
-/// Ends the process when its shard panics. The other shards would wait for this one's answers for ever, and a
-/// client would see half a broker; after an abort the journals make it an ordinary crash.
+/// Aborts the process when its shard panics. Otherwise the other shards would wait forever for this one's
+/// responses, and clients would see a half-working broker. Recovery treats the abort like any other crash.
 struct AbortOnUnwind {
     shard: u16,
 }
@@ -273,7 +277,7 @@ impl Drop for AbortOnUnwind {
     }
 }
 
-/// One shard's life. Returns its partitions if it stopped cleanly.
+/// Runs one shard from start to shutdown. Returns its partitions if it stopped cleanly.
 fn run_shard<C: 'static>(
     seed: StorageSeed,
     end: MeshEnd<C>,

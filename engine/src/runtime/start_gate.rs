@@ -1,4 +1,5 @@
-//! Lets the shards begin only if all of them can. A shard that served without the others would wait for their responses for ever.
+//! A startup barrier: shards begin only if all of them can. A shard that served without the others would wait
+//! forever for their responses.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
@@ -8,7 +9,7 @@ struct Count {
     has_failed: bool,
 }
 
-/// One shard's place at the gate. Dropping it without [`pass`](Self::pass) turns all shards back.
+/// One shard's handle to the barrier. Dropping it without [`pass`](Self::pass) aborts the start of all shards.
 pub(super) struct StartGate {
     shared: Arc<(Mutex<Count>, Condvar)>,
     is_ready: bool,
@@ -20,7 +21,7 @@ impl StartGate {
         (0..shards).map(|_| StartGate { shared: Arc::clone(&shared), is_ready: false }).collect()
     }
 
-    /// Waits until all shards are ready, or one has failed. Returns whether all are.
+    /// Waits until all shards are ready, or one has failed. Returns whether all are ready.
     pub fn pass(mut self) -> bool {
         let shared = Arc::clone(&self.shared);
         self.is_ready = true;

@@ -1,8 +1,9 @@
-//! What the kernel has taken for segments and has yet to write.
+//! Write-behind: tracks the dirty segment pages in the page cache, and drives their writeback.
 //!
-//! Appends with `os` and `memory` do not wait for the disk. While it keeps up, segments are written past the kernel's
-//! memory, which costs least. When it lags, their bytes go there, as many as the bound allows, and from there to the disk in
-//! order, without a pause: so a burst is taken at memory's speed, and its memory is free again soon after.
+//! Appends with `durability=os` or `memory` do not wait for the disk. While the disk keeps up, segments are
+//! written with direct I/O, which is cheapest. When it lags, they are written to the page cache, up to a
+//! limit, and written back in order and without pauses. So a burst is absorbed at memory speed, and its
+//! memory is free again soon after.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -19,54 +20,56 @@ use crate::io::{Monotonic, OpenMode};
 use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
 use crate::reactor::{File, Io};
 
-/// See the module. One for each shard and directory.
+/// The dirty segment ranges of one shard in one log directory.
 pub(crate) struct WriteBehind {
     bytes_max: usize,
     room: Semaphore,
     files_max: usize,
     queue: RefCell<Queue>,
     open_files: Rc<Cell<usize>>,
-    /// How often something was forgotten: a file that was got before may be gone since.
+    /// Counts calls of `forget`. A file that was opened before the count changed may have been renamed or removed.
     forgets: Cell<u64>,
-    /// For how long the kernel had the range that was written last.
+    /// How long the range that was last written back had been dirty.
     kept: Cell<Duration>,
-    /// Until then the disk's queue counts as full of what others write.
+    /// Until this time, the disk's queue counts as filled by other writes.
     queued_until: Cell<Monotonic>,
     added: Notify,
 }
 
-/// A file to write to through the kernel's memory.
+/// A file that is open for buffered writes.
 pub(crate) struct OpenBehind {
     pub file: File,
     forgets: u64,
 }
 
-/// The kernel may write one file after the other, and room is to be free as soon as any of them is written. So a file has one range
-/// on its way at a time, and nobody waits for one file only.
+/// The dirty ranges by file. The kernel may write one file after the other, and memory should be freed as
+/// soon as any of them is written. So each file has one range under writeback at a time, and the writers
+/// never all wait for the same file.
 #[derive(Default)]
 struct Queue {
     files: HashMap<PathBuf, Unwritten>,
-    /// Files with ranges that nobody waits for, in turn.
+    /// Files with dirty ranges and none under writeback, in round-robin order.
     ready: VecDeque<PathBuf>,
 }
 
-/// What the kernel has of a file, which stays open for as long: only then is a failure to write it sure to be heard of.
+/// The dirty ranges of a file. The file stays open while it has any, because only then is a writeback error
+/// certain to be reported.
 #[derive(Default)]
 struct Unwritten {
     /// None when the path may name another file by now.
     file: Option<File>,
     ranges: VecDeque<Range>,
-    /// Of the range that is on its way, too.
+    /// The file's dirty bytes, including the range under writeback.
     bytes: u64,
     is_awaited: bool,
 }
 
-/// A part of a file in the kernel's memory, and the room that it takes there.
+/// A dirty range of a file, with its permits in the write-behind limit.
 struct Range {
     file: File,
     offset: u64,
     len: u64,
-    /// When the kernel got it.
+    /// When the range was written to the page cache.
     given: Monotonic,
     room: Vec<OwnedPermit>,
 }
@@ -76,7 +79,7 @@ impl Range {
         self.room.iter().map(|room| room.permits() as u64).sum()
     }
 
-    /// A write begins where the last one ended, or with its last page.
+    /// Whether `next` starts where this range ends, or overlaps it, as a write that repeats the last page does.
     fn goes_on_in(&self, next: &Range) -> bool {
         self.file.id() == next.file.id() && (self.offset..=self.offset + self.len).contains(&next.offset)
     }
@@ -101,7 +104,7 @@ impl Queue {
         }
     }
 
-    /// The oldest range of the file whose turn it is, with those that follow on within `bytes_max`.
+    /// Takes the oldest range of the next file, merged with adjacent ranges up to `bytes_max`.
     fn next(&mut self, bytes_max: u64) -> Option<(PathBuf, Range)> {
         let path = self.ready.pop_front()?;
         let file = self.files.get_mut(&path)?;
@@ -115,7 +118,7 @@ impl Queue {
         Some((path, range))
     }
 
-    /// A range of the file is written, or lost.
+    /// Records that the writeback of a range has ended, successfully or not.
     fn finish(&mut self, path: PathBuf, range: &Range) {
         let Some(file) = self.files.get_mut(&path) else { return };
         file.bytes -= range.bytes();
@@ -129,7 +132,7 @@ impl Queue {
 }
 
 impl WriteBehind {
-    /// For so many bytes, of so many files.
+    /// Allows `bytes_max` dirty bytes in at most `files_max` files.
     pub fn new(bytes_max: u64, files_max: usize) -> WriteBehind {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         WriteBehind {
@@ -145,26 +148,26 @@ impl WriteBehind {
         }
     }
 
-    /// The kernel has much to write: the disk has not caught up yet.
+    /// Whether the disk lags: many bytes are dirty, or writeback takes long.
     pub fn lags(&self) -> bool {
         let bytes = self.bytes_max - self.room.available();
         bytes > self.bytes_max / WRITE_BEHIND_LAG_SHARE || bytes > 0 && self.kept.get() > WRITE_BEHIND_LAG
     }
 
-    /// Whether flushes wait for room, or soon will, or have more files than can be taken.
+    /// Whether the limit on dirty bytes is nearly reached, or the limit on files is reached.
     pub fn is_exhausted(&self) -> bool {
         self.room.available() < self.bytes_max / WRITE_BEHIND_EXHAUSTED_SHARE
             || self.open_files.get() >= self.files_max
     }
 
-    /// Waits for room, since a direct write would queue up behind all that the kernel has given to the disk. None where there
-    /// can never be so much, and for one file too many.
+    /// Waits until `bytes` more may be dirty, since a direct write would queue behind all pending writeback.
+    /// None if `bytes` exceed the whole limit, or the file would exceed the limit on files.
     pub async fn take_room(&self, path: &Path, bytes: usize) -> Option<OwnedPermit> {
         let has_place = self.open_files.get() < self.files_max || self.has(path);
         if has_place && bytes <= self.bytes_max { Some(self.room.acquire(bytes).await) } else { None }
     }
 
-    /// The file at `path`, which is open already while the kernel has something of it.
+    /// Opens the file at `path` for buffered writes. A file with dirty ranges is already open.
     ///
     /// # Errors
     /// As open(2), with the path.
@@ -181,19 +184,19 @@ impl WriteBehind {
         Ok(OpenBehind { file, forgets })
     }
 
-    /// Files below a directory, or one file, were renamed or removed.
+    /// Stops reusing the descriptors of a file, or of all files below a directory, after a rename or removal.
     pub fn forget(&self, path: &Path) {
         self.forgets.set(self.forgets.get() + 1);
         let mut queue = self.queue.borrow_mut();
         queue.files.iter_mut().filter(|(of, _)| of.starts_with(path)).for_each(|(_, file)| file.file = None);
     }
 
-    /// How many files it has open, now and later.
+    /// A live count of the files that are kept open for writeback.
     pub fn open_files(&self) -> Rc<Cell<usize>> {
         Rc::clone(&self.open_files)
     }
 
-    /// The kernel has taken these bytes of a file.
+    /// Records that a range of a file was written to the page cache.
     pub fn add(&self, open: OpenBehind, path: &Path, offset: u64, room: OwnedPermit, given: Monotonic) {
         let is_current = open.forgets == self.forgets.get();
         let range = Range { file: open.file, offset, len: room.permits() as u64, given, room: vec![room] };
@@ -203,23 +206,23 @@ impl WriteBehind {
         self.added.notify_one();
     }
 
-    /// Whether so much of the file is to be written that a sync, which has the kernel give the disk all of it at once, would
-    /// keep others waiting.
+    /// Whether the file has so many dirty bytes that a sync, which submits all of them to the disk at once,
+    /// would delay other I/O.
     pub fn has_much(&self, path: &Path) -> bool {
         let most = (self.bytes_max / WRITE_BEHIND_SYNC_SHARE) as u64;
         self.queue.borrow().files.get(path).is_some_and(|file| file.bytes > most)
     }
 
-    /// Whether the kernel has something of the file.
+    /// Whether the file has dirty ranges.
     fn has(&self, path: &Path) -> bool {
         let files = &self.queue.borrow().files;
         !files.is_empty() && files.contains_key(path)
     }
 
-    /// Has the oldest range of a file written; waits for one.
+    /// Waits for a dirty range, and writes it back.
     ///
     /// # Errors
-    /// When the disk does not take it: then nothing is known of what it has.
+    /// If the writeback fails. The range's content on disk is unknown then.
     pub async fn write_next(&self, io: &Io) -> Result<(), IoFailure> {
         let (path, range) = loop {
             let added = self.added.notified();
@@ -246,7 +249,7 @@ impl WriteBehind {
         queue.finish(path, &range);
         self.open_files.set(queue.files.len());
         drop(queue);
-        // There may be more of the file, and who waits for that is not always who had this.
+        // The file may have more ranges, and another writer task may be the one to take them.
         self.added.notify_one();
         outcome
     }

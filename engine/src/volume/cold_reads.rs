@@ -1,8 +1,8 @@
 //! How many reads of segments a shard has in flight in one log directory.
 //!
-//! Commits share the device with them, so there are few while any shard appends to the directory (offset commits do not count).
-//! Otherwise the number grows for as long as reads complete quickly, which also bounds how long the next append can queue
-//! behind them.
+//! Reads share the device with journal commits, so there are few while any shard appends to the directory
+//! (offset commits do not count). Otherwise the number grows for as long as reads complete quickly, which
+//! also bounds how long the next append can queue behind them.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -10,16 +10,17 @@ use std::time::Duration;
 use crate::bounds::{COLD_READ_SLOW, COLD_READS_IDLE_FACTOR};
 use crate::reactor::sync::{OwnedPermit, Semaphore};
 
-/// See the module.
+/// The adaptive limit on a shard's cold reads in one log directory.
 pub(crate) struct ColdReads {
     permits: Semaphore,
     permits_max: usize,
-    /// The permits that a read takes in an idle directory. Beside producers it takes [`COLD_READS_IDLE_FACTOR`].
+    /// The permits that a read takes in an idle directory. While producers are active, it takes
+    /// [`COLD_READS_IDLE_FACTOR`].
     idle_cost: Cell<usize>,
 }
 
 impl ColdReads {
-    /// `reads_max` applies beside producers.
+    /// `reads_max` is the limit while producers are active.
     pub fn new(reads_max: usize) -> ColdReads {
         let permits_max = reads_max * COLD_READS_IDLE_FACTOR;
         ColdReads {

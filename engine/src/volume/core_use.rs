@@ -1,4 +1,4 @@
-//! Whether it is the shard's core that appends wait for, or the disk.
+//! Measures a shard's CPU use, to distinguish a CPU-bound shard from a disk-bound one.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use crate::bounds::{CORE_BUSY_SHARE, CORE_LOOK_EVERY, CORE_MEMORY};
 use crate::io::Monotonic;
 use crate::reactor::Io;
 
-/// Which share of the last milliseconds the shard's thread ran, or would have.
+/// The fraction of the last milliseconds in which the shard's thread was running or runnable.
 pub(super) struct CoreUse {
-    /// When it last looked, and for how long the thread had wanted its core by then.
+    /// The time of the last sample, and the thread's total runnable time at that moment.
     looked: Cell<(Monotonic, Duration)>,
     share: Cell<f64>,
 }
@@ -19,7 +19,7 @@ impl CoreUse {
         CoreUse { looked: Cell::new((Monotonic(0), Duration::ZERO)), share: Cell::new(0.0) }
     }
 
-    /// To be called often.
+    /// Takes a sample if one is due. Call it often.
     pub fn look(&self, io: &Io) {
         let (before, had_wanted) = self.looked.get();
         let now = io.recent();

@@ -6,8 +6,9 @@
 //! enlarges the steps. There are no pauses either while nothing is appended, and a disk that is short of space also gets the
 //! largest steps.
 //!
-//! A file that others can see is never truncated. It is unlinked first, so that nobody can open or link it later, and then shortened
-//! only while it has no name and no other descriptor. Where that cannot be known, the kernel frees it at once.
+//! A file that other programs can access is never truncated. It is unlinked first, so that it cannot be
+//! opened or linked later, and then shortened only while it has no name and no other descriptor. If that
+//! cannot be determined, the kernel frees it at once.
 
 use std::cell::Cell;
 use std::io;
@@ -26,13 +27,13 @@ use crate::io::{Monotonic, OpenMode};
 use crate::reactor::sync::Semaphore;
 use crate::reactor::{File, Io};
 
-/// See the module. Clones share the queue.
+/// Deletes large files one at a time, in throttled steps. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Discarder {
     io: Io,
     room: Rc<DiskRoom>,
     lock: Rc<Semaphore>,
-    /// When a step last found that something was appended, and the bytes appended until then.
+    /// When a step last saw new appends, and the total bytes appended at that time.
     last_append: Rc<Cell<(Monotonic, u64)>>,
 }
 
@@ -50,14 +51,14 @@ impl Discarder {
         &self.io
     }
 
-    /// Removes a file, and frees its blocks in steps. A power loss may bring back a part of it: only for files that a start removes
-    /// without looking.
+    /// Removes a file, and frees its blocks in steps. A power loss may restore a part of it, so use this only
+    /// for files that recovery deletes without reading them.
     ///
     /// # Errors
     /// As unlink(2).
     pub async fn discard_file(&self, path: &Path) -> io::Result<()> {
         let open = || self.io.open(path, OpenMode::Direct);
-        // It is closed again before the wait: thousands of files may be waiting.
+        // The file is closed again before the wait for the lock, because thousands of files may be waiting.
         if !open().await.and_then(|file| file.len()).is_ok_and(|bytes| bytes > DISCARD_STEP_BYTES) {
             return self.io.unlink(path).await;
         }
@@ -75,7 +76,7 @@ impl Discarder {
         let mut left = file.len().unwrap_or(0);
         let mut step_bytes = DISCARD_STEP_BYTES;
         while left > DISCARD_STEP_BYTES && self.is_unreachable(file).await {
-            // A size within a block would have the file system read that block, and write it again.
+            // Truncating within a block would make the file system read and rewrite that block.
             left = left.next_multiple_of(DISCARD_STEP_BYTES).saturating_sub(step_bytes);
             let began = self.io.now();
             if file.truncate(left).await.is_err() {
@@ -93,7 +94,7 @@ impl Discarder {
             || Canary::SharedFileTruncated.is_active()
     }
 
-    /// How to go on after the step that `began` then.
+    /// The pause and the step size after a step that started at `began`.
     fn pace_after(&self, began: Monotonic) -> Pace {
         if self.room.space().is_some_and(|(free, total)| free < total / DISCARD_URGENT_SHARE) {
             return Pace::URGENT;
@@ -122,7 +123,7 @@ impl Pace {
     const IDLE: Pace = Pace { pause: Duration::ZERO, step_bytes: DISCARD_STEP_BYTES };
     const URGENT: Pace = Pace { pause: Duration::ZERO, step_bytes: DISCARD_STEP_BYTES_MAX };
 
-    /// After a step that `took` so long, while producers append `append_rate` bytes per second.
+    /// The pace after a step of duration `took`, while producers append `append_rate` bytes per second.
     fn after(took: Duration, append_rate: f64) -> Pace {
         let rate = (append_rate * DISCARD_PER_APPENDED).max(1.0);
         let needed_bytes = (rate * took.as_secs_f64()) as u64;
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn deletion_outpaces_the_producers_with_the_smallest_step_that_does() {
+    fn deletion_uses_the_smallest_step_that_outpaces_the_producers() {
         for took in [100, 1_000, 10_000].map(Duration::from_micros) {
             for append_rate in [10e6, 300e6, 2e9] {
                 let Pace { pause, step_bytes } = Pace::after(took, append_rate);
@@ -164,7 +165,7 @@ mod tests {
         Discarder::new(runner.io(0), &Rc::new(DiskRoom::new(runner.io(0), Path::new("/data"))))
     }
 
-    /// Discards three files at once. Returns how many still had a name, and the bytes in use, at many moments.
+    /// Deletes three files concurrently. Returns samples of how many still have a name, and of the disk bytes in use.
     fn usage_while_discarding(world: &SimWorld) -> Vec<(u64, u64)> {
         let runner = SimRunner::new(world, 1);
         let (io, dir, discarder) = (runner.io(0).clone(), Path::new("/data"), discarder(&runner));
@@ -186,7 +187,7 @@ mod tests {
         runner.run(0, Duration::from_secs(60), watch).unwrap()
     }
 
-    /// Sixteen partitions that expired together each took a quarter of the device's time.
+    /// Freed concurrently, sixteen partitions that expire together would each take a quarter of the device's time.
     #[test]
     fn files_are_freed_one_at_a_time_and_in_whole_blocks() {
         let world = SimWorld::new(SimOptions::new(1));
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_another_link_or_a_reader_stays_whole() {
+    fn a_file_with_another_link_or_a_reader_is_not_truncated() {
         let (world, contents) = (SimWorld::new(SimOptions::new(1)), vec![1; FILE_BYTES as usize]);
         for path in ["/data/linked", "/data/read", "/other/target"] {
             world.put_file(path, &contents).unwrap();
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_can_open_a_file_between_two_steps() {
+    fn a_file_is_unlinked_before_it_is_truncated() {
         let world = SimWorld::new(SimOptions::new(1));
         world.put_file("/data/a", &vec![1; FILE_BYTES as usize]).unwrap();
         world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::Truncate).nth(2));
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_wait_hold_no_descriptors() {
+    fn files_queued_for_deletion_hold_no_descriptors() {
         let world = SimWorld::new(SimOptions { open_files_max: 4, ..SimOptions::new(1) });
         let runner = SimRunner::new(&world, 1);
         let (io, dir) = (runner.io(0), Path::new("/data"));
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_short_of_space_gets_it_back_at_once() {
+    fn deletion_is_not_throttled_on_a_nearly_full_disk() {
         let world = SimWorld::new(SimOptions { disk_bytes: 3 * FILE_BYTES + STEP / 4, ..SimOptions::new(1) });
         usage_while_discarding(&world);
         assert_eq!(world.freed_bytes_max(), 6 * STEP);

@@ -1,5 +1,4 @@
-//! Open segment files, bounded: a log's file is opened when it is needed and closed
-//! when others are needed more.
+//! A bounded cache of open segment files. A file is opened on demand, and the least recently used ones are closed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -31,8 +30,7 @@ impl Opened {
     }
 }
 
-/// Closes the eighth that was not used for longest: to look for one alone each time would
-/// look at all of them each time.
+/// Closes the least recently used eighth of the files. Evicting one at a time would scan all entries for each.
 fn close_some(opened: &mut HashMap<PathBuf, Opened>) {
     let mut used: Vec<u64> = opened.values().map(|entry| entry.used).collect();
     let last = used.len() / 8;
@@ -44,17 +42,19 @@ fn close_some(opened: &mut HashMap<PathBuf, Opened>) {
 pub struct SegmentFiles {
     io: Io,
     opened_max: usize,
-    /// Segment files that others have open.
+    /// The number of segment files that are open outside this cache, for write-behind.
     beside: Rc<Cell<usize>>,
     opened: RefCell<HashMap<PathBuf, Opened>>,
     descriptors: Cell<usize>,
     clock: Cell<u64>,
-    /// How often something was forgotten: an open that began before may name a file that is gone since.
+    /// Counts calls of `forget`. An open that began before the count changed may refer to a removed file, and
+    /// is not cached.
     forgets: Cell<u64>,
 }
 
 impl SegmentFiles {
-    /// Keeps up to `opened_max` files open beside those in use, fewer by those that others have open.
+    /// Caches up to `opened_max` open files, minus the `open_elsewhere` that are kept open outside this
+    /// cache. Evicted files stay open while they are in use.
     pub fn new(io: &Io, opened_max: usize, beside: Rc<Cell<usize>>) -> SegmentFiles {
         SegmentFiles {
             io: io.clone(),
@@ -85,8 +85,8 @@ impl SegmentFiles {
         self.lookup(path, OpenMode::WriteBehind).is_some_and(|file| file.is_cached(range))
     }
 
-    /// A descriptor for all shards of a `file` that [`open_buffered`](Self::open_buffered) has returned. None if the path may name
-    /// another file by now, or there is no descriptor.
+    /// Duplicates the descriptor of a `file` from [`open_buffered`](Self::open_buffered), for use on all
+    /// shards. None if the path may name another file by now, or no descriptor is available.
     pub(crate) fn share(&self, path: &Path, file: &File) -> Option<SharedFile> {
         let mut opened = self.opened.borrow_mut();
         let entry =
@@ -151,7 +151,7 @@ impl SegmentFiles {
         self.clock.get()
     }
 
-    /// Forgets the files below a directory, or one file: it was renamed or removed.
+    /// Evicts a file, or all files below a directory, after a rename or removal.
     pub fn forget(&self, path: &Path) {
         self.forgets.set(self.forgets.get() + 1);
         let mut opened = self.opened.borrow_mut();
@@ -168,7 +168,7 @@ mod tests {
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
 
     #[test]
-    fn the_longest_unused_are_closed_first() {
+    fn the_least_recently_used_files_are_closed_first() {
         const MAX: usize = 16;
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
         let files = Rc::new(SegmentFiles::new(runner.io(0), MAX, Rc::default()));

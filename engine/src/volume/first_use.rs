@@ -30,7 +30,7 @@ impl Volume {
         });
         async move {
             match prepared {
-                // Without a result the shard has stopped.
+                // The sender is dropped without a result only if the shard has stopped.
                 Some(prepared) => prepared.await.unwrap_or(Ok(())),
                 None => Ok(()),
             }

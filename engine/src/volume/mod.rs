@@ -1,8 +1,8 @@
-//! A shard's part of one log directory: its journals, its open files, the disk's room,
-//! and whether it still works.
+//! A volume is a shard's part of one log directory: its journals, its open files, the disk's free space, and
+//! its failure state.
 //!
-//! A failed sync fences the volume: nothing on it is acknowledged any more, reads go on. Other volumes of
-//! the shard are not touched.
+//! A failed sync fences the volume: no append to it is acknowledged after that, but reads continue. Other
+//! volumes of the shard are not affected.
 
 mod behind;
 mod cold_reads;
@@ -60,34 +60,35 @@ pub struct VolumeSeed {
     /// Random id that this directory's journals carry.
     pub journal: Uuid,
     pub generation: u64,
-    /// Journal files that may be written again.
+    /// Journal files that may be reused.
     pub journal_files: Vec<JournalFileId>,
     pub has_failed: FailedMark,
 }
 
-/// What a shard may take in one directory.
+/// A shard's resource limits in one log directory.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumeLimits {
-    /// Of each journal, bytes.
+    /// Maximum size of each journal, bytes.
     pub journal_bytes: u64,
-    /// Acknowledged with `os` or `memory`, and in the kernel's memory alone, bytes.
+    /// Maximum dirty bytes in the page cache for logs with `durability=os` or `memory`.
     pub write_behind_bytes: u64,
-    /// With so much on its way at a time, a log with `disk` leaves the journal.
+    /// A log with `durability=disk` bypasses the journal if it has this many bytes in flight.
     pub direct_bytes_min: u64,
     pub shared_syncs: SharedSyncs,
     pub open_segments: usize,
 }
 
-/// Directories that recovery reads at a time, at a guess: it counts no more precisely than that.
+/// An estimate of how many directories recovery reads at a time, and so share the open file limit.
 const RECOVERY_SHARERS: usize = 4;
 
-/// How many segment files one of `sharers` keeps open: half of what may be open is for segments, of all
-/// shards and directories; the rest is for clients above all (`Storage::connections_max`).
+/// How many segment files each of `sharers` volumes keeps open. Half of the open file limit is for the
+/// segments of all shards and directories; the rest is mostly for client connections
+/// (`Storage::connections_max`).
 pub(crate) fn open_segments_max(io: &Io, sharers: usize) -> usize {
     (io.driver().open_files_max() / 2 / sharers.max(1)).clamp(OPEN_SEGMENTS_MIN, OPEN_SEGMENTS_MAX)
 }
 
-/// See the module.
+/// A shard's part of one log directory.
 pub struct Volume {
     io: Io,
     seed: VolumeSeed,
@@ -96,41 +97,41 @@ pub struct Volume {
     durable: OnceCell<Rc<Journal>>,
     cached: OnceCell<Rc<Journal>>,
     opening_cached: Cell<bool>,
-    /// The opening came to its end, well or not.
+    /// The attempt to open the cached journal has ended, successfully or not.
     cached_settled: Cell<bool>,
     cached_opened: Notify,
-    /// Bytes that may be submitted and not yet committed.
+    /// Limits the bytes that are submitted and not yet committed.
     pub admission: Semaphore,
-    /// Batches that are unpacked to be appended.
+    /// Limits the batches that are being decompressed for an append.
     pub unpacking: Semaphore,
-    /// Bytes of segment writes in flight.
+    /// Limits the bytes of segment writes in flight.
     pub writes: Semaphore,
-    /// Those of full chunks, while they are paced; recovery paces nothing.
+    /// Limits the writes of full chunks while flushes are throttled. None in recovery, which is not throttled.
     paced_writes: Option<Semaphore>,
-    /// Reads from segments in flight; the cold cache decides how many.
+    /// Limits the segment reads in flight. The cold cache sets the limit.
     pub(crate) cold_reads: OnceCell<ColdReads>,
-    /// Segments that are closed beside appends.
+    /// Limits the segments that are being closed in the background.
     pub(crate) closings: Semaphore,
-    /// Bytes of the indexes that are being rebuilt.
+    /// Limits the bytes of the indexes that are being rebuilt.
     pub(crate) index_builds: Semaphore,
-    /// The shard's index entries take too much memory.
+    /// Notified when the shard's index entries take too much memory.
     pub(crate) index_spill_wanted: Notify,
     core_use: CoreUse,
-    /// What the kernel has yet to write for logs that do not wait for the disk.
+    /// The dirty pages of logs with `durability=os` or `memory`.
     pub(crate) behind: WriteBehind,
     pub files: SegmentFiles,
-    /// What its logs have in memory.
+    /// The tail memory of this volume's logs.
     pub(crate) tails: TailShare,
     pub(crate) options: LocalOptions,
-    /// Of logs that have left the journal.
+    /// Decides whether the logs that bypass the journal share their syncs.
     pub(crate) sharing: Sharing,
     pub(crate) shared_sync: SharedSync,
     pub room: Rc<DiskRoom>,
-    /// The file system of the directory.
+    /// The device number of the directory's file system.
     device: u64,
     other_disks: OtherDisks,
     pub(crate) discarder: Discarder,
-    /// Of logs that have left, and of which the journals still have needed commits.
+    /// Tombstones of removed or moved logs that still have commits in the needed part of a journal.
     pub(crate) tombstones: RefCell<Vec<crate::sidecar::Tombstone>>,
     reserve_file: ReserveFile,
     failure: RefCell<Option<IoFailure>>,
@@ -139,20 +140,21 @@ pub struct Volume {
     /// Logs with full chunks to write.
     backlog: RefCell<VecDeque<Rc<Log>>>,
     pub(crate) backlog_changed: Notify,
-    /// A checkpoint is wanted before its time.
+    /// Notified to request a checkpoint before the next periodic one.
     pub(crate) checkpoint_wanted: Notify,
-    /// The cached journal fills up.
+    /// Notified when the cached journal is filling up.
     pub(crate) cached_journal_filled: Notify,
-    /// What the last durable checkpoint says is no longer all there is to say.
+    /// The state has changed since the last durable checkpoint.
     pub(crate) checkpoint_stale: Cell<bool>,
-    /// One checkpoint at a time, which takes all of it; partitions that leave the directory take one each.
+    /// A checkpoint takes all permits, so only one runs at a time. A partition that is being removed or moved
+    /// takes one.
     pub(crate) checkpointing: Semaphore,
-    /// Checkpoints begun (what they say was fixed), and the last of them that is durable.
+    /// The numbers of the last checkpoint that has captured its state, and of the last durable one.
     checkpoints: Cell<(u64, u64)>,
     checkpoint_done: Notify,
     /// How many checkpoints failed, and why the last one did.
     checkpoint_failures: RefCell<(u64, Option<IoFailure>)>,
-    /// The checkpoint of a clean stop is written: none follows.
+    /// The checkpoint of a clean shutdown is written, and no other follows.
     pub(crate) closed: Cell<bool>,
 }
 
@@ -160,7 +162,7 @@ impl Volume {
     /// Opens the shard's journal in the directory.
     ///
     /// # Errors
-    /// When the journal's first file cannot be made.
+    /// If the journal's first file cannot be created.
     pub async fn open(
         io: &Io,
         seed: VolumeSeed,
@@ -195,7 +197,7 @@ impl Volume {
         &self.seed.has_failed.offline_links
     }
 
-    /// For recovery, which writes segments and appends nothing new.
+    /// A volume for recovery, which writes segments but accepts no new appends.
     pub fn for_recovery(io: &Io, seed: VolumeSeed) -> Rc<Volume> {
         let open_segments = open_segments_max(io, RECOVERY_SHARERS);
         let limits = VolumeLimits {
@@ -290,7 +292,7 @@ impl Volume {
         Journal::open_with(&self.io, settings, &files, first_file).await
     }
 
-    /// With so much on its way at a time, a log that waits for the disk leaves the journal.
+    /// A log with `durability=disk` bypasses the journal if it has this many bytes in flight.
     pub(crate) fn direct_bytes_min(&self) -> u64 {
         let alone = self.limits.direct_bytes_min;
         if self.sharing.is_on() { alone.min(SHARED_BYTES_MIN) } else { alone }
@@ -306,8 +308,9 @@ impl Volume {
         self.cached.get()
     }
 
-    /// The journal of a lane. Until the cached lane is open (its first use opens it in the background), the
-    /// durable one stands in: an acknowledgement may promise more than was asked for, never less.
+    /// The journal of a lane. The first use of the cached lane opens it in the background, and the durable
+    /// journal is returned until then: an acknowledgement may promise more durability than requested, never
+    /// less.
     pub fn journal(self: &Rc<Self>, lane: Lane) -> Rc<Journal> {
         if lane == Lane::Cached {
             if let Some(cached) = self.cached.get() {
@@ -344,7 +347,7 @@ impl Volume {
             .detach();
     }
 
-    /// Waits until `journal` gives the lane itself, or its opening has failed.
+    /// Waits until the lane's own journal is open, or has failed to open.
     pub async fn open_lane(self: &Rc<Self>, lane: Lane) {
         if lane == Lane::Cached && !self.cached_settled.get() {
             let opened = self.cached_opened.notified();
@@ -378,12 +381,12 @@ impl Volume {
         self.seed.journal
     }
 
-    /// The failure that ended acknowledgements here, if any.
+    /// The failure that has fenced this volume, if any.
     pub fn failure(&self) -> Option<IoFailure> {
         self.failure.borrow().clone().or_else(|| self.journals().find_map(|journal| journal.failure()))
     }
 
-    /// Ends acknowledgements: after a sync failed, nothing is known of what it covered.
+    /// Stops all acknowledgements, because after a failed sync it is unknown which data is on disk.
     pub fn fence(&self, failure: IoFailure) {
         self.seed.has_failed.note();
         if self.failure.borrow().is_none() {
@@ -399,8 +402,7 @@ impl Volume {
         self.failure.borrow_mut().get_or_insert(failure);
     }
 
-    /// Makes room for a checkpoint of so many bytes on a full disk. Returns whether
-    /// there was something to give.
+    /// Frees space for a checkpoint of `bytes` on a full disk. Returns whether anything was freed.
     pub(crate) async fn make_room(&self, bytes: usize) -> bool {
         if self.reserve_file.give_up(bytes as u64).await {
             return true;
@@ -413,30 +415,30 @@ impl Volume {
         false
     }
 
-    /// What follows is the last that is written here.
+    /// Frees the whole reserve file, for the final writes to this volume.
     pub(crate) async fn release_reserve_file(&self) {
         self.reserve_file.give_up(u64::MAX / 2).await;
     }
 
-    /// Keeps some room for that, while there is some.
+    /// Allocates or refills the reserve file for checkpoints, if the disk has space.
     pub(crate) async fn allocate_reserve_file(&self) {
         let bytes = if self.is_in_use() { BALLAST_BYTES } else { BALLAST_UNUSED_BYTES };
         self.reserve_file.take_on(&self.room, bytes).await;
     }
 
-    /// Whether the directory itself was removed: what is written goes to files that nobody will find.
+    /// Whether the log directory itself was removed, so that writes go to unlinked files.
     pub(crate) async fn is_gone(&self) -> bool {
         let looked = self.io.disk_space(self.dir()).await;
         looked.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
     }
 
-    /// Whether new partitions may be placed here: not once another shard has seen the directory fail,
-    /// although what this shard has in it goes on for as long as it works.
+    /// Whether new partitions may be placed here. That ends once any shard has seen the directory fail,
+    /// although this shard's existing partitions continue for as long as their I/O succeeds.
     pub fn takes_new_logs(&self) -> bool {
         self.failure().is_none() && !self.seed.has_failed.is_set()
     }
 
-    /// Waits for `what`, and looks now and then whether an append with this claim would still be taken on.
+    /// Waits for `what`, and periodically checks that an append with this claim would still be accepted.
     ///
     /// # Errors
     /// As [`check_writable`](Self::check_writable).
@@ -454,11 +456,11 @@ impl Volume {
         }
     }
 
-    /// Whether an append of `bytes` with this claim may be taken on now.
+    /// Checks that an append of `bytes` with this claim can be accepted now.
     ///
     /// # Errors
-    /// [`AppendError::Fenced`], [`AppendError::NoSpace`], and [`AppendError::Io`] while the journal is
-    /// full and cannot be emptied.
+    /// [`AppendError::Fenced`], [`AppendError::NoSpace`], and [`AppendError::Io`] while the journal is full
+    /// and cannot be flushed.
     pub fn check_writable(&self, claim: Claim, bytes: usize) -> Result<(), AppendError> {
         self.check_acknowledging()?;
         if let Some(failure) = self.journals().find_map(|journal| journal.stuck()) {
@@ -478,7 +480,7 @@ impl Volume {
         }
     }
 
-    /// Asks for a log's full chunks to be written.
+    /// Queues a log for the flush of its full chunks.
     pub fn enqueue(&self, log: Rc<Log>) {
         self.backlog.borrow_mut().push_back(log);
         self.backlog_changed.notify_one();
@@ -495,14 +497,14 @@ impl Volume {
         }
     }
 
-    /// Waits for the turn of a full chunk's write. Commits of the journal share the device with it and
-    /// clients wait for those, so it may wait for as long as writing keeps up with appending.
+    /// Throttles the write of a full chunk while flushes keep up with appends. The write shares the device
+    /// with journal commits, which clients wait for.
     pub(crate) async fn pace(&self) -> Option<OwnedPermit> {
         let paced = self.paced_writes.as_ref().filter(|_| !self.is_behind())?;
         Some(paced.acquire(1).await)
     }
 
-    /// How much of a chunk to write at a time now, bytes.
+    /// The current maximum size of one write of a chunk, bytes.
     pub(crate) fn piece_bytes(&self) -> usize {
         if self.paced_writes.is_none() || self.is_behind() { usize::MAX } else { SEGMENT_WRITE_BYTES }
     }
@@ -511,8 +513,8 @@ impl Volume {
         self.unwritten_bytes() > SEGMENT_BACKLOG_BYTES || self.is_short()
     }
 
-    /// The disk lags so far that logs which do not wait for it would have to. Where it is the core that lags, what costs it least
-    /// is best.
+    /// Whether the disk lags so much that appends with `durability=os` or `memory` would have to wait. A full
+    /// journal on a CPU-bound shard does not count, because direct I/O costs the least CPU.
     pub(crate) fn disk_lags(&self) -> bool {
         self.core_use.look(&self.io);
         let is_short = self.cached.get().is_some_and(|journal| journal.is_short());
@@ -530,13 +532,13 @@ impl Volume {
         }
     }
 
-    /// Files below a directory, or one file, were renamed or removed, or are about to be.
+    /// Drops the cached descriptors of a file, or of all files below a directory, before or after a rename or removal.
     pub(crate) fn forget_files(&self, path: &Path) {
         self.files.forget(path);
         self.behind.forget(path);
     }
 
-    /// A checkpoint's content is fixed now. Returns its number.
+    /// Records that a checkpoint has captured its state. Returns its number.
     pub(crate) fn begin_checkpoint(&self) -> u64 {
         let (begun, durable) = self.checkpoints.get();
         self.checkpoints.set((begun + 1, durable));
@@ -544,7 +546,7 @@ impl Volume {
         begun + 1
     }
 
-    /// The checkpoint with this number is durable.
+    /// Records that the checkpoint with this number is durable.
     pub(crate) fn end_checkpoint(&self, number: u64) {
         self.checkpoints.set((self.checkpoints.get().0, number));
         self.checkpoint_done.notify_all();
@@ -555,7 +557,7 @@ impl Volume {
         self.checkpoints.get().1
     }
 
-    /// A checkpoint did not come to its end; it is tried again.
+    /// Records that a checkpoint has failed. It will be retried.
     pub(crate) fn fail_checkpoint(&self, failure: IoFailure) {
         let mut failures = self.checkpoint_failures.borrow_mut();
         *failures = (failures.0 + 1, Some(failure));
@@ -563,11 +565,11 @@ impl Volume {
         self.checkpoint_done.notify_all();
     }
 
-    /// Waits until a checkpoint that saw the present state is durable. Another log that cannot be written
-    /// does not keep it from that. It may be given up at any time: the volume's own task writes.
+    /// Waits until a checkpoint of the current state is durable. A log that cannot be written does not block
+    /// that. The future may be dropped at any time, because the volume's own task writes the checkpoint.
     ///
     /// # Errors
-    /// Of the first checkpoint that fails.
+    /// The error of the first checkpoint that fails.
     pub async fn try_checkpointed(&self) -> Result<(), IoFailure> {
         let wanted = self.checkpoints.get().0 + 1;
         let failures = self.checkpoint_failures.borrow().0;
@@ -586,12 +588,12 @@ impl Volume {
         }
     }
 
-    /// Half of the durable journal is in use: the oldest data should become segments now.
+    /// Whether half of the durable journal is in use, so that its oldest records should be flushed to segments now.
     pub fn is_pressed(&self) -> bool {
         self.durable.get().is_some_and(|journal| journal.is_pressed())
     }
 
-    /// So much of the journal is in use that appends would soon have to wait.
+    /// Whether a journal is so full that appends would soon have to wait.
     pub(crate) fn is_short(&self) -> bool {
         self.journals().any(|journal| journal.is_short())
     }

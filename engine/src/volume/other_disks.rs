@@ -9,18 +9,19 @@ use std::rc::Rc;
 use super::Volume;
 use crate::disk::DiskRoom;
 
-/// By device.
+/// The free space of each other file system, by device number.
 pub(super) type OtherDisks = RefCell<BTreeMap<u64, Rc<DiskRoom>>>;
 
 impl Volume {
-    /// The room for the segments in a partition's directory.
+    /// The free space of the file system that holds a partition's directory.
     pub(crate) fn room_for(&self, directory: &Path) -> Rc<DiskRoom> {
         let status = self.io.driver().path_status(directory);
         let Some(status) = status.ok().filter(|status| status.device != self.device) else {
             return Rc::clone(&self.room);
         };
         let open = || {
-            // The target of a link outlives its partition, and others may be on the same file system.
+            // Queries use the link's target, which outlives the partition: other partitions may be on the
+            // same file system.
             let path =
                 status.link_target.map_or_else(|| directory.to_path_buf(), |target| self.dir().join(target));
             Rc::new(DiskRoom::with_ledger(
@@ -32,12 +33,12 @@ impl Volume {
         Rc::clone(self.other_disks.borrow_mut().entry(status.device).or_insert_with(open))
     }
 
-    /// Whether all file systems that hold its partitions take appends.
+    /// Whether all file systems that hold this volume's partitions have space for appends.
     pub fn has_room_everywhere(&self) -> bool {
         self.room.check().is_ok() && self.other_disks.borrow().values().all(|room| room.check().is_ok())
     }
 
-    /// To be called several times a second.
+    /// Refreshes the free space of all file systems in use. Call it several times a second.
     pub(crate) fn refresh_rooms(&self) {
         self.room.refresh();
         self.other_disks.borrow_mut().retain(|_, room| {

@@ -15,18 +15,18 @@ use crate::reactor::{File, Io};
 
 const NAME: &str = "thalweg-ballast.";
 
-/// See the module.
+/// One shard's reserve file in one log directory.
 pub(super) struct ReserveFile {
     io: Io,
     path: PathBuf,
     file: RefCell<Option<File>>,
-    /// Allocated to it.
+    /// The bytes currently allocated to the file.
     bytes: Cell<u64>,
-    /// What it has when nothing is given up.
+    /// The file's size when none of it is released.
     full_bytes: Cell<u64>,
 }
 
-/// Whether a file of a log directory is one.
+/// Whether `name` is the name of a reserve file.
 pub(crate) fn is_reserve_file(name: &str) -> bool {
     name.starts_with(NAME)
 }
@@ -43,8 +43,9 @@ impl ReserveFile {
         }
     }
 
-    /// Makes it `wanted` bytes large where the disk has room beside its reserve. What was given up of it comes back as soon as it
-    /// fits, before others take that: a checkpoint frees the one that it replaces.
+    /// Grows the file to `wanted` bytes if that fits without using the disk's reserve. Released space is
+    /// allocated again as soon as it fits, before other files take it: a checkpoint frees the space of the
+    /// one that it replaces.
     pub async fn take_on(&self, room: &DiskRoom, wanted: u64) {
         let growth = (wanted > self.full_bytes.get()).then(|| room.claim_spare(wanted)).flatten();
         let bytes = if growth.is_some() { wanted } else { self.full_bytes.get() };
@@ -62,17 +63,17 @@ impl ReserveFile {
         self.full_bytes.set(bytes);
         match file.allocate(0, bytes, true).await {
             Ok(()) => self.bytes.set(bytes),
-            // What it got before the disk was full would be missing to checkpoints.
+            // A partial allocation would take space that checkpoints need.
             Err(_) => drop(file.truncate(self.bytes.get()).await),
         }
         self.file.replace(Some(file));
     }
 
-    /// Gives up the room of a file of so many bytes, or what there is. Returns whether there was any.
+    /// Releases enough space for a file of `bytes`, or all that is left. Returns whether any was released.
     pub async fn give_up(&self, bytes: u64) -> bool {
         let before = self.bytes.get();
         let Some(file) = self.file.borrow().clone().filter(|_| before > 0) else { return false };
-        // Names and metadata take some, too.
+        // Directory entries and metadata need some space too.
         let left = before.saturating_sub(bytes.next_multiple_of(PAGE_BYTES as u64) + BALLAST_BYTES / 16);
         self.bytes.set(left);
         file.truncate(left).await.is_ok()

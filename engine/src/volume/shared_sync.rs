@@ -1,7 +1,8 @@
 //! Logs that write to their segments together, and sync them once all have written.
 //!
-//! A sync makes the file system's journal write what has changed of all files, and waits for that. So the syncs of several files cost
-//! little more than one, if all were written before the first begins, and nothing changes meanwhile.
+//! A sync commits the file system's journal, with the metadata changes of all files, and waits for that. So
+//! the syncs of several files cost little more than one, if all files were written before the first sync
+//! begins, and nothing changes meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,17 +17,17 @@ struct Round {
     written: Notify,
 }
 
-/// See the module.
+/// Coordinates the rounds in which logs write and then sync together.
 #[derive(Default)]
 pub(crate) struct SharedSync {
     /// The round that can be joined.
     open: RefCell<Rc<Round>>,
-    /// Members of the last round that have not ended.
+    /// Members of the previous round that have not finished their sync.
     syncing: Cell<usize>,
     synced: Notify,
 }
 
-/// A log's part in a round. Dropped, it has ended.
+/// A log's membership in a round. It ends when this is dropped.
 pub(crate) struct Member<'a> {
     shared: &'a SharedSync,
     round: Rc<Round>,
@@ -34,7 +35,7 @@ pub(crate) struct Member<'a> {
 }
 
 impl SharedSync {
-    /// Takes part in the next round, as soon as the last one has ended. What follows must not wait for another log.
+    /// Joins the next round once the previous one has ended. A member must not wait for another log in any other way.
     pub async fn join(&self) -> Member<'_> {
         loop {
             let synced = self.synced.notified();
@@ -51,7 +52,7 @@ impl SharedSync {
 }
 
 impl Member<'_> {
-    /// Waits until all have written. The log is to be synced then.
+    /// Waits until all members have written. The caller then syncs its log.
     pub async fn wait_written(&mut self) {
         let written = self.round.written.notified();
         self.end_write();
@@ -77,7 +78,7 @@ impl Drop for Member<'_> {
     fn drop(&mut self) {
         self.end_write();
         if self.round.writing.get() > 0 {
-            // It failed before the others had written.
+            // This member failed before the others had written.
             self.round.members.set(self.round.members.get() - 1);
             return;
         }
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_syncs_before_all_have_written_nor_writes_before_all_are_synced() {
+    fn syncs_wait_for_all_writes_and_the_next_round_waits_for_all_syncs() {
         let shared = SharedSync::default();
         let (mut one, mut two) = (poll(pin!(shared.join())).unwrap(), poll(pin!(shared.join())).unwrap());
         {
@@ -121,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_one_that_has_failed() {
+    fn a_failed_member_does_not_block_its_round() {
         let shared = SharedSync::default();
         let (mut one, two) = (poll(pin!(shared.join())).unwrap(), poll(pin!(shared.join())).unwrap());
         drop(two);
         assert!(poll(pin!(one.wait_written())).is_some());
         drop(one);
         let (mut one, mut two) = (poll(pin!(shared.join())).unwrap(), poll(pin!(shared.join())).unwrap());
-        // Given up while it waits for the other.
+        // The first member is cancelled while it waits for the second.
         assert!(poll(pin!(one.wait_written())).is_none());
         drop(one);
         assert!(poll(pin!(two.wait_written())).is_some());

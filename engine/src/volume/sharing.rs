@@ -18,7 +18,7 @@ use crate::io::Monotonic;
 /// Whether logs share their syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SharedSyncs {
-    /// Where it has been tried and is faster.
+    /// Only if a trial has shown that shared syncs are faster.
     #[default]
     WhereFaster,
     Always,
@@ -27,34 +27,34 @@ pub enum SharedSyncs {
 
 #[derive(Clone, Copy)]
 enum Stage {
-    /// Not to be tried before.
+    /// Each log syncs separately, and no trial starts before this time.
     Apart(Monotonic),
-    /// Without it, so many bytes were durable in a second.
+    /// Shared syncs are on trial. The value is the durable throughput without them, bytes per second.
     Tried(f64),
     Shared(Monotonic),
 }
 
-/// What happened in a while.
+/// The measurements of one time window.
 #[derive(Default)]
 struct Window {
     began: Monotonic,
-    /// Logs are on their way to another stage: it says nothing.
+    /// Logs are switching modes during this window, so its measurements are ignored.
     is_transition: bool,
     durable_bytes: u64,
-    /// On their way in each log that had much of it, added up.
+    /// The sum of the bytes in flight of all logs that reach `SHARED_BYTES_MIN`.
     load_bytes: u64,
-    /// Segment writes that nobody waited for.
+    /// Bytes of background flushes, which no acknowledgement waited for.
     behind_bytes: u64,
     behind_time: Duration,
     behind_until: Monotonic,
 }
 
-/// See the module.
+/// Measures a volume's throughput, and switches shared syncs on and off.
 pub(crate) struct Sharing {
     rule: SharedSyncs,
     stage: Cell<Stage>,
     window: RefCell<Window>,
-    /// Counts windows.
+    /// The number of the current window.
     number: Cell<u32>,
 }
 
@@ -71,7 +71,7 @@ impl Sharing {
         }
     }
 
-    /// A write to a segment has ended that nobody waited for.
+    /// Records a completed background flush of `bytes`.
     pub fn note_behind(&self, bytes: u64, began: Monotonic, now: Monotonic) {
         let window = &mut *self.window.borrow_mut();
         window.behind_bytes += bytes;
@@ -79,7 +79,7 @@ impl Sharing {
         window.behind_until = now;
     }
 
-    /// So much of a log became durable.
+    /// Records that `bytes` of a log became durable.
     pub fn note_durable(&self, bytes: u64, now: Monotonic) {
         let mut window = self.window.borrow_mut();
         window.durable_bytes += bytes;
@@ -90,14 +90,14 @@ impl Sharing {
         }
     }
 
-    /// So much of a log was on its way at a time. `counted` is the last window that the log counted in.
+    /// Records that a log had `bytes` in flight. `counted` is the last window in which that log was counted.
     pub fn note_load(&self, bytes: u64, counted: &mut u32) {
         if bytes >= SHARED_BYTES_MIN && std::mem::replace(counted, self.number.get()) != self.number.get() {
             self.window.borrow_mut().load_bytes += bytes;
         }
     }
 
-    /// Decides what follows. Returns whether logs change over for it.
+    /// Chooses the next stage. Returns whether shared syncs are switched on or off.
     fn end_window(&self, window: &Window, now: Monotonic) -> bool {
         self.number.set(self.number.get().wrapping_add(1));
         if window.is_transition {
@@ -138,7 +138,7 @@ mod tests {
 
     const MB: u64 = 1_000_000;
 
-    /// A disk with four logs that have 64 KiB each on their way.
+    /// A disk with four logs that each have 64 KiB in flight.
     struct Disk {
         sharing: Sharing,
         now: Monotonic,
@@ -150,8 +150,8 @@ mod tests {
             Disk { sharing: Sharing::new(SharedSyncs::default()), now: Monotonic(1), counted: [0; 4] }
         }
 
-        /// Lets so much time pass, at so many MB/s with a sync for each and together, while the disk takes as much of what nobody
-        /// waits for. Returns whether they share their syncs in the end.
+        /// Simulates `seconds` with these rates in MB/s: `apart` with separate syncs, `together` with shared
+        /// ones, and `behind` for background flushes. Returns whether syncs are shared at the end.
         fn run(&mut self, seconds: u64, apart: u64, together: u64, behind: u64) -> bool {
             for _ in 0..seconds * 10 {
                 let began = self.now;
@@ -168,29 +168,29 @@ mod tests {
     }
 
     #[test]
-    fn where_it_is_faster_it_stays() {
+    fn shared_syncs_stay_on_if_they_are_faster() {
         let mut disk = Disk::new();
         assert!(disk.run(60, 60, 95, 60));
     }
 
     #[test]
-    fn where_it_is_slower_it_is_tried_once_in_a_long_while() {
+    fn shared_syncs_are_rarely_retried_if_they_are_slower() {
         let mut disk = Disk::new();
         let tried = (0..300).filter(|_| disk.run(1, 30, 5, 30)).count();
         assert!((1..=6).contains(&tried), "for {tried} s");
     }
 
     #[test]
-    fn a_fast_disk_is_left_alone() {
+    fn shared_syncs_are_not_tried_on_a_fast_disk() {
         let mut disk = Disk::new();
         assert!((0..60).all(|_| !disk.run(1, 60, 95, 400)));
     }
 
     #[test]
-    fn one_log_alone_shares_nothing() {
+    fn shared_syncs_stop_when_only_one_log_is_busy() {
         let mut disk = Disk::new();
         assert!(disk.run(60, 60, 95, 60));
-        // The others have stopped.
+        // The other three logs have stopped.
         for _ in 0..40 {
             disk.now = disk.now.after(Duration::from_millis(100));
             disk.sharing.note_load(64 << 10, &mut disk.counted[0]);

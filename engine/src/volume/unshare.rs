@@ -1,5 +1,5 @@
-//! Changes a segment that others may see, such as one in a copy made with `cp -al`, without changing what they see: a private
-//! copy takes its name first.
+//! Copy-on-write for a segment that has another hard link or reader, as after `cp -al`. A private copy
+//! replaces the segment before it is modified, so the other link keeps its content.
 //!
 //! The copy is synced, renamed into place and its directory synced, so a crash leaves the old file or the whole copy.
 
@@ -18,7 +18,7 @@ impl Volume {
     /// Opens a segment in order to write from byte `kept` on.
     ///
     /// # Errors
-    /// The step that failed. The segment is unchanged.
+    /// The error of the step that failed. The segment is unchanged.
     pub(crate) async fn open_unshared(&self, path: &Path, kept: u64) -> Result<File, IoFailure> {
         self.forget_files(path);
         let file = self.files.open(path).await?;
@@ -31,16 +31,16 @@ impl Volume {
         self.open_copy(path, kept).await
     }
 
-    /// Replaces a segment with a copy of its first `kept` bytes, whoever sees it.
+    /// Replaces a segment with a copy of its first `kept` bytes, whether or not it is shared.
     ///
     /// # Errors
-    /// The step that failed. The segment is unchanged.
+    /// The error of the step that failed. The segment is unchanged.
     pub(crate) async fn open_copy(&self, path: &Path, kept: u64) -> Result<File, IoFailure> {
         let (file, beside) = (self.files.open(path).await?, path.with_added_extension(UNSHARED_EXTENSION));
         let replaced = self.replace_with_copy(&file, path, &beside, kept).await;
         self.forget_files(path);
         if replaced.is_err() {
-            // If it stays, the next start removes it.
+            // If the temporary file remains, the next start removes it.
             let _ = self.io.unlink(beside).await;
         }
         replaced?;
@@ -50,7 +50,7 @@ impl Volume {
     /// Sets the size of a segment. Returns its file, for the caller to sync.
     ///
     /// # Errors
-    /// The step that failed.
+    /// The error of the step that failed.
     pub(crate) async fn truncate_unshared(&self, path: &Path, bytes: u64) -> Result<File, IoFailure> {
         let file = self.files.open(path).await?;
         if file.len().is_ok_and(|len| len == bytes) {
@@ -80,14 +80,14 @@ impl Volume {
         self.io.rename(beside, path).await.map_err(failed("rename"))?;
         let directory = path.parent().unwrap_or(Path::new("."));
         let synced = self.io.sync_dir(directory).await;
-        // Later writes would go to a file that a power loss may take the name from.
+        // A failure fences the volume: later writes would go to a file whose rename a power loss may undo.
         synced
             .map_err(|error| IoFailure::new("sync", directory, error))
             .inspect_err(|failure| self.fence(failure.clone()))
     }
 }
 
-/// Who else can see a file, after descriptors that this shard has just dropped have had time to close.
+/// The file's hard links and other descriptors, after those that this shard has just dropped have had time to close.
 pub(super) async fn settled_users(io: &Io, file: &File) -> io::Result<FileUsers> {
     for _ in 1..OWN_CLOSE_CHECKS {
         match file.users()? {

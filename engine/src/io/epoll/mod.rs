@@ -3,8 +3,8 @@
 //! The operations of a turn are tried in that turn, without blocking, on sockets that are not known to be drained or full. A socket is
 //! registered once, edge-triggered, when an operation first has to wait for it. So a request costs no `epoll_ctl`.
 //!
-//! Invariant: `sockets` has an entry only for descriptors that this driver uses now. Closing or releasing a socket removes its entry,
-//! because the next socket with that number is another one.
+//! Invariant: `sockets` has an entry only for descriptors that this driver uses now. Closing or releasing a
+//! socket removes its entry, because the kernel reuses the descriptor number for another socket.
 
 mod poller;
 mod socket;
@@ -29,7 +29,7 @@ use super::{Buffer, Capabilities, Completion, ListenerId, Op, OpId, Outcome, Par
 /// One thread's epoll instance, and its threads for files.
 pub type EpollDriver = KernelDriver<Epoll>;
 
-/// See the module.
+/// The epoll backend of one driver.
 pub struct Epoll {
     poller: Poller,
     sockets: HashMap<RawFd, Socket>,
@@ -79,7 +79,7 @@ impl Epoll {
         self.due = due;
     }
 
-    /// The socket of a `Connect` that has failed belongs to nobody else.
+    /// Closes the socket of a failed `Connect`, because no caller owns it.
     fn close_if_not_connected(&mut self, descriptor: RawFd) {
         if self.sockets.get(&descriptor).is_some_and(Socket::has_failed_to_connect) {
             self.forget(descriptor);
@@ -87,7 +87,7 @@ impl Epoll {
         }
     }
 
-    /// Cancels the operations on a descriptor, and drops what is known of it.
+    /// Cancels the operations on a descriptor, and deregisters it.
     fn forget(&mut self, descriptor: RawFd) {
         let Some(mut socket) = self.sockets.remove(&descriptor) else { return };
         socket.fail_all(Errno::ECANCELED, &mut self.ended);
@@ -102,7 +102,7 @@ impl Epoll {
 }
 
 impl Backend for Epoll {
-    /// The thread that a commit waits for may need this very core.
+    /// Busy polling could take the core from the I/O thread that a commit waits for.
     const POLLS_BESIDE_THREADS: bool = false;
 
     fn new(_: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Epoll> {

@@ -22,7 +22,7 @@ const SOCKET_EVENTS: EpollFlags =
 pub(super) struct Poller {
     epoll: Epoll,
     timer: TimerFd,
-    /// When the timer fires, unless its event has been seen.
+    /// The timer's deadline. None once its event has been received.
     timer_deadline: Option<Monotonic>,
     events: Vec<EpollEvent>,
 }
@@ -40,7 +40,7 @@ impl Poller {
         Ok(poller)
     }
 
-    /// Reports the socket from now on, starting with what it is ready for already.
+    /// Registers a socket. Its first event reports its current readiness.
     pub fn add(&self, socket: RawFd) -> nix::Result<()> {
         self.watch(socket, SOCKET_EVENTS)
     }
@@ -67,7 +67,7 @@ impl Poller {
                 break count;
             }
             self.timer_deadline = None;
-            // The timer alone may have been set for an earlier wait.
+            // If only the timer fired, it may have been set for an earlier wait.
             if count > 1 || timeout == EpollTimeout::ZERO || has_passed(park) {
                 break count;
             }
@@ -100,6 +100,6 @@ fn has_passed(park: Park) -> bool {
 }
 
 fn borrowed(descriptor: RawFd) -> BorrowedFd<'static> {
-    // SAFETY: the driver closes a descriptor only after it has removed it here, and nobody keeps what this returns.
+    // SAFETY: the driver closes a descriptor only after it has deregistered it here, and no caller keeps the result.
     unsafe { BorrowedFd::borrow_raw(descriptor) }
 }

@@ -1,4 +1,4 @@
-//! One socket or listener under epoll: the operations that wait for it, and what it is known not to be ready for.
+//! One socket or listener under epoll: its pending operations, and which of its directions are blocked.
 //!
 //! Invariant: a direction counts as blocked only if the kernel is certain to send an event when that changes.
 
@@ -20,19 +20,21 @@ use crate::io::{Buffer, Completion, Op, OpId, Outcome, RecordType, SocketId};
 
 const FAILED: EpollFlags = EpollFlags::EPOLLERR.union(EpollFlags::EPOLLHUP);
 
-/// After these a short read may have stopped before the end of the stream, an error or urgent data, and no further event comes.
+/// After these events, a short read may have stopped before the end of the stream, an error or urgent data,
+/// and no further event comes.
 const EXCEPTIONAL: EpollFlags = FAILED.union(EpollFlags::EPOLLRDHUP).union(EpollFlags::EPOLLPRI);
 
 #[derive(Default)]
 pub(super) struct Socket {
     pub is_registered: bool,
-    /// Receives and accepts.
+    /// The queue of receives and accepts.
     incoming: Direction,
-    /// Sends and the connect.
+    /// The queue of sends and of the connect.
     outgoing: Direction,
-    /// Only EAGAIN shows that nothing is left to read. Otherwise a short read does, which saves a call per request.
+    /// If set, only EAGAIN shows that nothing is left to read. Otherwise a short read does too, which saves a
+    /// system call per request.
     reads_until_blocked: bool,
-    /// It was opened for a `Connect` that has not succeeded.
+    /// The socket was opened for a `Connect` that has not succeeded.
     is_connecting: bool,
 }
 
@@ -58,12 +60,13 @@ impl Socket {
         self.is_connecting && self.outgoing.waiting.is_empty()
     }
 
-    /// With kernel TLS, for example, a read stops before a record that is not application data.
+    /// Makes the socket read until EAGAIN. With kernel TLS, for example, a read is also short before a record
+    /// that is not application data.
     pub fn distrust_short_reads(&mut self) {
         (self.reads_until_blocked, self.incoming.is_blocked) = (true, false);
     }
 
-    /// Takes an event of the kernel.
+    /// Updates the socket's readiness from an epoll event.
     pub fn note(&mut self, events: EpollFlags) {
         if events.intersects(EXCEPTIONAL) {
             self.distrust_short_reads();
@@ -88,7 +91,7 @@ impl Socket {
         }
     }
 
-    /// None if the operation has ended already.
+    /// Cancels an operation, and returns its completion. None if it has already ended.
     pub fn cancel(&mut self, id: OpId) -> Option<Completion> {
         [&mut self.incoming, &mut self.outgoing].into_iter().find_map(|direction| {
             let place = direction.waiting.iter().position(|(waiting, _)| *waiting == id)?;
@@ -104,7 +107,7 @@ impl Socket {
 }
 
 impl Direction {
-    /// None if there is no operation, or the first has to wait.
+    /// Attempts the first pending operation. None if there is none, or it would block.
     fn perform_next(&mut self, descriptor: RawFd, message: &mut Message) -> Option<Completion> {
         let (_, op) = self.waiting.front_mut().filter(|_| !self.is_blocked)?;
         let result = attempt(descriptor, op, message);
@@ -122,7 +125,7 @@ fn complete(id: OpId, op: Op, result: io::Result<Outcome>) -> Completion {
     Completion { id, result, buffer }
 }
 
-/// The bytes that a receive asks for.
+/// The maximum number of bytes that a receive operation can take.
 fn room_of(op: &Op) -> usize {
     match op {
         Op::Recv { buf, max, .. } => (buf.capacity() - buf.len()).min(*max).min(TRANSFER_BYTES_MAX),
@@ -130,7 +133,7 @@ fn room_of(op: &Op) -> usize {
     }
 }
 
-/// EAGAIN: the operation has to wait.
+/// Attempts an operation without blocking. EAGAIN means that it has to wait.
 fn attempt(descriptor: RawFd, op: &mut Op, message: &mut Message) -> io::Result<Outcome> {
     let room = room_of(op);
     match op {
@@ -171,7 +174,7 @@ fn send(
     uninterrupted(|| unsafe { libc::sendmsg(socket, header, flags) })
 }
 
-/// After a poll that finds the socket full, the kernel sends an event when it has room.
+/// Returns EAGAIN if the send buffer is full. After such a poll, the kernel sends an event when it has room.
 fn check_writable(socket: RawFd) -> io::Result<()> {
     let mut watched = libc::pollfd { fd: socket, events: libc::POLLOUT, revents: 0 };
     // SAFETY: the entry outlives the call.
@@ -188,7 +191,7 @@ fn accept(listener: RawFd) -> io::Result<Outcome> {
     Ok(Outcome::Accepted(SocketId(socket as RawFd), peer.address()))
 }
 
-/// The first call starts the handshake, and each later one reports how it stands.
+/// The first call starts the TCP handshake, and each later one reports its state.
 fn connect(socket: RawFd, address: SocketAddr) -> io::Result<Outcome> {
     match nix::sys::socket::connect(socket, &SockaddrStorage::from(address)) {
         Ok(()) | Err(Errno::EISCONN) => Ok(Outcome::Connected(SocketId(socket))),
@@ -199,8 +202,8 @@ fn connect(socket: RawFd, address: SocketAddr) -> io::Result<Outcome> {
     }
 }
 
-/// accept(2) has no flag for a single call.
+/// Makes a listener nonblocking, because accept(2) has no flag for a single nonblocking call.
 pub(super) fn set_nonblocking(listener: RawFd) -> io::Result<()> {
-    // SAFETY: it takes numbers.
+    // SAFETY: the call takes no pointers.
     uninterrupted(|| unsafe { libc::fcntl(listener, libc::F_SETFL, libc::O_NONBLOCK) } as isize).map(drop)
 }

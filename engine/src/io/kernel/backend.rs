@@ -1,4 +1,4 @@
-//! What differs between the real drivers.
+//! The trait for the parts that differ between the io_uring and epoll drivers.
 
 use std::io;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use crate::io::{Capabilities, Completion, ListenerId, Op, OpId, Park, PinnedBuff
 
 /// A kernel interface that starts operations and waits for them. A turn is `prepare`, `enter` and `reap`.
 pub trait Backend: Sized + 'static {
-    /// Whether the shard may poll for work while threads perform its file operations.
+    /// Whether the shard may busy-poll while other threads perform its file operations.
     const POLLS_BESIDE_THREADS: bool;
 
     /// See [`Driver::has_zero_copy`](crate::io::Driver::has_zero_copy).
     const HAS_ZERO_COPY: bool = false;
 
-    /// A write to the doorbell's descriptor has to end a wait.
+    /// Creates the backend. A write to the doorbell's descriptor must end any wait in `enter`.
     fn new(capabilities: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Self>;
 
-    /// Takes an operation on a socket or listener.
+    /// Submits an operation on a socket or listener.
     fn submit(&mut self, id: OpId, op: Op);
 
     /// See [`Driver::submit_zero_copy`](crate::io::Driver::submit_zero_copy).
@@ -29,19 +29,19 @@ pub trait Backend: Sized + 'static {
     /// See [`Driver::submit_writable`](crate::io::Driver::submit_writable).
     fn submit_writable(&mut self, id: OpId, socket: SocketId);
 
-    /// Takes an operation on a file or path, or gives it back for a thread to perform.
+    /// Submits an operation on a file or path, or returns it if a pool thread has to perform it.
     fn offer(&mut self, ready: Ready) -> Option<Ready>;
 
     /// See [`Driver::cancel`](crate::io::Driver::cancel).
     fn cancel(&mut self, id: OpId);
 
-    /// Ends the operations on a listener that is about to be closed.
+    /// Cancels the operations on a listener that is about to be closed.
     fn cancel_accepts(&mut self, listener: ListenerId);
 
     /// See [`Driver::release_socket`](crate::io::Driver::release_socket).
     fn release_socket(&mut self, _socket: SocketId) {}
 
-    /// The kernel encrypts and decrypts on this socket from now on.
+    /// Records that kernel TLS is now on for this socket.
     fn note_encrypted(&mut self, _socket: SocketId) {}
 
     /// See [`KernelDriver::allow_workers`](super::KernelDriver::allow_workers).
@@ -56,7 +56,7 @@ pub trait Backend: Sized + 'static {
     /// Whether there is something to reap after `collect`. Never waits.
     fn has_work(&mut self) -> bool;
 
-    /// Makes what `has_work` has found ready for `reap`.
+    /// Makes the completions that `has_work` has detected available to `reap`.
     fn collect(&mut self) -> io::Result<()> {
         self.enter(Park::Poll)
     }
@@ -64,12 +64,12 @@ pub trait Backend: Sized + 'static {
     /// Appends the operations that have ended.
     fn reap(&mut self, completions: &mut Vec<Completion>);
 
-    /// Asks for the end of everything in flight, because the driver is being dropped.
+    /// Cancels all operations in flight, because the driver is being dropped.
     fn cancel_all(&mut self);
 
     /// Whether anything is in flight or not reaped yet.
     fn is_busy(&self) -> bool;
 
-    /// Gives up the memory that the kernel may still touch, without freeing it.
+    /// Leaks the memory that the kernel may still access.
     fn leak(&mut self) {}
 }

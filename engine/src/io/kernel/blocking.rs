@@ -1,4 +1,4 @@
-//! The calls that are not operations: clocks, random bits, listening, and queries of files and directories.
+//! The driver's synchronous system calls: clocks, random bits, listening, and queries of files and directories.
 
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -59,7 +59,7 @@ impl Entropy {
         loop {
             // SAFETY: the buffer is valid for that many bytes, and any bits are a u64.
             let got = unsafe { libc::getrandom(self.words.as_mut_ptr().cast(), bytes, 0) };
-            // Up to 256 bytes come whole or not at all; only a signal before the pool is ready gives less.
+            // A request for up to 256 bytes is never short, unless a signal arrives before the entropy pool is ready.
             if got == bytes as isize {
                 self.left = self.words.len();
                 return;
@@ -84,7 +84,7 @@ pub(super) fn listen(address: SocketAddr, options: ListenOptions) -> io::Result<
     Ok((ListenerId(listener.into_raw_fd()), bound))
 }
 
-/// A socket to connect to `address` with.
+/// Creates an unconnected TCP socket of the address family of `address`.
 pub(in crate::io) fn outgoing(address: SocketAddr, is_nonblocking: bool) -> io::Result<OwnedFd> {
     let family = if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
     let mode = if is_nonblocking { SockFlag::SOCK_NONBLOCK } else { SockFlag::empty() };
@@ -93,7 +93,7 @@ pub(in crate::io) fn outgoing(address: SocketAddr, is_nonblocking: bool) -> io::
     Ok(outgoing)
 }
 
-/// Accepted connections inherit all of these.
+/// Sets a listener's socket options, all of which accepted connections inherit.
 fn configure(listener: &OwnedFd, options: ListenOptions) -> io::Result<()> {
     setsockopt(listener, sockopt::ReuseAddr, &true)?;
     setsockopt(listener, sockopt::TcpNoDelay, &true)?;
@@ -115,7 +115,7 @@ fn bound_address(listener: &OwnedFd) -> io::Result<SocketAddr> {
 
 /// An open socket, borrowed.
 pub(super) fn connection(socket: SocketId) -> BorrowedFd<'static> {
-    // SAFETY: a SocketId is an open descriptor until it is given to CloseSocket; nobody keeps what this returns.
+    // SAFETY: a SocketId is an open descriptor until it is given to CloseSocket, and no caller keeps the result.
     unsafe { BorrowedFd::borrow_raw(socket.0) }
 }
 
@@ -140,13 +140,13 @@ pub(super) fn take_record(socket: SocketId) -> io::Result<(RecordType, Vec<u8>)>
     Ok((record_type, body))
 }
 
-/// Ends both directions of a socket or listener. One that is not connected any more needs no ending.
+/// Shuts down both directions of a socket or listener. The error for one that is already disconnected is ignored.
 pub(in crate::io) fn shut_down(socket: i32) {
     let _ = shutdown(socket, nix::sys::socket::Shutdown::Both);
 }
 
 pub(in crate::io) fn close(descriptor: i32) {
-    // SAFETY: the descriptor is owned by the driver's user, who has given it up.
+    // SAFETY: the driver's user owns the descriptor, and has released it.
     drop(unsafe { OwnedFd::from_raw_fd(descriptor) });
 }
 

@@ -1,5 +1,4 @@
-//! Scheduling policy for a CPU-contended ("crowded") shard: one that competes for its core with local clients
-//! or kernel workers.
+//! Scheduling policy for a CPU-contended shard: one that competes for its core with local clients or kernel workers.
 //!
 //! Shards wait for each other's responses. A shard pinned to an occupied core keeps the others idle, and one
 //! that preempts its neighbour for each message spends its time on context switches. So a contended shard
@@ -12,52 +11,54 @@ use std::time::Duration;
 
 use crate::io::Monotonic;
 
-/// How often it is decided.
+/// The interval at which the scheduling mode is chosen.
 const WINDOW: Duration = Duration::from_millis(20);
 
-/// A shard is crowded that has run for one in so many parts of a window, and waited for a core for one in so many.
+/// A shard is contended if it has run for more than 1/`RAN_PARTS` of a window, and waited for a core for more
+/// than 1/`WAITED_PARTS`.
 const RAN_PARTS: u32 = 4;
 const WAITED_PARTS: u32 = 8;
 
-/// One that yields goes on with less waiting than that.
+/// Hysteresis: a shard that is already yielding stays contended down to this lower share of waiting.
 const STILL_WAITED_PARTS: u32 = 32;
 
-/// After so long without that, it goes back to its own core.
+/// After this long without contention, the shard is pinned to its own core again.
 const CALM: Duration = Duration::from_millis(500);
 
-/// Neighbours that keep a core so long on average do not let go of it by themselves.
+/// A mean wait of this length shows that the other threads on the core run until they are preempted.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// They are not waited for again for so long: four times as long each time that it was in vain, and at most.
+/// After such long waits, the shard stops yielding for a backoff between these bounds, which quadruples after
+/// each failed attempt.
 const WARY_MIN: Duration = Duration::from_millis(100);
 const WARY_MAX: Duration = Duration::from_secs(60);
 
 /// How a shard's thread is scheduled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Manner {
-    /// On its own core.
+    /// Pinned to its own core.
     #[default]
     Bound,
-    /// On any.
+    /// Allowed on any of the shards' cores.
     Unbound,
-    /// On any, and after whoever runs there.
+    /// Allowed on any of the shards' cores, and without preempting the thread that runs there (SCHED_BATCH).
     Yielding,
 }
 
-/// What the scheduler has counted of a thread since it began.
+/// The scheduler's statistics of a thread since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CpuTimes {
     pub ran: Duration,
-    /// Ready to run, without a core.
+    /// The time that the thread was runnable without a core.
     pub waited: Duration,
-    /// How often it was given one.
+    /// How often the thread was scheduled on a core.
     pub timeslices: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Crowding {
     manner: Manner,
-    /// The beginning of the window.
+    /// The time and the statistics at the start of the current window.
     began: (Monotonic, CpuTimes),
     unbound_until: Monotonic,
     wary_until: Monotonic,
@@ -73,7 +74,7 @@ impl Crowding {
         now.since(self.began.0) >= WINDOW
     }
 
-    /// Ends a window, and decides for the next.
+    /// Ends a window, and chooses the scheduling mode for the next.
     pub fn decide(&mut self, now: Monotonic, times: CpuTimes) -> Manner {
         let (began, before) = std::mem::replace(&mut self.began, (now, times));
         let passed = now.since(began);
@@ -121,7 +122,7 @@ mod tests {
     }
 
     impl Shard {
-        /// A window in which it ran and waited for so many percent of the time.
+        /// Simulates a window in which the shard ran and waited for these percentages of the time.
         fn window(&mut self, ran: u32, waited: u32, timeslices: u64) -> Manner {
             self.now = self.now.after(WINDOW);
             self.times.ran += WINDOW * ran / 100;
@@ -131,14 +132,14 @@ mod tests {
             self.crowding.decide(self.now, self.times)
         }
 
-        /// In how many of so many windows it yields, while it waits for half of the time.
+        /// Simulates `windows` windows with 50 % waiting, and counts those in which the shard yields.
         fn yielding(&mut self, windows: usize, timeslices: u64) -> usize {
             (0..windows).filter(|_| self.window(40, 50, timeslices) == Manner::Yielding).count()
         }
     }
 
     #[test]
-    fn a_shard_keeps_its_core_unless_it_is_both_busy_and_hindered() {
+    fn a_shard_stays_pinned_unless_it_is_both_busy_and_contended() {
         let mut shard = Shard::default();
         assert_eq!(shard.window(95, 5, 50), Manner::Bound);
         assert_eq!(shard.window(10, 50, 50), Manner::Bound);
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn left_alone_it_stops_yielding_at_once_and_goes_back_later() {
+    fn without_contention_a_shard_stops_yielding_at_once_and_is_pinned_again_later() {
         let mut shard = Shard::default();
         assert_eq!(shard.yielding(100, 50), 100);
         let manners: Vec<_> = (0..30).map(|_| shard.window(90, 0, 50)).collect();
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_that_never_finishes_is_hardly_ever_waited_for() {
+    fn a_shard_rarely_yields_to_a_cpu_bound_thread() {
         let mut shard = Shard::default();
         assert!(shard.yielding(10_000, 3) < 10);
         assert_eq!(shard.crowding.manner(), Manner::Unbound);
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheduler_that_stops_telling_crowds_nobody() {
+    fn missing_scheduler_statistics_do_not_count_as_contention() {
         let mut shard = Shard::default();
         shard.window(95, 5, 50);
         assert_eq!(shard.crowding.decide(shard.now.after(WINDOW), CpuTimes::default()), Manner::Bound);

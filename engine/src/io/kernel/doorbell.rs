@@ -1,8 +1,9 @@
-//! The doorbell of a real driver: an eventfd that its backend always waits for, written only when the driver may be parked.
+//! The doorbell that wakes a real driver: an eventfd that its backend always waits for, written only when the
+//! driver may be parked.
 //!
-//! The owner first says that it parks and then looks whether it was rung; a ringer first says that it
-//! rings and then looks whether the owner parks. One of the two sees the other, so no ring is lost and
-//! an awake driver costs no call.
+//! The owner first sets `parked` and then checks `rung`; a waker first sets `rung` and then checks `parked`.
+//! At least one of them sees the other's write, so no wake-up is lost, and waking a running driver costs no
+//! system call.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -21,12 +22,12 @@ pub struct EventDoorbell {
 
 impl EventDoorbell {
     pub(super) fn new() -> io::Result<EventDoorbell> {
-        // Not O_NONBLOCK: the ring would give up at once instead of waiting.
+        // The eventfd is blocking: with O_NONBLOCK, io_uring would fail the read at once instead of waiting.
         let event = EventFd::from_flags(EfdFlags::EFD_CLOEXEC)?;
         Ok(EventDoorbell { rung: AtomicBool::new(false), parked: AtomicBool::new(false), event })
     }
 
-    /// What the backend waits for.
+    /// The eventfd that the backend waits for.
     pub(in crate::io) fn descriptor(&self) -> RawFd {
         self.event.as_raw_fd()
     }
@@ -41,12 +42,12 @@ impl EventDoorbell {
         !rung
     }
 
-    /// Whether it was rung while the owner was awake. The owner now knows, and the next ring counts anew.
+    /// Whether the doorbell was rung while the owner was awake. It clears the flag.
     pub(super) fn take_rung(&self) -> bool {
         self.rung.load(Ordering::Relaxed) && self.rung.swap(false, Ordering::SeqCst)
     }
 
-    /// The owner is awake again, whatever woke it.
+    /// Records that the owner is awake again, whatever woke it.
     pub(super) fn unpark(&self) {
         self.parked.store(false, Ordering::SeqCst);
         self.rung.store(false, Ordering::SeqCst);

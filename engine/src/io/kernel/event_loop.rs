@@ -1,6 +1,8 @@
-//! A real driver's turn: start what was submitted, wait, and collect what has ended, from the backend and from threads.
+//! One turn of a real driver: it starts the submitted operations, waits, and collects completions from the
+//! backend and from pool threads.
 //!
-//! Dropping it cancels what is in flight and waits for it, so that the kernel never touches freed memory and no descriptor stays open.
+//! Dropping the driver cancels the operations in flight and waits for them, so that the kernel never touches
+//! freed memory and no descriptor stays open.
 
 use std::io;
 use std::sync::Arc;
@@ -89,7 +91,7 @@ impl<B: Backend> EventLoop<B> {
         entered
     }
 
-    /// Takes what has ended, and starts what has waited for that.
+    /// Collects the completions, and starts the operations that were queued behind them.
     fn reap(&mut self, completions: &mut Vec<Completion>) {
         let before = completions.len();
         self.backend.reap(completions);
@@ -101,7 +103,7 @@ impl<B: Backend> EventLoop<B> {
         self.start_ready();
     }
 
-    /// A turn with nothing to do until there is a completion, the doorbell, or the end of `park`.
+    /// Waits for a completion, the doorbell, or the end of `park`. It busy-polls first if that is likely to pay off.
     fn wait(&mut self, park: Park) -> io::Result<()> {
         let begun = monotonic();
         let found = self.scheduling.manner() == Manner::Bound
@@ -122,7 +124,7 @@ impl<B: Backend> EventLoop<B> {
         entered
     }
 
-    /// Submits, and looks for work without sleeping.
+    /// Submits, and busy-polls for work. Returns whether there is any.
     fn look(&mut self, park: Park) -> io::Result<bool> {
         self.backend.enter(Park::Poll)?;
         let deadline = match park {
@@ -133,7 +135,7 @@ impl<B: Backend> EventLoop<B> {
         Ok(self.linger.look(deadline, monotonic, || backend.has_work() || doorbell.take_rung()))
     }
 
-    /// Asks the kernel to end everything, and waits until it has let go of all memory. Returns whether it did.
+    /// Cancels all operations, and waits until the kernel has released their memory. Returns false after a timeout.
     fn drain(&mut self) -> io::Result<bool> {
         let deadline = Instant::now() + DROP_WAIT;
         let mut completions = Vec::new();
@@ -141,7 +143,7 @@ impl<B: Backend> EventLoop<B> {
         self.backend.cancel_all();
         while self.is_busy() && Instant::now() < deadline {
             self.offload.wake_threads();
-            // A ring no longer reads the doorbell, so threads cannot end its wait.
+            // The wait is short because the ring's read of the doorbell is cancelled, so pool threads cannot wake it.
             self.sleep(Park::Until(monotonic().after(Duration::from_millis(1))))?;
             self.reap(&mut completions);
             completions.drain(..).for_each(close_opened);
@@ -155,7 +157,7 @@ impl<B: Backend> EventLoop<B> {
     }
 }
 
-/// Whether it belongs to a load that is bound by the disk's bandwidth, where polling only adds CPU time.
+/// Whether the operation indicates a load that is bound by disk bandwidth, where busy polling only adds CPU time.
 fn is_bulk(op: &Op) -> bool {
     match op {
         Op::Read { .. } => true,
@@ -166,7 +168,7 @@ fn is_bulk(op: &Op) -> bool {
     }
 }
 
-/// Closes what an operation opened when nobody can take it any more.
+/// Closes the file or socket that an operation opened while the driver was being dropped.
 fn close_opened(completion: Completion) {
     match completion.result {
         Ok(

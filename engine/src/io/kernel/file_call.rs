@@ -34,13 +34,13 @@ pub(in crate::io) fn permissions(path: &CStr, usual: libc::mode_t) -> libc::mode
     privacy::mode(Path::new(OsStr::from_bytes(path.to_bytes())), usual)
 }
 
-/// For a file that exists. `direct`: with O_DIRECT. The mode has asked for it, and the directory allows it.
+/// The open(2) flags for an existing file. `direct` adds O_DIRECT, if both the mode and the directory call for it.
 pub(in crate::io) fn open_flags(mode: OpenMode, direct: bool) -> c_int {
     let access = if mode == OpenMode::Buffered { libc::O_RDONLY } else { libc::O_RDWR };
     access | libc::O_CLOEXEC | if direct { libc::O_DIRECT } else { 0 }
 }
 
-/// How a file system without O_DIRECT refuses an open. The probe at startup has told the operator.
+/// Whether an open failed because the file system lacks O_DIRECT. The probe at startup has already warned of that.
 pub(in crate::io) fn refuses_direct(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EINVAL)
 }
@@ -49,7 +49,7 @@ pub(in crate::io) fn allocate_mode(extend: bool) -> c_int {
     if extend { 0 } else { libc::FALLOC_FL_KEEP_SIZE }
 }
 
-/// `is_buffered`: an open leaves out O_DIRECT.
+/// Performs a file operation with blocking calls. With `is_buffered`, an open omits O_DIRECT.
 pub(super) fn perform(request: &mut Request, is_buffered: bool) -> io::Result<Outcome> {
     let written = match request {
         Request::Gathered { file, offset, parts } => write(*file, *offset, parts, false),
@@ -131,7 +131,7 @@ fn write(file: FileId, offset: u64, parts: &[Bytes], durable: bool) -> io::Resul
         return write_plainly(file, offset, &parts);
     }
     match write_with_dsync(file, offset, &parts) {
-        // qemu-user lacks the call, and gVisor the flag.
+        // qemu-user lacks pwritev2, and gVisor lacks RWF_DSYNC.
         Err(error) if is_unsupported(&error) => {
             let written = write_plainly(file, offset, &parts)?;
             borrowed(file).sync_data().map(|()| written)
@@ -149,7 +149,7 @@ fn write_plainly(file: FileId, offset: u64, parts: &[IoSlice<'_>]) -> io::Result
 /// The kernel is called directly, since musl before 1.2.5 has no pwritev2.
 fn write_with_dsync(file: FileId, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     let (file, flags) = (c_long::from(file.0), c_long::from(libc::RWF_DSYNC));
-    // A 64-bit kernel takes the whole offset from the first half.
+    // A 64-bit kernel takes the whole offset from `low`.
     let (low, high) = (offset as c_long, (offset >> 32) as c_long);
     // SAFETY: an IoSlice is an iovec, and the bytes outlive the call.
     let call =
@@ -162,7 +162,7 @@ fn is_unsupported(error: &io::Error) -> bool {
 }
 
 fn write_back(file: FileId, offset: u64, len: u64) -> io::Result<()> {
-    // SAFETY: it takes numbers.
+    // SAFETY: the call takes no pointers.
     let call = || unsafe { libc::sync_file_range(file.0, offset as off_t, len as off_t, WRITE_BACK_FLAGS) };
     match uninterrupted(|| call() as isize) {
         Err(error) if is_unsupported(&error) => borrowed(file).sync_data(),
@@ -171,7 +171,7 @@ fn write_back(file: FileId, offset: u64, len: u64) -> io::Result<()> {
 }
 
 fn allocate(file: FileId, offset: u64, len: u64, extend: bool) -> io::Result<()> {
-    // SAFETY: it takes numbers.
+    // SAFETY: the call takes no pointers.
     let call = || unsafe { libc::fallocate(file.0, allocate_mode(extend), offset as off_t, len as off_t) };
     uninterrupted(|| call() as isize).map(drop)
 }

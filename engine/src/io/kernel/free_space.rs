@@ -1,7 +1,7 @@
 //! Looks up the free space of log directories, on threads that all shards share.
 //!
-//! Every shard asks twice a second, also an idle one, which would keep a thread alive for each shard and directory. A directory
-//! has its own threads, so a file system that hangs delays no other.
+//! Every shard queries twice a second, even when idle, so separate pools would keep a thread alive for each
+//! shard and directory. Each directory has its own threads, so a hung file system delays no other.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::pool::{Pool, lock};
 use crate::bounds::QUERY_THREADS_MAX;
 use crate::io::Query;
 
-/// By log directory. An unused pool has no thread.
+/// The thread pool of each log directory. An unused pool has no thread.
 static POOLS: Mutex<BTreeMap<PathBuf, Arc<Pool>>> = Mutex::new(BTreeMap::new());
 
 /// Free and total bytes of the file system of a log directory.
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_share_the_threads_of_a_directory_and_directories_do_not() {
+    fn all_shards_share_one_thread_pool_per_directory() {
         let pool = |dir: &'static str| thread::spawn(move || pool_of(Path::new(dir))).join().unwrap();
         let pools = ["/one", "/one", "/two", "/one"].map(pool);
         assert_eq!(pools.iter().map(Arc::as_ptr).collect::<HashSet<_>>().len(), 2);

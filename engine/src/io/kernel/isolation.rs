@@ -1,10 +1,11 @@
 //! Keeps a frozen or hung file system from taking all of a driver's workers.
 //!
-//! Each log directory has a quota of operations in flight for each [`Class`], and a ring has a kernel worker for all quotas together.
-//! What exceeds a quota waits here, in order. So a directory that blocks holds up only its own operations of the same class:
-//! a frozen one is still read.
+//! Each log directory has a quota of operations in flight for each [`Class`], and a ring has enough kernel
+//! workers for all quotas together. Operations that exceed a quota wait here, in order. So a directory that
+//! blocks delays only its own operations of the same class: a frozen one can still be read.
 //!
-//! Invariant: a file is closed only after all operations on it have ended. They name it by a descriptor that the next open reuses.
+//! Invariant: a file is closed only after all operations on it have ended, because the next open reuses its
+//! descriptor number.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -14,10 +15,10 @@ use bytes::Bytes;
 use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, WORKERS_PER_DIRECTORY};
 use crate::io::{Completion, FileId, Op, OpId, OpenMode, Outcome};
 
-/// What the driver was asked for.
+/// A file operation that was submitted to the driver.
 pub enum Request {
     Op(Op),
-    /// A write of several parts to a buffered file.
+    /// A vectored write to a buffered file.
     Gathered {
         file: FileId,
         offset: u64,
@@ -28,21 +29,22 @@ pub enum Request {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     Read,
-    /// Commits are among them, and do not queue behind the creation of thousands of partitions.
+    /// Writes have their own class, so that journal commits do not queue behind the creation of thousands of
+    /// partitions.
     Write,
-    /// Changes of names and sizes, and syncs.
+    /// Metadata changes (create, rename, unlink, allocate, truncate) and syncs.
     Change,
-    /// Readers of a frozen directory go on closing files.
+    /// Closes have their own class, so that readers of a frozen directory can still close files.
     Close,
 }
 
-/// By class.
+/// The operations in flight that a log directory allows, indexed by `Class`.
 const QUOTAS: [usize; 4] =
     [DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, WORKERS_PER_DIRECTORY, WORKERS_PER_DIRECTORY];
 
 struct Directory {
     path: PathBuf,
-    /// By class.
+    /// The queues, indexed by `Class`.
     queues: [Queue; 4],
 }
 
@@ -64,7 +66,7 @@ struct OpenFile {
     is_buffered: bool,
     /// Operations that were submitted and have not ended.
     users: u32,
-    /// The close that waits for them.
+    /// The pending close, which waits for the file's other operations.
     close: Option<OpId>,
 }
 
@@ -78,27 +80,27 @@ struct Ticket {
     is_buffered: bool,
 }
 
-/// An operation whose turn has come.
+/// An operation that is within its quota, and may start.
 pub struct Ready {
     pub id: OpId,
     pub request: Request,
     pub directory: usize,
     pub class: Class,
-    /// The file goes through the page cache, or is to be opened so.
+    /// The file uses the page cache, or is to be opened without O_DIRECT.
     pub is_buffered: bool,
-    /// It is in one of several log directories.
+    /// The file is in a log directory, and the driver has more than one.
     pub has_neighbours: bool,
 }
 
-/// See the module.
+/// The quotas and queues of one driver's file operations, by log directory.
 pub(super) struct Isolation {
-    /// The first stands for everything outside of the log directories, and has no quotas.
+    /// The log directories. The first entry stands for all other paths, and has no quotas.
     directories: Vec<Directory>,
     /// See [`Capabilities::buffered_dirs`](crate::io::Capabilities::buffered_dirs).
     buffered_dirs: Vec<PathBuf>,
-    /// By descriptor.
+    /// The open files, indexed by descriptor.
     files: Vec<OpenFile>,
-    /// By the index of the operation's id.
+    /// The unfinished operations, by the index of their id.
     tickets: Vec<Option<Ticket>>,
     ready: VecDeque<Ready>,
 }
@@ -129,12 +131,13 @@ impl Isolation {
         (self.directories.len() - 1) * QUOTAS.iter().sum::<usize>() + WORKERS_PER_DIRECTORY
     }
 
-    /// Whether files there are opened with O_DIRECT where that is asked for.
+    /// Whether O_DIRECT may be used for files at this path.
     fn is_direct(&self, path: &Path) -> bool {
         !self.buffered_dirs.iter().any(|dir| path.starts_with(dir))
     }
 
-    /// One log directory may be mounted below another.
+    /// The index of the log directory that contains `path`. The longest match wins, because one may be
+    /// mounted below another.
     pub fn directory_of(&self, path: &Path) -> usize {
         let holding = self.directories.iter().enumerate().filter(|(_, dir)| path.starts_with(&dir.path));
         holding.max_by_key(|(_, dir)| dir.path.as_os_str().len()).map_or(ELSEWHERE, |(index, _)| index)
@@ -144,8 +147,8 @@ impl Isolation {
         at(&mut self.files, usize::try_from(file.0).unwrap_or_default())
     }
 
-    /// Takes an operation on a file or a path; [`next_ready`](Self::next_ready) has it when its turn has come. One on a socket
-    /// is given back.
+    /// Queues an operation on a file or path; [`next_ready`](Self::next_ready) returns it once its quota
+    /// allows. A socket operation is returned to the caller.
     pub fn submit(&mut self, id: OpId, op: Op) -> Option<Op> {
         let ticket = match &op {
             Op::Accept { .. }
@@ -182,7 +185,7 @@ impl Isolation {
         None
     }
 
-    /// Takes a write of several parts to a buffered file.
+    /// Queues a vectored write to a buffered file.
     pub fn submit_gathered(&mut self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
         let ticket = self.on_file(file, Class::Write);
         self.enqueue(id, Request::Gathered { file, offset, parts }, ticket);
@@ -220,7 +223,7 @@ impl Isolation {
         self.enqueue(id, Request::Op(Op::CloseFile { file }), ticket);
     }
 
-    /// An operation has ended: others may have their turn.
+    /// Releases the quota of a completed operation, which may make queued ones ready.
     pub fn finish(&mut self, completion: &Completion) {
         let Some(ticket) = self.tickets.get_mut(completion.id.index()).and_then(Option::take) else { return };
         let Ticket { directory, class, file, is_buffered } = ticket;
@@ -261,14 +264,14 @@ mod tests {
         isolation.next_ready().is_some()
     }
 
-    /// Ends an operation. Returns the one whose turn has come.
+    /// Completes an operation. Returns the index of the one that becomes ready.
     fn end(isolation: &mut Isolation, index: usize, outcome: Outcome) -> Option<usize> {
         isolation.finish(&Completion { id: OpId(index as u64), result: Ok(outcome), buffer: Buffer::None });
         isolation.next_ready().map(|ready| ready.id.index())
     }
 
     #[test]
-    fn a_directory_at_its_quota_holds_up_only_its_own_changes() {
+    fn a_directory_at_its_quota_delays_only_its_own_metadata_changes() {
         let mut isolation = two_directories();
         let make = |path: &str| Op::MakeDir { path: path.into() };
         let quota = WORKERS_PER_DIRECTORY;
@@ -282,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_knows_that_its_file_is_buffered_and_in_one_of_several_directories() {
+    fn a_write_is_flagged_as_buffered_and_as_being_in_one_of_several_directories() {
         let (mut isolation, file) = (two_directories(), FileId(7));
         assert!(starts(&mut isolation, 0, Op::Open { path: "/data/a".into(), mode: OpenMode::WriteBehind }));
         end(&mut isolation, 0, Outcome::File(file));

@@ -1,37 +1,37 @@
-//! How long an idle driver looks for completions before its thread goes to sleep.
+//! Adaptive busy polling: how long an idle driver polls for completions before its thread sleeps.
 //!
-//! A thread that sleeps takes tens of microseconds to come back, most of all under a hypervisor, where an
-//! idle core is given up and has to be asked for again: as long as the write that it waits for. So a driver
-//! that is about to wait first looks for a while, but only as long as that has been worth it: the window
-//! grows when a sleep turns out to have been short, and shrinks when it was long, as the guest's own halt
-//! polling does (Linux, Documentation/virt/guest-halt-polling.rst). A shard with little to do sleeps.
+//! A sleeping thread takes tens of microseconds to wake up, which is as long as the write that it waits for.
+//! It is worst under a hypervisor, which deschedules an idle vCPU. So a driver polls for a while before it
+//! sleeps. The polling window grows after a short sleep and shrinks after a long one, as in Linux's guest
+//! halt polling (Documentation/virt/guest-halt-polling.rst). A mostly idle shard does not poll.
 //!
-//! The steps of a single request are short waits too, and would open the window just before the next idle period. So after
-//! such a period the driver does not poll until enough short waits have shown that the load is continuous.
+//! The steps of a single request are short waits too, and would open the window just before the next idle
+//! period. So after such a period the driver does not poll until enough short waits have shown that the load
+//! is continuous.
 
 use std::time::Duration;
 
 use crate::io::Monotonic;
 
-/// Where a window starts.
+/// The smallest polling window other than zero.
 const WINDOW_MIN: Duration = Duration::from_micros(20);
 
-/// A gap between two looks by which it shows that others want the core.
+/// A gap of this length between two clock readings shows that the polling thread was preempted.
 const PREEMPTED: Duration = Duration::from_micros(50);
 
-/// How long a core is left to others, the first time.
+/// The initial time for which polling stops after other threads have needed the core.
 const GIVEN_UP: Duration = Duration::from_millis(10);
 
-/// And at most: they wanted it again each time that it was looked at anew.
+/// The maximum of that backoff, which doubles while the core stays contended.
 const GIVEN_UP_MAX: Duration = Duration::from_secs(1);
 
-/// How often it asks how long the thread had to wait for its core.
+/// How often the thread's wait for a CPU is sampled.
 const CPU_WAIT_EVERY: Duration = Duration::from_millis(10);
 
-/// After this long the answer says little of how it is now.
+/// A sample of the CPU wait that is older than this is too stale to compare with.
 const CPU_WAIT_STALE: Duration = Duration::from_millis(40);
 
-/// One part in this many of the time spent waiting for the core shows that others want it.
+/// The core counts as contended if the thread waits for it for more than the elapsed time divided by this.
 const CPU_WAIT_PARTS: u32 = 32;
 
 /// A wait of more than this many of the largest windows is an idle period.
@@ -40,7 +40,7 @@ const IDLE_PERIOD_WINDOWS: u32 = 4;
 /// Waits without polling after an idle period. A request takes three to five.
 const WAITS_AFTER_IDLE_PERIOD: u32 = 16;
 
-/// Looks between two of the clock.
+/// Polls between two clock readings.
 const LOOKS: usize = 16;
 
 pub(super) struct Linger {
@@ -48,16 +48,16 @@ pub(super) struct Linger {
     window_max: Duration,
     /// Waits that are left before polling resumes after an idle period.
     unpolled_waits: u32,
-    /// Until then it does not look: others wanted the core, or nothing is gained.
+    /// There is no polling until this time, because the core is contended or polling gains nothing.
     given_up_until: Monotonic,
-    /// How long the core was left to others the last time that they wanted it.
+    /// The length of the last backoff.
     given_up_for: Duration,
-    /// When it last asked for how long the thread had waited for its core, and the answer.
+    /// The time of the last sample, and the thread's total wait for a CPU at that moment.
     cpu_wait: (Monotonic, Duration),
 }
 
 impl Linger {
-    /// `window_max`: zero never lingers.
+    /// A `window_max` of zero disables busy polling.
     pub(super) fn new(window_max: Duration) -> Linger {
         Linger {
             window: Duration::ZERO,
@@ -69,8 +69,8 @@ impl Linger {
         }
     }
 
-    /// `cpu_wait` is for how long the thread has waited for its core since it began. While we look, others wait without
-    /// our seeing it; but then we wait for them as well.
+    /// Whether to poll before the next sleep. `cpu_wait` returns the thread's total wait for a CPU. The delay
+    /// that polling causes other threads is not visible, but on a contended core this thread waits too.
     pub(super) fn is_worth_it(&mut self, now: Monotonic, cpu_wait: impl FnOnce() -> Duration) -> bool {
         if self.window.is_zero() || self.unpolled_waits > 0 || now < self.given_up_until {
             return false;
@@ -82,7 +82,7 @@ impl Linger {
         }
         let waited = cpu_wait();
         self.cpu_wait = (now, waited);
-        // Less than before is no answer: the scheduler could not be asked.
+        // A value below the previous one means that the statistics could not be read, and counts as no wait.
         let is_wanted = passed < CPU_WAIT_STALE && waited.saturating_sub(before) * CPU_WAIT_PARTS > passed;
         if is_wanted {
             self.give_way(now);
@@ -90,20 +90,20 @@ impl Linger {
         !is_wanted
     }
 
-    /// Sleeps at once for a while. Who reads what no cache holds has several reads in flight, and is no faster for an answer
-    /// that comes some microseconds earlier.
+    /// Stops polling for a while. A reader of uncached data has several reads in flight, and gains nothing
+    /// from a completion that arrives microseconds earlier.
     pub(super) fn give_up(&mut self, now: Monotonic) {
         self.given_up_until = now.after(GIVEN_UP);
     }
 
-    /// Leaves the core to others, for longer if they had it only a moment ago.
+    /// Stops polling because the core is contended. The backoff doubles if the previous one has only just ended.
     fn give_way(&mut self, now: Monotonic) {
         let again = now.since(self.given_up_until) < self.given_up_for;
         self.given_up_for = if again { (self.given_up_for * 2).min(GIVEN_UP_MAX) } else { GIVEN_UP };
         self.given_up_until = now.after(self.given_up_for);
     }
 
-    /// Looks until `has_work`, or until the window or `deadline` has passed. Returns whether there is work.
+    /// Polls until `has_work` returns true, or the window or `deadline` has passed. Returns whether there is work.
     pub(super) fn look(
         &mut self,
         deadline: Option<Monotonic>,
@@ -130,7 +130,7 @@ impl Linger {
         has_work()
     }
 
-    /// It took so long from the beginning of the wait until there was work, with or without a look before it.
+    /// Adapts the window after a wait that lasted `idle`, with or without polling.
     pub(super) fn waited(&mut self, idle: Duration) {
         let was_idle = idle > self.window_max.saturating_mul(IDLE_PERIOD_WINDOWS);
         self.unpolled_waits =
@@ -153,7 +153,7 @@ mod tests {
 
     const MAX: Duration = Duration::from_micros(100);
 
-    /// A clock that goes on by `step` nanoseconds with each look at it.
+    /// A clock that advances by `step` nanoseconds with each reading.
     fn clock(step: u64) -> impl Fn() -> Monotonic {
         let time = Cell::new(0);
         move || {
@@ -162,13 +162,13 @@ mod tests {
         }
     }
 
-    /// A thread that never had to wait for its core.
+    /// The CPU wait of a thread that never had to wait for its core.
     fn unhindered() -> Duration {
         Duration::ZERO
     }
 
     #[test]
-    fn short_sleeps_open_the_window_and_long_ones_close_it() {
+    fn short_sleeps_grow_the_polling_window_and_long_ones_shrink_it() {
         let now = Monotonic(0);
         let mut linger = Linger::new(MAX);
         assert!(!linger.is_worth_it(now, unhindered));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_between_idle_periods_are_not_polled_for() {
+    fn isolated_requests_do_not_start_busy_polling() {
         // The idle period, the rest of the request, its commit and its send.
         let request = [2_000, 5, 90, 30];
         assert_eq!(polls(&mut Linger::new(MAX), &request.repeat(100)), 0);
@@ -208,13 +208,13 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_outlasts_the_window_is_no_idle_period() {
+    fn a_write_longer_than_the_polling_window_is_not_an_idle_period() {
         let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
         assert_eq!(polls(&mut linger, &[300, 30, 60].repeat(100)), 300);
     }
 
     #[test]
-    fn it_looks_until_there_is_work_the_window_or_the_deadline() {
+    fn polling_stops_at_work_or_the_end_of_the_window_or_the_deadline() {
         let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
         let mut looks = 0;
         assert!(linger.look(None, clock(1_000), || {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_others_want_is_given_up() {
+    fn polling_backs_off_after_a_preemption() {
         let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
         assert!(!linger.look(None, clock(60_000), || false));
         assert!(!linger.is_worth_it(Monotonic(200_000), unhindered));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheduler_that_cannot_be_asked_changes_nothing() {
+    fn missing_scheduler_statistics_do_not_stop_polling() {
         let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
         let at = |ms| Monotonic(0).after(Duration::from_millis(ms));
         assert!(linger.is_worth_it(at(1_000), || Duration::from_secs(5)));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_waits_for_its_core_stops_looking_for_longer_and_longer() {
+    fn polling_backs_off_exponentially_on_a_contended_core() {
         let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
         let (mut now, mut waited, mut looks) = (Monotonic(1), Duration::ZERO, Vec::new());
         for _ in 0..2_000 {

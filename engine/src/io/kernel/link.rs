@@ -1,4 +1,5 @@
-//! Links and leases: what a path leads to, who else can see a file, and creating a file without harming one that others see.
+//! Links and leases: resolves paths, detects a file's other links and readers, and creates files without
+//! truncating a shared one.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,7 +18,7 @@ pub(super) fn list_links(dir: &Path) -> io::Result<Vec<Symlink>> {
     let mut links = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        // An entry that is removed meanwhile is no link.
+        // An entry that is removed during the listing is skipped.
         if entry.file_type().is_ok_and(|kind| kind.is_symlink())
             && let Ok(target) = fs::read_link(entry.path())
         {
@@ -51,7 +52,7 @@ fn is_open_elsewhere(file: &File) -> Option<bool> {
             let is_broken = query(file, libc::F_GETLEASE) != libc::F_WRLCK;
             control(file, libc::F_SETLEASE, libc::F_UNLCK).ok().map(|()| is_broken)
         }
-        // NFS and SMB also refuse like this unless the server has delegated the file.
+        // NFS and SMB also return this error unless the server has delegated the file.
         Err(error) if error.kind() == io::ErrorKind::WouldBlock && is_local(file) => Some(true),
         Err(_) => None,
     }
@@ -64,7 +65,7 @@ fn is_local(file: &File) -> bool {
 }
 
 fn control(file: &File, command: c_int, argument: c_int) -> io::Result<()> {
-    // SAFETY: these commands take a number.
+    // SAFETY: these commands take an integer, not a pointer.
     let result = unsafe { libc::fcntl(file.as_raw_fd(), command, argument) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
@@ -76,7 +77,8 @@ fn query(file: &File, command: c_int) -> c_int {
 
 /// Returns an empty file named `path`. `open` opens a path for writing, with further flags.
 ///
-/// A file that exists is truncated if nobody else sees it. Otherwise a new one is renamed over it, so the name exists at all times.
+/// An existing file is truncated if it has no other link or reader. Otherwise a new one is renamed over it,
+/// so the name exists at all times.
 pub(super) fn create(path: &Path, open: impl Fn(&Path, c_int) -> io::Result<File>) -> io::Result<File> {
     let create_new = |path| open(path, libc::O_CREAT | libc::O_EXCL);
     match create_new(path) {
@@ -86,11 +88,11 @@ pub(super) fn create(path: &Path, open: impl Fn(&Path, c_int) -> io::Result<File
     match open(path, 0) {
         Ok(file) if !file_users(&file)?.is_shared() => return file.set_len(0).map(|()| file),
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        // Shared, or a dangling link.
+        // The file is shared, or the name is a dangling symbolic link.
         _ => (),
     }
     let beside = path.with_added_extension(crate::io::UNSHARED_EXTENSION);
-    // A crash may have left it.
+    // A crash may have left the temporary file.
     let _ = fs::remove_file(&beside);
     let file = create_new(&beside)?;
     fs::rename(&beside, path).map(|()| file)

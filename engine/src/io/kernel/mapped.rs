@@ -1,4 +1,4 @@
-//! Files whose pages the process writes itself, as memory.
+//! Files that the process writes through a memory mapping.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,8 +10,9 @@ use nix::sys::statfs::{self, FsType, fstatfs};
 
 use crate::io::{FileId, stream};
 
-/// File systems that write a page to another place than where it was: a store into a file that has its room may fail for
-/// want of it, and end the process. Network and user-space ones have no page that others see at once.
+/// File systems on which mapped writes are unsafe. On a copy-on-write one, a store to an allocated page can
+/// run out of space and kill the process. On network and FUSE file systems, other readers do not see the page
+/// at once.
 const UNSUPPORTED: [FsType; 5] = [
     statfs::BTRFS_SUPER_MAGIC,
     statfs::NFS_SUPER_MAGIC,
@@ -20,7 +21,7 @@ const UNSUPPORTED: [FsType; 5] = [
     FsType(0xCA45_1A4E), // bcachefs
 ];
 
-/// The files of one driver that are mapped: a few.
+/// The mapped files of one driver, by descriptor. There are only a few.
 #[derive(Default)]
 pub(super) struct MappedFiles(BTreeMap<i32, Mapping>);
 
@@ -38,7 +39,7 @@ impl MappedFiles {
         }
         let Ok(len) = usize::try_from(len) else { return Err(io::ErrorKind::Unsupported.into()) };
         let access = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: a new mapping anywhere touches nothing that exists.
+        // SAFETY: the kernel chooses the address, so no existing mapping is replaced.
         let start = unsafe { libc::mmap(std::ptr::null_mut(), len, access, libc::MAP_SHARED, file.0, 0) };
         if start == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
@@ -61,15 +62,16 @@ impl MappedFiles {
 
 impl Mapping {
     fn bytes(&mut self) -> &mut [u8] {
-        // SAFETY: mapped for reading and writing, initialised (a file has zeros where nothing was written), and this is its
-        // only reference: nobody but its driver maps a file, and who reads it does so with a system call.
+        // SAFETY: the memory is mapped for reading and writing, and initialised (unwritten parts of a file
+        // are zeros). This is its only reference: only the file's driver maps it, and readers use system
+        // calls.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
     }
 }
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: mapped in `map` with this length, and nobody refers to it.
+        // SAFETY: `map` mapped it with this length, and no reference to it is left.
         let unmapped = unsafe { libc::munmap(self.start.as_ptr().cast(), self.len) };
         debug_assert_eq!(unmapped, 0, "munmap of memory that is mapped");
     }

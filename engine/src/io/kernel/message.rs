@@ -14,15 +14,15 @@ pub(in crate::io) struct Peer {
     len: libc::socklen_t,
 }
 
-/// A gathering send.
+/// The header and buffer list of a vectored send.
 pub(in crate::io) struct Message {
     header: libc::msghdr,
     parts: [libc::iovec; SEND_BUFFERS_MAX],
-    /// Sent along only with a record that is no application data.
+    /// The control message, which is sent only with a TLS record that is not application data.
     control: RecordTypeControl,
 }
 
-/// What tells the kernel a record's type (CMSG_SPACE(1) bytes).
+/// The control message that sets a TLS record's type (CMSG_SPACE(1) bytes).
 #[repr(C)]
 struct RecordTypeControl {
     header: libc::cmsghdr,
@@ -42,7 +42,7 @@ impl Message {
         let header: libc::msghdr = unsafe { std::mem::zeroed() };
         // SAFETY: all zeros is a valid cmsghdr.
         let mut control: RecordTypeControl = unsafe { std::mem::zeroed() };
-        // SAFETY: it only adds numbers up.
+        // SAFETY: CMSG_LEN only does arithmetic.
         control.header.cmsg_len = unsafe { libc::CMSG_LEN(1) } as _;
         control.header.cmsg_level = libc::SOL_TLS;
         control.header.cmsg_type = libc::TLS_SET_RECORD_TYPE;
@@ -56,7 +56,7 @@ impl Message {
         &raw const self.header
     }
 
-    /// Says of what type the record is; without that it is application data.
+    /// Sets the TLS record type. None means application data.
     fn announce(&mut self, record: Option<RecordType>) {
         let (control, length) = match record {
             Some(RecordType(record_type)) => {

@@ -1,8 +1,8 @@
 //! What the two real drivers share: everything except the kernel interface that starts operations and waits for them, which is
 //! a [`Backend`].
 //!
-//! Blocking calls happen only where the seam says so. Operations on files take their turn by log directory (`isolation`), and those
-//! that the backend declines run on threads of that directory (`offload`).
+//! Calls block only where the `Driver` trait documents it. File operations are queued by log directory
+//! (`isolation`), and those that the backend declines run on threads of that directory (`offload`).
 
 pub(super) mod backend;
 pub(super) mod blocking;
@@ -73,26 +73,27 @@ impl<B: Backend> KernelDriver<B> {
         })
     }
 
-    /// Looks for work for up to `window_max` before the thread sleeps, where that has shown to be worth it.
+    /// Makes the driver busy-poll for up to `window_max` before its thread sleeps, as long as that pays off.
     pub fn lingering(self, window_max: Duration) -> Self {
         self.event_loop.borrow_mut().linger = Linger::new(window_max);
         self
     }
 
-    /// Lets the thread, which is bound to one of these CPUs, leave it while others want it too.
+    /// Allows the thread, which is pinned to one of these CPUs, to move to the others while its own is contended.
     pub fn allow_cpus(&self, cpus: &[usize]) {
         if let Err(error) = self.event_loop.borrow_mut().scheduling.allow(cpus) {
             tracing::debug!("Failed to change the CPU affinity of the shard: {error}");
         }
     }
 
-    /// Lets the kernel run this many calls that block (creations, allocations, syncs) at a time, if it has workers for them.
+    /// Lets the kernel run this many blocking calls (creations, allocations, syncs) at a time, if the backend
+    /// uses kernel workers.
     pub fn allow_workers(&self, workers: u32) {
         self.event_loop.borrow().backend.allow_workers(workers);
     }
 
-    /// Gives each of these directories workers of its own: one whose file system is frozen or hangs holds up no other. Before any
-    /// file is opened.
+    /// Gives each of these directories its own workers, so that a frozen or hung file system delays no other.
+    /// Call it before any file is opened.
     pub fn isolate(&self, dirs: &[PathBuf]) {
         for dir in dirs {
             let workers = self.event_loop.borrow_mut().isolation.add(dir);

@@ -1,7 +1,8 @@
 //! File operations that run on threads of their log directory.
 //!
-//! A directory has a pool for each kind of [`Work`], so that one kind never waits for threads that another holds: a frozen file
-//! system is still read, and a commit does not queue behind segment flushes. Threads are woken once per turn.
+//! A directory has a pool for each kind of [`Work`], so that one kind never waits for threads that another
+//! holds: a frozen file system can still be read, and a commit does not queue behind segment flushes. Threads
+//! are woken once per turn.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -21,15 +22,15 @@ enum Work {
     DurableWrite,
     DirectWrite,
     BufferedWrite,
-    /// A commit to the page cache: the journal's are the only gathered writes.
+    /// A journal commit to the page cache. Only the journal uses `Request::Gathered`.
     CachedCommit,
     Change,
     Close,
-    /// Listings and free space.
+    /// Directory listings, and reads through a shared descriptor.
     Query,
 }
 
-/// By kind of work.
+/// The size of each thread pool, indexed by `Work`.
 const THREADS_MAX: [usize; 8] = [
     DEVICE_THREADS_MAX,
     DEVICE_THREADS_MAX,
@@ -57,11 +58,11 @@ impl Work {
     }
 }
 
-/// One driver's calls on other threads.
+/// The file operations that one driver runs on pool threads.
 pub(super) struct Offload {
-    /// By directory, then by kind of work.
+    /// The thread pools, by directory and then by kind of work.
     pools: Vec<[Pool; THREADS_MAX.len()]>,
-    /// The pools that have got calls since threads were last woken.
+    /// The pools that have received calls since threads were last woken.
     queued: Vec<(usize, Work)>,
     inbox: Arc<Inbox>,
     in_flight: usize,
@@ -108,7 +109,7 @@ impl Offload {
         &self.pools[directory][work as usize]
     }
 
-    /// The call starts with the next [`wake_threads`](Self::wake_threads) at the latest.
+    /// Queues a call, which starts with the next [`wake_threads`](Self::wake_threads) at the latest.
     pub fn queue(&mut self, ready: Ready) {
         let (directory, work) = (ready.directory, Work::of(&ready));
         let job = CallJob { ready, result: Ok(Outcome::Done), inbox: Arc::clone(&self.inbox) };

@@ -11,15 +11,16 @@ use nix::unistd::{ForkResult, fork};
 
 use crate::io::FileId;
 
-/// Linux 6.5. The number is the same on all architectures.
+/// The system call number of cachestat (Linux 6.5), which is the same on all architectures.
 const SYS_CACHESTAT: c_long = 451;
 
-/// What this process may call.
+/// The system calls that this process may use to query the page cache.
 pub(super) struct PageCache {
     page_bytes: u64,
     has_cachestat: bool,
     has_mincore: bool,
-    /// On overlayfs, cachestat looks at the overlay's inode, which has no pages. So its "none" counts only once it has found some.
+    /// On overlayfs, cachestat inspects the overlay's inode, which has no pages. So a result of zero is
+    /// trusted only after some call has found pages.
     cachestat_finds_pages: Cell<bool>,
 }
 
@@ -37,7 +38,7 @@ impl PageCache {
             }
             (has_cachestat, has_mincore)
         });
-        // SAFETY: it takes a number.
+        // SAFETY: the call takes no pointers.
         let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
         PageCache { page_bytes, has_cachestat, has_mincore, cachestat_finds_pages: Cell::new(false) }
     }
@@ -46,7 +47,7 @@ impl PageCache {
         self.page_bytes
     }
 
-    /// False also if the kernel does not say.
+    /// Whether the whole range is in the page cache. False also if the kernel cannot report it.
     pub fn has(&self, file: FileId, range: Range<u64>) -> bool {
         let pages = range.start / self.page_bytes..range.end.div_ceil(self.page_bytes);
         let (start, count) = (pages.start * self.page_bytes, pages.end - pages.start);
@@ -81,14 +82,15 @@ fn mincore(file: FileId, start: u64, len: usize, pages: usize) -> bool {
     let mut states = vec![0_u8; pages];
     // SAFETY: the range is mapped, and `states` has a byte for each of its pages.
     let result = unsafe { libc::mincore(address, len, states.as_mut_ptr()) };
-    // SAFETY: nothing else knows of the mapping.
+    // SAFETY: nothing else refers to the mapping.
     unsafe { libc::munmap(address, len) };
     result == 0 && states.iter().all(|state| state & 1 == 1)
 }
 
-/// systemd's `SystemCallFilter=@system-service` kills a process that makes either call. So under a filter, a child tries first.
+/// Whether the system call can be made without being killed. systemd's `SystemCallFilter=@system-service`
+/// kills a process that calls cachestat or mincore, so under a seccomp filter a child process tries first.
 fn is_survivable(call: c_long) -> bool {
-    // SAFETY: it takes a number.
+    // SAFETY: the call takes no pointers.
     if unsafe { libc::prctl(libc::PR_GET_SECCOMP) } <= 0 {
         return true;
     }
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_call_tells_a_written_page_from_a_hole() {
+    fn cachestat_and_mincore_distinguish_a_written_page_from_a_hole() {
         let path = std::env::temp_dir().join(format!("thalweg-cached-{}", std::process::id()));
         let file = File::options().read(true).write(true).create_new(true).open(&path).unwrap();
         std::fs::remove_file(path).unwrap();

@@ -3,8 +3,9 @@
 //! A thread starts when a job finds none idle, and ends after a while without work. The thread that was busy last gets the
 //! next job: its caches are warm, and the others can end.
 //!
-//! However many jobs are queued, one thread is woken at a time. A thread that takes a job and leaves others behind wakes the next
-//! first, since its own job may block. So short jobs share few threads, and the shard pays for one wake-up.
+//! However many jobs are queued, one thread is woken at a time. A thread that takes a job while more are
+//! queued first wakes the next thread, since its own job may block. So short jobs share few threads, and the
+//! shard pays for one wake-up.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,11 +22,12 @@ use crate::io::Query;
 pub(super) trait Job: Send + 'static {
     fn run(&mut self);
 
-    /// Called once the thread is available again, so that whoever is woken and submits the next job finds it.
+    /// Delivers the result. It is called once the thread is available again, so that the woken task's next
+    /// job can reuse the thread.
     fn finish(self: Box<Self>);
 }
 
-/// See the module.
+/// A pool of threads that start on demand.
 pub(super) struct Pool {
     shared: Arc<Mutex<State>>,
 }
@@ -37,7 +39,7 @@ struct State {
     threads: usize,
     threads_max: usize,
     stack_bytes: usize,
-    /// A thread was woken or started, and has not looked at the jobs yet.
+    /// A thread was woken or started, and has not checked the queue yet.
     is_waking: bool,
     is_closed: bool,
 }
@@ -57,7 +59,7 @@ impl Pool {
         lock(&self.shared).jobs.push_back(job);
     }
 
-    /// Has threads run the queued jobs. If the process may have no further thread and the pool has none, the caller runs them.
+    /// Wakes a thread to run the queued jobs. If the pool has no thread and none can be started, the caller runs them.
     pub fn wake(&self) {
         wake_one(&self.shared, lock(&self.shared));
     }
@@ -79,7 +81,7 @@ impl Pool {
 }
 
 impl Drop for Pool {
-    /// Does not wait: a thread may be held by a file system for ever.
+    /// Does not join the threads, because a hung file system may block one forever.
     fn drop(&mut self) {
         let mut state = lock(&self.shared);
         state.is_closed = true;
@@ -87,7 +89,7 @@ impl Drop for Pool {
     }
 }
 
-/// Wakes or starts a thread if jobs are queued and none is on its way to them.
+/// Wakes or starts a thread if jobs are queued and no thread is already waking up.
 fn wake_one(shared: &Arc<Mutex<State>>, mut state: MutexGuard<'_, State>) {
     if state.jobs.is_empty() || state.is_waking {
         return;
@@ -129,7 +131,7 @@ fn work(shared: &Arc<Mutex<State>>) {
     let mut done: Option<Box<dyn Job>> = None;
     loop {
         let mut state = lock(shared);
-        // Without a job behind it, this is the thread that was woken.
+        // A thread that has not just finished a job is the one that was woken, so it clears the flag.
         state.is_waking &= done.is_some();
         let next = state.jobs.pop_front();
         state.idle.extend(next.is_none().then(|| me.clone()));
@@ -146,7 +148,8 @@ fn work(shared: &Arc<Mutex<State>>) {
     }
 }
 
-/// Waits until [`wake_one`] takes this thread off the idle list. False: it is no longer needed, and no longer counted.
+/// Waits until [`wake_one`] takes this thread off the idle list. Returns false if the thread has been removed
+/// from the pool and should exit.
 fn wait_until_called(shared: &Mutex<State>, me: &Thread) -> bool {
     let deadline = Instant::now() + POOL_IDLE;
     loop {
@@ -200,7 +203,7 @@ mod tests {
         Io::new(DriverChoice::Auto.open().unwrap())
     }
 
-    /// Waits for all others of its kind, and then reports.
+    /// A job that waits at a barrier for the other jobs, and then reports.
     struct Meeting(Arc<Barrier>, mpsc::Sender<()>);
 
     impl Job for Meeting {
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_blocks_holds_up_neither_the_caller_nor_the_next_call() {
+    fn a_blocked_call_delays_neither_the_caller_nor_the_next_call() {
         let (io, pool) = (reactor(), Pool::new(2));
         let (release, released) = mpsc::channel();
         let blocked = pool.query(move || released.recv().map_err(io::Error::other));
@@ -253,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_in_turn_use_one_thread() {
+    fn sequential_calls_reuse_one_thread() {
         let (io, pool) = (reactor(), Pool::new(8));
         for number in 0..200 {
             assert_eq!(io.block_on(pool.query(move || Ok(number))).unwrap().unwrap(), number);

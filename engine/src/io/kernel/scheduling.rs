@@ -1,5 +1,5 @@
-//! Reads the kernel's scheduler statistics for a shard's thread, and applies the decisions of `crowding` (the
-//! CPU contention policy).
+//! Reads the kernel's scheduler statistics for a shard's thread, and applies the scheduling mode that
+//! `contention` chooses.
 //!
 //! An operator's settings for the thread (`taskset`, `chrt`) take precedence: once one is detected, this
 //! module changes nothing.
@@ -18,10 +18,10 @@ use crate::io::Monotonic;
 
 const THIS_THREAD: Pid = Pid::from_raw(0);
 
-/// Of the thread that made it.
+/// The scheduling state of the thread that created it.
 pub(super) struct Scheduling {
     schedstat: Option<File>,
-    /// None: the thread stays as it is.
+    /// The CPUs that the thread may use. None if its scheduling is never changed.
     cpus: Option<Cpus>,
     crowding: Crowding,
 }
@@ -37,7 +37,7 @@ impl Scheduling {
         Scheduling { schedstat, cpus: None, crowding: Crowding::default() }
     }
 
-    /// The thread may go from the CPU that it is bound to now to these, while it is crowded.
+    /// Allows the thread to move from its current CPU to `cpus` while it is contended.
     pub fn allow(&mut self, cpus: &[usize]) -> nix::Result<()> {
         let mut all = CpuSet::new();
         cpus.iter().try_for_each(|cpu| all.set(*cpu))?;
@@ -49,12 +49,13 @@ impl Scheduling {
         self.crowding.manner()
     }
 
-    /// The three numbers of /proc/PID/task/TID/schedstat (proc(5), Linux 2.6.9). Zeros where the kernel does not tell.
+    /// The three numbers of /proc/PID/task/TID/schedstat (proc(5), Linux 2.6.9). Zeros if the kernel does not
+    /// provide them.
     pub fn times(&self) -> CpuTimes {
         self.schedstat.as_ref().and_then(read_times).unwrap_or_default()
     }
 
-    /// To be called each turn.
+    /// Changes the scheduling mode if contention calls for it. Call it in each turn of the event loop.
     pub fn adapt(&mut self, now: impl FnOnce() -> Monotonic) {
         let Some(cpus) = &self.cpus else { return };
         let now = now();
@@ -77,7 +78,8 @@ impl Cpus {
         if manner == Manner::Bound { &self.own } else { &self.all }
     }
 
-    /// Returns whether it was done. If not, what is still as it was set here goes back to how it was at the start.
+    /// Switches the scheduling mode, and returns whether that succeeded. If not, the settings that the
+    /// operator has not changed are reset to their initial values.
     fn change(&self, from: Manner, to: Manner) -> bool {
         let has_cpus = sched_getaffinity(THIS_THREAD).as_ref() == Ok(self.of(from));
         let has_policy = policy() == policy_of(from);
@@ -102,13 +104,13 @@ fn read_times(schedstat: &File) -> Option<CpuTimes> {
     Some(CpuTimes { ran, waited, timeslices: next()? })
 }
 
-/// A thread with SCHED_BATCH has its share of the time like any other, and takes no core away when it wakes (sched(7)).
+/// A thread with SCHED_BATCH gets its normal share of CPU time, but preempts no other thread when it wakes (sched(7)).
 fn policy_of(manner: Manner) -> libc::c_long {
     if manner == Manner::Yielding { libc::SCHED_BATCH } else { libc::SCHED_OTHER }.into()
 }
 
-/// Gives a thread that a shard has started the CPUs and the policy of the process, instead of those that the shard had at that moment.
-/// Where the kernel refuses, the thread works as it is.
+/// Resets a thread that a shard has started to the CPU affinity and policy of the process, instead of those
+/// inherited from the shard. Errors are ignored.
 pub(super) fn leave_shard() {
     let _ = sched_getaffinity(getpid()).and_then(|cpus| sched_setaffinity(THIS_THREAD, &cpus));
     let usual = policy_of(Manner::Bound);
@@ -121,9 +123,9 @@ fn policy() -> libc::c_long {
     policy_of_thread(THIS_THREAD)
 }
 
-/// The kernel is called directly, since musl's functions for this and the next always refuse.
+/// Uses a raw system call, since musl's sched_getscheduler and sched_setscheduler always fail.
 fn policy_of_thread(thread: Pid) -> libc::c_long {
-    // SAFETY: it takes a number; 0 is the calling thread.
+    // SAFETY: the call takes no pointers; 0 is the calling thread.
     unsafe { libc::syscall(libc::SYS_sched_getscheduler, thread.as_raw()) }
 }
 
@@ -152,7 +154,7 @@ mod tests {
     }
     use crate::reactor::{allowed_cpus, spawn_shard};
 
-    /// On a thread that is bound to the first of the CPUs.
+    /// Runs `test` on a thread that is pinned to the first allowed CPU.
     fn on_a_shard(test: fn(Cpus, Vec<usize>)) {
         let all = allowed_cpus().unwrap();
         let thread = spawn_shard("shard-test", Some(all[0]), move || {
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_is_told_of_each_manner() {
+    fn each_scheduling_mode_sets_its_affinity_and_policy() {
         on_a_shard(|cpus, all| {
             assert!(cpus.change(Manner::Bound, Manner::Yielding));
             assert_eq!(seen(), (all.clone(), libc::SCHED_BATCH));
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_policy_stands() {
+    fn a_scheduling_policy_set_by_the_operator_is_not_overridden() {
         on_a_shard(|cpus, all| {
             assert!(cpus.change(Manner::Bound, Manner::Unbound));
             set_policy(libc::SCHED_BATCH.into()).unwrap();
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_cpu_stands() {
+    fn a_cpu_affinity_set_by_the_operator_is_not_overridden() {
         on_a_shard(|cpus, all| {
             assert!(cpus.change(Manner::Bound, Manner::Yielding));
             let (mut chosen, last) = (CpuSet::new(), all[all.len() - 1]);

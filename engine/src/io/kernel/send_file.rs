@@ -17,11 +17,11 @@ use crate::io::{FileId, SharedFile, SocketId};
 struct Descriptor(Option<File>);
 
 impl Drop for Descriptor {
-    /// The last close of a deleted file frees its blocks, which a shard must not wait for. Only a response that outlives its segment
-    /// gets here with one.
+    /// Closes a deleted file on another thread: the last close frees its blocks, which a shard must not wait
+    /// for. That happens only if a response outlives its segment.
     fn drop(&mut self) {
         if let Some(file) = self.0.take().filter(|file| file.metadata().is_ok_and(|it| it.nlink() == 0)) {
-            // Without a thread it is closed here.
+            // If the thread cannot be started, the file is closed here.
             let _ = std::thread::Builder::new().name("thalweg-close".into()).spawn(move || drop(file));
         }
     }
@@ -32,13 +32,14 @@ pub(super) fn share(file: FileId) -> io::Result<SharedFile> {
     Ok(SharedFile::new(FileId(file.as_raw_fd()), Arc::new(Descriptor(Some(file)))))
 }
 
-/// Blocking.
+/// Reads the whole range with a blocking call.
 pub(super) fn read(file: &SharedFile, range: Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     borrowed(file.id()).read_exact_at(&mut bytes, range.start).map(|()| bytes)
 }
 
-/// sendfile has no flag for a single call, and io_uring's sends on some kernels fail instead of waiting if the socket stays nonblocking.
+/// Makes the socket nonblocking just for this call. sendfile has no such flag, and on some kernels io_uring's
+/// sends fail instead of waiting if the socket stays nonblocking.
 pub(super) fn send(socket: SocketId, file: &SharedFile, range: Range<u64>) -> io::Result<usize> {
     let (mut offset, len) = (range.start as off_t, (range.end - range.start) as usize);
     set_nonblocking(socket, true)?;

@@ -1,7 +1,7 @@
-//! The test's end of a connection: push bytes, pull bytes, close, break.
+//! The test's end of a simulated connection: it sends, receives, closes and resets.
 //!
-//! Nothing here waits or moves time: bytes sent now arrive some virtual microseconds later, and what the
-//! server sent can be taken once its time has come.
+//! Nothing here waits or advances time. Sent bytes arrive some virtual microseconds later, and the server's
+//! bytes can be taken once they have arrived.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ impl SimClient {
         SimClient { world, id }
     }
 
-    /// Sends bytes behind those sent before. False if the connection can take none any more.
+    /// Sends bytes, in order. Returns false if the connection is closed or reset.
     pub fn send(&self, bytes: impl Into<Bytes>) -> bool {
         self.world.borrow_mut().client_sends(self.id, bytes.into())
     }
@@ -46,35 +46,35 @@ impl SimClient {
         taken
     }
 
-    /// Ends this direction: the server reads everything sent, then the end. It can still answer.
+    /// Half-closes the connection: the server reads all bytes and then EOF, and can still respond.
     pub fn finish_sending(&self) {
         self.world.borrow_mut().client_ends(self.id, false);
     }
 
-    /// Closes: the server reads everything sent, then the end; its sends fail.
+    /// Closes the connection: the server reads all bytes and then EOF, and its sends fail.
     pub fn close(&self) {
         self.world.borrow_mut().client_ends(self.id, true);
     }
 
-    /// Breaks the connection, with all bytes under way.
+    /// Resets the connection, and drops all bytes in transit.
     pub fn reset(&self) {
         self.world.borrow_mut().reset_connection(self.id);
     }
 
-    /// The connection broke: the server, a fault or a crash reset it.
+    /// Whether the server, a fault or a crash has reset the connection.
     pub fn is_reset(&self) -> bool {
         let world = self.world.borrow();
         world.network.connections.get(&self.id).is_none_or(|connection| connection.reset)
     }
 
-    /// The server closed, and everything that it sent before has been taken.
+    /// Whether the server has closed the connection, and all its bytes have been taken.
     pub fn is_at_end(&self) -> bool {
         let world = self.world.borrow();
         let now = world.clock.now();
         world.network.connections.get(&self.id).is_some_and(|connection| connection.to_client.at_end(now))
     }
 
-    /// The address by which the server knows this client.
+    /// The client's address, as the server sees it.
     pub fn address(&self) -> Option<SocketAddr> {
         let world = self.world.borrow();
         world.network.connections.get(&self.id).map(|connection| connection.client)

@@ -1,4 +1,4 @@
-//! Virtual time and the queue of what is due.
+//! Virtual time and the queue of scheduled events.
 //!
 //! Monotonic time moves only when the world takes the next event or deadline; the wall clock is a base plus
 //! virtual time plus scripted steps, so it may jump while monotonic time never goes back.
@@ -9,14 +9,14 @@ use std::time::Duration;
 use super::prng::Prng;
 use crate::io::Monotonic;
 
-/// What happens when its time has come. Operations and connections are named by their keys in the world.
+/// A scheduled event. Operations and connections are identified by their keys in the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     /// Part of a write in flight reaches the file.
     Land(u64),
-    /// The operation takes its effect and completes.
+    /// An operation takes effect and completes.
     Complete(u64),
-    /// Something may have changed for this connection or listener: look at its waiting operations.
+    /// The state of this connection or listener may have changed, so its pending operations are retried.
     Socket(i32),
     /// The network releases the memory of a zero-copy send.
     Release(u64),
@@ -27,7 +27,7 @@ pub(super) struct Clock {
     now: u64,
     epoch_ms: i64,
     step_ms: i64,
-    /// Ordered by time; equal times by a random number, so that no order between them can be relied on.
+    /// The events, ordered by time. Ties are broken randomly, so that no code can rely on their order.
     queue: BTreeMap<(u64, u64, u64), Event>,
     next: u64,
 }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_in_time_order_and_the_wall_clock_steps_alone() {
+    fn events_are_ordered_by_time_and_wall_clock_steps_do_not_affect_monotonic_time() {
         let (mut clock, mut prng) = (Clock::new(Monotonic(5), 1_000), Prng::new(1));
         clock.schedule(Duration::from_millis(2), Event::Complete(2), &mut prng);
         clock.schedule(Duration::from_millis(1), Event::Complete(1), &mut prng);

@@ -1,11 +1,11 @@
-//! Names: the tree that the process sees, the tree on stable storage, and the
-//! unsynced operations between them.
+//! The simulated directory tree: the one that the process sees, the one on stable storage, and the unsynced
+//! operations between them.
 //!
-//! A name operation is durable after a sync of its directory, and no sooner; nothing else (syncing the file,
-//! syncing the parent of the directory) implies it. At a power loss each directory keeps a prefix or any
-//! subset of its pending operations, applied in order; of those on one name always a prefix, so that a file
-//! whose rename was lost still has its old name. A rename happens wholly or not at all. A directory's own
-//! name lives in its parent, so a directory whose creation was lost takes everything in it along.
+//! A directory operation is durable only after a sync of its directory; syncing the file or the directory's
+//! parent is not enough. At a power loss, each directory keeps a prefix or any subset of its pending
+//! operations, applied in order. Of the operations on one name it always keeps a prefix, so that a file whose
+//! rename was lost still has its old name. A rename is atomic. A directory's own name is in its parent, so if
+//! its creation is lost, so are all its contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -83,8 +83,8 @@ impl Namespace {
         Ok(names)
     }
 
-    /// Follows `names` from the last of `dirs`, which are the directories from the root down. Afterwards they end with the directory
-    /// that was found, or with that of the file.
+    /// Resolves `names` from the last of `dirs`, which lists the directories from the root down. Afterwards
+    /// `dirs` ends with the directory that was found, or with the one that contains the file.
     fn descend(&self, dirs: &mut Vec<DirId>, names: &[&str], followed: &mut usize) -> io::Result<Node> {
         let current = |dirs: &[DirId]| dirs.last().copied().unwrap_or(ROOT);
         let mut node = Node::Dir(current(dirs));
@@ -111,18 +111,18 @@ impl Namespace {
         Ok(node)
     }
 
-    /// What a path leads to, never a symbolic link, and the directories on the way there.
+    /// The file or directory at `path` after following symbolic links, and the directories that lead to it.
     pub(super) fn resolve(&self, path: &Path) -> io::Result<(Node, Vec<DirId>)> {
         let mut dirs = Vec::new();
         Ok((self.descend(&mut dirs, &Namespace::names(path)?, &mut 0)?, dirs))
     }
 
-    /// Follows symbolic links.
+    /// Looks up a path, following symbolic links.
     pub(super) fn lookup(&self, path: &Path) -> io::Result<Node> {
         self.resolve(path).map(|(node, _)| node)
     }
 
-    /// Does not follow a symbolic link in the last component.
+    /// Looks up a path without following a symbolic link in the last component.
     pub(super) fn entry(&self, path: &Path) -> io::Result<Node> {
         if path.parent().is_none() {
             return Ok(Node::Dir(ROOT));
@@ -153,7 +153,7 @@ impl Namespace {
         }
     }
 
-    /// Where a name lives or would live; its directory must exist.
+    /// The parent directory and the name of `path`. Only the directory has to exist.
     fn place(&self, path: &Path) -> io::Result<Place> {
         let names = Namespace::names(path)?;
         let Some((last, parents)) = names.split_last() else { return fail(Errno::EBUSY) };
@@ -184,7 +184,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Gives a name to another file in one step. Returns the file that had it.
+    /// Atomically points a name to another file. Returns the file that it replaced.
     pub(super) fn replace(&mut self, path: &Path, inode: InodeId) -> io::Result<Option<InodeId>> {
         let at = self.place(path)?;
         let replaced = self.get(&at).and_then(Node::inode);
@@ -206,7 +206,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Removes a symbolic link, or the name of a file, which it returns.
+    /// Removes a symbolic link or a file's name. Returns the inode, if it was a file.
     pub(super) fn unlink(&mut self, path: &Path) -> io::Result<Option<InodeId>> {
         let at = self.place(path)?;
         match self.get(&at) {
@@ -236,7 +236,7 @@ impl Namespace {
         self.live.get(&dir).is_none_or(BTreeMap::is_empty)
     }
 
-    /// Renames as rename(2); returns the file that lost its name to it.
+    /// Renames as rename(2). Returns the file that was replaced.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<Option<InodeId>> {
         let (source, target) = (self.place(from)?, self.place(to)?);
         let Some(node) = self.get(&source) else { return fail(Errno::ENOENT) };
@@ -253,7 +253,7 @@ impl Namespace {
         Ok(replaced.and_then(Node::inode))
     }
 
-    /// The names by which a file can be reached now.
+    /// The number of a file's hard links in the live tree.
     pub(super) fn hard_links(&self, inode: InodeId) -> u64 {
         names_below(&self.live, ROOT, inode)
     }
@@ -265,7 +265,7 @@ impl Namespace {
         Ok(names.map(|(name, node)| (name.clone(), *node)).collect())
     }
 
-    /// What a directory sync that starts now has to make durable: every operation before this mark.
+    /// A mark for a directory sync that starts now, which has to make all earlier operations durable.
     pub(super) fn mark(&self) -> u64 {
         self.next_seq
     }
@@ -365,7 +365,7 @@ impl Node {
 }
 
 impl Change {
-    /// The names it changes; a change of one name gives it twice.
+    /// The names that the operation changes. If it changes one name, both elements are that name.
     fn places(&self) -> [&Place; 2] {
         match self {
             Change::Link { at, .. } | Change::Unlink { at, .. } => [at, at],
@@ -377,7 +377,7 @@ impl Change {
         self.places().map(|place| place.0)
     }
 
-    /// Applies it to a tree in which operations before it may be missing.
+    /// Applies the operation to a tree in which earlier operations may be missing.
     fn apply(&self, tree: &mut Tree) {
         match self {
             Change::Link { at, node } => put(tree, at, *node),
@@ -409,7 +409,7 @@ fn take(tree: &mut Tree, at: &Place, node: Node) -> bool {
 /// How a power loss treats the pending operations of one directory.
 struct Survival {
     keep: f64,
-    /// After the first loss everything is lost.
+    /// Once one operation is lost, all later ones are lost too.
     in_order: bool,
     lost_one: bool,
 }
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_directory_is_lost_with_its_own_unsynced_name() {
+    fn a_synced_directory_can_be_lost_if_its_parent_is_not_synced() {
         let mut names = Namespace::empty();
         names.make_dir(&path("d")).unwrap();
         names.replace(&path("d/a"), 1).unwrap();
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_never_vanishes_between_a_lost_rename_and_a_new_file_in_its_place() {
+    fn a_file_survives_if_its_rename_is_lost_and_its_old_name_is_reused() {
         let mut names = Namespace::empty();
         names.replace(&path("log"), 1).unwrap();
         names.sync_all();
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_get_the_kernels_errors() {
+    fn invalid_operations_fail_with_the_same_errno_as_on_linux() {
         let mut names = Namespace::empty();
         names.make_dir(&path("d")).unwrap();
         names.replace(&path("d/a"), 1).unwrap();

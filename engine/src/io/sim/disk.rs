@@ -1,7 +1,7 @@
-//! The disk of a world: files, names and space.
+//! The simulated disk: files, directories and space accounting.
 //!
-//! Operations take effect here at once; when that is, relative to submission and completion, is the world's
-//! matter. Space counts the files that have a name or are open.
+//! Operations take effect here at once. The world decides when that happens, between submission and
+//! completion. A file uses space while it has a name or is open.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,8 +17,8 @@ use super::prng::Prng;
 use crate::canary::Canary;
 use crate::io::{DirEntry, FileUsers, PAGE_BYTES, PathStatus, Symlink};
 
-/// Contents of every file on stable storage, by path: what a disk holds after the power is gone. A file appears under each of its
-/// hard links. Symbolic links do not appear.
+/// The contents of every file on stable storage, by path: what a disk holds after a power loss. A file
+/// appears under each of its hard links. Symbolic links do not appear.
 pub type DiskImage = BTreeMap<PathBuf, Vec<u8>>;
 
 #[derive(Clone, Debug)]
@@ -26,14 +26,14 @@ pub(super) struct Disk {
     files: BTreeMap<InodeId, SimFile>,
     names: Namespace,
     next_inode: InodeId,
-    /// By device number. The first holds everything that is not below a mount point.
+    /// The file systems, by device number. The first holds everything that is not below a mount point.
     devices: Vec<Device>,
-    /// The device of each file that is not on the first.
+    /// The device of each file that is not on the root file system.
     mounted_files: BTreeMap<InodeId, usize>,
     /// Descriptors and operations that refer to each file.
     open: BTreeMap<InodeId, u32>,
     descriptors: BTreeMap<InodeId, u32>,
-    /// The most pages that one operation gave back.
+    /// The most pages that one operation has freed.
     freed_pages_max: u64,
     /// When each file was last written, by the wall clock.
     modified_ms: BTreeMap<InodeId, i64>,
@@ -74,7 +74,7 @@ impl Disk {
         self.devices[0].capacity_pages = pages_of(bytes);
     }
 
-    /// Makes a directory a file system of its own, or changes the size of that.
+    /// Mounts a file system of `bytes` on a directory, or resizes the one that is mounted there.
     pub(super) fn mount(&mut self, path: &Path, bytes: u64) -> io::Result<()> {
         let (mount_point, capacity_pages) = (Some(self.names.lookup_dir(path)?), pages_of(bytes));
         match self.devices.iter_mut().find(|device| device.mount_point == mount_point) {
@@ -121,7 +121,7 @@ impl Disk {
         &mut self.names
     }
 
-    /// The most bytes that one operation gave back.
+    /// The most bytes that one operation has freed.
     pub(super) fn freed_bytes_max(&self) -> u64 {
         self.freed_pages_max * PAGE_BYTES as u64
     }
@@ -143,7 +143,7 @@ impl Disk {
         &self.files[&inode]
     }
 
-    /// Changes a file and keeps the books on space.
+    /// Changes a file, and updates the space accounting.
     pub(super) fn change<T>(&mut self, inode: InodeId, change: impl FnOnce(&mut SimFile) -> T) -> T {
         let Some(file) = self.files.get_mut(&inode) else { panic!("no inode {inode}") };
         let before = file.pages();
@@ -154,7 +154,7 @@ impl Disk {
         result
     }
 
-    /// Whether the range fits on the disk in addition to what is there.
+    /// Whether the disk has space to allocate this range of the file.
     pub(super) fn has_room(&self, inode: InodeId, offset: u64, len: u64) -> bool {
         let missing = self.file(inode).missing_pages(offset, len);
         let device = &self.devices[self.device_of(inode)];
@@ -175,13 +175,13 @@ impl Disk {
         Ok(inode)
     }
 
-    /// Another descriptor refers to the file, until it is [closed](Disk::close).
+    /// Adds a descriptor to the file, until it is [closed](Disk::close).
     pub(super) fn duplicate(&mut self, inode: InodeId) {
         self.hold(inode);
         *self.descriptors.entry(inode).or_default() += 1;
     }
 
-    /// For a file that the caller has not opened.
+    /// Whether a file that the caller has not opened has a descriptor or a second hard link.
     fn is_shared(&self, inode: InodeId) -> bool {
         !Canary::SharedFileRecreated.is_active()
             && (self.descriptors.contains_key(&inode) || self.names.hard_links(inode) > 1)
@@ -196,7 +196,7 @@ impl Disk {
         self.release(inode);
     }
 
-    /// For a file that the caller has open.
+    /// The hard links and other descriptors of a file that the caller has open.
     pub(super) fn users(&self, inode: InodeId) -> FileUsers {
         let is_open_elsewhere = Some(self.descriptors.get(&inode).is_some_and(|count| *count > 1));
         FileUsers { hard_links: self.names.hard_links(inode), is_open_elsewhere }
@@ -211,7 +211,7 @@ impl Disk {
         Ok(PathStatus { device: self.device_at(path)? as u64, inode, hard_links, link_target })
     }
 
-    /// A new file, in place of a file or link of that name.
+    /// Creates a file, which replaces any file or link of that name.
     fn create(&mut self, path: &Path) -> io::Result<InodeId> {
         let inode = self.next_inode;
         let replaced = self.names.replace(path, inode)?;
@@ -224,7 +224,7 @@ impl Disk {
         Ok(inode)
     }
 
-    /// Another operation refers to the file.
+    /// Adds a reference that keeps the file's space allocated, for an operation or a descriptor.
     pub(super) fn hold(&mut self, inode: InodeId) {
         *self.open.entry(inode).or_default() += 1;
     }
@@ -239,8 +239,8 @@ impl Disk {
         }
     }
 
-    /// Gives back the space of a file that has neither name nor descriptor. Its contents stay: a power
-    /// loss may bring the name back.
+    /// Frees the space of a file that has neither a name nor a descriptor. Its contents are kept, because a
+    /// power loss may restore the name.
     fn free_if_unused(&mut self, inode: InodeId) {
         if !self.open.contains_key(&inode) && self.names.hard_links(inode) == 0 {
             self.free(inode, self.file(inode).pages());
@@ -287,7 +287,7 @@ impl Disk {
         Ok(self.names.list(path)?.into_iter().filter_map(link).collect())
     }
 
-    /// All descriptors are gone; what was written stays.
+    /// The disk after the process is killed: all descriptors are closed, and all written data stays.
     pub(super) fn after_process_kill(mut self) -> Disk {
         self.descriptors.clear();
         for inode in std::mem::take(&mut self.open).into_keys() {
@@ -363,13 +363,13 @@ impl Disk {
         }
     }
 
-    /// What survives if nothing unsynced does.
+    /// The files that survive if all unsynced changes are lost.
     pub(super) fn stable_image(&self) -> DiskImage {
         let contents = |(path, inode)| (path, self.file(inode).stable_image().to_vec());
         self.names.stable_files().into_iter().map(contents).collect()
     }
 
-    /// What the process sees now.
+    /// The files as the process sees them now.
     pub(super) fn live_image(&self) -> DiskImage {
         self.names.live_files().into_iter().map(|(path, inode)| (path, self.contents(inode))).collect()
     }
@@ -378,7 +378,7 @@ impl Disk {
         self.modified_ms.insert(inode, now_ms);
     }
 
-    /// A completed write.
+    /// Applies a completed write.
     pub(super) fn write(&mut self, inode: InodeId, offset: u64, data: Bytes, durable: bool) {
         self.change(inode, |file| file.write(offset, data, durable));
     }
@@ -389,7 +389,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_comes_back_when_the_last_name_and_descriptor_are_gone() {
+    fn space_is_freed_when_the_last_name_and_descriptor_are_gone() {
         let mut disk = Disk::new(10 * PAGE_BYTES as u64);
         let inode = disk.open(Path::new("/a"), true).unwrap();
         assert!(disk.has_room(inode, 0, 10 * 4096) && !disk.has_room(inode, 0, 10 * 4096 + 1));

@@ -1,8 +1,8 @@
-//! One shard's driver: a handle into the world.
+//! One shard's simulated driver: a handle to the simulated machine (the world).
 //!
-//! A turn with `Park::Poll` never moves time. A parked turn moves it, event by event, until something is
-//! there for this driver or its deadline has come: enough for one reactor under `block_on`. Several reactors
-//! on one thread are stepped with `Park::Poll` by the runner, which moves time once none of them can go on.
+//! A turn with `Park::Poll` never advances time. A parked turn advances it, event by event, until this driver
+//! has a completion or reaches its deadline. That is enough for one reactor under `block_on`. With several
+//! reactors on one thread, the runner steps them with `Park::Poll`, and advances time once all are idle.
 
 use std::cell::RefCell;
 use std::io;
@@ -30,7 +30,8 @@ impl SimDriver {
         SimDriver { world, index }
     }
 
-    /// Whether a turn would return at once: a completion or a ring waits.
+    /// Takes the driver's completions. Returns whether there was a completion or a wake-up, so that the turn
+    /// must not wait.
     fn take_ready(world: &mut World, index: usize, completions: &mut Vec<Completion>) -> bool {
         let driver = &mut world.drivers[index];
         let rung = driver.take_ring();
@@ -43,7 +44,7 @@ impl SimDriver {
 impl Driver for SimDriver {
     fn submit(&self, id: OpId, op: Op) {
         let op = match op {
-            // A device cannot tell them apart.
+            // For a device, a write of two parts is the same as one write.
             Op::WriteBoth { file, offset, data: [first, second], durable } => {
                 let mut data = AlignedBuf::zeroed(first.len() + second.len());
                 data[..first.len()].copy_from_slice(&first);
@@ -85,7 +86,7 @@ impl Driver for SimDriver {
     }
 
     /// # Errors
-    /// When the world has ended, and when a parked turn would wait for ever.
+    /// If the simulated machine has crashed, or a parked turn would wait forever.
     fn turn(&self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
         let world = &mut *self.world.borrow_mut();
         let deadline = match park {
@@ -118,7 +119,7 @@ impl Driver for SimDriver {
         self.world.borrow().options.is_crowded
     }
 
-    /// A simulated shard keeps nobody from running.
+    /// Does nothing, because simulated shards do not compete for a CPU.
     fn yield_cpu(&self) {}
 
     fn wall_clock_ms(&self) -> i64 {

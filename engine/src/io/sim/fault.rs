@@ -1,4 +1,4 @@
-//! Faults on demand: which operations fail or stall, when, and how.
+//! Fault injection: which operations fail or stall, when, and how.
 //!
 //! Owned by the world, consulted once for every operation as it is submitted. The first rule that matches and
 //! fires decides; rules after it do not count the operation.
@@ -77,20 +77,20 @@ enum Trigger {
 /// What a fault does to the operation it hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hit {
-    /// It fails with this error. A write may leave any of its sectors behind, a sync
-    /// may drop what it should keep.
+    /// The operation fails with this error. A failed write may still store any of its sectors, and a failed
+    /// sync may lose data.
     Error(Errno),
-    /// It takes this much longer.
+    /// The operation takes this much longer.
     Stall(Duration),
 }
 
-/// Names a fault that was injected, to lift it again.
+/// Identifies an injected fault, so that it can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FaultId(u64);
 
-/// A rule: operations of these kinds, on these paths, at these moments, fail or stall.
+/// A rule that makes operations fail or stall, selected by kind, path and occurrence.
 ///
-/// Without kinds it meets every operation; without a path every file; without a moment every time.
+/// By default it matches every kind of operation and every path, and fires every time.
 #[derive(Clone, Debug)]
 pub struct Fault {
     kinds: Vec<OpKind>,
@@ -115,31 +115,32 @@ impl Fault {
         Fault::new(Hit::Stall(time))
     }
 
-    /// Only operations of this kind; may be called several times.
+    /// Restricts the fault to operations of this kind. Several calls add kinds.
     pub fn on(mut self, kind: OpKind) -> Fault {
         self.kinds.push(kind);
         self
     }
 
-    /// Only operations on paths that contain `part`. A rename is known by its source. Sockets never match.
+    /// Restricts the fault to paths that contain `part`. A rename matches by its source. Sockets never match.
     pub fn path(mut self, part: &str) -> Fault {
         self.path_part = Some(part.to_owned());
         self
     }
 
-    /// Only the `n`-th matching operation after injection, from 1.
+    /// Fires only for the `n`-th matching operation after injection, counted from 1.
     pub fn nth(mut self, n: u64) -> Fault {
         self.trigger = Trigger::Nth(n);
         self
     }
 
-    /// The `n`-th matching operation after injection, from 1, and every one after it: a disk that falls out.
+    /// Fires for the `n`-th matching operation after injection, counted from 1, and for every later one, like
+    /// a failed disk.
     pub fn from(mut self, n: u64) -> Fault {
         self.trigger = Trigger::From(n);
         self
     }
 
-    /// Each matching operation with this probability.
+    /// Fires for each matching operation with this probability.
     pub fn probability(mut self, probability: f64) -> Fault {
         self.trigger = Trigger::Probability(probability);
         self
@@ -162,7 +163,7 @@ impl Fault {
     }
 }
 
-/// The rules in force.
+/// The active fault rules.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FaultPlan {
     rules: Vec<(FaultId, Fault)>,
@@ -196,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_hits_its_kind_path_and_moment_only() {
+    fn a_fault_fires_only_for_its_kind_path_and_occurrence() {
         let (mut plan, mut prng) = (FaultPlan::default(), Prng::new(1));
         let id = plan.add(Fault::error(Errno::EIO).on(OpKind::Sync).path("journal").nth(2));
         let journal = Some(Path::new("/data/journal-0"));

@@ -1,9 +1,9 @@
-//! One file: what the process sees, what is on stable storage, and the effects between the two.
+//! One simulated file: what the process sees, what is on stable storage, and the unsynced effects between the two.
 //!
-//! `live` is the page cache's view. `stable` plus every pinned effect is what a power loss must leave; every
-//! other pending effect may survive wholly, by sectors, or not at all. Changes of the size survive as a
-//! prefix of their order (one inode, one metadata journal), and data written after a lost shrink is lost with
-//! it, because it would have gone to blocks that nobody points to.
+//! `live` is the page cache's view. A power loss keeps `stable` and every pinned effect; every other pending
+//! effect may survive wholly, by sectors, or not at all. Size changes survive as a prefix of their order (one
+//! inode, one metadata journal). Data written after a lost truncation is lost with it, because it went to
+//! blocks that the inode does not reference.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,7 @@ enum Change {
 #[derive(Clone, Debug)]
 struct Effect {
     seq: u64,
-    /// Survives a power loss.
+    /// Whether the effect is certain to survive a power loss.
     pinned: bool,
     change: Change,
 }
@@ -43,9 +43,9 @@ pub(super) struct SimFile {
 enum Fate {
     Lost,
     Kept,
-    /// Each write wholly, with this probability.
+    /// Each write survives as a whole with this probability.
     Writes(f64),
-    /// Each sector, with this probability.
+    /// Each sector survives with this probability.
     Sectors(f64),
 }
 
@@ -65,17 +65,17 @@ impl SimFile {
         self.live.read(offset, target)
     }
 
-    /// Pages of disk space it holds.
+    /// The pages of disk space that the file uses.
     pub(super) fn pages(&self) -> u64 {
         self.extents.pages()
     }
 
-    /// Pages of disk space it would need in addition for this range.
+    /// The additional pages of disk space that this range would need.
     pub(super) fn missing_pages(&self, offset: u64, len: u64) -> u64 {
         self.extents.missing(offset, len)
     }
 
-    /// What a sync that starts now has to make durable: everything before this mark.
+    /// A mark for a sync that starts now, which has to make all earlier effects durable.
     pub(super) fn mark(&self) -> u64 {
         self.next_seq
     }
@@ -85,7 +85,8 @@ impl SimFile {
         self.next_seq += 1;
     }
 
-    /// A completed write. With `durable`, its bytes and the size that reaches them survive from now on.
+    /// Applies a completed write. With `durable`, its bytes and a file size that covers them survive any
+    /// later power loss.
     pub(super) fn write(&mut self, offset: u64, data: Bytes, durable: bool) {
         let end = offset + data.len() as u64;
         self.extents.add(offset, data.len() as u64);
@@ -104,7 +105,7 @@ impl SimFile {
         }
     }
 
-    /// Drops unsynced data that a durable write covers: whether it survived could not be seen.
+    /// Drops unsynced writes that a durable write overwrites completely, because their fate cannot be observed.
     fn forget_covered(&mut self, start: u64, end: u64) {
         self.pending.retain(|effect| match &effect.change {
             Change::Data { offset, data } if !effect.pinned => {
@@ -114,8 +115,8 @@ impl SimFile {
         });
     }
 
-    /// Pins the pending size changes if bytes up to `end` could not be reached, or would sit on blocks that a
-    /// lost shrink takes away, without them.
+    /// Makes the pending size changes durable if a durable write up to `end` depends on them: it would lie
+    /// beyond the durable size, or follows an unsynced truncation.
     fn pin_size_for(&mut self, end: u64) {
         let mut sizes: Vec<(bool, u64, bool)> = Vec::new();
         for effect in &self.pending {
@@ -138,7 +139,7 @@ impl SimFile {
         self.pending.iter().rev().find(is_pinned_size).map(|effect| effect.seq)
     }
 
-    /// Sectors of a write in flight that reach the file before the rest does, if ever: any subset.
+    /// Applies a random subset of the sectors of a write in flight, each with probability `keep`.
     pub(super) fn land_some(&mut self, offset: u64, data: &Bytes, keep: f64, prng: &mut Prng) {
         for start in (0..data.len()).step_by(SECTOR_BYTES) {
             if prng.chance(keep) {
@@ -166,7 +167,7 @@ impl SimFile {
         }
     }
 
-    /// Everything before `mark` survives from now on.
+    /// Makes all effects before `mark` durable.
     pub(super) fn sync(&mut self, mark: u64) {
         for effect in self.pending.iter_mut().filter(|effect| effect.seq < mark) {
             effect.pinned = true;
@@ -174,9 +175,9 @@ impl SimFile {
         self.fold();
     }
 
-    /// A sync failed: any data that it should have written may have been dropped for good, also
-    /// for later syncs, while reads still see it, or no longer do (the cache marks a page clean
-    /// after a failed write-back).
+    /// Simulates a failed sync: any of its data may be dropped permanently, so that later syncs do not write
+    /// it either. Reads may or may not still see it, because Linux marks a page clean after a failed
+    /// writeback.
     pub(super) fn fail_sync(&mut self, mark: u64, prng: &mut Prng) {
         let keep = prng.pick(&[0.0, 0.5, 0.9]);
         self.pending.retain(|effect| {
@@ -207,7 +208,7 @@ impl SimFile {
         image
     }
 
-    /// Flips bits of a byte, in the cache and on stable storage; false past the end.
+    /// Flips bits of a byte, in the cache and on stable storage. Returns false past the end of the file.
     pub(super) fn corrupt(&mut self, offset: u64, bits: u8) -> bool {
         let mut byte = [0];
         let there = self.live.read(offset, &mut byte) == 1;
@@ -220,7 +221,7 @@ impl SimFile {
         there
     }
 
-    /// The file as a power loss leaves it. `tear`: a sector being written may itself come out mixed.
+    /// The file as a power loss leaves it. With `tear`, a sector that was being written may mix old and new bytes.
     pub(super) fn after_power_loss(self, tear: bool, prng: &mut Prng) -> SimFile {
         let fate = match prng.below(5) {
             0 => Fate::Lost,
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_write_takes_its_size_along_but_not_its_neighbours() {
+    fn a_durable_write_persists_the_file_size_but_not_other_writes() {
         let mut file = SimFile::default();
         file.write(0, bytes(1, 4096), false);
         file.write(4096, bytes(2, 4096), true);
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_unsynced_write_never_covers_a_durable_one() {
+    fn an_older_unsynced_write_never_overwrites_a_durable_one() {
         let mut file = SimFile::default();
         file.write(0, bytes(1, 8192), false);
         file.write(0, bytes(2, 4096), true);
@@ -405,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn sectors_tear_inside_only_when_asked_to() {
+    fn a_sector_can_be_torn_if_tearing_is_enabled() {
         let mut file = SimFile::default();
         file.write(0, bytes(1, 4096), false);
         file.sync(file.mark());

@@ -1,4 +1,4 @@
-//! Contents of a file as whole pages, and the page ranges that a file has been given on the disk.
+//! The contents of a simulated file as whole pages, and the page ranges that are allocated to it.
 //!
 //! Pages are shared between images until one of them writes, so a copy of an image costs one map. A page that
 //! is absent reads as zeros: a hole, or an unwritten extent.
@@ -30,7 +30,7 @@ impl SparseImage {
         self.len
     }
 
-    /// Sets the size in bytes; what lies past a smaller one is forgotten.
+    /// Sets the size in bytes. Shrinking discards the bytes past the new size.
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
             self.forget_from(len);
@@ -38,7 +38,7 @@ impl SparseImage {
         self.len = len;
     }
 
-    /// Forgets bytes that lie past the size.
+    /// Discards the bytes that lie past the size.
     pub(super) fn trim(&mut self) {
         self.forget_from(self.len);
     }
@@ -76,7 +76,7 @@ impl SparseImage {
         }
     }
 
-    /// Reads into `target` from `offset`; returns the bytes that lie below the size.
+    /// Reads into `target` from `offset`. Returns the number of bytes read, which stops at the file's size.
     pub(super) fn read(&self, offset: u64, target: &mut [u8]) -> usize {
         let count = self.len.saturating_sub(offset).min(target.len() as u64) as usize;
         let (mut at, mut rest) = (offset, &mut target[..count]);
@@ -154,7 +154,7 @@ impl Extents {
         }
     }
 
-    /// Gives back the pages that lie wholly at or past this many bytes.
+    /// Removes the pages that lie wholly at or past byte position `bytes`.
     pub(super) fn cut(&mut self, bytes: u64) {
         let end = bytes.div_ceil(PAGE);
         let past = self.ranges.split_off(&end);

@@ -1,14 +1,14 @@
-//! The deterministic driver: virtual time, a disk that forgets what was not synced, sockets in memory.
+//! The deterministic driver: virtual time, a disk that loses unsynced data, and sockets in memory.
 //!
-//! One [`SimWorld`] per machine, one [`SimDriver`] per shard, all on one thread, everything from one seed.
-//! Data flows submit -> (clock) -> perform -> completion. Who owns what: the world owns disk, network, clock
-//! and faults; drivers and clients are handles into it.
+//! There is one [`SimWorld`] per machine and one [`SimDriver`] per shard, all on one thread, and all
+//! randomness comes from one seed. Data flows submit -> (clock) -> perform -> completion. The world owns the
+//! disk, network, clock and faults; drivers and clients are handles to it.
 //!
-//! A test makes a world, puts a [`SimRunner`] over it for the shards' reactors (or takes bare drivers), and
-//! plays the clients through [`SimClient`]. A failure names the seed that replays it.
+//! A test creates a world and a [`SimRunner`] for the shards' reactors (or takes bare drivers), and acts as
+//! the clients through [`SimClient`]. A failure names the seed that replays it.
 //!
-//! It is a model of what may happen, not of how fast: delays are random, bandwidth is unlimited, and a disk
-//! sector that was written reads back right unless a test corrupts it.
+//! It models what may happen, not how fast: delays are random, bandwidth is unlimited, and a written disk
+//! sector reads back unchanged unless a test corrupts it.
 
 mod client;
 mod clock;

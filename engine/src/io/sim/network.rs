@@ -2,7 +2,7 @@
 //!
 //! Bytes travel in segments that arrive after a random delay, in order within a direction. A connection holds
 //! a bounded number of unread bytes towards the client, so a client that does not read blocks the server's
-//! sends. The world calls in with the time; nothing here schedules or draws random numbers.
+//! sends. The caller passes the time; nothing here schedules events or draws random numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -25,7 +25,7 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    /// Sends bytes that arrive at `arrival`, or right after what was sent before; returns when.
+    /// Sends bytes that arrive at `arrival`, but not before earlier ones. Returns the arrival time.
     pub(super) fn push(&mut self, arrival: Monotonic, data: Bytes) -> Monotonic {
         self.last_arrival = self.last_arrival.max(arrival);
         self.bytes += data.len();
@@ -33,7 +33,7 @@ impl Pipe {
         self.last_arrival
     }
 
-    /// Ends the stream behind what was sent; returns when the reader learns it.
+    /// Ends the stream after the bytes sent so far. Returns when the reader sees EOF.
     pub(super) fn end(&mut self, arrival: Monotonic) -> Monotonic {
         self.last_arrival = self.last_arrival.max(arrival);
         *self.ends_at.get_or_insert(self.last_arrival)
@@ -44,12 +44,12 @@ impl Pipe {
         self.bytes
     }
 
-    /// Bytes that were ever taken.
+    /// Total bytes taken by the reader.
     pub(super) fn taken(&self) -> u64 {
         self.taken
     }
 
-    /// Bytes that were ever sent.
+    /// Total bytes sent.
     pub(super) fn pushed(&self) -> u64 {
         self.taken + self.bytes as u64
     }
@@ -78,7 +78,7 @@ impl Pipe {
         taken
     }
 
-    /// Whether the reader has something to see: bytes or the end.
+    /// Whether bytes or EOF have arrived.
     pub(super) fn is_readable(&self, now: Monotonic) -> bool {
         let arrived = self.segments.front().is_some_and(|segment| segment.0 <= now);
         arrived || self.at_end(now)
@@ -96,22 +96,22 @@ pub(super) struct Connection {
     pub(super) client: SocketAddr,
     pub(super) to_server: Pipe,
     pub(super) to_client: Pipe,
-    /// Most bytes towards the client that it has not taken yet.
+    /// The limit on bytes that were sent to the client and that it has not taken yet.
     pub(super) to_client_bytes_max: usize,
-    /// Torn down without regard for bytes under way.
+    /// The connection was reset, and bytes in transit are lost.
     pub(super) reset: bool,
     /// The server closed its descriptor.
     pub(super) server_closed: bool,
-    /// The client closed, so nobody takes what the server sends.
+    /// The client has closed the connection, so the server's sends fail.
     pub(super) client_closed: bool,
-    /// The test has dropped its end and will not ask again.
+    /// The test has dropped its `SimClient`.
     pub(super) client_gone: bool,
     /// Keys of the waiting operations.
     pub(super) recv: Option<u64>,
     pub(super) send: Option<u64>,
-    /// The process whose descriptor it is.
+    /// The process that owns the descriptor.
     pub(super) process: u32,
-    /// The connection whose descriptor is the other end. Each is the other's client then.
+    /// The other end, if it is a shard's socket too. Each end then acts as the other's client.
     pub(super) peer: Option<i32>,
 }
 
@@ -137,7 +137,7 @@ impl Connection {
         self.to_client_bytes_max.saturating_sub(self.to_client.bytes())
     }
 
-    /// What a receive would return right now: an error, the end, or a reason to try; None while it must wait.
+    /// Whether a receive can complete now: an error, or Ok if bytes or EOF have arrived. None while it must wait.
     pub(super) fn recv_ready(&self, now: Monotonic) -> Option<io::Result<()>> {
         match () {
             () if self.reset => Some(Err(Errno::ECONNRESET.into())),
@@ -156,7 +156,7 @@ impl Connection {
         }
     }
 
-    /// Whether nobody can ask for it any more.
+    /// Whether both ends are gone and no operation is pending, so that the connection can be removed.
     pub(super) fn is_over(&self) -> bool {
         self.server_closed && self.client_gone && self.recv.is_none() && self.send.is_none()
     }
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pipe_keeps_order_counts_bytes_and_ends_last() {
+    fn a_pipe_delivers_bytes_in_order_and_eof_last() {
         let mut pipe = Pipe::default();
         let first = pipe.push(Monotonic(10), Bytes::from_static(b"abc"));
         assert_eq!(pipe.push(Monotonic(5), Bytes::from_static(b"def")), first);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_bound_once_and_port_zero_gets_its_own() {
+    fn a_port_can_be_bound_only_once_and_port_zero_gets_a_free_one() {
         let mut network = Network::default();
         let any: SocketAddr = "0.0.0.0:9092".parse().unwrap();
         let listener = Listener {

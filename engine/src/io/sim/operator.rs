@@ -16,7 +16,7 @@ pub struct SimReader {
 }
 
 impl SimReader {
-    /// The file's contents now, also if it has no name any more.
+    /// The file's current contents, even if it has been unlinked.
     pub fn read(&self) -> Vec<u8> {
         self.world.world.borrow().disk.contents(self.inode)
     }
@@ -64,7 +64,7 @@ impl SimWorld {
         self.change_names(Path::new("/"), |disk| remove_tree(disk, path.as_ref()))
     }
 
-    /// Makes a directory, which is created if necessary, a file system with `bytes` of its own. Another call changes its size.
+    /// Mounts a file system of `bytes` on a directory, which is created if necessary. Another call resizes it.
     ///
     /// # Errors
     /// If a file is in the way.
@@ -87,7 +87,7 @@ impl SimWorld {
         Ok(SimReader { world: self.clone(), inode })
     }
 
-    /// Creates the directories above `new` first.
+    /// Creates the parent directories of `new`, applies `change`, and makes all names durable.
     fn change_names(&self, new: &Path, change: impl FnOnce(&mut Disk) -> io::Result<()>) -> io::Result<()> {
         let disk = &mut self.world.borrow_mut().disk;
         new.parent().map_or(Ok(()), |parent| disk.make_dirs(parent))?;

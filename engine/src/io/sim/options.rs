@@ -1,4 +1,4 @@
-//! What a simulated world is like: its seed, its disk, its delays, its limits.
+//! The settings of a simulated machine: its seed, disk, delays and limits.
 
 use std::time::Duration;
 
@@ -22,16 +22,16 @@ impl Delay {
     }
 }
 
-/// What to do when the code under test breaks the rules of the seam.
+/// What to do when the code under test breaks the rules of the `Driver` trait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnViolation {
-    /// Panic at the call, so that the backtrace shows who it was.
+    /// Panic at the call, so that the backtrace shows the caller.
     Panic,
-    /// Remember it for `SimWorld::violations`.
+    /// Record the violation for `SimWorld::violations`.
     Record,
 }
 
-/// A rule of the seam that was broken.
+/// A broken rule of the `Driver` trait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SimViolation {
     /// Two writes in flight touch one page: the older image may win.
@@ -52,16 +52,16 @@ pub struct SimOptions {
     pub disk_bytes: u64,
     /// Most files and sockets open at a time in one process; EMFILE past it.
     pub open_files_max: usize,
-    /// Memory that a process may still take, bytes; what it takes does not change that.
+    /// The available memory that the driver reports, bytes. Allocations do not reduce it.
     pub memory_bytes: u64,
     /// Wall clock at virtual time zero, milliseconds since the Unix epoch.
     pub epoch_ms: i64,
     pub read_delay: Delay,
     pub write_delay: Delay,
     pub sync_delay: Delay,
-    /// Opening, allocating, renaming and so on.
+    /// The delay of metadata operations: open, allocate, rename and so on.
     pub metadata_delay: Delay,
-    /// One way between a client and the server, and from readiness to a socket operation's completion.
+    /// The one-way delay between a client and the server, and from readiness to a socket operation's completion.
     pub network_delay: Delay,
     /// Probability that an operation takes `slow_factor` times as long as drawn.
     pub slow: f64,
@@ -76,7 +76,7 @@ pub struct SimOptions {
     pub early_landing: f64,
     /// Files can be mapped: see `Driver::map`.
     pub maps_files: bool,
-    /// Shards share their cores: see `Driver::is_crowded`.
+    /// Whether the shards' cores count as contended: see `Driver::is_crowded`.
     pub is_crowded: bool,
     /// A power loss may leave a mixture of old and new bytes inside one 512-byte sector.
     pub tear_within_sectors: bool,
@@ -88,8 +88,8 @@ pub struct SimOptions {
 }
 
 impl SimOptions {
-    /// An ordinary machine: a fast local disk with room, a quick network, rare slow
-    /// operations and short transfers.
+    /// A typical machine: a fast local disk with free space, a fast network, and occasional slow operations
+    /// and short transfers.
     pub fn new(seed: u64) -> SimOptions {
         SimOptions {
             seed,
@@ -117,9 +117,9 @@ impl SimOptions {
         }
     }
 
-    /// A machine whose character is drawn from the seed as well: calm or slow, whole or short
-    /// transfers, orderly or not. For runs over many seeds, so that they differ in more than their
-    /// dice. It injects no errors.
+    /// A machine whose settings are also drawn from the seed: its delays, and how often transfers are short
+    /// or reordered. With it, runs over many seeds differ in more than their random choices. It injects no
+    /// errors.
     pub fn varied(seed: u64) -> SimOptions {
         let mut prng = Prng::new(!seed);
         let slowest = prng.pick(&[100, 500, 5_000, 50_000]);

@@ -1,4 +1,4 @@
-//! The page cache: which pages of a file it has, and the pages that sockets hold after a sendfile.
+//! The simulated page cache: the cached pages of each file, and the pages that sockets hold after a sendfile.
 //!
 //! A socket reads a page when it transmits, so the simulation panics if one changes before the peer has taken it. A truncation
 //! drops the folios after the new end, which stay intact for the socket, and zeroes the rest of the folio in which the file then ends.
@@ -18,10 +18,10 @@ use super::world::{SimWorld, World};
 use crate::bounds::FOLIO_BYTES_MAX;
 use crate::io::{FileId, SharedFile, SocketId};
 
-/// What a read that misses brings into the cache beyond its own range.
+/// The bytes that a cache miss reads ahead, beyond its own range.
 const READAHEAD_BYTES: u64 = 1 << 20;
 
-/// See the module. A new world starts with an empty one.
+/// The cached pages of all files. A new world starts with an empty cache.
 #[derive(Default)]
 pub(super) struct PageCache {
     pages: BTreeMap<InodeId, Extents>,
@@ -35,12 +35,12 @@ struct Shared {
     users: Weak<()>,
 }
 
-/// Bytes of a file in a socket.
+/// A file range that a socket still references after a sendfile.
 struct Held {
     inode: InodeId,
     range: Range<u64>,
     socket: i32,
-    /// The position in the stream at which they end.
+    /// The stream position at which the range ends.
     stream_end: u64,
 }
 
@@ -78,7 +78,8 @@ impl World {
         }
     }
 
-    /// Before the write takes effect.
+    /// Updates the cache for a write, and panics if it changes pages that a socket holds. Call it before the
+    /// write takes effect.
     pub(super) fn note_write(&mut self, handle: &Handle, offset: u64, data: &[u8]) {
         if handle.is_direct() {
             if let Some(pages) = self.page_cache.pages.get_mut(&handle.inode) {

@@ -1,4 +1,4 @@
-//! Effects: what an operation does to the disk when its time has come, and how it ends.
+//! Applies the effect of a simulated operation when it is due, and completes it.
 
 use std::io;
 
@@ -21,7 +21,7 @@ impl World {
         land_part(&mut self.disk, flight, keep, &mut self.prng);
     }
 
-    /// Ends an operation: its effect, its completion.
+    /// Applies an operation's effect, and delivers its completion.
     pub(super) fn complete(&mut self, key: u64) {
         let Some(mut flight) = self.in_flight.remove(&key) else { return };
         self.dequeue_stream_op(key, &flight.op);
@@ -38,7 +38,7 @@ impl World {
         self.finish(flight, result);
     }
 
-    /// Hands the result to the driver, and the descriptor back.
+    /// Delivers the result to the driver, and releases the operation's reference to its file.
     pub(super) fn finish(&mut self, flight: InFlight, result: io::Result<Outcome>) {
         if let Target::File(handle) = &flight.target {
             self.disk.release(handle.inode);
@@ -59,7 +59,7 @@ impl World {
         self.drivers[flight.driver].ready.push(Completion { id: flight.id, result, buffer });
     }
 
-    /// What a failing operation does before it fails.
+    /// Applies the side effects of an operation that fails.
     fn fail(&mut self, flight: &InFlight, errno: Errno) {
         match (&flight.op, &flight.target) {
             (Op::Write { .. }, Target::File(_)) if !matches!(errno, Errno::EINVAL | Errno::EBADF) => {
@@ -86,7 +86,7 @@ impl World {
         self.descriptor_closed(self.drivers[driver].process);
     }
 
-    /// Does what the operation asks for.
+    /// Applies the effect of an operation that has no injected error.
     fn perform(&mut self, flight: &mut InFlight) -> io::Result<Outcome> {
         let done = Ok(Outcome::Done);
         match (&mut flight.op, &flight.target) {
@@ -124,7 +124,7 @@ impl World {
                 return self.connect_socket(flight.driver, address);
             }
             (Op::RemoveDir { path }, _) => self.disk.names_mut().remove_dir(path)?,
-            // The connection was closed when this was submitted; a sync may be a lie.
+            // A socket was already closed at submission, and with `lie_about_sync` a sync does nothing.
             _ => (),
         }
         done
@@ -171,7 +171,7 @@ impl World {
         Ok(Outcome::Count(len))
     }
 
-    /// Bytes of a mapped file: there at once, or in part if this is where the machine stops.
+    /// Stores bytes in a mapped file at once. If this is the crash point, only a prefix is stored.
     pub(super) fn store(&mut self, driver: usize, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let down = || io::Error::other("the simulated machine has crashed");
         if self.dead {
@@ -189,7 +189,7 @@ impl World {
         if self.dead { Err(down()) } else { Ok(()) }
     }
 
-    /// The machine stops: each operation in flight may have happened, partly happened, or not.
+    /// Resolves the operations in flight at a crash: each takes effect fully, partly, or not at all.
     pub(super) fn settle_in_flight(&mut self) {
         let mut flights: Vec<InFlight> = std::mem::take(&mut self.in_flight).into_values().collect();
         self.prng.shuffle(&mut flights);
@@ -202,14 +202,14 @@ impl World {
                 let keep = self.prng.pick(&[0.0, 0.5, 1.0]);
                 land_part(&mut self.disk, &flight, keep, &mut self.prng);
             } else if self.prng.chance(0.5) {
-                // How it would have ended interests nobody any more.
+                // The result is irrelevant after the crash.
                 drop(self.perform(&mut flight));
             }
         }
     }
 }
 
-/// Lets a part of a write's sectors reach the file, as far as there is room.
+/// Applies a random subset of a write's sectors, as far as the disk has space.
 fn land_part(disk: &mut Disk, flight: &InFlight, keep: f64, prng: &mut Prng) {
     let (Op::Write { offset, data, .. }, Target::File(handle)) = (&flight.op, &flight.target) else { return };
     let len = fitting(disk, handle.inode, *offset, data.len());
@@ -226,7 +226,7 @@ fn fitting(disk: &Disk, inode: InodeId, offset: u64, len: usize) -> usize {
     boundaries.take_while(|end| disk.has_room(inode, offset, *end as u64)).last().unwrap_or(0)
 }
 
-/// Sometimes less than `len`: whole pages for a direct file, at least something.
+/// Sometimes shortens a transfer of `len` bytes, to at least one byte, or to whole pages for direct I/O.
 fn shortened(len: usize, handle: &Handle, options: &SimOptions, prng: &mut Prng) -> usize {
     let unit = if handle.is_direct() { PAGE_BYTES } else { 1 };
     if len <= unit || !prng.chance(options.short_file_io) {
@@ -235,7 +235,7 @@ fn shortened(len: usize, handle: &Handle, options: &SimOptions, prng: &mut Prng)
     prng.between(1, (len / unit - 1) as u64) as usize * unit
 }
 
-/// An operation's end, for the trace.
+/// Formats an operation's result for the trace.
 struct Shown<'a>(&'a Op, &'a io::Result<Outcome>);
 
 impl std::fmt::Debug for Shown<'_> {

@@ -1,7 +1,7 @@
-//! The one source of chance in a simulation: xoshiro256** seeded through splitmix64.
+//! The only source of randomness in a simulation: xoshiro256** seeded through splitmix64.
 //!
-//! Owned by the world. Whoever needs a stream that does not shift when others draw more
-//! forks its own. Not for secrets.
+//! The world owns it. A component forks its own generator if its numbers must not depend on how many others
+//! draw. It is not cryptographically secure.
 
 /// A deterministic random number generator.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl Prng {
         (product >> 64) as u64
     }
 
-    /// A number in `[low, high]`; `low` when they are crossed.
+    /// A number in `[low, high]`; `low` if `high` is smaller.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_fixes_the_stream_and_bounds_hold() {
+    fn the_seed_determines_the_numbers_and_they_stay_in_range() {
         let (mut one, mut same, mut other) = (Prng::new(7), Prng::new(7), Prng::new(8));
         let (first, again): (Vec<u64>, Vec<u64>) = (0..100).map(|_| (one.bits(), same.bits())).unzip();
         assert_eq!(first, again);

@@ -1,7 +1,8 @@
-//! Runs the reactors of a world on one thread: in random order while any of them can go on, then time moves.
+//! Runs the reactors of a simulated machine on one thread. It steps them in random order until all are idle,
+//! and then advances time.
 //!
-//! The only part of the simulation that knows the executor above the seam. A shard that never comes to rest
-//! does not stop time: after a bounded number of rounds it moves anyway, as it would on a real machine.
+//! This is the only part of the simulation that depends on the reactor. A shard that never becomes idle does
+//! not stop the clock: time advances anyway after a bounded number of rounds, as it would on a real machine.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -14,19 +15,19 @@ use super::world::SimWorld;
 use crate::io::{Monotonic, Park};
 use crate::reactor::Io;
 
-/// Rounds over all shards at one moment before time moves although somebody is still busy.
+/// Rounds over all shards after which time advances although a shard is still busy.
 const ROUNDS_PER_MOMENT_MAX: usize = 1_000;
 
-/// How far time moves then.
+/// How far time advances while a shard stays busy.
 const BUSY_MOMENT: Duration = Duration::from_micros(1);
 
-/// Why a run ended before what it was to wait for.
+/// Why a run ended before its condition was met.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// Power loss, process kill or a crash point: the world is over.
+    /// The simulated machine has stopped, by a power loss, a process kill or a crash point.
     #[error("the simulated machine crashed (seed {seed})")]
     Crashed { seed: u64 },
-    /// Nothing is due, no timer is set, and what was waited for has not happened.
+    /// No event is scheduled, no timer is set, and the run's condition is not met.
     #[error("deadlock: every shard is waiting (seed {seed}, at {} ns)", at.0)]
     Deadlock { seed: u64, at: Monotonic },
     #[error("not done within {limit:?} of virtual time (seed {seed})")]
@@ -48,8 +49,8 @@ impl SimRunner {
         SimRunner::of_process(world, 0, shards)
     }
 
-    /// As [`SimRunner::new`], for another process of the machine. Each process needs
-    /// its runner to be run in turn.
+    /// Like [`SimRunner::new`], for another process of the machine. The test has to run the runners of all
+    /// processes alternately.
     pub fn of_process(world: &SimWorld, process: u32, shards: usize) -> SimRunner {
         let shards = (0..shards).map(|_| Io::new(world.driver_of(process))).collect();
         SimRunner { world: world.clone(), shards, prng: RefCell::new(Prng::new(world.random())) }
@@ -84,10 +85,10 @@ impl SimRunner {
         if self.world.is_dead() { RunError::Crashed { seed } } else { RunError::Driver { seed, source } }
     }
 
-    /// Steps all shards until none can go on at this moment. False: one goes on and on.
+    /// Steps all shards until they are idle, without advancing time. Returns false if one stays busy.
     ///
     /// # Errors
-    /// If the world ends.
+    /// If the simulated machine crashes.
     pub fn settle(&self) -> Result<bool, RunError> {
         for _ in 0..ROUNDS_PER_MOMENT_MAX {
             if !self.round()? {
@@ -106,8 +107,8 @@ impl SimRunner {
         true
     }
 
-    /// Runs until `done` says so; it is asked whenever all shards have come to rest, before time moves. It
-    /// may act on the world: play clients, inject faults.
+    /// Runs until `done` returns true. It is called whenever all shards are idle, before time advances, and
+    /// may act as a client or inject faults.
     ///
     /// # Errors
     /// See [`RunError`]; `limit` is virtual time.
@@ -133,11 +134,11 @@ impl SimRunner {
         }
     }
 
-    /// Runs until nothing is due and no timer is set, or for `limit` of virtual
-    /// time. True if all came to rest.
+    /// Runs until no event is scheduled and no timer is set, or for `limit` of virtual time. Returns false if
+    /// it reached the limit.
     ///
     /// # Errors
-    /// If the world ends.
+    /// If the simulated machine crashes.
     pub fn run_to_rest(&self, limit: Duration) -> Result<bool, RunError> {
         match self.run_until(limit, || false) {
             Ok(()) | Err(RunError::Deadlock { .. }) => Ok(true),
@@ -149,7 +150,7 @@ impl SimRunner {
     /// Lets `time` of virtual time pass.
     ///
     /// # Errors
-    /// If the world ends.
+    /// If the simulated machine crashes.
     pub fn run_for(&self, time: Duration) -> Result<(), RunError> {
         let end = self.world.now().after(time);
         self.run_to_rest(time)?;
@@ -172,7 +173,7 @@ impl SimRunner {
     ) -> Result<T, RunError> {
         let output = Rc::new(Cell::new(None));
         let slot = Rc::clone(&output);
-        // Dropped on an early return, which cancels the task.
+        // The task is dropped on an early return, which cancels it.
         let _task = self.io(shard).spawn("simulated", async move { slot.set(Some(future.await)) });
         let mut result = None;
         self.run_until(limit, || {
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_future_runs_over_files_and_short_writes_to_its_end() {
+    fn a_file_is_written_completely_despite_short_writes() {
         for seed in 0..30 {
             let world = SimWorld::new(SimOptions { short_file_io: 0.5, ..SimOptions::new(seed) });
             let runner = SimRunner::new(&world, 1);
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_move_time_and_limits_hold() {
+    fn timers_advance_virtual_time_and_time_limits_are_enforced() {
         let world = SimWorld::new(SimOptions::new(1));
         let runner = SimRunner::new(&world, 2);
         let start = world.now();

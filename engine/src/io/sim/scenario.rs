@@ -1,5 +1,4 @@
-//! Tests of the driver from outside: whole operations through the seam, crashes,
-//! faults, streams, determinism.
+//! Black-box tests of the simulated driver: operations, crashes, faults, sockets and determinism.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -133,7 +132,7 @@ fn pages_intact(image: &super::DiskImage) -> usize {
     pages.take_while(|(at, page)| page.iter().all(|byte| usize::from(*byte) == at + 1)).count()
 }
 
-/// Cuts the power at every sync boundary and says how often an acknowledged page was gone.
+/// Simulates a power loss after each sync, and counts how often an acknowledged page is lost.
 fn lost_acknowledgements(lie_about_sync: bool) -> usize {
     let options = |seed| SimOptions { lie_about_sync, ..quiet(seed) };
     let whole = SimWorld::new(options(0));
@@ -158,12 +157,12 @@ fn what_was_synced_survives_a_power_loss_at_every_sync_boundary() {
 }
 
 #[test]
-fn canary_a_disk_that_lies_about_syncs_is_found_out() {
+fn canary_a_disk_that_ignores_syncs_is_detected() {
     assert!(lost_acknowledgements(true) > 50);
 }
 
 #[test]
-fn a_seed_fixes_every_event_and_its_time() {
+fn the_seed_determines_every_event_and_its_time() {
     let hash = |seed| {
         let world = SimWorld::new(SimOptions::new(seed));
         run_small_log(&world).unwrap();
@@ -222,7 +221,7 @@ fn unaligned_direct_io_stops_the_test() {
 }
 
 #[test]
-fn broken_rules_can_be_recorded_and_get_the_kernels_errors() {
+fn violations_can_be_recorded_and_fail_with_the_same_errno_as_on_linux() {
     let world = SimWorld::new(SimOptions { on_violation: OnViolation::Record, ..quiet(1) });
     let caller = Caller::on(&world);
     let file = caller.open("/a", OpenMode::DirectCreate).unwrap();
@@ -236,7 +235,7 @@ fn broken_rules_can_be_recorded_and_get_the_kernels_errors() {
 }
 
 #[test]
-fn a_killed_process_leaves_the_page_cache_and_a_later_power_loss_does_not() {
+fn unsynced_data_survives_a_process_kill_but_not_always_a_later_power_loss() {
     let mut lost = 0;
     for seed in 0..40 {
         let world = SimWorld::new(quiet(seed));
@@ -255,7 +254,7 @@ fn a_killed_process_leaves_the_page_cache_and_a_later_power_loss_does_not() {
 }
 
 #[test]
-fn a_durable_write_in_flight_may_be_there_in_part() {
+fn a_power_loss_can_tear_a_durable_write_in_flight() {
     let mut found = BTreeSet::new();
     for seed in 0..200 {
         let world = SimWorld::new(quiet(seed));
@@ -285,7 +284,7 @@ fn a_full_disk_refuses_or_shortens_writes_until_there_is_room() {
 }
 
 #[test]
-fn injected_faults_hit_what_they_name() {
+fn injected_faults_affect_only_matching_operations() {
     let world = SimWorld::new(quiet(1));
     let caller = Caller::on(&world);
     let (a, b) = (caller.open("/a", OpenMode::DirectCreate), caller.open("/b", OpenMode::DirectCreate));
@@ -306,7 +305,7 @@ fn injected_faults_hit_what_they_name() {
 }
 
 #[test]
-fn one_state_can_be_crashed_in_many_ways() {
+fn forks_of_one_machine_have_different_crash_outcomes() {
     let world = SimWorld::new(quiet(1));
     let caller = Caller::on(&world);
     let file = caller.open("/a", OpenMode::DirectCreate).unwrap();
@@ -408,7 +407,7 @@ fn run_between_sockets(world: &SimWorld) {
 
 #[test]
 fn two_sockets_of_one_world_carry_bytes_to_each_other() {
-    // Whole transfers: the caller above goes on after one short send, not after several.
+    // Short transfers are off, because the echo side handles one short send but not several.
     (0..50).for_each(|seed| {
         run_between_sockets(&SimWorld::new(SimOptions { short_socket_io: 0.0, ..SimOptions::varied(seed) }));
     });
@@ -467,7 +466,7 @@ fn waiting_operations_end_when_cancelled_reset_or_closed() {
 }
 
 #[test]
-fn a_crash_resets_clients_and_silences_the_driver() {
+fn a_crash_resets_connections_and_fails_the_driver() {
     let world = SimWorld::new(quiet(1));
     let caller = Caller::on(&world);
     listen(&caller, ListenOptions::default());
@@ -503,7 +502,7 @@ struct Candidates {
 }
 
 #[test]
-fn against_a_model_every_sector_is_the_last_durable_one_or_a_later_one() {
+fn after_a_power_loss_each_sector_has_its_last_durable_write_or_a_later_one() {
     const PAGES: u64 = 6;
     for seed in 0..150 {
         let world = SimWorld::new(SimOptions { short_file_io: 0.0, ..SimOptions::varied(seed) });
@@ -536,7 +535,7 @@ fn against_a_model_every_sector_is_the_last_durable_one_or_a_later_one() {
 }
 
 #[test]
-fn the_files_of_a_machine_outlive_many_crashes() {
+fn synced_files_survive_many_crashes() {
     let mut world = SimWorld::new(quiet(3));
     for round in 1..30 {
         let caller = Caller::on(&world);

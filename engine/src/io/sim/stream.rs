@@ -1,4 +1,4 @@
-//! Socket operations: waiting for a peer, and what happens when it moves.
+//! Simulated socket operations: they wait for their peer, and complete when it sends, receives or closes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,7 +15,7 @@ use super::submit::InFlight;
 use super::world::World;
 use crate::io::{ListenOptions, ListenerId, Op, Outcome, SocketId};
 
-/// Bytes towards a client that has not taken them, when the listener does not say.
+/// The send buffer's size in bytes, if the listener does not set one.
 const TO_CLIENT_BYTES_MAX: usize = 256 * 1024;
 const BACKLOG_MAX: usize = 128;
 
@@ -110,7 +110,7 @@ impl World {
         Ok(Outcome::Connected(SocketId(here)))
     }
 
-    /// Hands what has arrived from one end of a connection between two sockets to the other.
+    /// Forwards arrived bytes from one end of a connection between two shards' sockets to the other end.
     fn relay(&mut self, from: i32) {
         let now = self.clock.now();
         let Some(to) = self.network.connections.get(&from).and_then(|connection| connection.peer) else {
@@ -136,7 +136,7 @@ impl World {
         }
     }
 
-    /// The connection of `from` was reset, and so `to` is, once.
+    /// Propagates the reset of `from` to its peer `to`, and unlinks them so that it happens only once.
     fn break_off(&mut self, from: i32, to: i32) {
         for id in [from, to] {
             if let Some(connection) = self.network.connections.get_mut(&id) {
@@ -147,7 +147,7 @@ impl World {
         self.reset_connection(to);
     }
 
-    /// Looks at a connection or listener after one network delay; returns when.
+    /// Schedules a poll of a connection or listener after one network delay. Returns the time of the poll.
     pub(super) fn look_soon(&mut self, id: i32) -> crate::io::Monotonic {
         let delay = self.delay_of(OpKind::Recv);
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
@@ -178,7 +178,7 @@ impl World {
         true
     }
 
-    /// A client ends its direction; `both`: it will not read either.
+    /// A client half-closes its connection. With `both`, it stops reading too.
     pub(super) fn client_ends(&mut self, id: i32, both: bool) {
         let arrival = self.clock.now().after(self.delay_of(OpKind::Send));
         let Some(connection) = self.network.connections.get_mut(&id) else { return };
@@ -187,7 +187,7 @@ impl World {
         self.look_at(id, arrival);
     }
 
-    /// The test drops its end.
+    /// Closes a connection because its client was dropped.
     pub(super) fn client_goes(&mut self, id: i32) {
         if let Some(connection) = self.network.connections.get_mut(&id) {
             connection.client_gone = true;
@@ -195,7 +195,7 @@ impl World {
         self.client_ends(id, true);
     }
 
-    /// Registers an operation that waits for a peer; returns where to look.
+    /// Registers an operation that waits for a peer. Returns the event that polls its socket.
     pub(super) fn enqueue_stream_op(&mut self, key: u64, op: &Op) -> Option<Event> {
         match op {
             Op::Accept { listener } => {
@@ -245,7 +245,7 @@ impl World {
         self.look_at(socket.0, arrival);
     }
 
-    /// Ends the waiting operations of a connection or listener that can end now.
+    /// Completes the pending operations of a connection or listener that are ready.
     pub(super) fn serve(&mut self, id: i32) {
         if self.network.listeners.contains_key(&id) {
             self.serve_accepts(id);
@@ -295,7 +295,7 @@ impl World {
         Ok(Outcome::Accepted(SocketId(id), client))
     }
 
-    /// Whether this operation is hit by a random drop of its connection.
+    /// Resets the connection with probability `connection_drop`.
     fn drops(&mut self, id: i32) {
         if self.prng.chance(self.options.connection_drop) {
             self.note(format_args!("connection {id} drops"));
@@ -357,7 +357,8 @@ impl World {
                     let taken = part.len().min(left);
                     left -= taken;
                     if taken > 0 {
-                        // A copy: the client must see what was sent now, and not hold the server's memory.
+                        // The bytes are copied, so that the client sees them as they are now, and holds none
+                        // of the server's memory.
                         arrival = connection.to_client.push(arrival, Bytes::copy_from_slice(&part[..taken]));
                     }
                 }

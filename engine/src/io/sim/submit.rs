@@ -1,5 +1,4 @@
-//! Submission: the checks that the kernel makes, the rules that the caller must
-//! keep, and when it will be done.
+//! Submission of simulated operations: the kernel's checks, the rules for callers, and the time of completion.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,10 +27,10 @@ impl Handle {
     }
 }
 
-/// What the operation works on, found when it was submitted.
+/// The file or directory of an operation, resolved at submission.
 #[derive(Clone, Debug)]
 pub(super) enum Target {
-    /// Its path or socket says it.
+    /// The operation's own path or socket identifies the target.
     Named,
     File(Handle),
     Dir(DirId),
@@ -44,11 +43,11 @@ pub(super) struct InFlight {
     pub(super) id: OpId,
     pub(super) op: Op,
     pub(super) target: Target,
-    /// For a sync: what came before it.
+    /// For a sync, the mark before which effects become durable.
     pub(super) mark: u64,
-    /// It fails with this, whatever else.
+    /// The error that the operation will fail with, if that is already decided.
     pub(super) verdict: Option<Errno>,
-    /// A socket operation does not look before.
+    /// A socket operation is not attempted before this time.
     pub(super) not_before: Monotonic,
 }
 
@@ -109,7 +108,7 @@ impl World {
         };
         let mut delay = self.delay_of(kind);
         match self.faults.strike(kind, path.as_deref(), &mut self.prng) {
-            // close(2) of a socket gives the descriptor back whatever it returns.
+            // close(2) of a socket releases the descriptor whatever it returns.
             Some(Hit::Error(errno)) if kind != OpKind::CloseSocket => verdict = verdict.or(Some(errno)),
             Some(Hit::Stall(time)) => delay += time,
             Some(Hit::Error(_)) | None => (),
@@ -125,7 +124,7 @@ impl World {
         self.start(InFlight { driver, id, op, target, mark, verdict, not_before }, delay);
     }
 
-    /// Puts the operation in flight and sets when it is looked at.
+    /// Puts the operation in flight, and schedules its completion or first attempt.
     fn start(&mut self, flight: InFlight, delay: Duration) {
         self.check_overlap(&flight);
         self.ops_issued += 1;
@@ -152,7 +151,7 @@ impl World {
     }
 }
 
-/// Shows where in a file an operation works.
+/// Formats an operation's byte range or target for the trace.
 struct Range<'a>(&'a Op);
 
 impl std::fmt::Display for Range<'_> {
@@ -182,7 +181,7 @@ impl World {
         }
         match op {
             Op::SyncDir { path } => {
-                // As open(2): the kernel syncs a directory through a descriptor.
+                // The kernel needs a descriptor to sync a directory, so this can fail as open(2) does.
                 self.check_descriptors(self.drivers[driver].process).map_err(errno_of)?;
                 self.disk.names().lookup_dir(path).map(Target::Dir).map_err(errno_of)
             }
@@ -221,7 +220,7 @@ impl World {
         Errno::EBADF
     }
 
-    /// The kernel's reasons to refuse an operation on a file at once.
+    /// The error with which the kernel would reject a file operation at once, if any.
     fn refuse(&mut self, driver: usize, op: &Op) -> Option<Errno> {
         let handle = file_of(op).and_then(|file| self.drivers[driver].files.get(&file.0)).cloned()?;
         let read_only = handle.mode == OpenMode::Buffered;
@@ -273,7 +272,7 @@ impl World {
         if self.prng.chance(self.options.slow) { delay * self.options.slow_factor } else { delay }
     }
 
-    /// Asks a waiting socket operation to end. Operations on files end as they would have.
+    /// Cancels a pending socket operation. File operations complete normally.
     pub(super) fn cancel(&mut self, driver: usize, id: OpId) {
         let is_it = |flight: &InFlight| flight.driver == driver && flight.id == id;
         let Some((&key, flight)) = self.in_flight.iter_mut().find(|entry| is_it(entry.1)) else { return };

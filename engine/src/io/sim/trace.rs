@@ -1,10 +1,10 @@
-//! What happened in a world: a hash always, readable lines on request.
+//! The trace of a simulation's events: always a hash, and readable lines on request.
 
 use std::fmt::{self, Write};
 
 use crate::io::Monotonic;
 
-/// FNV-1a of what is written to it.
+/// The FNV-1a hash of the text written to it.
 #[derive(Debug)]
 struct Hash(u64);
 
@@ -35,7 +35,7 @@ impl Trace {
         }
     }
 
-    /// Equal for two runs only if they saw the same events at the same times.
+    /// The trace's hash, which is equal for two runs only if they had the same events at the same times.
     pub(super) fn hash(&self) -> u64 {
         self.hash.0
     }

@@ -1,8 +1,8 @@
-//! The machine that every simulated shard runs on, and the test's handle to it.
+//! The world: the simulated machine that all shards run on, and the test's handle to it.
 //!
-//! The test makes a world, takes drivers from it, runs the code under test, and lets time pass; it injects
-//! faults, plays the clients, and cuts the power. A crash ends the world: its drivers swallow what is
-//! submitted, their turns fail, and the next world starts with the disk that the crash left behind.
+//! The test creates a world, takes drivers from it, runs the code under test, and advances time. It injects
+//! faults, acts as the clients, and simulates power losses. A crash ends the world: its drivers discard
+//! submitted operations, their turns fail, and the next world starts with the disk that the crash left.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use super::trace::Trace;
 use super::zero_copy::{ZeroCopyMode, ZeroCopySends};
 use crate::io::{Completion, Doorbell, Monotonic};
 
-/// A moment at which the world ends by itself. Counts start at 1 and belong to one world.
+/// A point at which the simulated machine crashes. Counts start at 1 in each world.
 ///
 /// A sync, here, is a `Sync`, a `SyncDir`, or a `Write` with `durable`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum CrashPoint {
     OpIssued(u64),
     /// The n-th sync was submitted and has not completed.
     SyncIssued(u64),
-    /// The n-th sync has completed, and nobody has learnt of it.
+    /// The n-th sync has taken effect, but its completion is not delivered.
     SyncDone(u64),
 }
 
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// A number for a descriptor. Never given twice, so that a use after close cannot hit somebody else.
+    /// A new descriptor number. Numbers are never reused, so a use after close cannot reach another file or socket.
     pub(super) fn fresh_id(&mut self) -> i32 {
         self.next_id += 1;
         self.next_id
@@ -148,7 +148,7 @@ impl World {
         }
     }
 
-    /// Handles what is due by now.
+    /// Processes all events that are due.
     pub(super) fn run_due(&mut self) {
         if !self.dead {
             self.close_unused_shared_files();
@@ -165,8 +165,8 @@ impl World {
         }
     }
 
-    /// Moves time to the next event, if that comes by `limit`, else to `limit`, and handles what is due.
-    /// False if there is neither.
+    /// Advances time to the next event or to `limit`, whichever is earlier, and processes the due events.
+    /// Returns false if there is neither.
     pub(super) fn advance(&mut self, limit: Option<Monotonic>) -> bool {
         let target = match (self.clock.next_due(), limit) {
             (Some(due), Some(limit)) => due.min(limit),
@@ -178,7 +178,7 @@ impl World {
         true
     }
 
-    /// Ends the world; what was in flight may have happened, or partly.
+    /// Crashes the machine, and returns its disk. Operations in flight take effect fully, partly, or not at all.
     fn crash(&mut self, what: &str) -> Disk {
         self.note(format_args!("{what}"));
         self.die();
@@ -222,7 +222,7 @@ impl SimWorld {
         self.driver_of(0)
     }
 
-    /// A driver for a shard of this process: each has descriptors of its own.
+    /// A driver for a shard of `process`. Each process has its own descriptors.
     pub fn driver_of(&self, process: u32) -> Rc<SimDriver> {
         let mut world = self.world.borrow_mut();
         let prng = world.prng.fork();
@@ -241,8 +241,8 @@ impl SimWorld {
         self.world.borrow().clock.now()
     }
 
-    /// Moves time to the next event and handles it. False if nothing is due ever: only a test's action, or a
-    /// timer of the code under test, can change anything.
+    /// Advances time to the next event and processes it. Returns false if no event is scheduled: then only
+    /// the test, or a timer of the code under test, can change anything.
     pub fn advance_to_next_event(&self) -> bool {
         self.world.borrow_mut().advance(None)
     }
@@ -279,28 +279,28 @@ impl SimWorld {
         Ok(SimClient::new(Rc::clone(&self.world), id))
     }
 
-    /// Puts a fault in force.
+    /// Activates a fault.
     pub fn inject(&self, fault: Fault) -> FaultId {
         self.world.borrow_mut().faults.add(fault)
     }
 
-    /// Ends one fault.
+    /// Removes one injected fault.
     pub fn lift(&self, fault: FaultId) {
         self.world.borrow_mut().faults.lift(fault);
     }
 
-    /// Ends every fault.
+    /// Removes all injected faults.
     pub fn lift_all(&self) {
         self.world.borrow_mut().faults.lift_all();
     }
 
-    /// Changes the size of the disk, in bytes; below what is used means full.
+    /// Changes the size of the disk, in bytes. A size below the used space makes it full.
     pub fn set_disk_bytes(&self, bytes: u64) {
         self.world.borrow_mut().disk.set_capacity(bytes);
     }
 
-    /// The most bytes of disk space that one operation gave back so far: a device that is told of every freed block is
-    /// busy for as long.
+    /// The most bytes of disk space that one operation has freed so far. With `mount -o discard`, a device is
+    /// busy in proportion to that.
     pub fn freed_bytes_max(&self) -> u64 {
         self.world.borrow().disk.freed_bytes_max()
     }
@@ -315,7 +315,7 @@ impl SimWorld {
         self.world.borrow_mut().zero_copy.mode = mode;
     }
 
-    /// Changes how much memory a process may still take, bytes.
+    /// Changes the available memory that drivers report, bytes.
     pub fn set_memory_bytes(&self, bytes: u64) {
         self.world.borrow_mut().options.memory_bytes = bytes;
     }
@@ -332,24 +332,24 @@ impl SimWorld {
     /// names so far become durable.
     ///
     /// # Errors
-    /// If the path is not possible.
+    /// If the path is invalid.
     pub fn put_file(&self, path: impl AsRef<Path>, contents: &[u8]) -> io::Result<()> {
         self.world.borrow_mut().disk.put_file(path.as_ref(), contents)
     }
 
-    /// Flips `bits` of the byte at `offset` of a file, as a decaying medium does.
+    /// Flips `bits` of the byte at `offset` of a file, to simulate bit rot.
     ///
     /// # Errors
     /// ENOENT without such a file, ERANGE past its end.
     pub fn corrupt(&self, path: impl AsRef<Path>, offset: u64, bits: u8) -> io::Result<()> {
         let mut world = self.world.borrow_mut();
         let inode = world.disk.corrupt(path.as_ref(), offset, bits)?;
-        // The disk has changed, and a process sees that only once the page cache has let the file go.
+        // A process sees the changed disk only after the file is evicted from the page cache.
         world.page_cache.evict(inode);
         Ok(())
     }
 
-    /// Every file with what is certain to survive a power loss now.
+    /// Every file, with the contents that are certain to survive a power loss now.
     pub fn dump_image(&self) -> DiskImage {
         self.world.borrow().disk.stable_image()
     }
@@ -364,17 +364,17 @@ impl SimWorld {
         self.world.borrow().disk.read_file(path.as_ref())
     }
 
-    /// Ends the world at this moment; see [`SimWorld::is_dead`].
+    /// Makes the machine crash when it reaches `point`; see [`SimWorld::is_dead`].
     pub fn crash_at(&self, point: CrashPoint) {
         self.world.borrow_mut().crash_point = Some(point);
     }
 
-    /// Whether the world has ended; drivers of it fail in their next turn.
+    /// Whether the machine has crashed. Its drivers then fail in their next turn.
     pub fn is_dead(&self) -> bool {
         self.world.borrow().dead
     }
 
-    /// Cuts the power, and starts the machine again with what the disk kept.
+    /// Simulates a power loss, and restarts the machine with the data that survived.
     pub fn power_loss(&self) -> SimWorld {
         let mut world = self.world.borrow_mut();
         let disk = world.crash("power loss");
@@ -383,8 +383,8 @@ impl SimWorld {
         world.successor(disk)
     }
 
-    /// Ends the process as SIGKILL does. What had completed is still in the page cache,
-    /// and as volatile as it was.
+    /// Ends the process as SIGKILL does. Completed writes stay in the page cache, and unsynced ones can still
+    /// be lost in a later power loss.
     pub fn process_kill(&self) -> SimWorld {
         let mut world = self.world.borrow_mut();
         let disk = world.crash("process kill").after_process_kill();
@@ -425,7 +425,7 @@ impl SimWorld {
         self.world.borrow().violations.clone()
     }
 
-    /// What happened, one line an event, if the options keep it.
+    /// The trace, with one line per event. It is empty unless `keep_trace` is set.
     pub fn trace(&self) -> Vec<String> {
         self.world.borrow().trace.lines().to_vec()
     }

@@ -1,6 +1,7 @@
 //! Zero-copy sends: the sender's memory stays pinned until the peer has taken the bytes, and for a random time after that.
 //!
-//! It is read again just before its release, as by a late retransmission. The simulation panics if it has changed since the send.
+//! The memory is read again just before its release, as by a late retransmission. The simulation panics if it
+//! has changed since the send.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,12 +16,12 @@ use crate::io::{Buffer, Completion, Op, OpId, PinnedBuffers, SocketId};
 /// What the simulated kernel does with a zero-copy send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ZeroCopyMode {
-    /// It sends from the caller's memory, as with a network card.
+    /// The kernel sends from the caller's memory, as with a network card.
     #[default]
     Pins,
-    /// It reports a copy, as on loopback.
+    /// The kernel reports a copy, as on loopback.
     Copies,
-    /// It fails the send with this error, and leaves the connection intact.
+    /// The kernel fails the send with this error, and leaves the connection intact.
     Refuses(Errno),
 }
 

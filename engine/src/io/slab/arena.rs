@@ -1,8 +1,8 @@
-//! Address space for slabs, one for the process.
+//! The virtual address space for slabs, which the whole process shares.
 //!
-//! It is reserved in spans and never given back; a slab that nobody needs loses its pages, not its addresses.
-//! So no slab's coming or going changes a mapping: that would need the process's lock on all of them, and
-//! wait for every thread that has it, also for one that its core does not run.
+//! It is reserved in large spans and never unmapped; a freed slab releases its pages, not its addresses. So
+//! allocating or freeing a slab changes no mapping. That would need the process's mmap lock, and wait for
+//! every thread that holds it, even a descheduled one.
 
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
@@ -15,7 +15,7 @@ use super::{PAGE_BYTES, SLAB_BYTES};
 /// Addresses reserved at a time, bytes. They cost nothing until they are used.
 const SPAN_BYTES: usize = 1 << 30;
 
-/// Slabs' addresses that nobody has.
+/// The addresses of unused slabs.
 static FREE: Mutex<Vec<Address>> = Mutex::new(Vec::new());
 
 struct Address(NonNull<u8>);
@@ -23,8 +23,8 @@ struct Address(NonNull<u8>);
 // SAFETY: plain memory with one owner.
 unsafe impl Send for Address {}
 
-/// The memory of one slab: [`SLAB_BYTES`], aligned to as much. The kernel backs it, in a huge page if it has
-/// one, when it is first used.
+/// The memory of one slab: [`SLAB_BYTES`], aligned to that size. The kernel backs it at its first use, with a
+/// huge page if it has one.
 pub(super) struct Mapping(Address);
 
 fn free() -> MutexGuard<'static, Vec<Address>> {
@@ -33,14 +33,14 @@ fn free() -> MutexGuard<'static, Vec<Address>> {
 }
 
 impl Mapping {
-    /// None when the kernel gives no more addresses.
+    /// Takes an unused slab. None if no more address space can be reserved.
     pub(super) fn new() -> Option<Mapping> {
         let mut free = free();
         if free.is_empty() {
             // A limit on addresses (RLIMIT_AS, strict overcommit) may forbid a span and allow a slab.
             let (start, bytes) =
                 [SPAN_BYTES, SLAB_BYTES].into_iter().find_map(|bytes| Some((reserve(bytes)?, bytes)))?;
-            // Handed out from the front.
+            // The list is reversed, so that the lowest address is used first.
             let slabs = (0..bytes / SLAB_BYTES).rev();
             // SAFETY: the offsets lie within the span.
             free.extend(slabs.map(|slab| Address(unsafe { start.add(slab * SLAB_BYTES) })));
@@ -52,11 +52,11 @@ impl Mapping {
         self.0.0
     }
 
-    /// Has the kernel back all of it with memory.
+    /// Prefaults all pages of the slab.
     pub(super) fn touch(&self) {
         for page in (0..SLAB_BYTES).step_by(PAGE_BYTES) {
-            // By writing, not by advice (MADV_POPULATE_WRITE): a fault locks this span alone.
-            // SAFETY: ours alone, and within it.
+            // This writes instead of using MADV_POPULATE_WRITE, because a page fault locks only this span.
+            // SAFETY: `self` owns the slab, and the page lies within it.
             unsafe { self.start().add(page).write_volatile(0) }
         }
     }
@@ -76,25 +76,25 @@ impl Mapping {
 impl Drop for Mapping {
     fn drop(&mut self) {
         let start = self.start();
-        // SAFETY: ours alone; no region of it is in use. Zeroes come back when it is next used.
+        // SAFETY: `self` owns the slab, and none of its regions is in use. It reads as zeros at its next use.
         unsafe { libc::madvise(start.as_ptr().cast(), SLAB_BYTES, libc::MADV_DONTNEED) };
         free().push(Address(start));
     }
 }
 
-/// Addresses for `bytes`, aligned to slabs.
+/// Reserves `bytes` of address space, aligned to the slab size.
 fn reserve(bytes: usize) -> Option<NonNull<u8>> {
-    // A slab more, to find an aligned part in it; the rest goes back untouched.
+    // One extra slab is mapped so that an aligned range fits. The excess is unmapped again.
     let wide = bytes + SLAB_BYTES;
     let (access, flags) =
         (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE);
-    // SAFETY: a new mapping anywhere touches nothing that exists.
+    // SAFETY: the kernel chooses the address, so no existing mapping is replaced.
     let start = unsafe { libc::mmap(std::ptr::null_mut(), wide, access, flags, -1, 0) };
     if start == libc::MAP_FAILED {
         return None;
     }
     let head = start.align_offset(SLAB_BYTES);
-    // SAFETY: both ends lie in the mapping just made, and nobody knows of them. The advice is a wish.
+    // SAFETY: both unmapped ends lie in the new mapping, and nothing refers to them. MADV_HUGEPAGE is only a hint.
     unsafe {
         let aligned = start.byte_add(head);
         unmap(start, head);
@@ -106,7 +106,7 @@ fn reserve(bytes: usize) -> Option<NonNull<u8>> {
 }
 
 /// # Safety
-/// `[start, start + bytes)` is mapped and used by nobody.
+/// `[start, start + bytes)` is mapped and unused.
 unsafe fn unmap(start: *mut libc::c_void, bytes: usize) {
     if bytes > 0 {
         // SAFETY: as promised by the caller.
@@ -120,8 +120,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_back_is_empty_and_used_again() {
-        // Other tests take slabs too: one of them may be quicker, but not every time.
+    fn a_freed_slab_is_zeroed_and_reused() {
+        // A concurrent test may take the freed slab first, so this retries.
         let again = (0..100).find_map(|_| {
             let mapping = Mapping::new().unwrap();
             let start = mapping.start();

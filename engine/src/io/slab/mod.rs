@@ -27,7 +27,7 @@ use crate::bounds::{
 
 /// Bytes of a slab, and its alignment: one huge page of x86-64 and aarch64.
 pub(super) const SLAB_BYTES: usize = 2 << 20;
-/// Largest region that is cut from a slab.
+/// The largest region that is allocated from a slab.
 pub(super) const REGION_BYTES_MAX: usize = SLAB_BYTES;
 /// Region sizes: powers of two from a page up.
 const CLASSES: usize = REGION_BYTES_MAX.ilog2() as usize - PAGE_BYTES.ilog2() as usize + 1;
@@ -35,8 +35,8 @@ const CLASSES: usize = REGION_BYTES_MAX.ilog2() as usize - PAGE_BYTES.ilog2() as
 /// The slabs of one shard's thread.
 pub(super) struct Pool {
     state: Mutex<State>,
-    /// Brings slabs ahead of need. Without it they come as they are needed: in simulations, where nothing may
-    /// depend on another thread, and if the thread cannot be started.
+    /// Prefaults slabs before they are needed. Without it, slabs are mapped on demand: in simulations, where
+    /// nothing may depend on another thread, and if the thread cannot be started.
     prefault_thread: OnceLock<Option<PrefaultThread>>,
 }
 
@@ -45,34 +45,34 @@ struct State {
     slabs: Vec<Slab>,
     /// Slots of `slabs` that hold nothing.
     vacant: Vec<usize>,
-    /// Per class, the slabs in use that have a free region; the last one is taken from.
+    /// Per size class, the slabs in use that have a free region. Allocation uses the last one.
     partial: [Vec<usize>; CLASSES],
-    /// Slabs that nothing uses any more, their pages touched; the last one is taken first.
+    /// Unused slabs whose pages are resident. The last one is reused first.
     idle: Vec<Mapping>,
     demand: Demand,
-    /// Bytes that were left to the heap since the pool was last empty.
+    /// Bytes that were allocated from the heap instead, since the pool was last empty.
     declined_bytes: usize,
     may_prefault: bool,
 }
 
-/// How many of the idle slabs were not needed lately.
+/// Tracks how many idle slabs were not needed recently.
 #[derive(Default)]
 struct Demand {
     looks: u32,
-    /// Fewest that were idle since the first of these looks.
+    /// The lowest number of idle slabs during the current window of trims.
     idle_min: usize,
-    /// To be given back at the next looks.
+    /// The number of slabs that the next trims return to the kernel.
     surplus: usize,
 }
 
 impl Demand {
-    /// `idle` slabs are left after one was taken.
+    /// Records that a slab was taken, which leaves `idle` slabs.
     fn taken(&mut self, idle: usize) {
         self.idle_min = self.idle_min.min(idle);
         self.surplus = self.surplus.min(idle);
     }
 
-    /// Looks at `idle` slabs; how many of them to give back now.
+    /// Counts one trim with `idle` idle slabs. Returns how many of them to release now.
     fn look(&mut self, idle: usize, rests: bool) -> usize {
         self.looks += 1;
         if rests {
@@ -95,7 +95,7 @@ struct Slab {
     free: Vec<u16>,
 }
 
-/// A region of a pool: where it starts, and what gives it back.
+/// The slot of a region in its pool. Dropping it returns the region.
 pub(super) struct Home {
     pool: Arc<Pool>,
     slab: usize,
@@ -107,7 +107,7 @@ impl Pool {
         Arc::new(Pool { state: Mutex::default(), prefault_thread: OnceLock::new() })
     }
 
-    /// From now on, while several slabs are in use, further ones are brought ahead of need by a thread that runs where this one may.
+    /// From now on, while several slabs are in use, a thread with this thread's CPU affinity prefaults further ones.
     pub(super) fn keep_ahead(&self) {
         self.state().may_prefault = true;
     }
@@ -121,7 +121,7 @@ impl Pool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`take`](Self::take), but None for the first [`SLABS_AFTER_BYTES`].
+    /// Like [`take`](Self::take), but None for the first [`SLABS_AFTER_BYTES`].
     pub(super) fn take_if_busy(self: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
         let mut state = self.state();
         if state.declined_bytes < SLABS_AFTER_BYTES {
@@ -153,19 +153,19 @@ impl Pool {
         Some((start, Home { pool: Arc::clone(self), slab, index }))
     }
 
-    /// Gives a few idle slabs back to the kernel that were not needed for a while; those of a shard that
-    /// `rests` without waiting. To be called again and again.
+    /// Returns a few idle slabs that have been unused for a while to the kernel. With `is_idle`, recently
+    /// used ones qualify too. Call it periodically.
     pub(super) fn trim(&self, rests: bool) {
         let mut state = self.state();
         let idle = state.idle.len();
         let surplus = state.demand.look(idle, rests);
-        // Those at the bottom: the others are more likely to be in the core's caches.
+        // The oldest slabs are released, because the others are more likely to be in the CPU's caches.
         let given_back: Vec<_> = state.idle.drain(..surplus).collect();
         if !given_back.is_empty() && state.idle.is_empty() && state.slabs_in_use() == 0 {
             state.declined_bytes = 0;
         }
         drop(state);
-        // Emptied without holding up others.
+        // The pages are released outside the lock.
         drop(given_back);
         if rests {
             drop(self.prefault_thread().map(PrefaultThread::withdraw));
@@ -188,9 +188,9 @@ impl State {
         Some(mapping)
     }
 
-    /// Cuts a slab into regions of `class`.
+    /// Divides a slab into regions of size class `class`.
     fn open(&mut self, class: usize, mapping: Mapping) -> usize {
-        // Handed out from the front.
+        // The list is reversed, so that the first region is used first.
         let free = (0..(SLAB_BYTES / bytes_of(class)) as u16).rev().collect();
         let slab = Slab { mapping: Some(mapping), class, free };
         let at = match self.vacant.pop() {
@@ -271,9 +271,10 @@ mod tests {
         pool.take(pool.state(), bytes)
     }
 
-    /// 10 MB of records over 64 shards took 530 MB: a slab for each buffer size on each shard, and two ahead.
+    /// Otherwise 10 MB of records over 64 shards take 530 MB: a slab for each buffer size on each shard, and
+    /// two prefaulted ones.
     #[test]
-    fn little_traffic_gets_no_slab_also_after_a_rest() {
+    fn light_traffic_allocates_no_slab_even_after_an_idle_period() {
         const BYTES: usize = 64 << 10;
         let pool = Pool::new();
         for _burst in 0..2 {
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_dropped_by_another_thread_goes_home() {
+    fn a_region_dropped_by_another_thread_returns_to_its_pool() {
         let pool = Pool::new();
         let (_, home) = take(&pool, PAGE_BYTES).unwrap();
         std::thread::scope(|scope| scope.spawn(move || drop(home)).join()).unwrap();
@@ -332,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn slabs_are_kept_while_they_are_taken_again_and_go_a_few_at_a_time() {
+    fn idle_slabs_are_kept_while_they_are_reused_and_then_released_gradually() {
         const WAVE: usize = SLABS_KEPT + 3 * SLABS_RELEASED_AT_ONCE;
         let pool = Pool::new();
         let wave =
@@ -343,7 +344,7 @@ mod tests {
             (1..SLABS_LOOKS).for_each(|_| pool.trim(false));
             assert_eq!(idle(&pool), WAVE, "each is taken again before it is given up");
         }
-        // Two windows: the last wave may fall into the first.
+        // The loop covers two windows, because the last burst may fall into the first.
         for _ in 0..2 * SLABS_LOOKS + 3 {
             let before = idle(&pool);
             pool.trim(false);

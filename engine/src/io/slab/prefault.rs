@@ -13,9 +13,9 @@ use super::SLAB_BYTES;
 use super::arena::Mapping;
 use crate::bounds::SLABS_AHEAD;
 
-/// Of a place that holds an address: the shard asks for this one to be touched.
+/// A flag in a slot's address: the shard has requested that this slab be prefaulted.
 const ASKED: usize = 1;
-/// The prefault thread is at it: nobody else may have it.
+/// A flag in a slot's address: the prefault thread is touching this slab, so it must not be taken.
 const TOUCHED_NOW: usize = 2;
 
 const _: () = assert!(SLAB_BYTES > ASKED | TOUCHED_NOW);
@@ -23,19 +23,19 @@ const _: () = assert!(SLAB_BYTES > ASKED | TOUCHED_NOW);
 /// The slabs of one shard that are ready, or about to be.
 #[derive(Default)]
 pub(super) struct Ahead {
-    /// Empty (0), or the address of a slab with what is to be done with it.
+    /// Each slot is empty (0), or has the address of a slab with its flags.
     places: [AtomicUsize; SLABS_AHEAD],
     closed: AtomicBool,
 }
 
-/// A shard's hold on its prefault thread; the thread ends when this is dropped.
+/// A shard's handle to its prefault thread. The thread exits when this is dropped.
 pub(super) struct PrefaultThread {
     ahead: Arc<Ahead>,
     thread: Thread,
 }
 
 impl PrefaultThread {
-    /// Starts the thread. None if there can be no more threads.
+    /// Starts the thread. None if the process cannot start another thread.
     pub(super) fn start() -> Option<PrefaultThread> {
         let ahead = Arc::<Ahead>::default();
         let theirs = Arc::clone(&ahead);
@@ -50,7 +50,7 @@ impl PrefaultThread {
         Some(PrefaultThread { ahead, thread: handle.ok()?.thread().clone() })
     }
 
-    /// Asks for slabs until as many as `wanted` are ready or about to be.
+    /// Requests slabs until `wanted` are prefaulted or pending.
     pub(super) fn ask(&self, wanted: usize) {
         if self.ahead.ask(wanted) {
             self.thread.unpark();
@@ -76,12 +76,12 @@ impl Drop for PrefaultThread {
 }
 
 impl Ahead {
-    /// Whether anything new was asked for.
+    /// Fills empty slots until `wanted` are in use. Returns whether it has added a request.
     fn ask(&self, wanted: usize) -> bool {
         let there = self.places.iter().filter(|place| place.load(Ordering::Relaxed) != 0).count();
         let empty = self.places.iter().filter(|place| place.load(Ordering::Relaxed) == 0);
         let mut asked = false;
-        // Only the shard fills places: an empty one stays empty.
+        // Only the shard fills slots, so an empty one cannot be filled concurrently.
         for place in empty.take(wanted.saturating_sub(there)) {
             let Some(mapping) = Mapping::new() else { break };
             place.store(mapping.into_address() | ASKED, Ordering::Release);
@@ -90,7 +90,7 @@ impl Ahead {
         asked
     }
 
-    /// Takes the slab of a place that has `mark` and no other.
+    /// Takes a slab whose flags are exactly `mark`.
     fn take(&self, mark: usize) -> Option<Mapping> {
         self.places.iter().find_map(|place| {
             let held = place.load(Ordering::Relaxed);
@@ -98,12 +98,12 @@ impl Ahead {
                 return None;
             }
             place.compare_exchange(held, 0, Ordering::Acquire, Ordering::Relaxed).ok()?;
-            // SAFETY: stored by `ask`, and taken out by the exchange just now.
+            // SAFETY: `request` stored the address, and the exchange has just removed it from its slot.
             unsafe { Mapping::from_address(held & !(ASKED | TOUCHED_NOW)) }
         })
     }
 
-    /// The prefault thread's work.
+    /// Prefaults all requested slabs. It runs on the prefault thread.
     fn touch_all(&self) {
         for place in &self.places {
             let held = place.load(Ordering::Relaxed);
@@ -116,7 +116,7 @@ impl Ahead {
             if mine.is_err() {
                 continue;
             }
-            // SAFETY: stored by `ask`; the mark keeps everybody else away from it.
+            // SAFETY: `request` stored the address, and the `IN_PROGRESS` flag keeps the shard from taking it.
             if let Some(mapping) = unsafe { Mapping::from_address(address) } {
                 mapping.touch();
                 place.store(mapping.into_address(), Ordering::Release);
@@ -127,7 +127,7 @@ impl Ahead {
 
 impl Drop for Ahead {
     fn drop(&mut self) {
-        // Neither the shard nor the prefault thread is there any more.
+        // Both the shard and the prefault thread have dropped their references.
         for mark in [0, ASKED] {
             while let Some(mapping) = self.take(mark) {
                 drop(mapping);
@@ -136,9 +136,10 @@ impl Drop for Ahead {
     }
 }
 
-/// Puts the calling thread behind every other one of its core.
+/// Gives the calling thread the lowest priority (SCHED_IDLE).
 fn run_when_idle() {
-    // The kernel's `struct sched_param`. Its call is made directly, since musl's function for it always refuses.
+    // This is the kernel's `struct sched_param`. A raw system call is used, since musl's sched_setscheduler
+    // always fails.
     let lowest: libc::c_int = 0;
     // SAFETY: the parameter is valid; 0 is the calling thread. Lowering one's own
     // priority needs no privilege.
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_touched_is_handed_out() {
+    fn only_prefaulted_slabs_are_handed_out() {
         let ahead = Ahead::default();
         assert!(ahead.ask(SLABS_AHEAD));
         assert!(!ahead.ask(SLABS_AHEAD), "what was asked for counts");
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_being_touched_is_left_alone() {
+    fn a_slab_cannot_be_taken_while_it_is_being_prefaulted() {
         let ahead = Ahead::default();
         ahead.ask(1);
         let held = ahead.places[0].fetch_xor(ASKED | TOUCHED_NOW, Ordering::Relaxed);
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_does_what_it_is_asked() {
+    fn the_thread_prefaults_a_requested_slab() {
         let prefault_thread = PrefaultThread::start().unwrap();
         prefault_thread.ask(1);
         let deadline = Instant::now() + Duration::from_secs(30);

@@ -31,7 +31,7 @@ use super::probe::{self, Capabilities};
 use super::{Buffer, Completion, ListenerId, Op, OpId, Outcome, Park, PinnedBuffers, SocketId};
 use crate::bounds::SEND_HEADERS_KEPT_MAX;
 
-/// Marks entries that belong to no operation.
+/// A flag in the user data of the driver's internal entries, which belong to no operation.
 const OWN: u64 = 1 << 63;
 const DOORBELL: u64 = OWN;
 const IGNORED: u64 = OWN | 1;
@@ -40,7 +40,7 @@ const FIRST_WORKER: u64 = OWN | 2;
 /// One thread's io_uring.
 pub type UringDriver = KernelDriver<Uring>;
 
-/// See the module.
+/// The io_uring backend of one driver.
 pub struct Uring {
     ring: Ring,
     slots: Vec<Option<(OpId, InFlight)>>,
@@ -52,20 +52,21 @@ pub struct Uring {
     zero_copy: ZeroCopySends,
     doorbell: Arc<EventDoorbell>,
     doorbell_armed: bool,
-    /// Where the ring reads the doorbell's counter to.
+    /// The buffer into which the ring reads the doorbell's eventfd counter.
     rings: Box<u64>,
     ring_truncates: bool,
     first_worker: FirstWorker,
 }
 
 impl Uring {
-    /// The kernel runs buffered writes, allocations and truncations one after the other for all files whose inodes fall into the
-    /// same one of 64 hash buckets (io_uring/io-wq.c, `io_wq_hash_work`). One that waits for a frozen file system would hold up
-    /// those of other directories. A single log directory has no other to hold up, and the ring costs less: XFS takes buffered writes
+    /// Whether the operation has to run on a pool thread. The kernel serializes buffered writes, allocations
+    /// and truncations of all files whose inodes fall into the same one of 64 hash buckets (io_uring/io-wq.c,
+    /// `io_wq_hash_work`). So one that waits for a frozen file system would block those of other directories.
+    /// With a single log directory that cannot happen, and the ring is cheaper: XFS performs buffered writes
     /// without any worker.
     fn needs_thread(ready: &Ready, ring_truncates: bool) -> bool {
         match ready.request {
-            // It takes several calls, and a ring would hand it to a worker as well.
+            // Creating a file takes several system calls, and the ring would pass it to a worker anyway.
             Request::Op(Op::Open { mode, .. }) => mode.creates(),
             Request::Op(Op::Allocate { .. }) => ready.has_neighbours,
             Request::Op(Op::Truncate { .. }) => ready.has_neighbours || !ring_truncates,
@@ -73,7 +74,7 @@ impl Uring {
         }
     }
 
-    /// `direct`: the file uses O_DIRECT, or is opened so.
+    /// Submits an operation to the ring. `direct` says whether the file uses O_DIRECT, or is to be opened with it.
     fn submit_to_ring(&mut self, id: OpId, op: Op, direct: bool) {
         match self.describe(op, direct) {
             Ok((in_flight, entry)) => self.start(id, in_flight, entry),
@@ -94,7 +95,7 @@ impl Uring {
         unsafe { self.ring.push(entry.user_data(id.0)) };
     }
 
-    /// The entry for an operation, or its end if it needs none.
+    /// The submission queue entry for an operation, or its immediate result if it needs none.
     fn describe(
         &mut self,
         op: Op,
@@ -132,14 +133,14 @@ impl Uring {
                 slot::send(socket, data, more, record, &mut self.spare_messages)
             }
             Op::CloseSocket { socket } => {
-                // Ends what is in flight on it, which closing alone would not.
+                // The shutdown ends the socket's pending operations, which closing alone would not.
                 blocking::shut_down(socket.0);
                 slot::close(socket.0)
             }
         })
     }
 
-    /// Whether the ring has a kernel worker. If not, it is asked for one.
+    /// Whether the ring has a kernel worker. If not, this requests one.
     fn has_worker(&mut self) -> bool {
         let is_running = self.first_worker == FirstWorker::Running;
         if !is_running && self.first_worker.request(blocking::monotonic()) {
@@ -250,7 +251,7 @@ impl Backend for Uring {
         unsafe { self.ring.push(entry) };
     }
 
-    /// A kernel that cannot be told (before 5.15) keeps its own limit.
+    /// A kernel before 5.15 does not support this, and keeps its own limit.
     fn allow_workers(&self, workers: u32) {
         if let Err(error) = self.ring.allow_workers(workers) {
             tracing::debug!("Failed to change the number of io_uring workers: {error}");
@@ -310,7 +311,7 @@ mod tests {
     use crate::io::FileId;
 
     #[test]
-    fn with_several_directories_buffered_writes_stay_away_from_kernel_workers() {
+    fn with_several_directories_buffered_writes_use_pool_threads() {
         let needs_thread = |has_neighbours, is_buffered| {
             let request = Request::Gathered { file: FileId(7), offset: 0, parts: Vec::new() };
             let ready = Ready {

@@ -1,4 +1,4 @@
-//! The submission and completion queues: nothing is ever refused, and a turn is one `io_uring_enter`.
+//! The submission and completion queues. Queueing an entry never fails, and a turn is one `io_uring_enter`.
 //!
 //! What does not fit into the submission queue waits in memory, in order, and is submitted in the same turn.
 
@@ -24,14 +24,14 @@ pub(super) struct Finished {
     pub flags: u32,
 }
 
-/// How completions are delivered, from the best down; an older kernel refuses the first ones with EINVAL.
+/// How completions are delivered, best mode first. An older kernel refuses the first ones with EINVAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RingMode {
     /// Completion work runs only inside the owner's own enter (Linux 6.1).
     Deferred,
     /// Completion work does not interrupt the owner (Linux 5.19).
     Cooperative,
-    /// As it comes.
+    /// Completion work interrupts the owner's thread whenever it arises.
     Plain,
 }
 
@@ -69,7 +69,7 @@ impl Ring {
         Ok(Ring { uring, backlog: VecDeque::new() })
     }
 
-    /// Lets this many calls that block run at a time (Linux 5.15); the kernel's own limit is four per CPU.
+    /// Lets this many blocking calls run at a time (Linux 5.15). The kernel's default is four per CPU.
     pub(super) fn allow_workers(&self, workers: u32) -> io::Result<()> {
         self.uring.submitter().register_iowq_max_workers(&mut [workers, 0])
     }
@@ -89,11 +89,11 @@ impl Ring {
         self.backlog.push_back(entry);
     }
 
-    /// Moves what waits in memory into the submission queue, as far as it fits. Returns whether some is left.
+    /// Moves entries from the backlog into the submission queue, as far as they fit. Returns whether some are left.
     fn refill(&mut self) -> bool {
         let mut queue = self.uring.submission();
         while let Some(entry) = self.backlog.front() {
-            // SAFETY: promised by whoever queued the entry.
+            // SAFETY: the caller of `push` has promised that the entry's memory stays valid.
             if unsafe { queue.push(entry) }.is_err() {
                 return true;
             }
@@ -106,7 +106,7 @@ impl Ring {
     pub(super) fn enter(&mut self, park: Park, now: impl Fn() -> Monotonic) -> io::Result<()> {
         while self.refill() {
             match self.call(Park::Poll, &now) {
-                // The kernel has taken all it can; the owner reaps and comes back.
+                // The kernel accepts no more for now, so the caller reaps completions and enters again.
                 Ok(()) if !self.uring.completion().is_empty() => return Ok(()),
                 other => other?,
             }
@@ -132,23 +132,22 @@ impl Ring {
         match entered {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
-                // A signal, the end of the wait, or a kernel that wants its
-                // completions reaped first: come back.
+                // A signal arrived, the wait timed out, or completions have to be reaped first. The next turn retries.
                 Some(libc::EINTR | libc::ETIME | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),
             },
         }
     }
 
-    /// Nothing to submit, and the kernel has nothing to do for us.
+    /// Whether `io_uring_enter` can be skipped: there is nothing to submit, and no completion work is pending.
     fn is_quiet(&mut self) -> bool {
         let deferred = self.uring.params().is_setup_single_issuer();
         let queue = self.uring.submission();
         queue.is_empty() && deferred && !queue.taskrun() && !queue.cq_overflow()
     }
 
-    /// Whether the next [`enter`](Self::enter) would find something finished. Only in [`RingMode::Plain`] is
-    /// it in the queue by itself.
+    /// Whether the next [`enter`](Self::enter) would find a completion. Only in [`RingMode::Plain`] do
+    /// completions reach the queue without that call.
     pub(super) fn has_work(&mut self) -> bool {
         !self.uring.completion().is_empty() || self.uring.submission().taskrun()
     }

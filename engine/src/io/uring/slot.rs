@@ -1,8 +1,8 @@
-//! An operation in flight: the memory that the kernel may touch until it has finished, and
-//! how it is described to it.
+//! An io_uring operation in flight: its submission queue entry, and the memory that the kernel may access
+//! until it has finished.
 //!
-//! Everything that an entry points to lives on the heap and is owned by the [`InFlight`] of that entry,
-//! which moves freely meanwhile.
+//! Everything that an entry points to lives on the heap and is owned by the [`InFlight`] of that entry, so
+//! the `InFlight` itself may be moved.
 
 use std::ffi::CString;
 use std::io;
@@ -72,9 +72,9 @@ pub(super) enum InFlight {
         _data: Vec<Bytes>,
         message: Option<Box<Message>>,
     },
-    /// Never cancelled: the descriptor would stay open.
+    /// The close of a file. It is never cancelled, because the descriptor would stay open.
     CloseFile,
-    /// Nothing but numbers.
+    /// An operation that refers to no memory.
     Plain,
 }
 
@@ -187,8 +187,8 @@ pub(super) fn close(descriptor: i32) -> (InFlight, squeue::Entry) {
     (InFlight::Plain, opcode::Close::new(Fd(descriptor)).build())
 }
 
-/// In a kernel worker: the last close frees an unlinked file's blocks, and on XFS those behind its end, which waits for a frozen
-/// file system.
+/// Closes a file on a kernel worker. The last close frees an unlinked file's blocks, and on XFS the blocks
+/// past the end of the file, which blocks on a frozen file system.
 pub(super) fn close_file(file: FileId) -> (InFlight, squeue::Entry) {
     (InFlight::CloseFile, opcode::Close::new(Fd(file.0)).build().flags(squeue::Flags::ASYNC))
 }
@@ -207,7 +207,8 @@ pub(super) fn connect(socket: OwnedFd, address: SocketAddr) -> (InFlight, squeue
     (InFlight::Connect { socket, _address: address }, entry)
 }
 
-/// Where nothing of a request is there yet, the kernel waits first and does not try in vain.
+/// If `buf` is empty, no request has started to arrive, so the kernel polls first instead of trying a receive
+/// that would fail.
 pub(super) fn recv(socket: SocketId, mut buf: BytesMut, max: usize) -> (InFlight, squeue::Entry) {
     let poll_first = if buf.is_empty() { IORING_RECVSEND_POLL_FIRST } else { 0 };
     let spare = buf.spare_capacity_mut();
@@ -229,7 +230,8 @@ pub(super) fn send(
     record: Option<RecordType>,
     spare: &mut Vec<Box<Message>>,
 ) -> (InFlight, squeue::Entry) {
-    // MSG_WAITALL: the kernel itself goes on after a short send (Linux 5.19; before, the caller does). Where it encrypts, it refuses that.
+    // With MSG_WAITALL, the kernel retries a short send itself (Linux 5.19; before that, the caller does).
+    // Kernel TLS rejects the flag.
     let whole = if record.is_none() { libc::MSG_WAITALL } else { 0 };
     let flags = send_flags(&data, more) | whole;
     let announced = record.filter(|record| *record != RecordType::DATA);
@@ -288,7 +290,8 @@ impl InFlight {
         }
     }
 
-    /// The descriptor that this operation opened and, having ended with `result`, leaves to nobody.
+    /// The descriptor that the driver has to close after this operation has ended with `result`, because no
+    /// caller gets it.
     pub(super) fn own_descriptor(&self, result: i32) -> Option<i32> {
         match self {
             InFlight::SyncDirectory { directory } => Some(*directory),

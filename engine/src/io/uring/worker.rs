@@ -1,8 +1,9 @@
 //! Makes sure that a ring has a kernel worker before it is given a file operation.
 //!
-//! Workers are threads, and count against the process's limit. A ring that cannot start its first one cancels the operation, or
-//! before Linux 6.11 retries without end. A ring that has one keeps it, and queues operations for it (io_uring/io-wq.c). So the first
-//! worker is started by an entry that does nothing, and until that succeeds, file operations take the way that they take with epoll.
+//! Workers are threads, and count against the process's limit. A ring that cannot start its first one cancels
+//! the operation, or before Linux 6.11 retries forever. A ring that has one keeps it, and queues operations
+//! for it (io_uring/io-wq.c). So a no-op entry starts the first worker, and until that succeeds, file
+//! operations run on pool threads, as with epoll.
 
 use crate::bounds::RING_WORKER_RETRY;
 use crate::io::Monotonic;
@@ -17,7 +18,7 @@ pub(super) enum FirstWorker {
 }
 
 impl FirstWorker {
-    /// Whether to submit the entry now.
+    /// Whether to submit the no-op entry now.
     pub fn request(&mut self, now: Monotonic) -> bool {
         let is_due = match *self {
             FirstWorker::Unrequested => true,
@@ -30,7 +31,7 @@ impl FirstWorker {
         is_due
     }
 
-    /// The entry has finished with `result`.
+    /// Records the result of the no-op entry.
     pub fn finish(&mut self, result: i32, now: Monotonic) {
         *self = if result < 0 { FirstWorker::Refused(now) } else { FirstWorker::Running };
     }

@@ -34,12 +34,13 @@ struct Pinned {
 }
 
 impl ZeroCopySends {
-    /// Whether `id` is free. It is not if its generation has wrapped around while a peer acknowledged nothing.
+    /// Whether `id` is free. It may still be in use if its generation has wrapped around while a peer
+    /// acknowledged nothing.
     pub(super) fn admits(&self, id: OpId) -> bool {
         !self.0.contains_key(&id.0)
     }
 
-    /// Takes the buffers, and describes their send.
+    /// Pins the buffers, and builds the submission queue entry for their send.
     pub(super) fn start(
         &mut self,
         id: OpId,
@@ -55,7 +56,8 @@ impl ZeroCopySends {
         (InFlight::Send { _data: data, message: Some(message) }, entry.build())
     }
 
-    /// Sees every finished entry first. Returns whether it was a notification, which ends no operation.
+    /// Inspects each completion before the driver does. Returns whether it was a notification, which
+    /// completes no operation.
     pub(super) fn intercept(&mut self, finished: &Finished) -> bool {
         if cqueue::notif(finished.flags) {
             if let Some(Pinned { buffers, sent_bytes }) = self.0.remove(&finished.user_data) {

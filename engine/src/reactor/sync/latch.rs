@@ -1,11 +1,11 @@
-//! Shutting down: a latch that closes once, and a group whose members are waited for.
+//! Primitives for shutdown: a latch that is set once, and a wait group.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use super::notify::Notify;
 
-/// Set once, stays set. Cheap to clone; clones are one.
+/// A flag that tasks can wait for, and that stays set. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Latch {
     set: Rc<Cell<bool>>,
@@ -27,7 +27,7 @@ impl Latch {
         self.set.get()
     }
 
-    /// Ready once it is set, at once if it is.
+    /// Waits until the latch is set.
     pub async fn wait(&self) {
         let changed = self.changed.notified();
         if !self.is_set() {
@@ -36,14 +36,14 @@ impl Latch {
     }
 }
 
-/// Counts members that have not finished. Cheap to clone; clones are one.
+/// Counts members that have not finished. Clones share the state.
 #[derive(Clone, Default)]
 pub struct WaitGroup {
     members: Rc<Cell<usize>>,
     left: Notify,
 }
 
-/// A member of a [`WaitGroup`], as long as it lives.
+/// Counts as a member of a [`WaitGroup`] until it is dropped.
 pub struct WaitGuard {
     group: WaitGroup,
 }
@@ -53,18 +53,18 @@ impl WaitGroup {
         WaitGroup::default()
     }
 
-    /// Joins; dropping the guard leaves.
+    /// Adds a member, which stays in the group until the guard is dropped.
     pub fn enter(&self) -> WaitGuard {
         self.members.set(self.members.get() + 1);
         WaitGuard { group: self.clone() }
     }
 
-    /// How many have not left.
+    /// The current number of members.
     pub fn members(&self) -> usize {
         self.members.get()
     }
 
-    /// Ready when nobody is in the group, at once if nobody is.
+    /// Waits until the group is empty.
     pub async fn wait(&self) {
         while self.members() > 0 {
             self.left.notified().await;
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everyone_passes_a_set_latch() {
+    fn a_set_latch_releases_current_and_later_waiters() {
         let latch = Latch::new();
         let mut cx = Context::from_waker(Waker::noop());
         let mut early = pin!(latch.wait());
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_waited_for_until_its_last_member_left() {
+    fn a_wait_group_is_ready_once_its_last_member_has_left() {
         let group = WaitGroup::new();
         let mut cx = Context::from_waker(Waker::noop());
         assert!(pin!(group.wait()).poll(&mut cx).is_ready());

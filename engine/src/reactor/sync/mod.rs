@@ -1,7 +1,7 @@
-//! Waiting for each other within one shard: nothing here may leave its thread, and nothing here blocks it.
+//! Synchronization between the tasks of one shard. These types never leave their thread, and never block it.
 //!
-//! Dropping any of the futures at any moment is safe: a place in a queue is given up, and what was already
-//! handed to a dropped future goes to the next one.
+//! All futures are cancellation-safe: a dropped future leaves its queue, and a permit or notification that it
+//! had already been given goes to the next waiter.
 
 mod latch;
 mod notify;

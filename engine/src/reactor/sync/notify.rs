@@ -1,4 +1,4 @@
-//! Telling waiting tasks that something has changed.
+//! Notifies waiting tasks of a change, like a condition variable.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Waker};
 
 use super::waiters::Waiters;
 
-/// Wakes one or all of those who wait for a change. Cheap to clone; clones are one.
+/// Wakes one or all of the tasks that wait for a change. Clones share the state.
 ///
-/// Make the [`Notified`] first, then look at the condition, then await: a `notify_all` after the making is
-/// seen. A `notify_one` that finds nobody waiting is kept (once) for the next who waits.
+/// Create the [`Notified`] first, then check the condition, then await: it sees any `notify_all` after its
+/// creation. A `notify_one` without a waiter is stored, at most once, for the next waiter.
 #[derive(Clone, Default)]
 pub struct Notify {
     state: Rc<RefCell<State>>,
@@ -19,7 +19,7 @@ pub struct Notify {
 
 #[derive(Default)]
 struct State {
-    /// Counts `notify_all`.
+    /// The number of `notify_all` calls so far.
     generation: u64,
     kept: bool,
     waiting: Waiters<()>,
@@ -36,12 +36,12 @@ impl Notify {
         Notified { state: Rc::clone(&self.state), generation, key: None, done: false }
     }
 
-    /// Wakes the one who has waited longest; with nobody waiting, the next one passes.
+    /// Wakes the oldest waiter. If there is none, the next waiter does not wait.
     pub fn notify_one(&self) {
         State::notify_one(&self.state);
     }
 
-    /// Wakes everybody who waits now.
+    /// Wakes all current waiters.
     pub fn notify_all(&self) {
         self.state.borrow_mut().generation += 1;
         while let Some(waker) = choose(&self.state) {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_notification_between_making_and_waiting_is_not_lost() {
+    fn a_notification_before_the_first_poll_is_not_lost() {
         let notify = Notify::new();
         let mut early = notify.notified();
         notify.notify_all();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_woken_in_order_and_one_is_kept_when_nobody_waits() {
+    fn notify_one_wakes_in_fifo_order_and_stores_at_most_one_notification() {
         let notify = Notify::new();
         let (mut first, mut second) = (notify.notified(), notify.notified());
         assert!(!poll(&mut first) && !poll(&mut second));

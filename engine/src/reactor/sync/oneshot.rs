@@ -1,4 +1,4 @@
-//! One value from one task to another.
+//! A channel that passes one value between two tasks of a shard.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -16,12 +16,12 @@ struct Slot<T> {
     waker: Option<Waker>,
 }
 
-/// Sends the value.
+/// The sending half of a oneshot channel.
 pub struct OneshotSender<T> {
     slot: Rc<RefCell<Slot<T>>>,
 }
 
-/// Awaits the value.
+/// The receiving half of a oneshot channel: a future of the value.
 pub struct OneshotReceiver<T> {
     slot: Rc<RefCell<Slot<T>>>,
 }
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_or_the_end_of_the_sender_arrives() {
+    fn the_receiver_gets_the_value_or_an_error_if_the_sender_is_dropped() {
         let (sender, mut receiver) = oneshot();
         assert!(poll(&mut receiver).is_pending());
         sender.send(7);

@@ -1,4 +1,4 @@
-//! A bounded budget that tasks draw from, in order.
+//! A fair asynchronous semaphore for the tasks of one shard.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -8,8 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::waiters::Waiters;
 
-/// A number of permits. Who asks first is served first: a large request is not overtaken by small ones.
-/// Cheap to clone; clones are one.
+/// A number of permits, granted in FIFO order: small requests do not overtake a large one. Clones share the state.
 #[derive(Clone)]
 pub struct Semaphore {
     state: Rc<RefCell<State>>,
@@ -32,27 +31,27 @@ impl Semaphore {
         }
     }
 
-    /// Waits for `permits`, which come back when the [`OwnedPermit`] is dropped.
+    /// Waits for `permits`, which are released when the [`OwnedPermit`] is dropped.
     ///
     /// # Panics
-    /// If there are fewer than `permits` in all: they could never be had.
+    /// If `permits` exceeds the semaphore's capacity, because the wait would never end.
     pub fn acquire(&self, permits: usize) -> Acquire {
         assert!(permits <= self.state.borrow().capacity, "more permits are asked for than there are");
         Acquire { state: Rc::clone(&self.state), permits, key: None, done: false }
     }
 
-    /// Takes `permits` if they are there and nobody waits.
+    /// Takes `permits` if they are available and no task is waiting.
     pub fn try_acquire(&self, permits: usize) -> Option<OwnedPermit> {
         let taken = self.state.borrow_mut().take(permits);
         taken.then(|| OwnedPermit { state: Rc::clone(&self.state), permits })
     }
 
-    /// Whether anybody waits for permits.
+    /// Whether any task is waiting for permits.
     pub fn is_awaited(&self) -> bool {
         !self.state.borrow().waiting.is_empty()
     }
 
-    /// Permits that nobody holds.
+    /// The number of available permits.
     pub fn available(&self) -> usize {
         self.state.borrow().available
     }
@@ -67,7 +66,7 @@ impl State {
         enough
     }
 
-    /// Chooses the first waiter if its wish can be met, and takes its permits out.
+    /// Grants the first waiter its permits, if enough are available, and returns its waker.
     fn serve_first(&mut self) -> Option<Waker> {
         let wanted = self.waiting.first_wants()?;
         if wanted > self.available {
@@ -100,7 +99,7 @@ pub struct OwnedPermit {
 }
 
 impl OwnedPermit {
-    /// How many it holds.
+    /// The number of permits held.
     pub fn permits(&self) -> usize {
         self.permits
     }
@@ -152,7 +151,7 @@ impl Drop for Acquire {
         if chosen {
             give_back(&self.state, self.permits);
         } else {
-            // Those behind a large wish may be served now.
+            // The waiters behind a cancelled large request may be served now.
             serve(&self.state);
         }
     }
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_wish_is_not_overtaken() {
+    fn small_requests_do_not_overtake_a_large_one() {
         let semaphore = Semaphore::new(3);
         let held = semaphore.try_acquire(2).unwrap();
         let (mut large, mut small) = (semaphore.acquire(3), semaphore.acquire(1));
@@ -185,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_futures_give_their_place_and_their_permits_back() {
+    fn dropped_futures_leave_the_queue_and_release_their_permits() {
         let semaphore = Semaphore::new(2);
         let held = semaphore.try_acquire(1).unwrap();
         let (mut large, mut small) = (semaphore.acquire(2), semaphore.acquire(1));

@@ -7,7 +7,7 @@ use slab::Slab;
 /// One waiting future, and what it waits for.
 struct Waiter<T> {
     wants: T,
-    /// None once it was chosen; it then is in no list, and its entry stays until its future looks.
+    /// None once the waiter was chosen. It is then unlinked, but its entry stays until its future is polled or dropped.
     waker: Option<Waker>,
     previous: Option<usize>,
     next: Option<usize>,
@@ -30,7 +30,7 @@ impl<T: Copy> Waiters<T> {
         self.first.is_none()
     }
 
-    /// Takes a place at the end.
+    /// Appends a waiter, and returns its key.
     pub(super) fn join(&mut self, wants: T, waker: Waker) -> usize {
         let waiter = Waiter { wants, waker: Some(waker), previous: self.last, next: None };
         let key = self.entries.insert(waiter);
@@ -41,19 +41,19 @@ impl<T: Copy> Waiters<T> {
         key
     }
 
-    /// What the first one waits for.
+    /// What the first waiter waits for.
     pub(super) fn first_wants(&self) -> Option<T> {
         self.first.map(|key| self.entries[key].wants)
     }
 
-    /// Takes the first one out of the list, and returns its waker.
+    /// Unlinks the first waiter, and returns its waker.
     pub(super) fn choose_first(&mut self) -> Option<Waker> {
         let key = self.first?;
         self.unlink(key);
         self.entries[key].waker.take()
     }
 
-    /// Whether this one was chosen; if not, `waker` is the one to wake.
+    /// Whether this waiter was chosen. If not, its waker is replaced with `waker`.
     pub(super) fn was_chosen(&mut self, key: usize, waker: &Waker) -> bool {
         match &mut self.entries[key].waker {
             Some(known) => {
@@ -64,7 +64,7 @@ impl<T: Copy> Waiters<T> {
         }
     }
 
-    /// Forgets a future. Returns whether it had been chosen.
+    /// Removes a waiter. Returns whether it had been chosen.
     pub(super) fn leave(&mut self, key: usize) -> bool {
         if self.entries[key].waker.is_some() {
             self.unlink(key);

@@ -1,4 +1,4 @@
-//! Files and directories.
+//! Tests of file and directory operations.
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -15,16 +15,16 @@ use crate::reactor::Io;
 const WRITES: u64 = 2 * DIRECTORY_WRITES_MAX as u64;
 
 on_both_drivers!(
-    a_file_keeps_what_was_written,
-    files_of_a_directory_that_takes_no_single_pages_go_through_the_page_cache,
+    written_data_can_be_read_back,
+    a_directory_that_rejects_direct_writes_of_one_page_uses_the_page_cache,
     the_cpu_is_yielded_a_few_times_to_a_buffered_write_in_flight,
-    names_come_go_and_change,
-    many_more_operations_than_the_queue_holds_all_complete,
-    a_gathered_write_takes_more_parts_than_one_system_call,
+    files_and_directories_can_be_created_renamed_and_removed,
+    all_operations_complete_when_the_submission_queue_overflows,
+    a_vectored_write_accepts_more_buffers_than_iov_max,
     a_durable_write_of_two_parts_lands_beyond_4_gib,
     a_file_is_closed_only_after_its_operations,
     a_dropped_driver_leaves_no_file_open,
-    blocked_opens_hold_up_neither_another_directory_nor_writes_in_their_own,
+    blocked_opens_delay_neither_other_directories_nor_writes_in_the_same_one,
 );
 
 fn pages(fill: u8, count: usize) -> Bytes {
@@ -48,7 +48,7 @@ fn the_cpu_is_yielded_a_few_times_to_a_buffered_write_in_flight<B: Backend>() {
     complete(&driver, 1);
 }
 
-fn a_file_keeps_what_was_written<B: Backend>() {
+fn written_data_can_be_read_back<B: Backend>() {
     let dir = tempfile::tempdir().unwrap();
     let io = reactor::<B>();
     let path = dir.path().join("a");
@@ -74,8 +74,8 @@ fn a_file_keeps_what_was_written<B: Backend>() {
     io.block_on(work).unwrap();
 }
 
-/// Its disk had blocks of 16 KiB: every write of a page was refused.
-fn files_of_a_directory_that_takes_no_single_pages_go_through_the_page_cache<B: Backend>() {
+/// A disk with 16 KiB logical blocks rejects every direct write of a single page.
+fn a_directory_that_rejects_direct_writes_of_one_page_uses_the_page_cache<B: Backend>() {
     let dir = tempfile::tempdir().unwrap();
     let (coarse, fine) = (dir.path().join("coarse"), dir.path().join("fine"));
     let mut capabilities = DriverChoice::Auto.select().unwrap().probe(&[dir.path()]);
@@ -98,7 +98,7 @@ fn files_of_a_directory_that_takes_no_single_pages_go_through_the_page_cache<B: 
     assert_eq!(io.block_on(work).unwrap(), (false, true));
 }
 
-fn names_come_go_and_change<B: Backend>() {
+fn files_and_directories_can_be_created_renamed_and_removed<B: Backend>() {
     let dir = tempfile::tempdir().unwrap();
     let io = reactor::<B>();
     let sub = dir.path().join("sub");
@@ -130,7 +130,7 @@ fn names_come_go_and_change<B: Backend>() {
     io.block_on(work).unwrap();
 }
 
-fn many_more_operations_than_the_queue_holds_all_complete<B: Backend>() {
+fn all_operations_complete_when_the_submission_queue_overflows<B: Backend>() {
     let dir = tempfile::tempdir().unwrap();
     let io = reactor::<B>();
     let path = dir.path().join("wide");
@@ -156,7 +156,7 @@ fn many_more_operations_than_the_queue_holds_all_complete<B: Backend>() {
     .unwrap();
 }
 
-fn a_gathered_write_takes_more_parts_than_one_system_call<B: Backend>() {
+fn a_vectored_write_accepts_more_buffers_than_iov_max<B: Backend>() {
     let dir = tempfile::tempdir().unwrap();
     let (io, path) = (reactor::<B>(), dir.path().join("gathered"));
     let parts: Vec<Bytes> = (0..3 * GATHERED_PARTS_MAX).map(|part| part.to_string().into()).collect();
@@ -182,7 +182,8 @@ fn a_durable_write_of_two_parts_lands_beyond_4_gib<B: Backend>() {
     io.block_on(work).unwrap();
 }
 
-/// Submits more writes than a directory has in flight at a time, and the close right behind them. Returns the close's id.
+/// Submits more writes than a directory's quota allows in flight, directly followed by the close. Returns the
+/// close's id.
 fn write_and_close(driver: &impl Driver, path: &Path) -> OpId {
     driver.submit(OpId(0), Op::Open { path: path.into(), mode: OpenMode::BufferedCreate });
     let Ok(Outcome::File(file)) = complete(driver, 1).remove(0).result else { panic!("not opened") };
@@ -214,7 +215,7 @@ fn a_dropped_driver_leaves_no_file_open<B: Backend>() {
 }
 
 /// Opening a FIFO that has no writer blocks a thread, as a hung file system does.
-fn blocked_opens_hold_up_neither_another_directory_nor_writes_in_their_own<B: Backend>() {
+fn blocked_opens_delay_neither_other_directories_nor_writes_in_the_same_one<B: Backend>() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let [hung, healthy] = dirs.each_ref().map(|dir| dir.path().to_path_buf());
     let (driver, fifo) = (driver::<B>(), hung.join("fifo"));

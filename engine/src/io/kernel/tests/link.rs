@@ -1,4 +1,4 @@
-//! Links, leases, and files that others can see.
+//! Tests of links, leases, and files that have other links or readers.
 
 use std::fs;
 use std::io::Read;
@@ -12,8 +12,8 @@ use crate::io::{Driver, OpenMode};
 
 on_both_drivers!(
     a_symbolic_link_is_listed_as_its_target,
-    creating_a_file_spares_its_other_links_and_readers,
-    an_open_during_the_test_for_readers_does_not_end_the_process,
+    recreating_a_file_does_not_affect_its_other_links_and_readers,
+    an_open_that_breaks_the_lease_does_not_kill_the_process,
 );
 
 fn a_symbolic_link_is_listed_as_its_target<B: Backend>() {
@@ -33,7 +33,7 @@ fn a_symbolic_link_is_listed_as_its_target<B: Backend>() {
     assert_eq!((a.inode, a.link_target, b.link_target, d), (b.inode, None, Some("a".into()), None));
 }
 
-fn creating_a_file_spares_its_other_links_and_readers<B: Backend>() {
+fn recreating_a_file_does_not_affect_its_other_links_and_readers<B: Backend>() {
     let (dir, io) = (tempfile::tempdir().unwrap(), reactor::<B>());
     let path = |name: &str| dir.path().join(name);
     ["linked", "read", "private"].into_iter().for_each(|name| fs::write(path(name), "old bytes").unwrap());
@@ -63,8 +63,8 @@ fn creating_a_file_spares_its_other_links_and_readers<B: Backend>() {
     assert_eq!(seen, "old bytes");
 }
 
-/// The kernel tells the holder of a lease with SIGIO, which is fatal by default.
-fn an_open_during_the_test_for_readers_does_not_end_the_process<B: Backend>() {
+/// The kernel notifies the holder of a lease with SIGIO, which is fatal by default.
+fn an_open_that_breaks_the_lease_does_not_kill_the_process<B: Backend>() {
     let (dir, io) = (tempfile::tempdir().unwrap(), reactor::<B>());
     let path = dir.path().join("a");
     let file = io.block_on(io.open(&path, OpenMode::BufferedCreate)).unwrap().unwrap();

@@ -54,7 +54,7 @@ fn reactor<B: Backend>() -> Io {
     Io::new(Rc::new(driver::<B>()))
 }
 
-/// Turns until this many operations have ended.
+/// Runs the driver until `count` operations have completed.
 fn complete(driver: &impl Driver, count: usize) -> Vec<Completion> {
     let mut done = Vec::new();
     while done.len() < count {
@@ -63,7 +63,7 @@ fn complete(driver: &impl Driver, count: usize) -> Vec<Completion> {
     done
 }
 
-/// Nothing ends a turn before its deadline.
+/// Asserts that nothing wakes the driver for `duration`.
 fn assert_undisturbed(driver: &dyn Driver, duration: Duration) {
     let deadline = driver.now().after(duration);
     driver.turn(Park::Until(deadline), &mut Vec::new()).unwrap();

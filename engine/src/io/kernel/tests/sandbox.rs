@@ -8,7 +8,8 @@ use nix::libc::{self, c_long};
 use crate::io::{DriverChoice, OpenMode};
 use crate::reactor::Io;
 
-/// Runs `test` on a thread where each of these calls fails with its error number, as it does on the threads that it starts.
+/// Runs `test` on a thread on which each of these system calls fails with the given errno. Threads that it
+/// starts inherit that.
 fn refusing<T: Send>(calls: &[(c_long, i32)], test: impl FnOnce() -> T + Send) -> T {
     let step = |code: u32, skip_unless, k| libc::sock_filter { code: code as u16, jt: 0, jf: skip_unless, k };
     let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
@@ -29,7 +30,7 @@ fn refusing<T: Send>(calls: &[(c_long, i32)], test: impl FnOnce() -> T + Send) -
 }
 
 #[test]
-fn auto_falls_back_to_epoll_where_uring_fails_with_the_same_remedy() {
+fn auto_falls_back_to_epoll_and_reports_why_io_uring_failed() {
     for refused in [
         (libc::SYS_io_uring_setup, libc::EPERM),
         (libc::SYS_io_uring_setup, libc::ENOSYS),

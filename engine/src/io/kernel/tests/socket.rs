@@ -19,19 +19,19 @@ use crate::reactor::{Io, Socket};
 on_both_drivers!(
     sixty_four_connections_get_their_own_bytes_back,
     a_shard_connects_to_a_listener_and_is_refused_without_one,
-    a_connection_that_the_kernel_was_offered_goes_on_until_it_has_keys,
-    a_connect_that_nobody_waits_for_any_more_ends,
+    a_connection_prepared_for_kernel_tls_stays_plaintext_until_it_has_keys,
+    a_dropped_connect_is_cancelled,
     a_slow_reader_gets_every_byte_of_a_large_send,
     accepted_connections_have_the_listeners_options,
-    a_dropped_receive_is_cancelled_and_leaves_nothing,
-    closing_ends_what_is_in_flight,
+    a_dropped_receive_is_cancelled_and_consumes_no_later_bytes,
+    closing_a_socket_or_listener_completes_its_pending_operations,
     a_driver_is_dropped_with_operations_in_flight,
     a_connection_moves_to_another_driver_and_back_and_does_not_wake_the_one_it_left,
-    a_descriptor_number_that_comes_back_is_another_socket,
-    the_end_of_the_stream_is_seen_behind_a_short_read,
-    bytes_behind_urgent_data_are_seen_behind_a_short_read,
+    a_reused_descriptor_number_is_treated_as_a_new_socket,
+    the_end_of_the_stream_is_detected_after_a_short_read,
+    bytes_after_urgent_data_are_received_after_a_short_read,
     a_send_to_a_peer_that_has_gone_fails_without_sigpipe,
-    closing_ends_a_send_that_waits_for_room,
+    closing_a_socket_completes_a_blocked_send,
 );
 
 fn listen(io: &Io) -> (ListenerId, SocketAddr) {
@@ -98,7 +98,7 @@ fn echo_client(address: SocketAddr, mark: u8) {
     }
 }
 
-/// As many bytes as were sent.
+/// Sends `parts`, and receives as many bytes back.
 async fn echoed(socket: &Socket, parts: &[&'static str]) -> BytesMut {
     let length = parts.concat().len();
     socket
@@ -122,7 +122,7 @@ fn a_shard_connects_to_a_listener_and_is_refused_without_one<B: Backend>() {
         let socket = io.connect(address).await.unwrap();
         assert_eq!(echoed(&socket, &["hello"]).await, "hello");
         io.driver().close_listener(listener);
-        // The acceptor, too, has to let go of the listener.
+        // The pending accept also has to release the listener.
         io.sleep(Duration::from_millis(5)).await;
         let refused = io.connect(address).await.err().unwrap();
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
@@ -131,13 +131,13 @@ fn a_shard_connects_to_a_listener_and_is_refused_without_one<B: Backend>() {
     io.shutdown();
 }
 
-fn a_connection_that_the_kernel_was_offered_goes_on_until_it_has_keys<B: Backend>() {
+fn a_connection_prepared_for_kernel_tls_stays_plaintext_until_it_has_keys<B: Backend>() {
     let io = reactor::<B>();
     let (listener, address) = listen(&io);
     serve_echo(&io, listener);
     io.block_on(async {
         let socket = io.connect(address).await.unwrap();
-        // Some kernels take it, and some have no TLS.
+        // The result is ignored, because some kernels lack TLS.
         let _taken = socket.offer_tls();
         for _ in 0..2 {
             assert_eq!(echoed(&socket, &["he", "llo"]).await, "hello");
@@ -148,8 +148,8 @@ fn a_connection_that_the_kernel_was_offered_goes_on_until_it_has_keys<B: Backend
     io.shutdown();
 }
 
-/// With a full backlog the kernel neither takes nor refuses a connection, and would try for minutes.
-fn a_connect_that_nobody_waits_for_any_more_ends<B: Backend>() {
+/// With a full backlog the kernel neither accepts nor refuses a connection, and would retry for minutes.
+fn a_dropped_connect_is_cancelled<B: Backend>() {
     let io = reactor::<B>();
     let options = ListenOptions { backlog: 0, ..ListenOptions::default() };
     let (_listener, address) = io.driver().listen(LOOPBACK, options).unwrap();
@@ -174,7 +174,7 @@ fn a_slow_reader_gets_every_byte_of_a_large_send<B: Backend>() {
         stream.read_to_end(&mut all).unwrap();
         all
     });
-    // More buffers than one gathering send takes.
+    // This is more buffers than one vectored send accepts.
     let parts: Vec<Bytes> = (0..200u8).map(|part| Bytes::from(vec![part; LEN / 200])).collect();
     let sent = parts.concat();
     io.block_on(async {
@@ -194,16 +194,16 @@ fn accepted_connections_have_the_listeners_options<B: Backend>() {
     let client = TcpStream::connect(address).unwrap();
     let (socket, peer) = io.block_on(io.accept(listener)).unwrap().unwrap();
     assert_eq!(peer, client.local_addr().unwrap());
-    // SAFETY: the descriptor was given up by the socket and is owned from here on.
+    // SAFETY: the socket has released the descriptor, so the stream is its only owner.
     let accepted: TcpStream = unsafe { std::os::fd::FromRawFd::from_raw_fd(socket.into_id().0) };
     assert!(accepted.nodelay().unwrap());
     use nix::sys::socket::{getsockopt, sockopt};
-    // The kernel doubles what is asked for.
+    // The kernel doubles the requested buffer sizes.
     assert_eq!(getsockopt(&accepted, sockopt::SndBuf).unwrap(), 80_000);
     assert_eq!(getsockopt(&accepted, sockopt::RcvBuf).unwrap(), 100_000);
 }
 
-fn a_dropped_receive_is_cancelled_and_leaves_nothing<B: Backend>() {
+fn a_dropped_receive_is_cancelled_and_consumes_no_later_bytes<B: Backend>() {
     let io = reactor::<B>();
     let (listener, address) = listen(&io);
     let mut client = TcpStream::connect(address).unwrap();
@@ -222,7 +222,7 @@ fn a_dropped_receive_is_cancelled_and_leaves_nothing<B: Backend>() {
     .unwrap();
 }
 
-fn closing_ends_what_is_in_flight<B: Backend>() {
+fn closing_a_socket_or_listener_completes_its_pending_operations<B: Backend>() {
     let driver = driver::<B>();
     let options = ListenOptions { backlog: 8, ..ListenOptions::default() };
     let (listener, address) = driver.listen(LOOPBACK, options).unwrap();
@@ -286,7 +286,7 @@ fn receive(io: &Io, socket: &Socket) -> BytesMut {
     buf
 }
 
-/// Lets the driver find the socket empty and wait for it.
+/// Starts a receive that times out, so that the driver registers the empty socket.
 fn wait_in_vain(io: &Io, socket: &Socket) {
     let receiving = io.timeout(Duration::from_millis(1), socket.recv(BytesMut::with_capacity(64), 64));
     assert!(io.block_on(receiving).unwrap().is_err());
@@ -302,7 +302,7 @@ fn a_connection_moves_to_another_driver_and_back_and_does_not_wake_the_one_it_le
         wait_in_vain(&here, &socket);
         socket = there.adopt(socket.into_id());
         client.write_all(b"moved").unwrap();
-        // This turn uses up a ring of the doorbell.
+        // This turn consumes any pending wake-up from the doorbell.
         here.driver().turn(Park::Until(Monotonic(0)), &mut Vec::new()).unwrap();
         client.write_all(b"!").unwrap();
         assert_undisturbed(&**here.driver(), Duration::from_millis(10));
@@ -315,7 +315,7 @@ fn a_connection_moves_to_another_driver_and_back_and_does_not_wake_the_one_it_le
     }
 }
 
-fn a_descriptor_number_that_comes_back_is_another_socket<B: Backend>() {
+fn a_reused_descriptor_number_is_treated_as_a_new_socket<B: Backend>() {
     let io = reactor::<B>();
     let ((first, _first_client), (second, mut client)) = (connected(&io), connected(&io));
     wait_in_vain(&io, &first);
@@ -331,7 +331,7 @@ fn a_descriptor_number_that_comes_back_is_another_socket<B: Backend>() {
     assert_eq!(receive(&io, &socket), "second");
 }
 
-fn the_end_of_the_stream_is_seen_behind_a_short_read<B: Backend>() {
+fn the_end_of_the_stream_is_detected_after_a_short_read<B: Backend>() {
     let io = reactor::<B>();
     let (socket, mut client) = connected(&io);
     wait_in_vain(&io, &socket);
@@ -340,7 +340,7 @@ fn the_end_of_the_stream_is_seen_behind_a_short_read<B: Backend>() {
     assert_eq!([receive(&io, &socket), receive(&io, &socket)], ["last", ""]);
 }
 
-fn bytes_behind_urgent_data_are_seen_behind_a_short_read<B: Backend>() {
+fn bytes_after_urgent_data_are_received_after_a_short_read<B: Backend>() {
     let io = reactor::<B>();
     let (socket, mut client) = connected(&io);
     client.set_nodelay(true).unwrap();
@@ -364,7 +364,7 @@ fn a_send_to_a_peer_that_has_gone_fails_without_sigpipe<B: Backend>() {
     assert!(status.contains("SigPnd:\t0000000000000000"), "{status}");
 }
 
-fn closing_ends_a_send_that_waits_for_room<B: Backend>() {
+fn closing_a_socket_completes_a_blocked_send<B: Backend>() {
     let io = reactor::<B>();
     let (socket, _client) = connected(&io);
     let (socket, driver) = (socket.into_id(), driver::<B>());

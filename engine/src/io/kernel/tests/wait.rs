@@ -12,14 +12,14 @@ use super::{Backend, LOOPBACK, assert_undisturbed, driver};
 use crate::io::{Driver, ListenOptions, Monotonic, Op, OpId, Park};
 
 on_both_drivers!(
-    the_doorbell_wakes_a_parked_driver_and_is_kept_for_an_awake_one,
-    a_ring_during_a_look_for_work_ends_only_that_look,
+    the_doorbell_wakes_a_parked_driver_and_stays_pending_for_a_running_one,
+    a_wake_up_during_busy_polling_ends_only_that_poll,
     a_turn_waits_until_its_deadline_and_no_longer,
     the_deadline_of_a_wait_that_was_interrupted_affects_no_later_wait,
     a_signal_does_not_break_a_wait,
 );
 
-fn the_doorbell_wakes_a_parked_driver_and_is_kept_for_an_awake_one<B: Backend>() {
+fn the_doorbell_wakes_a_parked_driver_and_stays_pending_for_a_running_one<B: Backend>() {
     let driver = driver::<B>();
     let bell = driver.doorbell();
     let mut none = Vec::new();
@@ -33,15 +33,14 @@ fn the_doorbell_wakes_a_parked_driver_and_is_kept_for_an_awake_one<B: Backend>()
         });
         driver.turn(Park::Forever, &mut none).unwrap();
         ringer.join().unwrap();
-        // A ring that came while it was waking counts for the next park.
+        // A wake-up that arrived while the driver was waking would count for the next park.
         driver.turn(Park::Poll, &mut none).unwrap();
     }
     assert!(none.is_empty());
 }
 
-/// It once did, and every look after it too: a shard that was called by another while it looked
-/// for work took its whole core.
-fn a_ring_during_a_look_for_work_ends_only_that_look<B: Backend>() {
+/// If the wake-up stayed pending, it would end every later poll too, and the shard would spin on its core.
+fn a_wake_up_during_busy_polling_ends_only_that_poll<B: Backend>() {
     let driver = driver::<B>().lingering(Duration::from_millis(1));
     let mut none = Vec::new();
     driver.turn(Park::Poll, &mut none).unwrap();

@@ -25,7 +25,7 @@ on_both_drivers!(
     memory_is_pinned_until_the_peer_has_the_bytes_and_the_next_send_does_not_wait,
     memory_stays_pinned_after_the_socket_is_closed,
     memory_stays_pinned_after_the_send_is_cancelled,
-    memory_stays_pinned_on_the_shard_that_a_connection_has_left,
+    memory_stays_pinned_after_the_connection_moves_to_another_shard,
     a_driver_stops_without_the_acknowledgement_and_never_reuses_the_memory,
     a_reset_releases_the_memory,
     a_connection_falls_back_once_the_kernel_reports_a_copy,
@@ -35,7 +35,7 @@ on_both_drivers!(
 /// More than the peer's receive buffer takes, and less than the send buffer.
 const STALLED_BYTES: usize = 128 << 10;
 
-/// Memory that its next user overwrites as soon as it is free.
+/// Memory that is overwritten as soon as it is freed, as if it were reused.
 struct Recycled(Vec<u8>, Arc<AtomicBool>);
 
 impl AsRef<[u8]> for Recycled {
@@ -66,7 +66,7 @@ fn kernel_has_zero_copy() -> bool {
     probe.is_supported(opcode::SendMsgZc::CODE) && (version[0], version[1]) >= (6, 2)
 }
 
-/// A connection whose peer reads only when it is told to.
+/// A connection whose peer reads only on the test's request.
 struct Rig {
     io: Io,
     peer: TcpStream,
@@ -169,7 +169,7 @@ fn memory_stays_pinned_after_the_send_is_cancelled<B: Backend>() {
     await_release(&rig.io);
 }
 
-fn memory_stays_pinned_on_the_shard_that_a_connection_has_left<B: Backend>() {
+fn memory_stays_pinned_after_the_connection_moves_to_another_shard<B: Backend>() {
     let (mut rig, socket) = Rig::new::<B>();
     rig.stall(&socket);
     let other = reactor::<B>();
