@@ -1,9 +1,8 @@
-//! The fixed header of what a segment holds, where the body is elsewhere: what a segment walk needs without
-//! reading every byte.
+//! The fixed header of a stored batch, which lets a segment be scanned without reading every byte.
 //!
-//! That is a batch of format 2, or a message of format 0 or 1 that an older Kafka wrote (a compressed one stands for
-//! those in it). Such a message names its last offset alone, which then counts as its first one too: so it lies
-//! between its neighbours as a batch does.
+//! A stored batch is a batch of format 2, or a message of format 0 or 1 that an older Kafka wrote; a
+//! compressed message represents all messages inside it. Such a message has only its last offset, which is
+//! also used as its base offset, so that it orders like a batch.
 
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BASE_OFFSET_AT, BATCH_LENGTH_AT, BATCH_LENGTH_MIN, CRC_AT, HEADER_BYTES,
@@ -21,15 +20,17 @@ pub(crate) struct BatchHeader {
     pub base_offset: i64,
     pub last_offset: i64,
     pub total_bytes: usize,
-    /// -1: the format has none.
+    /// The leader epoch; -1 in formats 0 and 1.
     pub leader_epoch: i32,
     pub max_timestamp: i64,
     pub crc: u32,
 }
 
 impl BatchHeader {
+    /// Decodes the header at the start of `bytes`.
+    ///
     /// # Errors
-    /// What is wrong, in words.
+    /// A description of why the header is invalid.
     pub fn decode(bytes: &[u8]) -> Result<BatchHeader, String> {
         let format = bytes.get(MAGIC_AT).map_or(MAGIC, |magic| *magic as i8);
         if let Some(size_min) = usize::try_from(format).ok().and_then(|at| message_set::SIZE_MIN.get(at)) {
@@ -66,7 +67,7 @@ impl BatchHeader {
         })
     }
 
-    /// `bytes` reach to the magic at least.
+    /// Decodes the header of a message in format 0 or 1. `bytes` must include the magic byte.
     fn of_message(bytes: &[u8], format: i8, size_min: i32) -> Result<BatchHeader, String> {
         let size = i32_at(bytes, BATCH_LENGTH_AT);
         if size < size_min {
@@ -91,7 +92,7 @@ impl BatchHeader {
         })
     }
 
-    /// To compute what `crc` should be.
+    /// Starts to compute the checksum that `crc` should match.
     pub fn checksum(&self) -> Checksum {
         match self.format {
             MAGIC => Checksum { skip: ATTRIBUTES_AT, sum: Sum::Crc32c(0) },
@@ -99,7 +100,7 @@ impl BatchHeader {
         }
     }
 
-    /// Whether the checksum of the whole batch is what the header says.
+    /// Whether the checksum of the whole batch matches the header.
     pub fn is_sound(&self, batch: &[u8]) -> bool {
         let mut checksum = self.checksum();
         checksum.add(batch);
@@ -107,9 +108,9 @@ impl BatchHeader {
     }
 }
 
-/// The checksum of a batch that comes in parts, from its first byte on.
+/// An incremental checksum of a batch, which is fed from its first byte on.
 pub(crate) struct Checksum {
-    /// Bytes to come that it does not cover.
+    /// The number of leading bytes that are still to be skipped, because the checksum does not cover them.
     skip: usize,
     sum: Sum,
 }
@@ -156,7 +157,7 @@ mod tests {
     use thalweg_protocol::message_set::{Message, push_message};
 
     #[test]
-    fn it_reads_what_the_view_reads() {
+    fn the_header_fields_match_the_batch_view() {
         let batch =
             BatchBuilder::new().base_offset(7).record(55, None, Some(b"v")).record(66, None, None).build();
         let view = BatchView::parse(&batch).unwrap();
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_named() {
+    fn an_invalid_header_gives_a_descriptive_error() {
         assert!(BatchHeader::decode(&[0; 61]).unwrap_err().contains("invalid batch length 0"));
         assert!(BatchHeader::decode(&[2; 60]).unwrap_err().contains("60 of 61 bytes"));
         assert!(BatchHeader::decode(&[3; 61]).unwrap_err().contains("record format 3"));

@@ -1,7 +1,7 @@
-//! One batch as logs and journals hold it, whatever its record format.
+//! One batch as it is stored in logs and journals, in any record format.
 //!
-//! Invariant: all of its bytes are there, and its offsets can stand in a log. Deliberately absent: the records, and what format 2
-//! alone has, for which there is the [`view`](StoredBatch::view).
+//! Invariant: the batch is complete, and its offsets are valid for a log. The records and the fields that
+//! only format 2 has are available through the [`view`](StoredBatch::view).
 
 mod header;
 
@@ -9,7 +9,7 @@ use thalweg_protocol::batch::{BATCH_LENGTH_AT, BatchView, LOG_OVERHEAD_BYTES, MA
 
 pub(crate) use header::BatchHeader;
 
-/// See the module.
+/// A complete stored batch and its decoded header.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoredBatch<'a> {
     pub header: BatchHeader,
@@ -17,10 +17,10 @@ pub(crate) struct StoredBatch<'a> {
 }
 
 impl<'a> StoredBatch<'a> {
-    /// The batch that `bytes` begin with. None if it is not all there.
+    /// The first batch of `bytes`. None if it is incomplete.
     ///
     /// # Errors
-    /// Why this is no batch, in words.
+    /// A description of why the bytes are not a batch.
     pub fn first(bytes: &'a [u8]) -> Result<Option<StoredBatch<'a>>, String> {
         let length = bytes.get(BATCH_LENGTH_AT..).and_then(|rest| rest.first_chunk());
         let Some(length) = length.map(|length| i32::from_be_bytes(*length)) else { return Ok(None) };
@@ -31,7 +31,7 @@ impl<'a> StoredBatch<'a> {
         Ok(Some(StoredBatch { header, bytes: &bytes[..header.total_bytes] }))
     }
 
-    /// The batches of `bytes`, one behind the other, as far as they are whole.
+    /// Iterates over the batches of `bytes`, up to the first that is incomplete or invalid.
     pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = StoredBatch<'a>> {
         std::iter::from_fn(move || {
             let batch = StoredBatch::first(bytes).ok()??;
@@ -40,12 +40,12 @@ impl<'a> StoredBatch<'a> {
         })
     }
 
-    /// What format 2 says of itself. None for an older one, which knows no producers.
+    /// The batch as a view of format 2. None for an older format, which has no producer fields.
     pub fn view(&self) -> Option<BatchView<'a>> {
         BatchView::parse(self.bytes).ok().filter(|_| self.header.format == MAGIC)
     }
 
-    /// Whether its bytes are those that its checksum was made of.
+    /// Whether the batch's checksum is correct.
     pub fn is_sound(&self) -> bool {
         self.header.is_sound(self.bytes)
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_of_all_formats_follow_each_other() {
+    fn batches_of_all_formats_are_iterated_in_order() {
         let stored = of_each_format();
         let found: Vec<_> = StoredBatch::all(&stored).collect();
         assert_eq!(found.iter().map(|batch| batch.header.format).collect::<Vec<_>>(), [0, 1, 2]);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_no_error_and_nonsense_is_one() {
+    fn an_incomplete_batch_is_no_error_but_an_invalid_one_is() {
         let stored = of_each_format();
         for format in [0, 1, 2] {
             let from: usize = StoredBatch::all(&stored).take(format).map(|batch| batch.bytes.len()).sum();

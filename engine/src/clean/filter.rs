@@ -1,9 +1,9 @@
-//! One batch through the cleaner: which of its records stay, and the batch that is left.
+//! Filters one batch for compaction: decides which records are retained, and builds the remaining batch.
 //!
-//! Kafka's rules (`LogCleaner`, `MemoryRecords.filterTo`, KIP-534). Base offset, last offset, leader epoch,
-//! sequence and producer stay what they are, whatever goes: a reader sees a gap and no other offsets, a
-//! producer's state is what it was. The first cleaning that meets a tombstone and keeps it sets the batch's
-//! delete horizon, in place of the base timestamp; once that has passed, a later cleaning drops it.
+//! The rules are Kafka's (`LogCleaner`, `MemoryRecords.filterTo`, KIP-534). Base offset, last offset, leader
+//! epoch, sequence and producer id are always preserved, so consumers see only offset gaps and the producer
+//! state is unchanged. The first pass that retains a tombstone sets the batch's delete horizon, in place of
+//! the base timestamp. A pass after that time removes it.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use thalweg_protocol::varint;
 use super::offset_map::OffsetMap;
 use crate::log::BatchHeaderBytes;
 
-/// What decides on a record besides its key.
+/// The inputs that decide whether a record is retained.
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub map: &'a OffsetMap,
@@ -24,12 +24,12 @@ pub(super) struct Rules<'a> {
     pub delete_retention_ms: u64,
 }
 
-/// The records of a batch that stay, found in slices so that the shard's other tasks get their turn.
+/// Finds the records of a batch that are retained. It works in steps, so that the caller can yield to other tasks.
 pub(super) struct Sieve<'a> {
     view: BatchView<'a>,
     body: &'a [u8],
     records: Records<'a>,
-    /// Bytes of the body that stay, adjoining ones together.
+    /// The retained byte ranges of the body. Adjacent ranges are merged.
     kept: Vec<Range<usize>>,
     kept_count: i32,
     count: i32,
@@ -37,17 +37,17 @@ pub(super) struct Sieve<'a> {
     max_delta: i64,
 }
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// All of it, as it is.
+    /// The batch is retained unchanged.
     Whole,
     Nothing,
-    /// Some records, in a body that is not packed yet.
+    /// Some records are retained, in a body that is not compressed yet.
     Part(Part),
 }
 
-/// A batch in the making.
+/// A filtered batch whose body is not compressed yet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Part {
     pub header: BatchHeaderBytes,
@@ -55,7 +55,7 @@ pub(super) struct Part {
 }
 
 impl<'a> Sieve<'a> {
-    /// `body`: the batch's records, unpacked.
+    /// `body` is the batch's decompressed records.
     pub fn new(view: BatchView<'a>, body: &'a [u8]) -> Sieve<'a> {
         Sieve {
             view,
@@ -69,7 +69,7 @@ impl<'a> Sieve<'a> {
         }
     }
 
-    /// Looks at the next records, `bytes_max` bytes of them or one. False: there are no more.
+    /// Filters about `bytes_max` bytes of records, and at least one. Returns false when there are no more.
     pub fn step(&mut self, rules: &Rules<'_>, bytes_max: usize) -> Result<bool, RecordError> {
         let from = self.records.position();
         while self.records.position() - from < bytes_max {
@@ -104,7 +104,7 @@ impl<'a> Sieve<'a> {
         }
     }
 
-    /// What is left, after the last step.
+    /// Returns the result, after the last step.
     pub fn finish(self, rules: &Rules<'_>) -> Kept {
         let sets_horizon = self.has_tombstone && horizon(&self.view).is_none();
         if self.kept_count == 0 {
@@ -133,12 +133,12 @@ impl<'a> Sieve<'a> {
         Kept::Part(Part { header, body })
     }
 
-    /// The kept records with their times counted from another base.
+    /// Encodes the retained records with timestamp deltas relative to a new base timestamp.
     fn rebased(&self, base: i64) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.body.len());
         let mut record_bytes = Vec::new();
         for range in &self.kept {
-            // They were decoded before: what is kept is sound.
+            // These records were decoded before, so they are valid.
             let mut rest = &self.body[range.clone()];
             while let Ok((length, prefix)) = varint::read_zigzag(rest) {
                 let end = prefix + length.unsigned_abs() as usize;
@@ -159,13 +159,13 @@ impl<'a> Sieve<'a> {
 }
 
 impl Part {
-    /// The batch with its body as given: packed with the codec that the header names.
+    /// Builds the batch from `body`, which must be compressed with the codec that the header names.
     pub fn seal(self, body: &[u8]) -> Vec<u8> {
         self.header.seal(body)
     }
 }
 
-/// A batch without records in place of one: it keeps a producer's last sequence, and its own offsets.
+/// An empty batch to replace `view`. It preserves the batch's offsets and its producer's last sequence.
 pub(super) fn emptied(view: &BatchView<'_>) -> Vec<u8> {
     let mut header = BatchHeaderBytes::of(view);
     let attributes = view.attributes() & !(ATTRIBUTE_CODEC_MASK | ATTRIBUTE_DELETE_HORIZON);
@@ -175,7 +175,7 @@ pub(super) fn emptied(view: &BatchView<'_>) -> Vec<u8> {
     header.seal(&[])
 }
 
-/// A marker that nothing needs any more, with the time at which it may go.
+/// Sets the delete horizon of a transaction marker that is no longer needed.
 pub(super) fn with_horizon(view: BatchView<'_>, at_ms: i64) -> Vec<u8> {
     let mut sieve = Sieve::new(view, view.body());
     sieve.kept.push(0..view.body().len());
@@ -186,12 +186,12 @@ pub(super) fn with_horizon(view: BatchView<'_>, at_ms: i64) -> Vec<u8> {
     header.seal(&body)
 }
 
-/// The codec of a batch that may be cleaned. An error says why not.
+/// The batch's codec. An unknown codec makes the batch uncleanable.
 pub(super) fn cleanable_codec(view: &BatchView<'_>) -> Result<Codec, String> {
     view.codec().ok_or_else(|| "a batch has an unknown compression codec".into())
 }
 
-/// When the batch's tombstones may go, or the marker that it is.
+/// The delete horizon: the time from which the batch's tombstones, or its transaction marker, may be removed.
 pub(super) fn horizon(view: &BatchView<'_>) -> Option<i64> {
     view.has_delete_horizon().then(|| view.base_timestamp())
 }
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn older_records_and_those_without_a_key_go_and_the_rest_keeps_its_place() {
+    fn superseded_and_keyless_records_are_removed_and_offsets_are_preserved() {
         let batch = batch();
         let left = sealed(sift(&batch, &map(&[(b"a", 500), (b"b", 101), (b"c", 102)]), NOW));
         let view = BatchView::parse(&left).unwrap();
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_gets_its_horizon_once_and_goes_when_it_has_passed() {
+    fn a_tombstone_gets_one_delete_horizon_and_is_removed_after_it() {
         let map = map(&[(b"a", 500), (b"b", 101), (b"c", 102)]);
         let first = sealed(sift(&batch(), &map, NOW));
         let view = BatchView::parse(&first).unwrap();
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_the_map_has_not_seen_stay() {
+    fn records_beyond_the_offset_map_are_retained() {
         let one = BatchBuilder::new().base_offset(100).record(5, None, Some(b"v")).build();
         assert_eq!(sift(&one, &map(&[(b"x", 99)]), NOW), Kept::Whole);
         assert_eq!(sift(&one, &map(&[(b"x", 100)]), NOW), Kept::Nothing);

@@ -1,16 +1,15 @@
-//! Compaction: of every key of a compacted log only the last record stays (`cleanup.policy=compact`).
+//! Log compaction, which retains only the last record of each key (`cleanup.policy=compact`).
 //!
 //! ```text
 //! Range::of (what may be cleaned, is it time?) -> OffsetMap of its keys (offset_map, survey)
 //!   -> segment by segment: SegmentReader -> Sieve (filter) -> CleanedWriter -> Log::replace_segments
 //! ```
 //!
-//! Kafka's rules, its files and names; docs/decisions.md says why. One log of a
-//! shard at a time, in slices between which the shard's other tasks run, and slower while the
-//! shard takes batches (`pace`).
+//! It follows Kafka's rules and file names; docs/decisions.md says why. A shard compacts one log at a time,
+//! yields to its other tasks between slices of work, and slows down while it receives appends (`pace`).
 //!
-//! Invariants: the active segment, and what no durable checkpoint has yet, is never touched; offsets never
-//! change; memory is bounded by the map, a window and a batch.
+//! Invariants: the active segment, and data that no durable checkpoint covers, is never touched; offsets
+//! never change; memory is bounded by the offset map, a read window and a batch.
 
 mod filter;
 mod offset_map;
@@ -27,17 +26,17 @@ pub(crate) use pace::Pace;
 pub(crate) use pass::{CleanError, clean};
 pub(crate) use range::Range;
 
-/// How a shard's logs are cleaned (`log.cleaner.*`).
+/// The log cleaner's settings (`log.cleaner.*`).
 #[derive(Clone, Debug, PartialEq)]
 pub struct CleanerOptions {
     /// `log.cleaner.enable`
     pub enabled: bool,
-    /// Memory for the keys of one pass, bytes, of all shards together (`log.cleaner.dedupe.buffer.size`).
+    /// The memory for the offset maps of all shards together, in bytes (`log.cleaner.dedupe.buffer.size`).
     pub dedupe_buffer_bytes: u64,
-    /// How full that may become, 0 to 1 (`log.cleaner.io.buffer.load.factor`).
+    /// The maximum load factor of an offset map, 0 to 1 (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
-    /// Bytes read and written per second by a shard; None for no bound but the pacing
-    /// (`log.cleaner.io.max.bytes.per.second`).
+    /// The limit on the bytes that a shard reads and writes per second
+    /// (`log.cleaner.io.max.bytes.per.second`). With None, the cleaner slows down only for appends.
     pub io_bytes_per_second: Option<f64>,
     /// How long to wait when there was nothing to clean (`log.cleaner.backoff.ms`).
     pub backoff: Duration,

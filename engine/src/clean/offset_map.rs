@@ -1,8 +1,8 @@
-//! Which offset is the last of every key, in bounded memory.
+//! The offset map: the last offset of each key, in bounded memory.
 //!
-//! Keys are known by a keyed 128-bit hash alone, so an entry has a fixed size. Two keys with one hash would
-//! cost a record; the hash's secret is drawn for every pass, so nobody can look for such a pair. A map that
-//! is full says so, and the pass ends at the record before; the next one goes on from there.
+//! It stores only a keyed 128-bit hash of each key, so an entry has a fixed size. A hash collision would lose
+//! a record, so each pass uses a new random secret, which keeps clients from constructing one. When the map
+//! is full, the pass ends before the record that did not fit, and the next pass continues there.
 
 use std::hash::Hasher as _;
 
@@ -14,14 +14,14 @@ type Slot = [u64; 3];
 /// Bytes of one entry.
 pub const ENTRY_BYTES: u64 = size_of::<Slot>() as u64;
 
-/// See the module.
+/// A hash table from record keys to their last offsets, for one compaction pass.
 pub struct OffsetMap {
     secret: (u64, u64),
     slots: Vec<Slot>,
     mask: usize,
     len: usize,
     len_max: usize,
-    /// Records up to this offset were seen; -1 before the first.
+    /// The highest offset that the map covers; -1 before the first record.
     latest: i64,
 }
 
@@ -37,7 +37,7 @@ impl OffsetMap {
         OffsetMap { secret, slots: vec![[0; 3]; slots], mask: slots - 1, len: 0, len_max, latest: -1 }
     }
 
-    /// Takes note of a record. False: the map is full, and the record was not taken.
+    /// Sets the last offset of a key. Returns false, and changes nothing, if the key is new and the map is full.
     pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
         let hash = self.hash(key);
         let at = self.place(hash);
@@ -51,7 +51,7 @@ impl OffsetMap {
         true
     }
 
-    /// Records up to `offset` were seen, whether with a key or not.
+    /// Records that the map covers all records up to `offset`, with or without keys.
     pub fn note(&mut self, offset: i64) {
         self.latest = self.latest.max(offset);
     }
@@ -62,18 +62,18 @@ impl OffsetMap {
         offset.checked_sub(1).and_then(|offset| i64::try_from(offset).ok())
     }
 
-    /// The last offset that was seen.
+    /// The highest offset that the map covers.
     pub fn latest(&self) -> i64 {
         self.latest
     }
 
-    /// Bytes of memory.
+    /// The size of the table in bytes.
     #[cfg(test)]
     pub fn memory_bytes(&self) -> u64 {
         self.slots.len() as u64 * ENTRY_BYTES
     }
 
-    /// The slot with the hash, or the free one where it would be. There always is one: the map is never full.
+    /// The slot with the hash, or the free slot where it belongs. The load factor guarantees that a free slot exists.
     fn place(&self, hash: (u64, u64)) -> usize {
         let mut at = hash.0 as usize & self.mask;
         loop {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_offset_of_a_key_stays() {
+    fn the_map_keeps_the_last_offset_of_each_key() {
         let mut map = OffsetMap::new(1_000, 1 << 20, 0.9, (1, 2));
         for offset in 0..3_000_i64 {
             assert!(map.put(&(offset % 1_000).to_le_bytes(), offset));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_known_keys_only() {
+    fn a_full_map_accepts_only_existing_keys() {
         let mut map = OffsetMap::new(1_000_000, 64 * ENTRY_BYTES, 0.5, (1, 2));
         assert_eq!(map.memory_bytes(), 64 * ENTRY_BYTES);
         let taken = (0..100_u64).take_while(|key| map.put(&key.to_le_bytes(), *key as i64)).count();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_log_takes_a_small_map() {
+    fn a_small_log_allocates_a_small_map() {
         assert!(OffsetMap::new(10, 128 << 20, 0.9, (1, 2)).memory_bytes() <= 16 * ENTRY_BYTES);
     }
 }

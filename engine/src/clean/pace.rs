@@ -1,5 +1,5 @@
-//! How fast a shard cleans, or copies a log that is moved: in slices, with a pause after each that is longer
-//! while the shard takes batches.
+//! Throttles compaction and moves between log directories. They work in slices, with a pause after each that
+//! is longer while the shard receives appends.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,18 +10,18 @@ use crate::reactor::Io;
 use crate::reactor::sync::Latch;
 use crate::volume::Volume;
 
-/// See the module.
+/// The throttle of one background job.
 pub(crate) struct Pace {
     io: Io,
-    /// The directories that share the work's disks.
+    /// The volumes on the job's disks, whose appends slow it down.
     volumes: Vec<Rc<Volume>>,
     bytes_per_second: Option<f64>,
     slice_began: Monotonic,
-    /// Bytes that had been appended at the end of the last slice.
+    /// The total of appended bytes at the end of the last slice.
     appended: u64,
-    /// Bytes moved ahead of what the bound allows, as time.
+    /// The delay that is still needed to stay within the rate limit.
     debt: Duration,
-    /// Once it is set there are no more pauses: who works looks at it after each slice, and ends.
+    /// The cancellation signal, which also ends all pauses. The job checks it after each slice.
     over: Latch,
 }
 
@@ -38,7 +38,7 @@ impl Pace {
         }
     }
 
-    /// A slice of work on `bytes` bytes is done.
+    /// Pauses or yields after a slice of work on `bytes` bytes.
     pub async fn slice(&mut self, bytes: usize) {
         let io = self.io.clone();
         let worked = io.now().since(self.slice_began);

@@ -1,5 +1,5 @@
-//! One pass over a log: learn the last offset of its dirty keys, then rewrite its
-//! segments without what is older.
+//! One compaction pass over a log: builds the offset map of the dirty records, then rewrites the segments
+//! without the superseded ones.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -21,36 +21,36 @@ use crate::error::{Corruption, IoFailure, ReadError};
 use crate::log::{Log, Replacement, SegmentInfo, first_batch, is_old, pack, packed_batch, unpack};
 use crate::reactor::sync::Latch;
 
-/// Why a pass did not come to its end.
+/// Why a pass did not complete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CleanError {
     #[error(transparent)]
     Io(#[from] IoFailure),
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The log is left alone until a restart: what is in it cannot be judged.
+    /// The log has a corrupt segment, and is not compacted again until a restart.
     #[error("{0}. The log is not compacted until the segment is repaired and the broker is restarted")]
     Uncleanable(Corruption),
     #[error("the compacted segment at offset {base_offset} would exceed the maximum segment size")]
     TooLarge { base_offset: i64 },
     #[error("rewriting the segments needs up to {bytes} bytes of additional disk space. Free some space")]
     NoRoom { bytes: u64 },
-    /// The log was removed or is not compacted any more, segments went, or the server stops.
+    /// The log was removed or its cleanup policy changed, segments were deleted, or the broker is shutting down.
     #[error("compaction was interrupted")]
     Interrupted,
 }
 
-/// What a pass did.
+/// The total size of the segments that a pass replaced, before and after.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cleaned {
     pub bytes_before: u64,
     pub bytes_after: u64,
 }
 
-/// Cleans `range`, as much of it as the map has room for, until it is `over`.
+/// Compacts as much of `range` as fits the offset map. Setting `over` cancels the pass.
 ///
 /// # Errors
-/// See [`CleanError`]; every segment is the old one or the new one.
+/// See [`CleanError`]. Each group of segments is either replaced completely or unchanged.
 pub(crate) async fn clean(
     log: &Rc<Log>,
     range: &Range,
@@ -66,7 +66,7 @@ pub(crate) async fn clean(
     let transactions = CleanedTransactions::new(&log.aborted());
     let mut pass = Pass { log, pace, over, cleaned: Cleaned::default(), transactions };
     pass.survey(range, &mut map).await?;
-    // Not what a batch says of itself: deltas of records are the client's.
+    // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
     let end = (map.latest() + 1).min(range.end);
     let rules = Rules {
         map: &map,
@@ -94,7 +94,7 @@ impl Pass<'_> {
         self.check()
     }
 
-    /// Whether to go on: the log may have been removed, or been told not to be compacted any more.
+    /// Fails if the pass was cancelled, or the log was removed, is being moved or is no longer a compacted one.
     fn check(&self) -> Result<(), CleanError> {
         let goes_on = !self.over.is_set()
             && !self.log.is_removed()
@@ -124,7 +124,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// False: the map is full.
+    /// Puts a batch's keys into the map. Returns false if the map is full.
     async fn survey_batch(
         &mut self,
         reader: &SegmentReader,
@@ -156,7 +156,7 @@ impl Pass<'_> {
         Ok(true)
     }
 
-    /// What is stored as a batch of format 2, which it is but where an older Kafka wrote it.
+    /// The stored batch in format 2, up-converted if an older Kafka wrote it.
     async fn current<'s>(
         &self,
         reader: &SegmentReader,
@@ -166,7 +166,7 @@ impl Pass<'_> {
         Ok(batch.0)
     }
 
-    /// The records of a compressed batch; None when they are not.
+    /// The decompressed records of a batch. None if it is not compressed.
     async fn unpacked(
         &mut self,
         reader: &SegmentReader,
@@ -181,7 +181,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Rewrites some segments as one. What nothing is dropped from stays as it is.
+    /// Rewrites a group of segments as one. A single segment from which nothing is removed stays as it is.
     async fn clean_group(&mut self, group: &[SegmentInfo], rules: &Rules<'_>) -> Result<(), CleanError> {
         let Some(first) = group.first() else { return Ok(()) };
         let before: u64 = group.iter().map(|segment| segment.bytes).sum();
@@ -206,7 +206,8 @@ impl Pass<'_> {
         outcome
     }
 
-    /// Whether there is room for `bytes`. What this pass has replaced gives its own back over some seconds, which are waited for.
+    /// Whether the disk has `bytes` of free space. It waits a few seconds for the space of segments that this
+    /// pass has replaced.
     async fn finds_room(&self, bytes: u64) -> Result<bool, CleanError> {
         let io = self.log.io();
         let has_room = || self.log.room().has_beside_reserve(bytes);
@@ -247,7 +248,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Says whether anything was dropped or changed.
+    /// Writes the group's retained batches to `writer`. Returns whether anything was removed or changed.
     async fn rewrite(
         &mut self,
         group: &[SegmentInfo],
@@ -273,8 +274,8 @@ impl Pass<'_> {
         Ok(changed)
     }
 
-    /// What is left of a batch; None for nothing. `batch`: as it is stored, `view`: in format 2, in which it goes on
-    /// if anything of it is dropped.
+    /// Filters a batch, and returns None if nothing is retained. `batch` is the stored form and `view` the
+    /// same in format 2, in which it is rewritten if any record is removed.
     async fn sift(
         &mut self,
         reader: &SegmentReader,
@@ -313,13 +314,14 @@ impl Pass<'_> {
         if let Some(codec) = codec_of_old(batch) {
             left = packed_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
         }
-        // Packed worse than its producer did it, it could outgrow what a log takes: then it stays as it was.
+        // Recompression may be worse than the producer's. Keep the original if the result would exceed the
+        // maximum batch size.
         Ok(Some(if left.len() > BATCH_BYTES_MAX.max(batch.len()) { batch.clone() } else { left.into() }))
     }
 }
 
 impl Pass<'_> {
-    /// What is left of a control batch.
+    /// Filters a control batch, and returns None if it is removed.
     fn sift_marker(
         &mut self,
         batch: &Bytes,
@@ -345,7 +347,7 @@ impl Pass<'_> {
     }
 }
 
-/// How a message of an old format is compressed, if it is one and is: in format 2 it comes unpacked.
+/// The codec of a compressed message in format 0 or 1, whose up-converted batch is uncompressed.
 fn codec_of_old(stored: &[u8]) -> Option<Codec> {
     let message = Messages::new(stored).next().filter(|_| is_old(stored))?.ok()?;
     message.codec.filter(|codec| *codec != Codec::None)

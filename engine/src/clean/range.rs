@@ -1,28 +1,28 @@
-//! What of a log may be cleaned, whether it is time, and which segments go together
-//! (Kafka's `LogCleanerManager`).
+//! Determines the cleanable range of a log, whether compaction is due, and which segments are merged (Kafka's
+//! `LogCleanerManager`).
 
 use std::rc::Rc;
 
 use crate::error::ReadError;
 use crate::log::{Log, SegmentInfo};
 
-/// The part of a compacted log that was not cleaned yet and may be.
+/// The dirty part of a log that may be compacted now.
 #[derive(Clone, Debug)]
 pub(crate) struct Range {
-    /// All segments up to its end, also the clean ones in front, in order.
+    /// All segments up to `end` in order, including the clean ones at the front.
     pub segments: Vec<SegmentInfo>,
-    /// Offset of the first record that was never looked at.
+    /// The first dirty offset, which no pass has covered yet.
     pub first_dirty: i64,
-    /// Offset of the first record that may not be looked at yet.
+    /// The first uncleanable offset.
     pub end: i64,
-    /// Share of the bytes up to the end that are dirty, 0 to 1.
+    /// The fraction of the bytes up to `end` that are dirty, 0 to 1.
     pub dirty_ratio: f64,
-    /// It is worth a pass, or overdue.
+    /// Whether `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     pub is_due: bool,
 }
 
 impl Range {
-    /// None: nothing in this log may be cleaned now.
+    /// The log's cleanable range. None if nothing may be compacted now.
     pub async fn of(log: &Rc<Log>) -> Result<Option<Range>, ReadError> {
         let options = log.options();
         if !options.compact
@@ -37,7 +37,7 @@ impl Range {
         let log_start = log.log_start();
         let first_dirty = if cleaned < log_start { log_start } else { cleaned };
         let end = first_young(log, &segments, first_dirty, now_ms).await?;
-        // What becomes of a transaction's records is not known before its end.
+        // Stop at the last stable offset, because the outcome of open transactions is unknown.
         let stable = log.last_stable();
         segments.retain(|segment| segment.base_offset < end && segment.next_offset <= stable);
         let Some(last) = segments.last() else { return Ok(None) };
@@ -57,8 +57,8 @@ impl Range {
         Ok(Some(Range { segments, first_dirty, end, dirty_ratio, is_due }))
     }
 
-    /// The segments below `end` in runs that become one segment each: within `segment.bytes`, the bounds of
-    /// an index, and the offsets that a segment can have.
+    /// Groups the segments below `end` into runs that become one segment each, within `segment.bytes`, the
+    /// index size limit and a segment's offset range.
     pub fn groups(&self, log: &Log, end: i64) -> Vec<Vec<SegmentInfo>> {
         let options = log.options();
         let entry_bytes = u64::from(options.index_interval_bytes.max(1)) / 12;

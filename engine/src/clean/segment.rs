@@ -1,4 +1,4 @@
-//! Segments as the cleaner reads and writes them: batch by batch, past the caches that readers share.
+//! The cleaner's segment reader and writer. They work batch by batch, and bypass the caches that consumers share.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::log::{CleanedSegment, FileKind, Log, SegmentInfo, check_memory};
 use crate::reactor::File;
 
-/// Walks a closed segment's batches, every byte against its CRC, and what the CRC leaves out against the log.
+/// Reads a closed segment's batches. It checks their CRCs, and checks the fields that no CRC covers against the log.
 pub(super) struct SegmentReader {
     log: Rc<Log>,
     file: File,
@@ -71,8 +71,8 @@ impl SegmentReader {
         Ok(Some(batch))
     }
 
-    /// Base offset and leader epoch are outside the CRC: one flipped bit in them, and the newest record of a
-    /// key would pass for an old one.
+    /// Checks the base offset and leader epoch, which no CRC covers. One flipped bit in them could make a
+    /// key's newest record look like an old one.
     fn check_place(&self, header: &BatchHeader) -> Result<(), CleanError> {
         let BatchHeader { base_offset, last_offset, leader_epoch, .. } = *header;
         let places = self.end..self.segment.next_offset;
@@ -140,7 +140,7 @@ pub(super) struct CleanedWriter {
     room: Rc<DiskRoom>,
     path: PathBuf,
     base_offset: i64,
-    /// Bytes taken, and those of them that are written.
+    /// The number of bytes accepted so far, and the number written to the file.
     bytes: u64,
     written: u64,
     pending: Vec<u8>,
@@ -149,7 +149,7 @@ pub(super) struct CleanedWriter {
 }
 
 impl CleanedWriter {
-    /// None when the log is gone.
+    /// Creates the `.cleaned` file. None if the log was removed.
     pub async fn create(log: &Rc<Log>, base_offset: i64) -> Result<Option<CleanedWriter>, CleanError> {
         let Some(file) = log.create_cleaned(base_offset).await? else { return Ok(None) };
         let options = log.options();
@@ -170,7 +170,7 @@ impl CleanedWriter {
         }))
     }
 
-    /// Takes a batch, as it is to lie in the log.
+    /// Appends a batch in its final form.
     pub async fn push(&mut self, batch: &[u8]) -> Result<(), CleanError> {
         let Ok(header) = BatchHeader::decode(batch) else { panic!("a batch that was just read or made") };
         let position = u32::try_from(self.bytes).ok().filter(|at| i32::try_from(*at).is_ok());
@@ -179,7 +179,7 @@ impl CleanedWriter {
         };
         let (last_offset, max_timestamp) = (header.last_offset, header.max_timestamp);
         let span = BatchSpan { last_offset, max_timestamp, position };
-        // Full: later batches are found by scanning from the last entry.
+        // If the index is full, later batches are found by scanning from the last entry.
         let _ = self.indexer.append(span, &mut self.index);
         self.pending.extend_from_slice(batch);
         self.bytes += batch.len() as u64;
@@ -193,7 +193,7 @@ impl CleanedWriter {
         if take == 0 {
             return Ok(());
         }
-        // Producers and other shards may have taken the room that there was at the beginning.
+        // Producers and other shards may have used up the free space since the initial check.
         let _claim = self.room.claim_spare(take as u64).ok_or(CleanError::NoRoom { bytes: self.bytes })?;
         let mut pages = AlignedBuf::recycled(take.next_multiple_of(PAGE_BYTES));
         pages[..take].copy_from_slice(&self.pending[..take]);
@@ -206,7 +206,7 @@ impl CleanedWriter {
         Ok(())
     }
 
-    /// The segment at its true size, synced.
+    /// Writes the remaining data, trims the file to its data length and syncs it.
     pub async fn finish(mut self) -> Result<CleanedSegment, CleanError> {
         self.write(true).await?;
         let path = &self.path;

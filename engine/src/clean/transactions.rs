@@ -1,7 +1,8 @@
-//! Transactions as a compaction pass meets them (Kafka's `CleanedTransactionMetadata`).
+//! Tracks transactions during a compaction pass (Kafka's `CleanedTransactionMetadata`).
 //!
-//! Records of aborted ones go at once. A marker stays for as long as the pass before has left any batch of its transaction,
-//! and then for `delete.retention.ms` more, so that no reader is left in the middle.
+//! Aborted records are removed at once. A marker is retained as long as the previous pass has left any batch
+//! of its transaction, and then for `delete.retention.ms`, so that a consumer that has read a record also
+//! reads its marker.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,13 +10,13 @@ use thalweg_protocol::batch::BatchView;
 
 use crate::format::transaction_index::AbortedTransaction;
 
-/// See the module. Batches come in the order of the log.
+/// The transaction state of one pass. Batches must be passed in offset order.
 pub(super) struct CleanedTransactions {
-    /// First and last offsets by producer, in order: a producer has one transaction at a time.
+    /// The first and last offsets of each producer's aborted transactions, in order. They never overlap.
     aborted: HashMap<i64, Vec<(i64, i64)>>,
-    /// Producers of which there were batches since their last marker.
+    /// The producers that have had transactional batches since their last marker.
     met: HashSet<i64>,
-    /// Where the markers were of aborted ones that are gone wholly, in order.
+    /// The marker offsets of the aborted transactions that this pass removes completely, in order.
     pub gone: Vec<i64>,
 }
 
@@ -38,19 +39,19 @@ impl CleanedTransactions {
         ranges.get(next).is_some_and(|(first, _)| *first <= offset)
     }
 
-    /// A batch of records is there, whatever will be left of it.
+    /// Records that the pass has read a data batch, whether or not it is retained.
     pub fn meet(&mut self, view: &BatchView<'_>) {
         if view.is_transactional() {
             self.met.insert(view.producer_id());
         }
     }
 
-    /// Whether a marker ends a transaction of which there were batches.
+    /// Whether the pass has read any batch of the transaction that this marker ends.
     pub fn is_needed(&mut self, marker: &BatchView<'_>) -> bool {
         self.met.remove(&marker.producer_id())
     }
 
-    /// A marker is left out.
+    /// Records that a marker is removed.
     pub fn drop_marker(&mut self, marker: &BatchView<'_>) {
         if self.is_aborted(marker) {
             self.gone.push(marker.base_offset());

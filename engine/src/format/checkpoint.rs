@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 const VERSION: i32 = 0;
 
-/// One line of a checkpoint file, to be taken apart field by field.
+/// One line of a checkpoint file, which is parsed field by field.
 pub(super) struct EntryLine<'a> {
     format: &'static str,
     number: usize,
@@ -20,12 +20,12 @@ pub(super) struct EntryLine<'a> {
 }
 
 impl<'a> EntryLine<'a> {
-    /// The next field, which is `name`.
+    /// Returns the next field. `name` describes it in an error.
     pub(super) fn text(&mut self, name: &'static str) -> Result<&'a str, Malformed> {
         self.fields.next().ok_or_else(|| self.expected(name))
     }
 
-    /// The next field, a number that is at least 0.
+    /// Returns the next field as a non-negative number.
     pub(super) fn count<T: FromStr + PartialOrd + Default>(
         &mut self,
         name: &'static str,
@@ -34,7 +34,7 @@ impl<'a> EntryLine<'a> {
         number.ok_or_else(|| self.expected(name))
     }
 
-    /// An error of this line.
+    /// Builds an error for this line.
     pub(super) fn expected(&self, what: impl fmt::Display) -> Malformed {
         Malformed::line(self.format, self.number, what.to_string(), excerpt(self.text))
     }
@@ -47,7 +47,7 @@ impl<'a> EntryLine<'a> {
     }
 }
 
-/// Decodes the frame and, with `entry`, each entry line.
+/// Decodes the version and count lines, and each entry line with `entry`.
 pub(super) fn decode<T>(
     format: &'static str,
     bytes: &[u8],
@@ -78,7 +78,7 @@ pub(super) fn decode<T>(
     Ok(entries)
 }
 
-/// The frame around the lines of `entries`.
+/// Encodes the version and count lines, and one line for each of `entries`.
 pub(super) fn encode<T: fmt::Display>(entries: impl ExactSizeIterator<Item = T>) -> Vec<u8> {
     let mut out = format!("{VERSION}\n{}\n", entries.len());
     for entry in entries {
@@ -88,7 +88,7 @@ pub(super) fn encode<T: fmt::Display>(entries: impl ExactSizeIterator<Item = T>)
     out.into_bytes()
 }
 
-/// The start of a line, for an error.
+/// The beginning of a line, for an error message.
 pub(super) fn excerpt(line: &str) -> String {
     const CHARS_MAX: usize = 80;
     match line.char_indices().nth(CHARS_MAX) {

@@ -1,7 +1,8 @@
 //! `.kafka_cleanshutdown`, the marker of a clean shutdown.
 //!
-//! It is empty up to Kafka 3.6. Later it is a JSON object with the broker epoch, by which a KRaft controller tells a restart from a
-//! crash (KIP-966). Kafka ignores unknown fields, so Thalweg adds one by which it recognizes its own marker.
+//! It is empty up to Kafka 3.6. Later it is a JSON object with the broker epoch, by which a KRaft controller
+//! distinguishes a restart from a crash (KIP-966). Kafka ignores unknown fields, so Thalweg adds one to
+//! recognize its own marker.
 
 /// Name of the file in a log directory.
 pub const FILE_NAME: &str = ".kafka_cleanshutdown";
@@ -11,20 +12,20 @@ pub const NO_BROKER_EPOCH: i64 = -1;
 
 const WRITER: &str = "\"thalweg\"";
 
-/// A marker with content.
+/// The content of a non-empty marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanShutdown {
     pub broker_epoch: i64,
-    /// Otherwise Thalweg wrote it.
+    /// Whether Kafka wrote the marker, and not Thalweg.
     pub is_kafkas: bool,
 }
 
-/// Thalweg's marker.
+/// Encodes Thalweg's marker.
 pub fn encode(broker_epoch: i64) -> Vec<u8> {
     format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch},\"writer\":{WRITER}}}").into_bytes()
 }
 
-/// None if the marker is empty or malformed. As in Kafka, that is no error: the broker epoch is unknown.
+/// Decodes a marker. None if it is empty or malformed; as in Kafka, that only means that the broker epoch is unknown.
 pub fn decode(bytes: &[u8]) -> Option<CleanShutdown> {
     let fields = str::from_utf8(bytes).ok()?.trim().strip_prefix('{')?.strip_suffix('}')?;
     let value = |name: &str| {
@@ -61,7 +62,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_survived(text in "\\{(\"brokerEpoch\"|[:,\"0-9 -]|\\PC){0,12}\\}") {
+        fn arbitrary_text_does_not_panic(text in "\\{(\"brokerEpoch\"|[:,\"0-9 -]|\\PC){0,12}\\}") {
             let _ = decode(text.as_bytes());
         }
     }

@@ -14,14 +14,14 @@ pub struct EpochStart {
     pub start_offset: i64,
 }
 
-/// The file for `epochs`, which ascend.
+/// Encodes the file. `epochs` must be in ascending order.
 pub fn encode(epochs: &[EpochStart]) -> Vec<u8> {
     checkpoint::encode(
         epochs.iter().map(|EpochStart { epoch, start_offset }| format!("{epoch} {start_offset}")),
     )
 }
 
-/// The epochs in order. Epochs must ascend strictly, offsets must not descend.
+/// Decodes the file. Epochs must increase strictly, and offsets must not decrease.
 pub fn decode(bytes: &[u8]) -> Result<Vec<EpochStart>, Malformed> {
     let mut last: Option<EpochStart> = None;
     checkpoint::decode(FORMAT, bytes, |line| {
@@ -55,14 +55,14 @@ mod tests {
     }
 
     #[test]
-    fn files_without_entries() {
+    fn files_without_entries_decode_to_an_empty_list() {
         for bytes in [b"".as_slice(), b"0", b"0\n", b"0\n0\n", b"0\r\n0\r\n"] {
             assert_eq!(decode(bytes), Ok(vec![]));
         }
     }
 
     #[test]
-    fn errors_name_line_and_expectation() {
+    fn errors_give_the_line_and_the_expected_value() {
         let error = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
         let prefix = "malformed leader epoch checkpoint at line";
         assert_eq!(error(b"1\n0\n"), format!("{prefix} 1: expected version 0, found \"1\""));
@@ -95,7 +95,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

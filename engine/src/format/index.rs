@@ -2,14 +2,14 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 0..4 | offset less the segment's base offset, i32 big-endian |
+//! | 0..4 | offset minus the segment's base offset, i32 big-endian |
 //! | 4..8 | position of the batch in the `.log`, i32 big-endian |
 //!
 //! The offset of an entry is the **last** offset of the batch at its position. Kafka indexes a batch when
 //! more than `index.interval.bytes` of log lie between it and the last indexed batch, so never the batch at
-//! position 0. While a segment is active Kafka keeps the file preallocated (`segment.index.bytes`, rounded
-//! down to whole entries) and zero-filled behind the entries; a roll or a clean close trims it. Since no
-//! entry has position 0, an all-zero entry is the end.
+//! position 0. While a segment is active, Kafka keeps the file preallocated (`segment.index.bytes`, rounded
+//! down to whole entries) and zero-filled after the entries; a roll or a clean close trims it. Since no entry
+//! has position 0, an all-zero entry marks the end.
 //!
 //! Entries are hints: a reader verifies the batch header at the position that it gets.
 
@@ -37,17 +37,17 @@ pub struct OffsetIndexView<'a> {
 }
 
 impl<'a> OffsetIndexView<'a> {
-    /// Takes the bytes as they are: finds the end of the entries by bisection, in O(log n), and verifies
-    /// nothing. On bytes that are no index, lookups give wrong hints and nothing worse.
+    /// Wraps the bytes without validating them, and finds the end of the entries by binary search. With
+    /// invalid bytes, lookups only return wrong hints.
     pub fn new(base_offset: i64, bytes: &'a [u8]) -> Self {
         let slots = bytes.len() / ENTRY_BYTES;
         let entries = partition_point(slots, |n| be_i32(bytes, n * ENTRY_BYTES + 4) != Some(0));
         Self { base_offset, bytes, entries }
     }
 
-    /// Like [`new`](Self::new), but reads every entry: offsets and positions must ascend strictly, the tail
-    /// must be zeros and the length whole entries. That is more than Kafka's own sanity check (whole entries,
-    /// last offset not below base).
+    /// Like [`new`](Self::new), but validates every entry: offsets and positions must increase strictly, only
+    /// zeros may follow, and the length must be a multiple of the entry size. Kafka's own sanity check is
+    /// weaker (whole entries, last offset not below the base offset).
     pub fn check(base_offset: i64, bytes: &'a [u8]) -> Result<Self, Malformed> {
         if !bytes.len().is_multiple_of(ENTRY_BYTES) {
             let expected = format!("a multiple of {ENTRY_BYTES} bytes");
@@ -81,7 +81,7 @@ impl<'a> OffsetIndexView<'a> {
         self.base_offset
     }
 
-    /// Number of entries, the zero-filled tail not counted.
+    /// The number of entries, excluding preallocated zeros.
     pub fn len(&self) -> usize {
         self.entries
     }
@@ -90,7 +90,7 @@ impl<'a> OffsetIndexView<'a> {
         self.entries == 0
     }
 
-    /// The bytes of the entries alone: what the file holds once trimmed.
+    /// The bytes of the entries, which is the file's content once it is trimmed.
     pub fn trimmed(&self) -> &'a [u8] {
         self.bytes.get(..self.entries * ENTRY_BYTES).unwrap_or_default()
     }
@@ -124,15 +124,15 @@ impl<'a> OffsetIndexView<'a> {
             .unwrap_or(OffsetPosition { offset: self.base_offset, position: 0 })
     }
 
-    /// The smallest entry at or beyond byte `position`: its offset bounds from above what lies before that
-    /// byte. `None` behind the last entry.
+    /// The first entry at or beyond byte `position`, whose offset is an upper bound for the records before
+    /// that byte. `None` after the last entry.
     pub fn upper_bound(&self, position: u32) -> Option<OffsetPosition> {
         let n =
             partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.position < position));
         self.entry(n)
     }
 
-    /// How many entries stay when the log is truncated to end before `offset`: those below it.
+    /// The number of entries below `offset`, which remain if the log is truncated there.
     pub fn entries_below(&self, offset: i64) -> usize {
         partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.offset < offset))
     }
@@ -142,8 +142,8 @@ impl<'a> OffsetIndexView<'a> {
     }
 }
 
-/// Encodes entries in order. It keeps the last entry and a count, no entries: the caller owns the buffer that
-/// they are appended to and may hand it to the disk at any time.
+/// Encodes entries in order. It keeps only the last entry and a count: the caller owns the output buffer and
+/// may write it to disk at any time.
 #[derive(Debug, Clone)]
 pub struct OffsetIndexAppender {
     base_offset: i64,
@@ -153,12 +153,12 @@ pub struct OffsetIndexAppender {
 }
 
 impl OffsetIndexAppender {
-    /// `index_bytes_max` is `segment.index.bytes`; it holds that many whole entries.
+    /// Creates an appender for as many entries as fit `index_bytes_max`, which is `segment.index.bytes`.
     pub fn new(base_offset: i64, index_bytes_max: usize) -> Self {
         Self { base_offset, entries: 0, entries_max: index_bytes_max / ENTRY_BYTES, last: None }
     }
 
-    /// Continues behind the entries of `view`.
+    /// Creates an appender that continues after the entries of `view`.
     pub fn resume(view: &OffsetIndexView<'_>, index_bytes_max: usize) -> Self {
         Self { entries: view.len(), last: view.last(), ..Self::new(view.base_offset(), index_bytes_max) }
     }
@@ -189,7 +189,7 @@ impl OffsetIndexAppender {
         Ok(())
     }
 
-    /// A full index makes its segment roll before the next append.
+    /// Whether the index is full, so that its segment must roll before the next append.
     pub fn is_full(&self) -> bool {
         self.entries >= self.entries_max
     }
@@ -240,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn preallocated_tail_is_not_entries_and_closing_trims_it() {
+    fn preallocated_zeros_are_not_entries_and_are_trimmed() {
         let view = OffsetIndexView::check(560, ACTIVE).unwrap();
         assert_eq!(ACTIVE.len(), 1024);
         assert_eq!(view.trimmed(), CLOSED);
     }
 
     #[test]
-    fn refuses_torn_and_unordered_files() {
+    fn torn_and_unordered_files_are_rejected() {
         assert!(OffsetIndexView::check(188, &ROLLED[..ROLLED.len() - 3]).is_err());
         let mut swapped = ROLLED.to_vec();
         swapped[8..24].rotate_left(8);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn appender_refuses_what_kafka_would() {
+    fn the_appender_rejects_the_same_entries_as_kafka() {
         let mut appender = OffsetIndexAppender::new(10, 17);
         let mut out = Vec::new();
         let at = |offset, position| OffsetPosition { offset, position };
@@ -290,7 +290,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trip_and_lookup_as_a_linear_scan((base, entries) in ascending(), tail in 0usize..50, ahead in 0i64..200_000) {
+        fn entries_round_trip_and_lookups_match_a_linear_scan((base, entries) in ascending(), tail in 0usize..50, ahead in 0i64..200_000) {
             let mut bytes = encode(base, &entries);
             bytes.resize(bytes.len() + tail * ENTRY_BYTES, 0);
             let view = OffsetIndexView::check(base, &bytes).unwrap();
@@ -302,7 +302,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(base: i64, bytes: Vec<u8>, target: i64, position: u32) {
+        fn arbitrary_bytes_do_not_panic(base: i64, bytes: Vec<u8>, target: i64, position: u32) {
             let view = OffsetIndexView::new(base, &bytes);
             let _ = (view.lookup(target), view.upper_bound(position), view.iter().count());
             let _ = OffsetIndexView::check(base, &bytes);

@@ -17,20 +17,20 @@ pub const FILE_NAME: &str = "meta.properties";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
     pub version: MetaVersion,
-    /// Required in version 1.
+    /// The cluster id, which version 1 requires.
     pub cluster_id: Option<String>,
     /// `broker.id` in version 0, `node.id` in version 1, where it is required. At least 0.
     pub node_id: Option<i32>,
-    /// KIP-858.
+    /// The log directory's id (KIP-858).
     pub directory_id: Option<Uuid>,
 }
 
-/// Who wrote the file.
+/// The file's version, which shows the kind of broker that wrote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetaVersion {
-    /// 0: a broker with ZooKeeper.
+    /// Version 0, of a broker with ZooKeeper.
     ZooKeeper,
-    /// 1: a KRaft broker.
+    /// Version 1, of a KRaft broker.
     KRaft,
 }
 
@@ -50,7 +50,7 @@ impl MetaVersion {
     }
 }
 
-/// The file for `properties`, without a date.
+/// Encodes the file, without a date comment.
 pub fn encode(properties: &MetaProperties) -> Vec<u8> {
     let mut out = String::from("#\n");
     let mut put = |key: &str, value: &str| {
@@ -72,11 +72,10 @@ pub fn encode(properties: &MetaProperties) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// The properties; keys that are not known are skipped, and of a repeated key the
-/// last one counts, as in Kafka.
+/// Decodes the file. As in Kafka, unknown keys are ignored, and the last value of a repeated key wins.
 pub fn decode(bytes: &[u8]) -> Result<MetaProperties, Malformed> {
     let mut found = java_properties::decode(bytes)?;
-    // An edit may leave blanks behind, and none of the values has any.
+    // A manual edit may leave trailing whitespace, which no valid value has.
     found.iter_mut().for_each(|property| property.value = property.value.trim().to_owned());
     let last = |key: &str| found.iter().rev().find(|property| property.key == key);
     let version = match last("version") {
@@ -114,7 +113,8 @@ fn expected(property: &Property, what: impl Into<String>) -> Malformed {
     Malformed::line(FORMAT, property.line, what, excerpt(&format!("{}={}", property.key, property.value)))
 }
 
-/// Whether Kafka wrote the file. A broker with ZooKeeper does at every start, and says when.
+/// Whether the file has a date comment, which shows that Kafka wrote it. With ZooKeeper, Kafka does so at
+/// every startup.
 pub fn is_dated(bytes: &[u8]) -> bool {
     bytes.split(|byte| matches!(byte, b'\n' | b'\r')).any(|line| line.len() > 1 && line.starts_with(b"#"))
 }
@@ -129,7 +129,7 @@ mod tests {
         b"#\n#Sun Nov 22 18:39:03 UTC 2026\nnode.id=0\nversion=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n";
     const KRAFT_4_1: &[u8] = b"#\n#Sun Nov 22 18:39:05 UTC 2026\nnode.id=0\ndirectory.id=F0IWB2FASWqXX--cVHmhvg\nversion=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n";
 
-    /// Without the date comment, which is line 2.
+    /// Removes the date comment, which is line 2.
     fn undated(file: &[u8]) -> Vec<u8> {
         let lines: Vec<_> = file.split_inclusive(|byte| *byte == b'\n').collect();
         [&lines[..1], &lines[2..]].concat().concat()
@@ -154,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn takes_the_property_syntax_of_java() {
+    fn accepts_the_java_properties_syntax() {
         let file = b"! note\r\n  version : 0 \nbroker.id 7 \ncluster.id=a\\=\\u00e9\\\r\n   b\nunknown\n";
         let properties = decode(file).unwrap();
         assert_eq!((properties.node_id, properties.cluster_id.as_deref()), (Some(7), Some("a=éb")));
     }
 
     #[test]
-    fn errors_name_line_and_expectation() {
+    fn errors_give_the_line_and_the_expected_value() {
         let error = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
         assert_eq!(
             error(b"#\nversion=2\n"),
@@ -186,7 +186,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

@@ -1,13 +1,13 @@
-//! Kafka's on-disk formats: bytes in, values out, and back.
+//! Encoders and decoders for Kafka's on-disk formats.
 //!
-//! Everything here is pure: no file is opened, no clock read. Callers own the I/O and say in which file an
-//! error was found. The byte layouts are those that Apache Kafka 3.2.0 writes, held by tests against files
-//! that a real broker wrote (`tests/fixtures/kafka-3.2.0`).
+//! Everything here is pure: no file is opened, no clock read. Callers do the I/O and add the file's path to
+//! an error. The byte layouts are those that Apache Kafka 3.2.0 writes, and are tested against files from a
+//! real broker (`tests/fixtures/kafka-3.2.0`).
 //!
 //! Invariants: a decoder takes any bytes without panicking, and never reserves memory for a count that the
 //! bytes present could not hold. An encoder writes exactly what Kafka would have written for the same values.
 //!
-//! What it does not do: record batches (the protocol crate), the journal (its own format).
+//! Record batches are in the protocol crate, and the journal has its own format.
 
 mod checkpoint;
 pub mod clean_shutdown;
@@ -29,18 +29,18 @@ use std::fmt;
 /// Java's properties syntax.
 pub use thalweg_properties as java_properties;
 
-/// Bytes that do not follow the format: which format, where, what was expected and what was found.
+/// A decoding error: the format, the location, and what was expected and found.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {format} at {place}: expected {expected}, found {found}")]
 pub struct Malformed {
-    /// The format in words, for example `offset index`.
+    /// The format's name, for example `offset index`.
     pub format: &'static str,
     pub place: Place,
     pub expected: String,
     pub found: String,
 }
 
-/// Where in a file a format is broken.
+/// The location of a decoding error in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// Byte position, from 0.
@@ -93,10 +93,10 @@ pub enum AppendError {
     /// Relative offsets are 31 bits: the segment must roll before this offset.
     #[error("offset {offset} is not within 2^31 - 1 of base offset {base_offset}")]
     OffsetOutOfRange { base_offset: i64, offset: i64 },
-    /// Entries ascend; this one does not.
+    /// The entry is not greater than the previous one.
     #[error("entry {got} is not greater than the previous entry {last}")]
     NotAscending { last: i64, got: i64 },
-    /// Positions are 31 bits.
+    /// The position does not fit 31 bits.
     #[error("position {position} exceeds 2^31 - 1")]
     PositionOutOfRange { position: u32 },
 }
@@ -118,8 +118,8 @@ fn be_i64(bytes: &[u8], at: usize) -> Option<i64> {
     bytes.get(at..)?.first_chunk().map(|chunk| i64::from_be_bytes(*chunk))
 }
 
-/// The first of `0..len` for which `before` no longer holds; `before` must hold for a prefix to give a
-/// meaningful answer, and any answer is within `0..=len`.
+/// Binary search for the first index in `0..len` at which `before` is false. The result is meaningful only if
+/// `before` holds for a prefix, but is always within `0..=len`.
 fn partition_point(len: usize, mut before: impl FnMut(usize) -> bool) -> usize {
     let (mut low, mut high) = (0, len);
     while low < high {

@@ -1,16 +1,16 @@
 //! Names of segment files, partition directories and topics.
 //!
-//! `topic-N/` holds a partition; `topic-N.<32 hex digits>-delete/` one whose removal is under way, `-future`
-//! one that is being moved to another log directory, `-stray` one that does not belong to the broker (Kafka
-//! 3.7 on). In it `<20 digits>.<kind>` holds what the kind says from that base offset on, with one more
-//! suffix while a deletion or a compaction is under way.
+//! `topic-N/` holds a partition. `topic-N.<32 hex digits>-delete/` is one that is being deleted, `-future`
+//! one that is being moved to another log directory, and `-stray` one that does not belong to the broker
+//! (from Kafka 3.7). Segment files are named `<20-digit base offset>.<kind>`, with another suffix during a
+//! deletion or a compaction.
 
 use uuid::Uuid;
 
-/// Most characters of a topic name.
+/// The maximum length of a topic name.
 pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 
-/// Most bytes of a directory name on the usual file systems.
+/// The maximum length of a directory name on common file systems.
 const DIRECTORY_NAME_BYTES_MAX: usize = 255;
 
 /// Digits of a base offset in a file name.
@@ -29,7 +29,7 @@ pub enum IllegalTopicName {
     Character,
 }
 
-/// Accepts the names that Kafka lets a topic have. They are safe as file names.
+/// Validates a topic name by Kafka's rules. Valid names are safe as file names.
 pub fn check_topic_name(name: &str) -> Result<(), IllegalTopicName> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     match name {
@@ -44,7 +44,7 @@ pub fn check_topic_name(name: &str) -> Result<(), IllegalTopicName> {
 /// A file of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SegmentFile {
-    /// At least 0. Of a snapshot: the offset before which it holds.
+    /// The base offset, at least 0. A snapshot has the producer state before this offset.
     pub base_offset: i64,
     pub kind: SegmentFileKind,
     pub stage: FileStage,
@@ -59,7 +59,7 @@ pub enum SegmentFileKind {
     ProducerSnapshot,
 }
 
-/// Which step of its life a file's last suffix shows.
+/// The stage of a file's life, as shown by its last suffix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum FileStage {
     Live,
@@ -109,8 +109,7 @@ impl SegmentFile {
         format!("{base_offset:0OFFSET_DIGITS$}{}{}", kind.suffix(), stage.suffix())
     }
 
-    /// `None` for names that Kafka does not give to segment files. Takes exactly the names that
-    /// [`file_name`](Self::file_name) gives.
+    /// Parses exactly the names that [`file_name`](Self::file_name) returns. `None` for any other name.
     pub fn parse(name: &str) -> Option<Self> {
         let (digits, suffixes) = name.split_at_checked(OFFSET_DIGITS)?;
         if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -130,23 +129,22 @@ impl SegmentFile {
 /// The directory of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionDirectory {
-    /// A legal topic name. Of a `Delete` directory it may be cut short: see
-    /// [`directory_name`](Self::directory_name).
+    /// A legal topic name. In a `Delete` directory it may be truncated; see [`directory_name`](Self::directory_name).
     pub topic: String,
-    /// At least 0.
+    /// The partition number, at least 0.
     pub partition: i32,
     pub stage: DirectoryStage,
 }
 
-/// Which step of its life a directory's suffix shows; the id makes the name unique.
+/// The stage of a directory's life, as shown by its suffix. The id makes the name unique.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DirectoryStage {
     Live,
-    /// Removal is under way: nothing in it is served again.
+    /// The directory is being deleted, and is never served again.
     Delete(Uuid),
-    /// A copy on the way to replace the live directory of another disk.
+    /// A copy that is to replace the live directory in another log directory.
     Future(Uuid),
-    /// Found on a broker that does not host the partition.
+    /// A log on a broker that does not host the partition.
     Stray(Uuid),
 }
 
@@ -155,8 +153,7 @@ impl PartitionDirectory {
         Self { topic: topic.to_owned(), partition, stage: DirectoryStage::Live }
     }
 
-    /// The directory's name. Like Kafka it cuts the topic's name where a suffix would make
-    /// the whole exceed 255 bytes.
+    /// The directory's name. As in Kafka, the topic name is truncated if the suffix would make it exceed 255 bytes.
     pub fn directory_name(&self) -> String {
         let suffix = match self.stage {
             DirectoryStage::Live => format!("-{}", self.partition),
@@ -169,7 +166,7 @@ impl PartitionDirectory {
         format!("{topic}{suffix}")
     }
 
-    /// `None` for names of other directories. The topic's name is legal, the partition's number canonical.
+    /// Parses a directory name. `None` unless it has a legal topic name and a partition number in canonical form.
     pub fn parse(name: &str) -> Option<Self> {
         let (stem, stage) = split_directory_stage(name).unwrap_or((name, DirectoryStage::Live));
         let (topic, number) = stem.rsplit_once('-')?;
@@ -198,7 +195,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn segment_files_as_kafka_names_them() {
+    fn segment_file_names_match_kafka() {
         let log = SegmentFile::live(188, SegmentFileKind::Log);
         assert_eq!(log.file_name(), "00000000000000000188.log");
         assert_eq!(SegmentFile::parse("00000000000000000188.log"), Some(log));
@@ -220,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_directories_as_kafka_names_them() {
+    fn partition_directory_names_match_kafka() {
         let live = PartitionDirectory::live("seg.t-1", 0);
         assert_eq!(live.directory_name(), "seg.t-1-0");
         assert_eq!(PartitionDirectory::parse("seg.t-1-0"), Some(live.clone()));
@@ -244,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_topic_is_cut_to_keep_the_directory_name_legal() {
+    fn a_long_topic_name_is_truncated_to_fit_the_directory_name() {
         let topic = "t".repeat(TOPIC_NAME_CHARS_MAX);
         let stage = DirectoryStage::Delete(Uuid::from_u128(u128::MAX));
         let name = PartitionDirectory { topic, partition: 12, stage }.directory_name();
@@ -253,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_names_that_kafka_refuses() {
+    fn illegal_topic_names_are_rejected() {
         assert_eq!(check_topic_name(""), Err(IllegalTopicName::Empty));
         assert_eq!(check_topic_name(".."), Err(IllegalTopicName::Dots));
         assert_eq!(check_topic_name(&"t".repeat(250)), Err(IllegalTopicName::TooLong));
@@ -278,7 +275,7 @@ mod tests {
         }
 
         #[test]
-        fn any_name_is_survived(name: String) {
+        fn arbitrary_names_do_not_panic(name: String) {
             let _ = PartitionDirectory::parse(&name);
             if let Some(file) = SegmentFile::parse(&name) {
                 prop_assert_eq!(file.file_name(), name);

@@ -17,15 +17,15 @@ pub const CLEANER_FILE_NAME: &str = "cleaner-offset-checkpoint";
 /// An offset of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionOffset {
-    /// A legal topic name.
+    /// The topic's name, which must be legal.
     pub topic: String,
-    /// At least 0.
+    /// The partition number, at least 0.
     pub partition: i32,
-    /// At least 0.
+    /// The offset, at least 0.
     pub offset: i64,
 }
 
-/// The file for `offsets`, in their order. Topic names are legal: creation checked them.
+/// Encodes the file, with `offsets` in the given order. Topic names must be legal, which their creation has checked.
 pub fn encode(offsets: &[PartitionOffset]) -> Vec<u8> {
     checkpoint::encode(offsets.iter().map(|PartitionOffset { topic, partition, offset }| {
         debug_assert!(
@@ -36,7 +36,7 @@ pub fn encode(offsets: &[PartitionOffset]) -> Vec<u8> {
     }))
 }
 
-/// The entries in the file's order. Where a partition appears twice, Kafka takes the last.
+/// Decodes the entries in the file's order. If a partition appears twice, Kafka uses the last entry.
 pub fn decode(bytes: &[u8]) -> Result<Vec<PartitionOffset>, Malformed> {
     checkpoint::decode(FORMAT, bytes, |line| {
         let topic = line.text("topic")?;
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_line_and_expectation() {
+    fn errors_give_the_line_and_the_expected_value() {
         let error = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
         let prefix = "malformed offset checkpoint at line 3: expected";
         assert_eq!(error(b"0\n1\nt 0\n"), format!("{prefix} offset, found \"t 0\""));
@@ -96,7 +96,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

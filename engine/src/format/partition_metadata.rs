@@ -1,6 +1,6 @@
 //! `partition.metadata`: which topic id a partition directory belongs to (KIP-516).
 //!
-//! Two lines, `version: 0` and `topic_id: <22 characters>`; Kafka writes no line end behind the second.
+//! It has two lines, `version: 0` and `topic_id: <22 characters>`. Kafka writes no newline after the second.
 
 use super::{Malformed, checkpoint::excerpt, topic_id};
 use uuid::Uuid;
@@ -10,12 +10,12 @@ const FORMAT: &str = "partition metadata";
 /// Name of the file in a partition's directory.
 pub const FILE_NAME: &str = "partition.metadata";
 
-/// The file for a topic's partitions.
+/// Encodes the file for a partition of this topic.
 pub fn encode(topic_id: Uuid) -> Vec<u8> {
     format!("version: 0\ntopic_id: {}", topic_id::format(topic_id)).into_bytes()
 }
 
-/// The topic id, which is not the zero id.
+/// Decodes the topic id, which must not be the zero id.
 pub fn decode(bytes: &[u8]) -> Result<Uuid, Malformed> {
     let text = std::str::from_utf8(bytes)
         .map_err(|error| Malformed::byte(FORMAT, error.valid_up_to(), "UTF-8", error.to_string()))?;
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_line_and_expectation() {
+    fn errors_give_the_line_number() {
         let line = |bytes: &[u8]| decode(bytes).unwrap_err().place;
         assert_eq!(line(b""), super::super::Place::Line(1));
         assert_eq!(line(b"version: 1\ntopic_id: pyQzHukoSv-OCJDYwLL0jw"), super::super::Place::Line(1));
@@ -70,7 +70,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

@@ -1,27 +1,27 @@
-//! Which batches of a segment get index entries: feeds the offset index and the time index together.
+//! Decides which batches of a segment get index entries, and builds the offset index and the time index together.
 //!
-//! Follows the rule of Kafka's segment recovery batch by batch, so that indexes built while appending,
-//! rebuilt in recovery, and rebuilt by Kafka are the same bytes. A Kafka 3.2.0 leader differs in one point:
-//! for an uncompressed batch with the producers' timestamps its time index names the first *record* of the
-//! greatest timestamp, not the batch's last offset; its own dump tool reports that as an error. Both are true
-//! entries, and we decode no records on the way.
+//! It follows the rule of Kafka's segment recovery batch by batch, so that indexes built while appending,
+//! rebuilt in recovery, and rebuilt by Kafka are byte-identical. A Kafka 3.2.0 leader differs in one point:
+//! for an uncompressed batch with CreateTime, its time index names the first *record* with the greatest
+//! timestamp instead of the batch's last offset, which its own dump tool reports as an error. Both entries
+//! are correct, and using the last offset avoids decoding records.
 //!
-//! Owned by whoever appends to the segment. It holds no entries: they go to the caller's buffers.
+//! The indexer holds no entries: it appends them to the caller's buffers.
 
 use super::AppendError;
 use super::index::{OffsetIndexAppender, OffsetIndexView, OffsetPosition};
 use super::time_index::{NO_TIMESTAMP, TimeIndexAppender, TimeIndexView, TimestampOffset};
 
-/// What a segment's indexes are bounded by.
+/// The settings for a segment's indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexLimits {
     /// `index.interval.bytes`: log bytes between indexed batches.
     pub interval_bytes: u32,
-    /// `segment.index.bytes`: the most that each of the two files may hold.
+    /// `segment.index.bytes`: the maximum size of each of the two files.
     pub index_bytes_max: usize,
 }
 
-/// What the indexes need to know of a batch.
+/// The properties of a batch that the indexes need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchSpan {
     pub last_offset: i64,
@@ -38,7 +38,7 @@ pub struct IndexBytes {
     pub time_index: Vec<u8>,
 }
 
-/// Decides on the entries of one segment.
+/// Builds the index entries of one segment.
 #[derive(Debug, Clone)]
 pub struct SegmentIndexer {
     interval_bytes: u32,
@@ -57,10 +57,10 @@ impl SegmentIndexer {
         }
     }
 
-    /// Continues on the indexes of a **cleanly closed** segment: then feed [`append`](Self::append) the
-    /// batches from [`resume_position`](Self::resume_position) on, which adds nothing twice. After a
-    /// crash start with [`new`](Self::new) from position 0 instead: a time index that lost an entry
-    /// would make a later one lie.
+    /// Continues the indexes of a **cleanly closed** segment. Then pass [`append`](Self::append) the batches
+    /// from [`resume_position`](Self::resume_position) on, which adds no duplicates. After a crash, start
+    /// with [`new`](Self::new) from position 0 instead: if the time index has lost an entry, later ones would
+    /// be wrong.
     pub fn resume(
         offset_index: &OffsetIndexView<'_>,
         time_index: &TimeIndexView<'_>,
@@ -74,8 +74,7 @@ impl SegmentIndexer {
         }
     }
 
-    /// A batch with this timestamp was seen that the indexes do not show yet:
-    /// entries to come must not deny it.
+    /// Records a timestamp that the indexes do not have yet, so that later entries are not lower.
     pub fn note_max(&mut self, seen: TimestampOffset) {
         if seen.timestamp > self.max_timestamp.map_or(NO_TIMESTAMP, |max| max.timestamp) {
             self.max_timestamp = Some(seen);
@@ -87,7 +86,7 @@ impl SegmentIndexer {
         self.offset_index.last().map_or(0, |last| last.position)
     }
 
-    /// Takes note of the next batch of the segment and appends the entries that are due to `out`.
+    /// Processes the segment's next batch, and appends any entries that are due to `out`.
     pub fn append(&mut self, batch: BatchSpan, out: &mut IndexBytes) -> Result<(), AppendError> {
         if batch.max_timestamp > self.max_timestamp.map_or(NO_TIMESTAMP, |max| max.timestamp) {
             self.max_timestamp =
@@ -107,7 +106,7 @@ impl SegmentIndexer {
         Ok(())
     }
 
-    /// The segment rolls or closes: the last time index entry, if one is due, goes to `out`. Idempotent.
+    /// Appends the final time index entry to `out`, if one is due, when the segment rolls or closes. It is idempotent.
     pub fn finish(&mut self, out: &mut IndexBytes) -> Result<(), AppendError> {
         match self.max_timestamp {
             Some(max) => self.time_index.finish(max, &mut out.time_index).map(drop),
@@ -115,12 +114,12 @@ impl SegmentIndexer {
         }
     }
 
-    /// One of the indexes is full: the segment must roll before the next batch.
+    /// Whether either index is full, so that the segment must roll before the next batch.
     pub fn is_full(&self) -> bool {
         self.offset_index.is_full() || self.time_index.is_full()
     }
 
-    /// The greatest timestamp of the batches so far and the last offset of the batch that brought it.
+    /// The greatest timestamp so far, and the last offset of the first batch that has it.
     pub fn max_timestamp(&self) -> Option<TimestampOffset> {
         self.max_timestamp
     }
@@ -136,10 +135,10 @@ mod tests {
         };
     }
 
-    /// The topic that the fixtures are of had `index.interval.bytes=512` and `segment.index.bytes=1024`.
+    /// The fixtures' topic had `index.interval.bytes=512` and `segment.index.bytes=1024`.
     const LIMITS: IndexLimits = IndexLimits { interval_bytes: 512, index_bytes_max: 1024 };
 
-    /// Field positions of the batch header, version 2.
+    /// Parses the batch headers of a segment, using the field positions of format 2.
     fn spans(log: &[u8]) -> Vec<BatchSpan> {
         let (mut spans, mut at) = (Vec::new(), 0);
         while at < log.len() {
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn differs_from_what_a_leader_appends_only_in_the_record_named_within_a_batch() {
+    fn the_indexes_match_a_kafka_leader_except_for_time_offsets_within_a_batch() {
         let log = fixture!("active/00000000000000000560.log");
         let built = build(560, log, false);
         let (offsets, times) = (
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_index_is_announced_before_it_overflows() {
+    fn an_index_reports_full_before_it_overflows() {
         let limits = IndexLimits { interval_bytes: 1, index_bytes_max: 24 };
         let mut indexer = SegmentIndexer::new(0, limits);
         let mut out = IndexBytes::default();

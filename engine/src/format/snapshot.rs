@@ -11,14 +11,14 @@
 //! | 2 | producer epoch |
 //! | 4 | last sequence |
 //! | 8 | last offset |
-//! | 4 | last offset less first offset of the last batch |
+//! | 4 | last offset minus first offset of the last batch |
 //! | 8 | timestamp, milliseconds |
 //! | 4 | coordinator epoch |
 //! | 8 | first offset of the open transaction, -1 if none |
 //!
-//! Integers are big-endian. Kafka remembers five batches per producer in memory and stores only the last one
-//! here, so after a restart it knows older duplicates no more. It writes a snapshot when a segment rolls
-//! (named by the new segment's base offset) and on a clean close (named by the log end offset).
+//! Integers are big-endian. Kafka keeps five batches per producer in memory but stores only the last one
+//! here, so after a restart it cannot detect duplicates of older ones. It writes a snapshot when a segment
+//! rolls (named by the new segment's base offset) and on a clean close (named by the log end offset).
 
 use thalweg_protocol::checksum::crc32c;
 
@@ -31,7 +31,7 @@ const COUNT_AT: usize = 6;
 const HEADER_BYTES: usize = 10;
 const ENTRY_BYTES: usize = 46;
 
-/// No batch, epoch, sequence or transaction: -1 in the fields that may be absent.
+/// The value of an absent offset, epoch or sequence.
 pub const ABSENT: i64 = -1;
 
 /// One producer's state, each field as stored.
@@ -43,7 +43,7 @@ pub struct ProducerEntry {
     pub last_sequence: i32,
     /// Offset of the last record of the last batch; -1 without a batch.
     pub last_offset: i64,
-    /// Last less first sequence of the last batch.
+    /// The last batch's last offset minus its first offset.
     pub offset_delta: i32,
     /// Greatest timestamp of the last append, milliseconds.
     pub timestamp: i64,
@@ -53,7 +53,7 @@ pub struct ProducerEntry {
     pub current_txn_first_offset: i64,
 }
 
-/// The snapshot file for `entries`, in their order.
+/// Encodes a snapshot file, with `entries` in the given order.
 pub fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
     let count = i32::try_from(entries.len()).expect("producers of a partition are bounded far below 2^31");
     let mut out = Vec::with_capacity(HEADER_BYTES + entries.len() * ENTRY_BYTES);
@@ -66,7 +66,7 @@ pub fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
     out
 }
 
-/// The entries of a snapshot file. Version, length and CRC must be right.
+/// Decodes a snapshot file, and validates its version, length and CRC.
 pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, Malformed> {
     let (Some(header), Some(count)) = (bytes.first_chunk::<COUNT_AT>(), be_i32(bytes, COUNT_AT)) else {
         let expected = format!("a header of {HEADER_BYTES} bytes");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn every_bit_flip_and_every_truncation_is_detected() {
         for at in 0..TWO_PRODUCERS.len() * 8 {
             let mut bytes = TWO_PRODUCERS.to_vec();
             bytes[at / 8] ^= 1 << (at % 8);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_beyond_the_bytes_is_refused() {
+    fn an_oversized_entry_count_is_rejected() {
         let mut bytes = TWO_PRODUCERS.to_vec();
         bytes[COUNT_AT..HEADER_BYTES].copy_from_slice(&i32::MAX.to_be_bytes());
         let crc = crc32c::crc32c(&bytes[COUNT_AT..]);
@@ -202,7 +202,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

@@ -3,16 +3,15 @@
 //! | bytes | field |
 //! |---|---|
 //! | 0..8 | timestamp in milliseconds, i64 big-endian |
-//! | 8..12 | offset less the segment's base offset, i32 big-endian |
+//! | 8..12 | offset minus the segment's base offset, i32 big-endian |
 //!
-//! An entry `(t, o)` says: `t` is the greatest timestamp up to `o`, so a record later than `t` comes after
-//! offset `o`. `o` is the last offset of the batch that brought `t` (from a Kafka 3.2.0 leader it may be an
-//! earlier offset within that batch, see `segment_index`). Kafka tries an entry each time that it adds one
-//! to the offset index, and once more when the segment rolls or closes; one whose timestamp is not above
-//! the last entry's is dropped. Hence timestamps ascend strictly, and the last entry of a rolled segment
-//! holds the segment's greatest timestamp: Kafka takes it from there for retention and rolling, and
-//! `kafka-dump-log --verify-index-only` compares it with the log. One entry of `segment.index.bytes` is
-//! kept free for that last one.
+//! An entry `(t, o)` means that `t` is the greatest timestamp up to offset `o`, so a record later than `t`
+//! comes after `o`. `o` is the last offset of the first batch with `t` (a Kafka 3.2.0 leader may use an
+//! earlier offset within that batch, see `segment_index`). Kafka considers an entry each time that it adds
+//! one to the offset index, and once more when the segment rolls or closes; it skips one whose timestamp is
+//! not above the last entry's. So timestamps increase strictly, and the last entry of a rolled segment holds
+//! the segment's greatest timestamp. Kafka uses that for retention and rolling, and `kafka-dump-log
+//! --verify-index-only` compares it with the log. One entry of `segment.index.bytes` is reserved for it.
 //!
 //! While a segment is active the file is preallocated and zero-filled like the offset index.
 
@@ -23,10 +22,10 @@ const FORMAT: &str = "time index";
 /// Bytes of one entry.
 pub const ENTRY_BYTES: usize = 12;
 
-/// Stands for "no record has a timestamp".
+/// The value for "no record has a timestamp".
 pub const NO_TIMESTAMP: i64 = -1;
 
-/// The greatest timestamp so far and the last offset of the batch that brought it.
+/// The greatest timestamp so far, and the last offset of the first batch that has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampOffset {
     /// Milliseconds since 1970, or [`NO_TIMESTAMP`].
@@ -43,11 +42,10 @@ pub struct TimeIndexView<'a> {
 }
 
 impl<'a> TimeIndexView<'a> {
-    /// Takes the bytes as they are: finds the end of the entries by bisection, in
-    /// O(log n), and verifies nothing.
+    /// Wraps the bytes without validating them, and finds the end of the entries by binary search.
     ///
-    /// Timestamp 0 at the base offset is a legal first entry, and all zeros. It counts as one where another
-    /// entry follows or where it is the whole file, for a file of one entry has been trimmed.
+    /// Timestamp 0 at the base offset is a legal first entry, but is all zeros. It counts as an entry if
+    /// another one follows, or if it is the whole file, because a file of one entry has been trimmed.
     pub fn new(base_offset: i64, bytes: &'a [u8]) -> Self {
         let slots = bytes.len() / ENTRY_BYTES;
         let is_zero = |n: usize| be_i64(bytes, n * ENTRY_BYTES) == Some(0);
@@ -60,9 +58,9 @@ impl<'a> TimeIndexView<'a> {
         Self { base_offset, bytes, entries }
     }
 
-    /// Like [`new`](Self::new), but reads every entry: timestamps must ascend strictly from 0, offsets
-    /// must not descend nor lie below the base, the tail must be zeros and the length whole entries. That
-    /// covers Kafka's own sanity check.
+    /// Like [`new`](Self::new), but validates every entry: timestamps must increase strictly from 0, offsets
+    /// must neither decrease nor lie below the base offset, only zeros may follow, and the length must be a
+    /// multiple of the entry size. That includes Kafka's own sanity check.
     pub fn check(base_offset: i64, bytes: &'a [u8]) -> Result<Self, Malformed> {
         if !bytes.len().is_multiple_of(ENTRY_BYTES) {
             let expected = format!("a multiple of {ENTRY_BYTES} bytes");
@@ -96,7 +94,7 @@ impl<'a> TimeIndexView<'a> {
         self.base_offset
     }
 
-    /// Number of entries, the zero-filled tail not counted.
+    /// The number of entries, excluding preallocated zeros.
     pub fn len(&self) -> usize {
         self.entries
     }
@@ -105,7 +103,7 @@ impl<'a> TimeIndexView<'a> {
         self.entries == 0
     }
 
-    /// The bytes of the entries alone: what the file holds once trimmed.
+    /// The bytes of the entries, which is the file's content once it is trimmed.
     pub fn trimmed(&self) -> &'a [u8] {
         self.bytes.get(..self.entries * ENTRY_BYTES).unwrap_or_default()
     }
@@ -137,7 +135,7 @@ impl<'a> TimeIndexView<'a> {
             .unwrap_or(TimestampOffset { timestamp: NO_TIMESTAMP, offset: self.base_offset })
     }
 
-    /// How many entries stay when the log is truncated to end before `offset`: those below it.
+    /// The number of entries below `offset`, which remain if the log is truncated there.
     pub fn entries_below(&self, offset: i64) -> usize {
         partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.offset < offset))
     }
@@ -147,7 +145,7 @@ impl<'a> TimeIndexView<'a> {
     }
 }
 
-/// Encodes entries in order into a buffer of the caller's, keeping only the last entry and a count.
+/// Encodes entries in order into the caller's buffer, keeping only the last entry and a count.
 #[derive(Debug, Clone)]
 pub struct TimeIndexAppender {
     base_offset: i64,
@@ -157,18 +155,17 @@ pub struct TimeIndexAppender {
 }
 
 impl TimeIndexAppender {
-    /// `index_bytes_max` is `segment.index.bytes`; it holds that many whole entries.
+    /// Creates an appender for as many entries as fit `index_bytes_max`, which is `segment.index.bytes`.
     pub fn new(base_offset: i64, index_bytes_max: usize) -> Self {
         Self { base_offset, entries: 0, entries_max: index_bytes_max / ENTRY_BYTES, last: None }
     }
 
-    /// Continues behind the entries of `view`.
+    /// Creates an appender that continues after the entries of `view`.
     pub fn resume(view: &TimeIndexView<'_>, index_bytes_max: usize) -> Self {
         Self { entries: view.len(), last: view.last(), ..Self::new(view.base_offset(), index_bytes_max) }
     }
 
-    /// Appends the 12 bytes of `entry` to `out` if its timestamp is above the last
-    /// entry's; says whether it did.
+    /// Appends the 12 bytes of `entry` to `out` if its timestamp is above the last entry's. Returns whether it did.
     pub fn maybe_append(&mut self, entry: TimestampOffset, out: &mut Vec<u8>) -> Result<bool, AppendError> {
         if self.is_full() {
             return Err(AppendError::Full { entries: self.entries });
@@ -176,14 +173,15 @@ impl TimeIndexAppender {
         self.append_later(entry, out)
     }
 
-    /// The last entry of a segment that rolls or closes: may use the entry kept free for it. An offset beyond the index's reach is
-    /// stored as the last one within it: retention and lookups need the timestamp, and scan from there.
+    /// Appends the final entry of a segment that rolls or closes, which may use the reserved slot. An offset
+    /// beyond the index's range is stored as the largest one within it: retention and lookups need the
+    /// timestamp, and scan from there.
     pub fn finish(&mut self, entry: TimestampOffset, out: &mut Vec<u8>) -> Result<bool, AppendError> {
         let offset = entry.offset.min(self.base_offset.saturating_add(i32::MAX.into()));
         self.append_later(TimestampOffset { offset, ..entry }, out)
     }
 
-    /// A full index makes its segment roll before the next append. One entry is kept free
+    /// Whether the index is full, so that its segment must roll before the next append. One entry is reserved
     /// for [`finish`](Self::finish).
     pub fn is_full(&self) -> bool {
         self.entries + 1 >= self.entries_max
@@ -254,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn preallocated_tail_is_not_entries() {
+    fn preallocated_zeros_are_not_entries() {
         let view = TimeIndexView::check(560, ACTIVE).unwrap();
         assert_eq!(ACTIVE.len(), 1020);
         assert_eq!(view.trimmed(), CLOSED);
     }
 
     #[test]
-    fn timestamp_zero_at_the_base_is_an_entry_only_where_it_can_be_told() {
+    fn an_all_zero_first_entry_counts_only_if_it_cannot_be_preallocated_space() {
         let zero = TimestampOffset { timestamp: 0, offset: 7 };
         assert_eq!(TimeIndexView::new(7, &[0; 12]).last(), Some(zero));
         assert_eq!(TimeIndexView::new(7, &[0; 24]).last(), None);
@@ -270,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_is_kept_for_the_roll() {
+    fn one_entry_is_reserved_for_the_roll() {
         let mut appender = TimeIndexAppender::new(0, 2 * ENTRY_BYTES);
         let mut out = Vec::new();
         let at = |timestamp, offset| TimestampOffset { timestamp, offset };
@@ -301,7 +299,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trip_and_lookup_as_a_linear_scan((base, entries) in ascending(), tail in 0usize..50, target in 0i64..200_000) {
+        fn entries_round_trip_and_lookups_match_a_linear_scan((base, entries) in ascending(), tail in 0usize..50, target in 0i64..200_000) {
             let mut bytes = encode(base, &entries);
             bytes.resize(bytes.len() + if entries.is_empty() { 24 } else { tail * ENTRY_BYTES }, 0);
             let view = TimeIndexView::check(base, &bytes).unwrap();
@@ -311,7 +309,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(base: i64, bytes: Vec<u8>, target: i64) {
+        fn arbitrary_bytes_do_not_panic(base: i64, bytes: Vec<u8>, target: i64) {
             let view = TimeIndexView::new(base, &bytes);
             let _ = (view.lookup(target), view.entries_below(target), view.iter().count());
             let _ = TimeIndexView::check(base, &bytes);

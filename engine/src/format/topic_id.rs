@@ -1,8 +1,8 @@
 //! Topic ids as Kafka prints them: 128 bits in URL-safe base64 without padding, 22 characters (KIP-516).
 //!
-//! A topic of a Kafka before 2.8, or of one that speaks the protocol of such a version, has none. It gets one by its
-//! name here: the same in every log directory and at every start, without a file that says so. Kafka gives the topic
-//! an id of its own later, and would not serve a partition that says another.
+//! Topics have no id in Kafka before 2.8, or with an inter-broker protocol of such a version. Thalweg derives
+//! one from the name, which is the same in every log directory and at every startup. It is not stored in a
+//! file, because Kafka assigns its own id later, and would not serve a partition that has another.
 
 use std::hash::Hasher as _;
 
@@ -14,10 +14,10 @@ const FORMAT: &str = "topic id";
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const CHARS: usize = 22;
 
-/// Kafka never hands out ids below this: it keeps them for itself (KIP-858).
+/// Kafka reserves the ids below this value for special purposes (KIP-858).
 const RESERVED_IDS: u128 = 100;
 
-/// The 22 characters of `id`.
+/// Formats `id` as 22 characters.
 pub fn format(id: Uuid) -> String {
     let bits = id.as_u128();
     // The last character carries 2 bits, all others 6.
@@ -25,8 +25,7 @@ pub fn format(id: Uuid) -> String {
     (0..CHARS).map(|n| char::from(ALPHABET[digit(n) as usize])).collect()
 }
 
-/// The id that `text` stands for. Like Kafka it takes `==` padding, and ignores the 4 bits that the
-/// last character has too many.
+/// Parses an id. Like Kafka, it accepts `==` padding and ignores the 4 surplus bits of the last character.
 pub fn parse(text: &str) -> Result<Uuid, Malformed> {
     let digits = text.strip_suffix("==").unwrap_or(text).as_bytes();
     if digits.len() != CHARS {
@@ -49,24 +48,24 @@ pub fn parse(text: &str) -> Result<Uuid, Malformed> {
     Ok(Uuid::from_u128(bits))
 }
 
-/// A new topic id from 16 random bytes, `None` for the ones that Kafka would draw again: reserved ids, and
-/// ids whose text starts with a dash, which command lines take for an option.
+/// A new topic id from 16 random bytes. `None` if Kafka would generate another: for reserved ids, and for ids
+/// whose text starts with a dash, which command lines mistake for an option.
 pub fn from_random(bytes: [u8; 16]) -> Option<Uuid> {
     let id = uuid::Builder::from_random_bytes(bytes).into_uuid();
     (id.as_u128() >= RESERVED_IDS && !format(id).starts_with('-')).then_some(id)
 }
 
-/// The id of a topic that no server has given one: a hash of its name (UUID version 8, which no random id has).
+/// The id for a topic that has none: a hash of its name, as a UUID of version 8, which no random id has.
 pub fn of_name(topic: &str) -> Uuid {
     let mut hasher = SipHasher24::new();
     hasher.write(topic.as_bytes());
-    // Without its first bit no id begins with a dash.
+    // Clear the first bit, so that the id's text never begins with a dash.
     let hash = hasher.finish128().as_u128() & (u128::MAX >> 1);
     uuid::Builder::from_custom_bytes(hash.to_be_bytes()).into_uuid()
 }
 
-/// Whether a server may have drawn the id: Kafka's are random UUIDs of version 4, as ours are. The first version of
-/// Thalweg made up others, one for each partition, where a topic had none.
+/// Whether a broker may have generated the id at random, as a UUID of version 4. The first version of Thalweg
+/// gave other ids, one per partition, to topics that had none.
 pub fn is_drawn(id: Uuid) -> bool {
     id.as_u128() < RESERVED_IDS || id.get_version_num() == 4 && id.get_variant() == Variant::RFC4122
 }
@@ -76,15 +75,15 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What is stored under such an id must be found by every later version.
+    /// Data that is stored under such an id must be found by every later release.
     #[test]
-    fn the_id_of_a_name_never_changes() {
+    fn the_id_derived_from_a_name_never_changes() {
         assert_eq!(format(of_name("orders")), "Y2D7cXRRj-K1syU8jduc5Q");
         assert_eq!(format(of_name("__consumer_offsets")), "PNTZ-0CtgT2KLYdKH822XA");
     }
 
     #[test]
-    fn as_kafka_prints_them() {
+    fn ids_are_formatted_and_parsed_as_in_kafka() {
         let id = Uuid::from_u128(0x9029_7e6a_a3ab_4131_bf2d_8a54_8ed1_9d11);
         assert_eq!(format(id), "kCl-aqOrQTG_LYpUjtGdEQ");
         assert_eq!(parse("kCl-aqOrQTG_LYpUjtGdEQ"), Ok(id));
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_other_text() {
+    fn invalid_text_is_rejected() {
         for text in
             ["", "kCl-aqOrQTG_LYpUjtGdE", "kCl-aqOrQTG_LYpUjtGdEQQ", "kCl+aqOrQTG/LYpUjtGdEQ", "äääääääääää"]
         {
@@ -104,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_no_id_that_looks_like_an_option() {
+    fn a_random_id_never_starts_with_a_dash() {
         assert_eq!(from_random([0xfb; 16]), None);
         assert!(from_random([1; 16]).is_some_and(is_drawn));
     }
@@ -117,12 +116,12 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_survived(text: String) {
+        fn arbitrary_text_does_not_panic(text: String) {
             let _ = parse(&text);
         }
 
         #[test]
-        fn the_id_of_a_name_is_none_that_a_server_draws(name: String) {
+        fn an_id_derived_from_a_name_is_never_a_random_uuid(name: String) {
             let id = of_name(&name);
             prop_assert!(!is_drawn(id) && !format(id).starts_with('-'));
         }

@@ -1,7 +1,7 @@
-//! The transaction index of a segment (`NNNN.txnindex`): the transactions that were aborted in it. Readers of
-//! committed records leave theirs out.
+//! The transaction index of a segment (`NNNN.txnindex`): the transactions that were aborted in it.
+//! `read_committed` consumers skip their records.
 //!
-//! Per transaction 34 bytes, integers big-endian, in the order of their abort markers:
+//! Each transaction takes 34 bytes, with big-endian integers, in the order of the abort markers:
 //!
 //! | bytes | field |
 //! |---|---|
@@ -22,12 +22,12 @@ const ENTRY_BYTES: usize = 34;
 pub struct AbortedTransaction {
     pub producer_id: i64,
     pub first_offset: i64,
-    /// Of its marker.
+    /// The offset of the abort marker.
     pub last_offset: i64,
     pub last_stable_offset: i64,
 }
 
-/// The file for `transactions`, in their order.
+/// Encodes the file, with `transactions` in the given order.
 pub fn encode(transactions: &[AbortedTransaction]) -> Vec<u8> {
     let mut out = Vec::with_capacity(transactions.len() * ENTRY_BYTES);
     for aborted in transactions {
@@ -40,7 +40,7 @@ pub fn encode(transactions: &[AbortedTransaction]) -> Vec<u8> {
     out
 }
 
-/// The entries of an index file, which has whole ones of the known version.
+/// Decodes an index file, which must consist of whole entries of the known version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<AbortedTransaction>, Malformed> {
     let (entries, rest) = bytes.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() {
@@ -74,12 +74,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Two producers whose transactions overlap; each aborted one.
+    /// A file from Kafka with two producers whose transactions overlap. Each aborted one transaction.
     const KAFKAS: &[u8] =
         include_bytes!("../../tests/fixtures/kafka-3.2.0/txn/00000000000000000060.txnindex");
 
     #[test]
-    fn kafkas_own_file_is_read_and_written() {
+    fn reads_and_writes_what_kafka_wrote() {
         let entry = |producer_id, first_offset, last_offset, last_stable_offset| AbortedTransaction {
             producer_id,
             first_offset,
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_or_newer_file_is_refused_with_its_place() {
+    fn a_truncated_or_newer_file_is_rejected_with_the_byte_position() {
         let error = decode(&KAFKAS[..50]).unwrap_err().to_string();
         assert!(error.contains("transaction index at byte 34") && error.contains("16 bytes"), "{error}");
         let mut newer = KAFKAS.to_vec();
@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_decode_or_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_round_trip_or_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Ok(entries) = decode(&bytes) {
                 prop_assert_eq!(encode(&entries), bytes);
             }

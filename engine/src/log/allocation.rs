@@ -1,5 +1,5 @@
-//! Allocates a segment's blocks ahead of its writes: an allocation goes to a kernel worker, and a write past the end of the file
-//! would take the inode's lock.
+//! Preallocates a segment's blocks, because an allocation runs on a kernel worker thread and a write past the
+//! end of the file would take the inode lock.
 //!
 //! A write waits for its allocation, and with direct appends so do the producers. So steps double with the segment, and a segment
 //! that follows one that filled quickly starts with a large step.
@@ -15,7 +15,7 @@ use crate::reactor::File;
 const PAGE: u64 = PAGE_BYTES as u64;
 
 impl Log {
-    /// Gives the segment's file room up to byte `end`, and usually more.
+    /// Allocates the segment file up to byte `end`, and usually further.
     pub(super) async fn allocate(
         &self,
         file: &File,
@@ -27,14 +27,14 @@ impl Log {
         let Some(allocated) = allocated.filter(|allocated| *allocated < end) else { return Ok(()) };
         let (wanted, needed) =
             (self.allocation_target(base_offset, allocated, end), end.next_multiple_of(PAGE));
-        // The appends have claimed what they need themselves.
+        // The appends have already reserved the space that they need, so only the excess is reserved here.
         let ahead = (wanted > needed).then(|| self.room().claim_spare(wanted - needed)).flatten();
         let mut target = if ahead.is_some() { wanted } else { needed };
         let from = allocated / PAGE * PAGE;
         let failed = |error| IoFailure::new("allocate", path, error);
         let mut outcome = file.allocate(from, target - from, true).await.map_err(failed);
         if needed < target && outcome.as_ref().is_err_and(IoFailure::is_no_space) {
-            // What is acknowledged may fit although what might follow does not.
+            // The acknowledged data may fit even if the preallocation does not.
             target = needed;
             outcome = file.allocate(from, target - from, true).await.map_err(failed);
         }
@@ -50,7 +50,7 @@ impl Log {
         let spare = self.room().spare_bytes();
         let state = self.state.borrow();
         let full = u64::from(state.options.segment_bytes);
-        // A sample that is taken during the allocation counts it twice, and that must not reject appends.
+        // A free-space sample taken during the allocation counts it twice, which must not cause appends to be rejected.
         let ahead = if state.options.preallocate && 2 * full.saturating_sub(allocated) <= spare {
             full
         } else {
@@ -64,7 +64,7 @@ impl Log {
 }
 
 impl LogState {
-    /// The size that a segment is likely to reach soon: that of the one before, if it filled quickly. Otherwise 0.
+    /// The size that a segment is likely to reach soon: that of the previous segment if it filled quickly, otherwise 0.
     fn expected_bytes(&self, base_offset: i64) -> u64 {
         let pair = self.segments.windows(2).rfind(|pair| pair[1].base_offset == base_offset);
         let Some([before, segment]) = pair else { return 0 };

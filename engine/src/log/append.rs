@@ -1,4 +1,4 @@
-//! Taking a batch: admission, offsets, the tail chunk, the journal, and waiting for its commit.
+//! The append path: backpressure, offset assignment, the copy into the tail, and the journal commit.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,27 +23,29 @@ use crate::journal::commit::Entry;
 use crate::journal::{CommitTicket, Journal};
 use crate::reactor::sync::OwnedPermit;
 
-/// What an acknowledged append was given.
+/// The result of an acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     pub base_offset: i64,
     pub last_offset: i64,
-    /// -1 unless the topic stamps LogAppendTime.
+    /// The append time; -1 unless the topic uses LogAppendTime.
     pub log_append_time_ms: i64,
     pub log_start: i64,
-    /// The batch was here before; nothing was appended.
+    /// Whether the batch is a duplicate of an earlier one, in which case nothing was appended.
     pub duplicate: bool,
 }
 
-/// Lets a producer's next batch begin a transaction. None has ended since it was given.
+/// The verification guard of KIP-890: lets a producer's next batch begin a transaction, unless one of its
+/// transactions has ended since the guard was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionPass {
-    /// None: a late batch has an epoch that is refused.
+    /// The offset of the producer's last marker when the guard was issued. None if the producer epoch fences
+    /// late batches instead.
     pub(super) last_marker: Option<i64>,
 }
 
 impl TransactionPass {
-    /// For producers whose epoch rises with each transaction (KIP-890): nothing need be asked before.
+    /// The guard for producers whose epoch is bumped with each transaction (KIP-890). They need no guard from the log.
     pub const BY_EPOCH: TransactionPass = TransactionPass { last_marker: None };
 
     fn is_good(self, last_marker: i64) -> bool {
@@ -51,18 +53,18 @@ impl TransactionPass {
     }
 }
 
-/// In whose name a batch is appended, and what is checked therefore.
+/// The source of a batch, which determines how it is validated.
 #[derive(Clone, Copy, Debug)]
 pub enum Origin {
-    /// A producer: its sequences follow on. Only with a pass does a transactional batch begin a transaction here.
+    /// A producer. Sequence numbers are checked, and a batch can begin a transaction only with a verification guard.
     Producer(Option<TransactionPass>),
-    /// A group's coordinator for a producer, whose batches there have no sequences of their own.
+    /// The group coordinator, on behalf of a producer. Sequence numbers are not checked.
     Group(Option<TransactionPass>),
-    /// The transaction's coordinator.
+    /// The transaction coordinator.
     Transaction,
 }
 
-/// A batch that is to follow on, and what it means.
+/// A batch to append, with its offsets, leader epoch and producer data.
 pub(super) struct Addition<'a> {
     pub batch: &'a [u8],
     pub place: Place,
@@ -78,20 +80,21 @@ enum Placed {
 impl Log {
     /// Appends exactly one RecordBatch that was checked with `validate_produced`.
     ///
-    /// Offsets are given in the order in which the futures are first polled. It resolves when the batch is as
-    /// durable as the topic's `durability` says; dropping the future does not take back what was placed.
+    /// Offsets are assigned in the order in which the futures are first polled. The future resolves when the
+    /// batch is as durable as the topic's `durability` requires. Dropping it does not undo an append that has
+    /// its offsets.
     ///
     /// # Errors
-    /// See [`AppendError`]; after any of them nothing was acknowledged, and after all but `Io` and
-    /// `Fenced` nothing was appended.
+    /// See [`AppendError`]. No error acknowledges anything, and only after `Io` or `Fenced` may the batch
+    /// have been appended.
     pub async fn append(self: &Rc<Self>, batch: Bytes) -> Result<Appended, AppendError> {
         self.append_for(Origin::Producer(None), batch).await
     }
 
-    /// Ends a producer's transaction here, on a full disk too: others wait for that.
+    /// Appends a transaction marker. It may use the disk's reserve, because consumers and the coordinator wait for it.
     ///
     /// # Errors
-    /// As [`append`](Self::append); epochs may be older than those that the log has seen.
+    /// As [`append`](Self::append), and if the producer epoch or coordinator epoch is older than the one in the log.
     pub async fn end_transaction(
         self: &Rc<Self>,
         marker: TransactionMarker,
@@ -99,10 +102,12 @@ impl Log {
         self.append_for(Origin::Transaction, marker.batch(self.io.wall_clock_ms()).into()).await
     }
 
-    /// As [`end_transaction`](Self::end_transaction), for a producer whose epoch rises with each transaction (KIP-890).
+    /// As [`end_transaction`](Self::end_transaction), for a producer whose epoch is bumped with each
+    /// transaction (KIP-890).
     ///
     /// # Errors
-    /// As `end_transaction`, and if the open transaction has the marker's epoch: the marker belongs to the one before.
+    /// As `end_transaction`, and if the open transaction has the marker's epoch: the marker then belongs to
+    /// the previous transaction.
     pub async fn end_transaction_raising_epoch(
         self: &Rc<Self>,
         marker: TransactionMarker,
@@ -113,8 +118,9 @@ impl Log {
         appended.map_err(|failure| failure.error)
     }
 
-    /// To be asked for before it is found out whether the partition is in the producer's transaction. None while one is open
-    /// here: there is nothing to find out.
+    /// Issues a verification guard. Call it before verifying with the coordinator that the partition is in
+    /// the producer's transaction. None if that transaction is already open in this log, so that no
+    /// verification is needed.
     pub fn transaction_pass(&self, producer_id: i64) -> Option<TransactionPass> {
         let state = self.state.borrow();
         let is_open = state.transactions.of_producer(producer_id).is_some();
@@ -122,7 +128,7 @@ impl Log {
         (!is_open).then_some(TransactionPass { last_marker: Some(last_marker) })
     }
 
-    /// As [`append`](Self::append), in somebody's name.
+    /// As [`append`](Self::append), for a batch from the given origin.
     ///
     /// # Errors
     /// As `append`.
@@ -133,7 +139,7 @@ impl Log {
     /// As [`append_for`](Self::append_for), with the topic's settings for producers.
     ///
     /// # Errors
-    /// As `append`, with the records at fault.
+    /// As `append`. The error also lists the invalid records.
     pub fn append_with(
         self: &Rc<Self>,
         origin: Origin,
@@ -143,9 +149,9 @@ impl Log {
         self.append_checked(origin, batch, append_options, None)
     }
 
-    /// `raising` is the marker in `batch`, if that has to raise its producer's epoch.
+    /// Validates and appends a batch. `raising` is the marker in `batch`, if that must bump its producer's epoch.
     ///
-    /// Each append that waits for the disk is one such future in memory, so what is rare is kept out of it, in a box.
+    /// Every append that waits for the disk keeps one such future in memory, so the rare paths are boxed.
     async fn append_checked(
         self: &Rc<Self>,
         origin: Origin,
@@ -186,7 +192,8 @@ impl Log {
             Box::pin(self.prepare_tail()).await?;
         }
         if claim == Claim::Reserve || !self.room().has_credit(batch.len() as u64) {
-            // Others may have taken of it meanwhile; from here on this batch is counted.
+            // Other appends may have used up the free space during the waits. From here on, this batch counts
+            // against it.
             self.check_room(claim, batch.len())?;
         }
         if let Some(marker) = raising {
@@ -201,7 +208,8 @@ impl Log {
             Placed::New { ticket: None, appended } => Ok(appended),
             Placed::New { ticket: Some(ticket), appended } => {
                 match self.is_metadata() {
-                    // A change must not be told to have failed and happen later.
+                    // A metadata change must not be reported as failed and then take effect, so wait for the
+                    // final outcome.
                     true => ticket.outcome().await?,
                     false => ticket.done().await?,
                 }
@@ -239,7 +247,7 @@ impl Log {
         }
     }
 
-    /// Waits for its turn, but not on a disk that has become full meanwhile.
+    /// Waits for `turn`, but fails if the disk becomes full meanwhile.
     pub(super) async fn with_retries<T>(
         &self,
         claim: Claim,
@@ -251,8 +259,8 @@ impl Log {
         }
     }
 
-    /// While the oldest records in memory wait for the disk, and there are as many as there may be, newer ones wait too. Not those
-    /// that others wait for, nor metadata.
+    /// Applies backpressure while the tail cache is full of unflushed records. Metadata and appends that may
+    /// use the reserve, such as transaction markers, are exempt.
     pub(super) async fn wait_for_memory(&self, claim: Claim) -> Result<(), AppendError> {
         let volume = self.volume();
         while claim == Claim::Spare && self.tails.is_full_for(&volume.tails) {
@@ -261,7 +269,7 @@ impl Log {
                 break;
             }
             self.tails.write_oldest(&volume.tails);
-            // Now and then without it: the log that is waited for may fail meanwhile.
+            // Poll with a timeout, because the log whose flush would free memory may fail meanwhile.
             let _ = self.io.timeout(Duration::from_millis(MEMORY_EVERY_MS), freed).await;
             self.check_appendable()?;
             self.check_room(claim, 0)?;
@@ -280,7 +288,7 @@ impl Log {
         if bytes > max { Err(Rejection::TooLarge { bytes, max }) } else { Ok(()) }
     }
 
-    /// A duplicate of a batch that is still on its way to the disk waits for it.
+    /// Waits until `last_offset` is committed, for example before a duplicate of an uncommitted batch is acknowledged.
     pub(super) async fn wait_committed(&self, last_offset: i64) -> Result<(), AppendError> {
         loop {
             let progress = self.progress.notified();
@@ -301,7 +309,7 @@ impl Log {
     ) -> Result<Placed, AppendError> {
         self.check_appendable()?;
         if !self.is_leading.get() {
-            // Since the batch came: it would be stamped with another leader's epoch.
+            // Leadership moved while the batch waited. It would be stamped with another leader's epoch.
             return Err(AppendError::Following);
         }
         let Ok(view) = BatchView::parse(batch) else { panic!("append of bytes that were not validated") };
@@ -344,7 +352,7 @@ impl Log {
         Ok(Placed::New { ticket, appended })
     }
 
-    /// Puts a batch at the end of the log: into memory, and on its way to the journal. None when it is acknowledged from memory.
+    /// Copies a batch into the tail and submits it to the journal. Returns None if it is acknowledged from memory.
     pub(super) fn add(
         self: &Rc<Self>,
         Addition { batch, place, epoch, produced }: Addition<'_>,
@@ -356,7 +364,7 @@ impl Log {
         let Place { base_offset, last_offset, timestamp_ms } = place;
         let journal = self.choose_journal(state);
         let sealed = self.make_room(state, batch.len(), last_offset, timestamp_ms);
-        // A gap before the batch is part of what it covers: who reads on from there gets this batch.
+        // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
         let follows = state.reach.end();
         let mark = Mark { base_offset: follows, start: 0, sequence: 0 };
         let now = self.io.recent();
@@ -369,7 +377,7 @@ impl Log {
             produced.note(&mut state.producers, &mut state.transactions, place, now_ms);
         }
         if !state.options.uses_reserve {
-            // Not offsets: a consumer would give way to its own commits.
+            // Offset commits do not count as producer load, or a consumer would be throttled by its own commits.
             self.cold.pace.note_appended(batch.len(), now);
             self.volume().producers().note_append(now);
         }
@@ -398,7 +406,7 @@ impl Log {
         state.direct.load.add(entry.bytes.len());
         let admitted = match self.submit_direct(state, entry.bytes.len(), admitted) {
             Ok(ticket) => {
-                // What the journal has from here on may be needed; of this batch it has nothing.
+                // This batch bypasses the journal, so only later commits can be needed for recovery.
                 state.tail.set_last_sequence(journal.committed_sequence() + 1);
                 return Some(ticket);
             }
@@ -415,8 +423,8 @@ impl Log {
         Some(submitted.ticket)
     }
 
-    /// Makes sure that the open chunk takes the batch; rolls the segment if its time has come. Returns the
-    /// first offset of the chunk that was sealed, if one was.
+    /// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first
+    /// offset of the chunk that was sealed, if any.
     pub(super) fn make_room(
         &self,
         state: &mut LogState,
@@ -449,8 +457,8 @@ impl Log {
         sealed
     }
 
-    /// Reads what the next batch needs to know of the segment that a start has found, and memory does not have: its
-    /// last partial page, for the next chunk, and its first batch, whose time is the segment's age.
+    /// Reads what the next append needs from the active segment if it is not in memory: the last partial
+    /// page, for the next chunk, and the timestamp of the first batch, which determines the segment's age.
     pub(super) async fn prepare_tail(self: &Rc<Self>) -> Result<(), AppendError> {
         if let Some(base_offset) = self.segment_of_unknown_age() {
             let first_ms = self.first_timestamp_on_disk(base_offset).await;
@@ -474,7 +482,8 @@ impl Log {
         (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base_offset)
     }
 
-    /// One page, past the caches: nobody else wants it. None where it cannot be read; that is for readers to report.
+    /// Reads the timestamp of the segment's first batch, bypassing the caches. None on an error, which a
+    /// later read reports.
     pub(super) async fn first_timestamp_on_disk(&self, base_offset: i64) -> Option<i64> {
         let file =
             self.volume().files.open(&FileKind::Log.path(&self.directory(), base_offset)).await.ok()?;
@@ -497,7 +506,7 @@ impl Log {
         !in_memory && !loaded && !active.bytes.is_multiple_of(PAGE_BYTES as u64)
     }
 
-    /// Queues the log for the writing of its full chunks.
+    /// Queues the log for a flush of its sealed chunks.
     pub(crate) fn enqueue(self: &Rc<Self>) {
         if !self.queued.replace(true) {
             self.volume().enqueue(Rc::clone(self));
@@ -506,7 +515,8 @@ impl Log {
 }
 
 impl LogState {
-    /// A duplicate is harmless while no transaction is open, and the greatest epoch cannot be raised.
+    /// Checks that a marker bumps the producer epoch. A duplicate is harmless while no transaction is open,
+    /// and the maximum epoch cannot be bumped.
     fn check_raises_epoch(&self, marker: &TransactionMarker) -> Result<(), Rejection> {
         let TransactionMarker { producer_id, epoch, .. } = *marker;
         let is_open = self.transactions.of_producer(producer_id).is_some();
@@ -516,7 +526,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Whether a batch may follow in its producer's name.
+    /// Validates a batch against its producer's epoch, sequence numbers and transaction state.
     fn judge(&self, produced: &Produced, origin: Origin) -> Result<Verdict, Rejection> {
         let (claim, is_transactional) = match produced {
             Produced::Marker(marker) => {

@@ -1,7 +1,8 @@
-//! Decides whether a segment write goes through the page cache, where later readers find it, or past it.
+//! Decides whether a segment write goes through the page cache, where later readers find it, or uses direct I/O.
 //!
-//! The page cache costs a copy. A log pays for that while one of its readers lags. It also does while its shard has CPU to spare,
-//! for readers that have yet to appear, unless producers wait for the write or the log has too little data to matter.
+//! The page cache costs a copy. A log uses it while one of its readers lags. It also uses it for future
+//! readers while the shard has spare CPU, unless producers wait for the write or the log's append rate is
+//! negligible.
 
 use std::cell::Cell;
 
@@ -11,17 +12,17 @@ use super::tail::Chunk;
 use crate::bounds::{CACHED_LOG_RATE_MIN, READER_BEHIND_FOR, READER_FORGOTTEN_AFTER, READER_SILENT_AFTER};
 use crate::io::Monotonic;
 
-/// What a log knows of its consumers and followers.
+/// The recent fetch activity of a log's consumers and followers.
 #[derive(Default)]
 pub(super) struct Readers {
     /// The time and offset of the latest fetch.
     last_fetch: Cell<Option<(Monotonic, i64)>>,
-    /// When one last wanted an offset that has left the tail.
+    /// The last time that a fetch requested an offset below the tail.
     last_behind: Cell<Option<Monotonic>>,
 }
 
 impl Readers {
-    /// Whether one is behind, or all have stopped fetching before the end of the log.
+    /// Whether a reader lags, or all readers have stopped fetching before the log end.
     fn lag(&self, log_end: i64, now: Monotonic) -> bool {
         let is_away = |(at, offset): (Monotonic, i64)| {
             offset < log_end && (READER_SILENT_AFTER..READER_FORGOTTEN_AFTER).contains(&now.since(at))
@@ -32,7 +33,7 @@ impl Readers {
 }
 
 impl Log {
-    /// A consumer or follower asks for the records from `offset` on, whether there are any or not.
+    /// Records that a consumer or follower fetches from `offset`, whether or not there are records.
     pub fn note_fetch(&self, offset: i64) {
         let now = self.io.recent();
         self.readers.last_fetch.set(Some((now, offset)));
@@ -45,7 +46,7 @@ impl Log {
         self.state.borrow().tail.first_offset().is_some_and(|first| first <= offset)
     }
 
-    /// `is_commit`: producers wait for this write.
+    /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
     pub(super) fn should_cache_write(&self, is_commit: bool) -> bool {
         let now = self.io.recent();
         self.readers.lag(self.end(), now)
@@ -54,12 +55,13 @@ impl Log {
                 && self.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
     }
 
-    /// The chunk was written from its byte `from` to its byte `to`. A batch counts from its first byte on: a fetch does not go beyond
-    /// what is written, and a direct write of its rest takes it back.
+    /// Updates the trusted spans after bytes `from..to` of the chunk were written. A batch is added as soon
+    /// as its first byte is cached: a fetch never reads unwritten data, and a direct write of the remainder
+    /// removes the batch again.
     pub(super) fn note_caching(&self, chunk: &Chunk, from: usize, to: usize, is_cached: bool) {
         let (key, now) = ((self.content.get(), chunk.segment), self.io.recent());
         if is_cached {
-            // The next chunk writes the last page, but does not know the batches that start in it.
+            // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
             let to = if chunk.sealed && to >= chunk.responsibility() { chunk.filled() } else { to };
             let batches = chunk.batches_starting_in(from..to);
             self.cold.trusted.add(

@@ -1,5 +1,4 @@
-//! Closes rolled segments: truncates each to its true size, then writes its indexes and the producer
-//! snapshot.
+//! Closes rolled segments: truncates each to its data length, then writes its indexes and the producer snapshot.
 //!
 //! The size is set before anything is written to the next segment, because it shows recovery that nothing is
 //! missing between the two. The remaining steps take seconds on a slow disk, so appends continue meanwhile.
@@ -18,7 +17,7 @@ use crate::error::IoFailure;
 use crate::reactor::sync::OwnedPermit;
 
 impl Log {
-    /// Gives segments that were rolled and are written to their end their true size. The caller has the turn to write.
+    /// Truncates rolled, fully written segments to their data length. The caller holds `flushing`.
     pub(super) async fn cut_to_size(&self) -> Result<(), IoFailure> {
         loop {
             let next = self.state.borrow().rolled(Phase::Closing);
@@ -34,7 +33,7 @@ impl Log {
         }
     }
 
-    /// Stores what belongs to segments that are [`Phase::Whole`].
+    /// Writes the indexes and producer snapshots of the segments in [`Phase::Whole`].
     ///
     /// # Errors
     /// The first failed step.
@@ -43,7 +42,7 @@ impl Log {
             return Ok(());
         }
         let _one = self.indexing.acquire(1).await;
-        // As of now: with appends that keep pace there would be no end.
+        // Fix the target now, or continuous appends could keep the loop running forever.
         let written = self.state.borrow().reach.written().offset;
         while !self.is_removed() {
             let mut group = self.state.borrow().ready_to_close(written);
@@ -57,7 +56,7 @@ impl Log {
         Ok(())
     }
 
-    /// The same beside whatever else the log does, until none is left.
+    /// Closes segments in a background task, until none is left.
     pub(super) fn close_beside(self: &Rc<Self>) {
         if self.state.borrow().rolled(Phase::Whole).is_none() || self.closes_beside.replace(true) {
             return;
@@ -68,7 +67,7 @@ impl Log {
                 let volume = log.volume();
                 let turn = volume.closings.acquire(1).await;
                 let closed = log.close_segments().await;
-                // Other logs go first.
+                // Release the permit, so that other logs go first.
                 drop(turn);
                 let Err(failure) = closed else {
                     if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
@@ -79,7 +78,7 @@ impl Log {
                 if volume.failure().is_some() {
                     break;
                 }
-                // Of a full disk the volume tells, once for all its logs.
+                // The volume reports a full disk once for all its logs.
                 if !failure.is_no_space() {
                     tracing::error!("Failed to close a segment of {}: {failure}. Retrying", log.name);
                 }
@@ -90,14 +89,14 @@ impl Log {
         self.io.spawn("segment closing", closing).detach();
     }
 
-    /// Closes consecutive segments, given by their offsets, with one sync of the directory. A snapshot need not be durable, but
-    /// recovery takes it as proof that the index before it is.
+    /// Closes consecutive segments, given as offset ranges, with one sync of the directory. A snapshot need
+    /// not be durable, but recovery takes it as proof that the preceding index is.
     async fn close_group(self: &Rc<Self>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
         self.concurrently(group.clone(), async |log, segment| {
             log.write_index(segment.start, Occasion::Closing).await
         })
         .await?;
-        // This covers the name of the active segment too, which the next roll would otherwise wait for.
+        // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
         self.sync_names().await?;
         for segment in &group {
             if !self.state.borrow().transactions.markers_in(segment.clone()).is_empty() {
@@ -115,14 +114,14 @@ impl Log {
         Ok(())
     }
 
-    /// The free permits for working on up to `segments` at once. The first segment needs none, so that a checkpoint never waits for
-    /// other logs.
+    /// Takes the free permits for closing up to `segments` segments at once. The first segment needs none, so
+    /// that a checkpoint never waits for other logs.
     pub(super) fn permits_for_group(&self, segments: usize) -> Vec<OwnedPermit> {
         let volume = self.volume();
         (1..segments).map_while(|_| volume.closings.try_acquire(1)).collect()
     }
 
-    /// Runs `work` for all items at once. Each is seen to its end, also after another has failed.
+    /// Runs `work` for all items concurrently. Every task runs to completion, even if another fails.
     pub(super) async fn concurrently<T: 'static>(
         self: &Rc<Self>,
         items: impl IntoIterator<Item = T>,
@@ -141,13 +140,13 @@ impl Log {
 }
 
 impl LogState {
-    /// The segments that are yet to be closed, and the active one. They are closed in order.
+    /// The active segment and the segments that are not closed yet. Segments are closed in order.
     pub(super) fn open_segments(&self) -> &[Segment] {
         let open = self.segments.iter().rev().take_while(|segment| segment.phase != Phase::Closed).count();
         &self.segments[self.segments.len() - open..]
     }
 
-    /// The first segment of this phase that was rolled and is written to its end, and the offset after it.
+    /// The base offset and end offset of the first rolled, fully written segment in this phase.
     fn rolled(&self, phase: Phase) -> Option<(i64, i64)> {
         let written = self.reach.written().offset;
         let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base_offset;
@@ -161,7 +160,7 @@ impl LogState {
         ready.map(|pair| pair[0].base_offset..pair[1].base_offset).collect()
     }
 
-    /// Up to where everything is written, with nothing behind a segment that is yet to be closed.
+    /// The written position, capped at the start of the first segment that still has to be closed.
     pub(super) fn closed_end(&self) -> LogPosition {
         let written = self.reach.written();
         let first = self.rolled(Phase::Closing).into_iter().chain(self.rolled(Phase::Whole)).min();

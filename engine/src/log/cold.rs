@@ -1,6 +1,7 @@
-//! Segments' bytes in memory for readers that are behind: fixed chunks, read through the page cache, shared by all readers
-//! of a shard, bounded (`cold_size`). Reading ahead and the number of reads in flight are bounded too, so that a replay at
-//! full speed leaves the disk to the journal.
+//! The cache for cold reads: fixed-size chunks of segments, read through the page cache and shared by all
+//! readers of a shard.
+//! Its size is bounded (`cold_size`). So are readahead and the number of reads in flight, so that a consumer
+//! that catches up at full speed does not starve the journal of disk bandwidth.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -27,11 +28,11 @@ use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit};
 use crate::volume::{ColdReads, Volume};
 
-/// A chunk of a segment: log, segment's base offset, index of the chunk.
+/// Identifies a chunk: the log's key, the segment's base offset and the chunk's index.
 type Key = (u64, i64, u64);
 
 struct Cached {
-    /// Valid bytes; a chunk at the growing end of a segment is read again once more of it is written.
+    /// The valid bytes. A chunk at the end of a growing segment is read again once more of it is written.
     chunk: ColdChunk,
     used: u64,
 }
@@ -63,41 +64,41 @@ pub struct ColdTotals {
     pub validated_bytes: u64,
     /// Bytes for consumers and followers from the tail, this cache or the page cache.
     pub fetched_from_memory_bytes: u64,
-    /// Bytes for them that had to be read from the disk.
+    /// Bytes for consumers and followers that had to be read from the disk.
     pub fetched_from_disk_bytes: u64,
-    /// Bytes of either kind that were left to sendfile.
+    /// The part of all fetched bytes that was sent with sendfile.
     pub sent_from_file_bytes: u64,
 }
 
-/// See the module. One per shard.
+/// A shard's cache of segment data for reads below the tail.
 pub struct ColdCache {
     io: Io,
     size: RefCell<ColdSize<Key>>,
     contents: RefCell<Contents>,
-    /// What they hold, chunks may not.
+    /// The index cache. Its memory comes out of the budget for chunks.
     pub(crate) indexes: Rc<IndexCache>,
     bytes_max: usize,
     clock: Cell<u64>,
     next_key: Cell<u64>,
     reads_max: usize,
     pub(super) pace: ColdPace,
-    /// Chunks that a reader wanted: those that were here, and the others.
+    /// Cache hits and misses, in chunks.
     wanted: Cell<(u64, u64)>,
     totals: RefCell<ColdTotals>,
     large: LargeBatches,
     pub(super) trusted: TrustedSpans,
 }
 
-/// Which bytes are wanted.
+/// The segment to read from.
 #[derive(Clone, Copy)]
 pub(super) struct ColdSource<'a> {
     pub volume: &'a Rc<Volume>,
     pub path: &'a Path,
     pub log: u64,
     pub segment: i64,
-    /// Bytes of the segment that are written.
+    /// The number of written bytes in the segment.
     pub valid: u64,
-    /// How long a read may give way to appends.
+    /// The longest time for which a read may be throttled in favour of appends.
     pub patience: Duration,
 }
 
@@ -106,14 +107,15 @@ impl ColdSource<'_> {
         (self.log, self.segment)
     }
 
-    /// Those of the chunks that the segment has.
+    /// Limits a range of chunk indexes to the chunks that the segment has.
     fn existing(&self, indexes: Range<u64>) -> Range<u64> {
         indexes.start..indexes.end.min(self.valid.div_ceil(COLD_CHUNK_BYTES as u64))
     }
 }
 
 impl ColdCache {
-    /// `paced_rate`: bytes that consumers read in a second beside producers; None for as many as they can.
+    /// Creates the cache. `paced_rate` limits cold reads, in bytes per second, while producers are active;
+    /// None means no limit.
     pub fn new(io: &Io, bytes_max: usize, reads_max: usize, paced_rate: Option<u64>) -> Rc<ColdCache> {
         Rc::new(ColdCache {
             io: io.clone(),
@@ -132,23 +134,23 @@ impl ColdCache {
         })
     }
 
-    /// What the shard has in memory of large batches.
+    /// The large batches that the shard has in memory.
     pub(super) fn large(&self) -> &LargeBatches {
         &self.large
     }
 
-    /// A name for a log that no other log of this shard has or had.
+    /// Returns a cache key that is unique on this shard and never reused.
     pub fn new_key(&self) -> u64 {
         self.next_key.set(self.next_key.get() + 1);
         self.next_key.get()
     }
 
-    /// Waits for a turn to read from segments' files.
+    /// Waits for a permit to read from a segment file.
     pub(super) async fn read_turn(&self, volume: &Volume) -> OwnedPermit {
         self.reads(volume).acquire(|| volume.producers().is_active(self.io.recent())).await
     }
 
-    /// As [`read_turn`](Self::read_turn), after giving way to appends, also to those that began during the wait.
+    /// As [`read_turn`](Self::read_turn), but throttled if producers are active or become active during the wait.
     async fn paced_turn(&self, source: ColdSource<'_>, bytes: usize) -> OwnedPermit {
         if !self.pace.is_active(self.io.now()) {
             let turn = self.read_turn(source.volume).await;
@@ -163,7 +165,7 @@ impl ColdCache {
         self.read_turn(source.volume).await
     }
 
-    /// Gives way to appends before `bytes` are sent from the page cache.
+    /// Throttles a send of `bytes` from the page cache while producers are active.
     pub(super) async fn pace_cached(&self, bytes: usize, patience: Duration) {
         let wait = self.pace.take_turn(bytes / CACHED_READ_COST_SHARE, patience, self.io.now());
         if !wait.is_zero() {
@@ -171,12 +173,12 @@ impl ColdCache {
         }
     }
 
-    /// Each directory has turns of its own: a disk that hangs keeps all that it gets.
+    /// Each log directory has its own read permits, because a hung disk never returns them.
     fn reads<'a>(&self, volume: &'a Volume) -> &'a ColdReads {
         volume.cold_reads.get_or_init(|| ColdReads::new(self.reads_max))
     }
 
-    /// The chunk with this index, all of it that is valid.
+    /// Returns the valid bytes of the chunk with this index, reading them if they are not cached.
     pub(super) async fn chunk(
         self: &Rc<Self>,
         source: ColdSource<'_>,
@@ -205,7 +207,7 @@ impl ColdCache {
         self.wanted.set((hits + u64::from(was_here), misses + u64::from(!was_here)));
     }
 
-    /// How often a reader found a chunk here, and how often it had to wait for a read.
+    /// The number of chunk lookups that hit the cache, and the number that had to wait for a read.
     pub fn hits_and_misses(&self) -> (u64, u64) {
         self.wanted.get()
     }
@@ -244,7 +246,7 @@ impl ColdCache {
         Some(cached.chunk.clone())
     }
 
-    /// None: the caller loads it. Some: somebody else does, wait for that.
+    /// Returns None if the caller must load the chunk, or the notification to wait for if another task is loading it.
     fn begin(&self, key: Key) -> Option<Notify> {
         let mut contents = self.contents.borrow_mut();
         if let Some(loading) = contents.loading.get(&key) {
@@ -288,7 +290,8 @@ impl ColdCache {
         Ok(chunk)
     }
 
-    /// The kernel's readahead may replace the pages that they were copied from.
+    /// Marks the following chunks as detached, because kernel readahead may replace the pages that they were
+    /// copied from.
     fn detach_later_chunks(&self, (log, segment, index): Key) {
         let contents = self.contents.borrow();
         let later = index + 1..=index + KERNEL_READAHEAD_BYTES_MAX / COLD_CHUNK_BYTES as u64;
@@ -311,10 +314,12 @@ impl ColdCache {
         self.shrink();
     }
 
-    /// Drops the oldest chunks while they exceed their size, or what indexes and spans leave.
+    /// Evicts the least recently used chunks while the cache exceeds its target size, or the memory that
+    /// indexes and spans leave.
     pub(crate) fn shrink(&self) {
         let (mut contents, mut size) = (self.contents.borrow_mut(), self.size.borrow_mut());
-        // Entries above their share are on their way to files, and readers need some chunks meanwhile.
+        // Count at most half for indexes: their excess entries are about to be flushed, and readers need some
+        // chunks meanwhile.
         let left = self.bytes_max - self.indexes.memory_bytes().min(self.bytes_max / 2);
         let left = left.saturating_sub(self.trusted.memory_bytes());
         while contents.bytes > size.bytes().min(left) {
@@ -324,7 +329,7 @@ impl ColdCache {
         }
     }
 
-    /// Regular upkeep.
+    /// Periodic maintenance: expires spans and evicts chunks.
     pub(crate) fn trim(&self) {
         self.trusted.expire(self.io.now());
         self.shrink();
@@ -337,14 +342,14 @@ impl ColdCache {
         }
         for ahead in source.existing(index + 1..index + 1 + READ_AHEAD_CHUNKS) {
             if self.reads(source.volume).is_mostly_free() {
-                // It is not needed before those in front of it.
+                // A chunk further ahead is needed later, so it may be throttled for longer.
                 let patience = source.patience.mul_f64((ahead - index) as f64);
                 self.prefetch(ColdSource { patience, ..source }, ahead);
             }
         }
     }
 
-    /// Loads a chunk in the background, unless it is here or on its way.
+    /// Loads a chunk in the background, unless it is cached or being loaded.
     fn prefetch(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
         let key = (source.log, source.segment, index);
         let wanted = valid_in_chunk(source.valid, index);
@@ -355,19 +360,19 @@ impl ColdCache {
         let ColdSource { log, segment, valid, patience, .. } = source;
         let load = async move {
             let source = ColdSource { volume: &volume, path: &path, log, segment, valid, patience };
-            // The reader that comes for it will see the error itself.
+            // Ignore an error: the reader that needs the chunk will retry the read and report it.
             let _ = cache.load(source, key, wanted).await;
         };
         self.io.spawn("read ahead", load).detach();
     }
 
-    /// Drops chunks that their reader is done with.
+    /// Evicts chunks that their reader has finished with.
     pub(super) fn let_go(&self, source: ColdSource<'_>, indexes: Range<u64>) {
         let mut contents = self.contents.borrow_mut();
         indexes.for_each(|index| contents.remove((source.log, source.segment, index)));
     }
 
-    /// Forgets a log, or only its segments below `before`.
+    /// Evicts a log's chunks and spans, or only those of its segments below `before`.
     pub(crate) fn forget(&self, log: u64, before: Option<i64>) {
         let mut contents = self.contents.borrow_mut();
         let contents = &mut *contents;
@@ -390,7 +395,7 @@ impl ColdCache {
     }
 }
 
-/// Marks a chunk as being read; those who wait for it go on when it is dropped, however the read ended.
+/// Marks a chunk as being loaded. Dropping it wakes the waiting readers, whether or not the read succeeded.
 struct Loading<'a> {
     cache: &'a ColdCache,
     key: Key,

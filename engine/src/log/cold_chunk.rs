@@ -1,7 +1,7 @@
 //! A chunk of a segment in memory, and which of its batches have passed their CRC check.
 //!
-//! Invariant: that knowledge belongs to one read. A chunk that is read again starts with only what is known of the page cache
-//! (`trusted`), because a disk can return different bytes the second time.
+//! Invariant: a validation applies to one read only, because a disk can return different bytes the second
+//! time. A chunk that is read again inherits only the page cache's trusted spans (`trusted`).
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -16,7 +16,7 @@ use crate::io::Monotonic;
 /// A batch's position in its segment, and its size.
 type Extent = (u32, u32);
 
-/// See the module. Clones share the memory and what is known of it.
+/// A cached chunk of a segment. Clones share the memory and the validation state.
 #[derive(Clone)]
 pub(super) struct ColdChunk {
     pub bytes: Bytes,
@@ -24,13 +24,13 @@ pub(super) struct ColdChunk {
 }
 
 struct Known {
-    /// Sorted. Includes batches that lie only partly in this chunk.
+    /// The validated batches, sorted. Includes batches that lie only partly in this chunk.
     validated: RefCell<Vec<Extent>>,
     /// The bytes of the segment that needed no validation when the chunk was read.
     trusted: Range<u64>,
-    /// When it was read. None once the page cache may have read the same part of the file again.
+    /// When the chunk was read. None once the kernel may have read that part of the file from disk again.
     copied: Cell<Option<Monotonic>>,
-    /// Bytes that came from the disk, and that no reader has got yet.
+    /// Bytes that came from the disk and have not been served to a reader yet.
     unserved_disk_bytes: Cell<usize>,
 }
 
@@ -50,7 +50,8 @@ impl ColdChunk {
         self.known.trusted.start <= batch.start && batch.end <= self.known.trusted.end
     }
 
-    /// When it was copied from the page cache, if a check of it still says something about that.
+    /// When the chunk was copied from the page cache. None if validating the chunk proves nothing about the
+    /// cached pages.
     pub fn copied(&self) -> Option<Monotonic> {
         self.known.copied.get()
     }
@@ -59,14 +60,14 @@ impl ColdChunk {
         self.known.copied.set(None);
     }
 
-    /// How many of `bytes` for a reader count as read from the disk. Each byte does once.
+    /// How many of the `bytes` served to a reader count as read from disk. Each byte counts only once.
     pub fn take_disk_bytes(&self, bytes: usize) -> usize {
         let unserved = self.known.unserved_disk_bytes.get();
         self.known.unserved_disk_bytes.set(unserved.saturating_sub(bytes));
         unserved.min(bytes)
     }
 
-    /// Whether this chunk's part of the batch has been through a check that passed.
+    /// Whether this chunk's part of the batch has passed validation.
     pub fn is_validated(&self, position: u64, batch_bytes: usize) -> bool {
         extent(position, batch_bytes)
             .is_some_and(|extent| self.known.validated.borrow().binary_search(&extent).is_ok())
@@ -81,7 +82,7 @@ impl ColdChunk {
     }
 }
 
-/// None for a batch that is checked on every read.
+/// The key under which a batch's validation is cached. None for a small batch, which is validated on every read.
 fn extent(position: u64, batch_bytes: usize) -> Option<Extent> {
     if batch_bytes < VALIDATED_BATCH_BYTES_MIN {
         return None;

@@ -16,19 +16,19 @@ use crate::bounds::{
 };
 use crate::io::Monotonic;
 
-/// See the module. One per shard.
+/// A shard's throttle for cold reads.
 #[derive(Default)]
 pub(super) struct ColdPace {
-    /// None: nothing waits.
+    /// The throttled read rate. None disables throttling.
     bytes_per_second: Option<f64>,
-    /// Until then the last append counts.
+    /// Until when producers count as active after the last append.
     paced_until: Cell<Monotonic>,
-    /// Since when so many bytes and batches were appended.
+    /// The current measurement window: its start, and the bytes and batches appended since.
     window: Cell<(Monotonic, u64, u64)>,
-    /// Bytes and batches in a second, in the window before that.
+    /// Bytes and batches appended per second in the previous window.
     produced_rate: Cell<f64>,
     batch_rate: Cell<f64>,
-    /// When the reads that have their turn will have had their time.
+    /// The earliest time at which the next throttled read may start.
     next_turn: Cell<Monotonic>,
 }
 
@@ -54,7 +54,7 @@ impl ColdPace {
         self.produced_rate.get() <= MODERATE_BYTE_RATE_MAX && self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
     }
 
-    /// Bytes in a second; None while nothing waits.
+    /// The current read limit in bytes per second. None while reads are not throttled.
     fn rate(&self, now: Monotonic) -> Option<f64> {
         let set = self.bytes_per_second.filter(|_| now < self.paced_until.get())?;
         Some(set.max(self.produced_rate.get() * CATCH_UP_FACTOR))
@@ -65,12 +65,13 @@ impl ColdPace {
         self.rate(now).is_some()
     }
 
-    /// So many reads wait for their turn that none should be begun ahead of need.
+    /// Whether so many reads are delayed that readahead should pause.
     pub fn is_crowded(&self, now: Monotonic) -> bool {
         self.next_turn.get().since(now) > COLD_WAIT_MAX / 2
     }
 
-    /// How long a read of `bytes` has to wait. One whose `patience` ends before its turn goes without one.
+    /// Reserves a time slot for a read of `bytes` and returns its delay. A read whose slot is more than
+    /// `patience` away waits only that long and takes no slot.
     pub fn take_turn(&self, bytes: usize, patience: Duration, now: Monotonic) -> Duration {
         let Some(rate) = self.rate(now) else { return Duration::ZERO };
         let wait = self.next_turn.get().since(now);
@@ -82,7 +83,7 @@ impl ColdPace {
     }
 }
 
-/// How long a consumer may wait for each chunk of a log that grows by so many bytes in a second.
+/// The maximum delay per chunk for a consumer of a log that grows by `growth_rate` bytes per second.
 pub(super) fn patience(growth_rate: f64) -> Duration {
     let seconds = COLD_CHUNK_BYTES as f64 / (growth_rate.max(1.0) * CATCH_UP_FACTOR);
     Duration::from_secs_f64(seconds).min(COLD_WAIT_MAX)

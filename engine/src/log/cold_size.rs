@@ -1,7 +1,9 @@
-//! How much the cold cache holds: as much as has been of use.
+//! Adapts the size of the cold cache to how often chunks are reused.
 //!
-//! A replay comes back to nothing, and fresh memory costs it more than reading, checking and sending. So the cache begins small, and
-//! remembers the names of the chunks that it has dropped, as many as it could hold at its largest. It doubles when one is wanted again.
+//! A sequential scan never reads a chunk twice, and faulting in fresh memory costs it more than reading,
+//! validating and sending.
+//! So the cache starts small, and keeps a ghost list of evicted keys, as many as it could hold at its maximum
+//! size. It doubles when one of them is read again.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::Hash;
@@ -12,7 +14,7 @@ pub(super) struct ColdSize<K> {
     bytes: usize,
     bytes_max: usize,
     dropped: HashSet<K>,
-    /// The same, oldest first.
+    /// The keys in `dropped`, oldest first.
     order: VecDeque<K>,
 }
 
@@ -22,12 +24,12 @@ impl<K: Copy + Eq + Hash> ColdSize<K> {
         ColdSize { bytes, bytes_max, dropped: HashSet::new(), order: VecDeque::new() }
     }
 
-    /// What the cache may hold now.
+    /// The current size limit of the cache.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A chunk had to make room.
+    /// Records that a chunk was evicted.
     pub fn note_dropped(&mut self, key: K) {
         if self.dropped.insert(key) {
             self.order.push_back(key);
@@ -39,11 +41,11 @@ impl<K: Copy + Eq + Hash> ColdSize<K> {
         }
     }
 
-    /// A chunk was read from the disk.
+    /// Records a cache miss, and grows the cache if the chunk was evicted recently.
     pub fn note_read(&mut self, key: K) {
         if self.dropped.contains(&key) {
             self.bytes = self.bytes.saturating_mul(2).min(self.bytes_max);
-            // They tell of a smaller cache.
+            // These evictions happened at the old size, so they must not trigger another doubling.
             self.dropped.clear();
             self.order.clear();
         }

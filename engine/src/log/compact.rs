@@ -1,4 +1,4 @@
-//! What the cleaner asks a log.
+//! The log's interface to the log cleaner.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -19,16 +19,16 @@ pub(crate) struct SegmentInfo {
 }
 
 impl Log {
-    /// The segments that may be rewritten, in order, and the offset below which all was compacted. Only what
-    /// a durable checkpoint has: recovery looks for a segment that it names, at the length that it names.
-    /// None while the log is copied to another directory.
+    /// The segments that may be compacted, in order, and the first dirty offset. Only segments before the
+    /// durable checkpoint qualify, because recovery expects the checkpoint's segment at its recorded length.
+    /// The list is empty while the log is copied to another log directory.
     pub(crate) fn cleanable_segments(&self) -> (Vec<SegmentInfo>, i64) {
         let state = self.state.borrow();
         if self.replacing.get() || self.relocation().is_some() {
             return (Vec::new(), state.cleaned);
         }
         let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
-        // What consumers may not see yet may still be cut off.
+        // Records above the high watermark may still be truncated.
         let closed = pairs.take_while(|(segment, next)| {
             segment.phase == Phase::Closed
                 && segment.base_offset < state.reach.checkpointed().segment
@@ -42,7 +42,7 @@ impl Log {
         (info.collect(), state.cleaned)
     }
 
-    /// Everything below `end` was compacted, and that is on stable storage.
+    /// Records that the log is durably compacted below `end`.
     pub(crate) fn note_cleaned(&self, end: i64) {
         let mut state = self.state.borrow_mut();
         state.cleaned = state.cleaned.max(end);
@@ -66,8 +66,9 @@ impl Log {
         Ok(first)
     }
 
-    /// The last offset of every producer that is known: its batch is kept, emptied if need be. Of one that has written
-    /// nothing since its epoch was raised, that is the marker which raised it.
+    /// The last offset of each known producer. Compaction keeps that batch, even if it removes all its
+    /// records. For a producer that has written nothing since its epoch was bumped, this is the marker that
+    /// bumped it.
     pub(crate) fn last_offsets_of_producers(&self) -> HashMap<i64, i64> {
         let state = self.state.borrow();
         let last = state.producers.entries().into_iter().filter_map(|entry| {
@@ -82,11 +83,12 @@ impl Log {
         self.state.borrow().transactions.markers_in(i64::MIN..i64::MAX)
     }
 
-    /// Before segments are replaced: the first one's index has the aborted transactions of all, but for those of which
-    /// compaction leaves neither records nor marker.
+    /// Before a group of segments is replaced, writes the aborted transactions of the whole group to the
+    /// first segment's transaction index. `gone` lists those of which compaction leaves neither records nor
+    /// marker.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If the transaction index cannot be written.
     pub(crate) async fn gather_aborted(&self, group: Range<i64>, gone: &[i64]) -> Result<(), IoFailure> {
         if self.state.borrow().transactions.markers_in(group.clone()).is_empty() {
             return Ok(());

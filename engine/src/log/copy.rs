@@ -27,8 +27,9 @@ pub struct LogRole {
 }
 
 impl Log {
-    /// Whether others have to have a batch before consumers see it. Otherwise they see all that is as durable as the topic asks
-    /// for, and nobody need say so.
+    /// Sets whether replication controls the high watermark, through
+    /// [`tell_high_watermark`](Self::tell_high_watermark). Otherwise it advances as soon as a batch is as
+    /// durable as the topic requires.
     pub fn let_tell(&self, is_told: bool) {
         let mut state = self.state.borrow_mut();
         if state.reach.let_tell(is_told) {
@@ -38,15 +39,16 @@ impl Log {
         }
     }
 
-    /// How far this copy has `epoch`, or the one before it: for finding out where it agrees with its leader's.
+    /// The end offset of `epoch` in this replica, or of the latest epoch before it. A follower uses it to
+    /// find where its log diverges from the leader's.
     pub fn epoch_reach(&self, epoch: i32) -> EpochEnd {
         let state = self.state.borrow();
         let current = state.epochs.latest().unwrap_or(-1).max(epoch);
-        // Also of the last epoch there is an end here: what comes behind it is the leader's to say.
+        // Pass a later epoch as the current one, so that this replica's latest epoch also gets an end offset.
         state.epochs.end_of(epoch, current.saturating_add(1), state.reach.end())
     }
 
-    /// Consumers may see what lies below `offset`, as far as this copy has it.
+    /// Advances the high watermark to `offset`, as far as this replica has the records.
     pub fn tell_high_watermark(&self, offset: i64) {
         let mut state = self.state.borrow_mut();
         if state.reach.tell(offset) {
@@ -56,13 +58,14 @@ impl Log {
         }
     }
 
-    /// The offset after the last one that survives here.
+    /// The offset after the last record that is as durable on this broker as the topic requires.
     pub fn committed(&self) -> i64 {
         self.state.borrow().reach.committed()
     }
 
-    /// Another leader epoch begins, in which this broker leads or does not: then producers' batches are refused, those on their way
-    /// too. A leader stamps them with its epoch, which begins at the end of its log, also before the first record.
+    /// Starts a leader epoch, as leader or as follower. A follower rejects producers' batches, including
+    /// those that are already waiting. A leader starts the epoch at its log end offset, even before it
+    /// appends a record.
     pub fn begin_epoch(&self, epoch: i32, leads: bool) {
         self.leader_epoch.set(epoch);
         self.is_leading.set(leads);
@@ -79,7 +82,7 @@ impl Log {
         self.progress.notify_all();
     }
 
-    /// What [`begin_epoch`](Self::begin_epoch) has said last.
+    /// The role that the last [`begin_epoch`](Self::begin_epoch) has set.
     pub fn role(&self) -> LogRole {
         LogRole { leader_epoch: self.leader_epoch.get(), leads: self.is_leading.get() }
     }
@@ -98,23 +101,24 @@ impl Log {
         }
     }
 
-    /// Whether its disk has room for an append.
+    /// Whether the log's disk has room for an append.
     pub fn has_room(&self) -> bool {
         !matches!(self.check_room(self.claim(), 0), Err(AppendError::NoSpace { .. }))
     }
 
-    /// The last epoch of which the log has something; -1 if it has nothing.
+    /// The latest epoch in the leader epoch cache; -1 if the cache is empty.
     pub fn last_epoch(&self) -> i32 {
         self.state.borrow().epochs.latest().unwrap_or(-1)
     }
 
-    /// Holds what this copy has from offset `from` on against its leader's batches there, byte for byte, and cuts off what is
-    /// something else. Returns from which offset on that is still to be done; None: up to its end this is the leader's log.
+    /// Compares this replica from offset `from` with the leader's `batches`, byte for byte, and truncates it
+    /// at the first difference. Returns the offset at which to continue, or None once the whole log matches
+    /// the leader's.
     ///
-    /// For logs without leader epochs, by which it would be known at once: all they have is in the record formats 0 and 1.
+    /// This is for logs in message formats 0 and 1, which have no leader epochs to detect a divergence.
     ///
     /// # Errors
-    /// When the log cannot be read, or not be [`cut`](Self::cut).
+    /// If the log cannot be read or [truncated](Self::cut).
     pub async fn compare_copies(
         self: &Rc<Self>,
         mut from: i64,
@@ -138,18 +142,19 @@ impl Log {
         Ok(Some(from).filter(|from| *from < self.end()))
     }
 
-    /// Appends batches of the partition's leader, as they are. Resolves when they are as durable as the topic's `durability` says,
-    /// with the offset after them.
+    /// Appends the leader's batches unchanged. Resolves with the log end offset when they are as durable as
+    /// the topic's `durability` requires.
     ///
     /// # Errors
-    /// As [`append`](Self::append); a batch that is damaged or does not follow on ends it, and those before it stay. If
-    /// their offsets do not rise, none is appended.
+    /// As [`append`](Self::append). A batch that is corrupt or overlaps the log end stops the append, and the
+    /// batches before it stay. If the offsets are out of order, no batch is appended.
     pub async fn append_copies(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
         self.check_appendable()?;
         let claim = self.claim();
         self.check_room(claim, batches.len())?;
         check_order(&batches)?;
-        // DeleteRecords may leave the leader's log start inside a batch, and an empty copy begins there.
+        // DeleteRecords may leave the leader's log start offset inside a batch. An empty replica then starts
+        // at that batch's base offset.
         if let Ok(Some(first)) = StoredBatch::first(&batches)
             && self.log_start() == self.end()
             && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
@@ -165,7 +170,7 @@ impl Log {
         while at < batches.len() {
             let copied = match checked(&batches[at..], self.end()) {
                 Ok(Some(copied)) => copied,
-                // Cut off by the leader's bound on bytes: the next fetch brings it whole.
+                // The fetch size limit split this batch. The next fetch returns it whole.
                 Ok(None) => break,
                 Err(what) => {
                     outcome = Err(Rejection::Unreadable { what });
@@ -203,7 +208,8 @@ impl Log {
             last.done().await?;
         }
         if has_gaps && self.state.borrow().needs_gapless_segments() {
-            // A start that looks through its segments would take a gap for a loss.
+            // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
+            // past the gap.
             let turn = self.placing.acquire(1).await;
             self.note_synced(self.settle().await?);
             drop(turn);
@@ -213,7 +219,8 @@ impl Log {
     }
 }
 
-/// No checksum covers a base offset, so only the batch behind it shows that one is too high.
+/// Checks that the offsets increase. No checksum covers a base offset, so only the next batch reveals one
+/// that is too high.
 fn check_order(batches: &[u8]) -> Result<(), Rejection> {
     let mut previous = -1;
     for BatchHeader { last_offset, .. } in StoredBatch::all(batches).map(|batch| batch.header) {
@@ -226,7 +233,7 @@ fn check_order(batches: &[u8]) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The batch that `bytes` begin with. None if it is not all there.
+/// Validates the first batch of `bytes`. None if it is incomplete.
 fn checked(bytes: &[u8], end: i64) -> Result<Option<StoredBatch<'_>>, String> {
     let Some(batch) = StoredBatch::first(bytes)? else { return Ok(None) };
     let BatchHeader { base_offset, last_offset, crc, .. } = batch.header;
@@ -242,7 +249,7 @@ fn checked(bytes: &[u8], end: i64) -> Result<Option<StoredBatch<'_>>, String> {
 }
 
 impl LogState {
-    /// Whether a start may have to look for more in its segments than a checkpoint and the journals say.
+    /// Whether recovery may have to scan the segments for data that neither checkpoint nor journals cover.
     fn needs_gapless_segments(&self) -> bool {
         self.lane == Lane::Cached || self.may_lead()
     }

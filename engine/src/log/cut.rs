@@ -1,4 +1,5 @@
-//! A cut of a log for a backup: a description of everything up to the log end offset, which stays true while appends go on.
+//! A consistent cut of a log for a backup: a description of everything up to the log end offset, which stays
+//! valid while appends continue.
 //!
 //! The caller [pins](Log::pin_segments) the segments, takes the [cut](Log::cut_for_backup), has it
 //! [flushed](Log::flush_to), and opens the segment files before it drops the pin. An open file outlives its deletion.
@@ -12,24 +13,25 @@ use crate::format::epoch_checkpoint::EpochStart;
 use crate::format::transaction_index::AbortedTransaction;
 use crate::reactor::sync::{OwnedPermit, Semaphore};
 
-/// A log at one moment. With the bytes of its segments, it is all that a clean shutdown would leave.
+/// A point-in-time snapshot of a log's state. Together with the segment data, it has all that a clean
+/// shutdown would leave.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LogCut {
     pub log_start: i64,
     pub log_end: i64,
-    /// Everything below it has been compacted.
+    /// The first dirty offset: the log is compacted below it.
     pub cleaned: i64,
-    /// In order. Their files may be longer.
+    /// The segments, in offset order. Their files may be longer than the sizes given here.
     pub segments: Vec<SegmentSeed>,
     pub epochs: Vec<EpochStart>,
-    /// In the order of their markers.
+    /// The aborted transactions, in the order of their markers.
     pub aborted: Vec<AbortedTransaction>,
     /// The content of the producer snapshot at `log_end`.
     pub producer_snapshot: Vec<u8>,
 }
 
-/// Keeps the set of a log's segment files unchanged, apart from new ones.
+/// A lock that keeps a log's segment files from being deleted or replaced.
 pub(super) struct SegmentPin(Semaphore);
 
 impl SegmentPin {
@@ -65,7 +67,7 @@ impl Log {
     /// Describes all that has been appended, committed or not. None if the partition has been removed.
     ///
     /// # Errors
-    /// Why the segment files do not hold the log.
+    /// If the log is corrupt, or has records that could not be written to its segments.
     pub fn cut_for_backup(&self) -> Result<Option<LogCut>, AppendError> {
         if let Some(corruption) = self.corruption().or_else(|| self.half_replaced()) {
             return Err(corruption.into());
@@ -94,7 +96,7 @@ impl Log {
     /// Returns when everything below offset `end` is committed and in segment files, synced or not.
     ///
     /// # Errors
-    /// The commit or the write that failed, or that the log has been truncated below `end`.
+    /// If a commit or write fails, or the log has been truncated below `end`.
     pub async fn flush_to(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
         let is_flushed = || {
             let reach = self.state.borrow().reach;

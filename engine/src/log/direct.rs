@@ -26,17 +26,17 @@ use crate::journal::commit::Entry;
 use crate::journal::{CommitObserver, CommitTicket, Lane};
 use crate::reactor::sync::{Notify, OwnedPermit};
 
-/// Which way a log's batches go.
+/// The state that decides whether a log's batches go to the journal or directly to its segment.
 #[derive(Default)]
 pub(super) struct Direct {
     pub load: Load,
-    /// Offset after the last batch that was written this way.
+    /// The offset after the last directly written batch.
     end: i64,
-    /// None: the journal takes them.
+    /// None while the log uses the journal.
     on: Option<Box<Writing>>,
 }
 
-/// A log that has left the journal.
+/// The state of a log that bypasses the journal.
 struct Writing {
     waiting: Option<Waiting>,
     is_running: bool,
@@ -49,14 +49,14 @@ struct Waiting {
     end: i64,
     bytes: usize,
     ticket: CommitTicket,
-    /// When each batch arrived, and its room among what is not committed yet.
+    /// Each batch's arrival time, and its permit against the limit on uncommitted bytes.
     batches: Vec<(Monotonic, OwnedPermit)>,
-    /// All that were expected are here.
+    /// Notified when all expected batches have arrived.
     complete: Notify,
 }
 
 impl Direct {
-    /// The log should leave the journal, or has left it.
+    /// Whether the load is high enough to bypass the journal.
     fn is_wanted(&self) -> bool {
         self.load.is_large()
     }
@@ -65,7 +65,7 @@ impl Direct {
         self.on.as_ref().is_none_or(|on| on.waiting.is_none() && !on.is_running)
     }
 
-    /// The log goes on with its journal. What was written this way stays where a start has to look for it.
+    /// Returns to the journal. Recovery still has to scan the segments for the data that was written directly.
     pub fn stop(&mut self) {
         debug_assert!(self.is_idle(), "a log that goes back to its journal has nothing on its way");
         self.on = None;
@@ -74,7 +74,7 @@ impl Direct {
 }
 
 impl Log {
-    /// So much of what was appended is durable now. How much was on its way until then decides which way is the better one.
+    /// Records that `bytes` became durable. The peak of bytes in flight decides between the journal and direct appends.
     pub(super) fn note_durable(&self, state: &mut LogState, bytes: usize) {
         let most = state.direct.load.remove(bytes);
         if !state.waits_for_disk() || self.id.topic == METADATA_TOPIC_ID {
@@ -90,7 +90,8 @@ impl Log {
         }
     }
 
-    /// Whether the next batch should go another way than the last, past the journal. One that goes back to it does so here.
+    /// Whether to switch to direct appends before the next batch. Also switches back to the journal if the
+    /// load has dropped.
     pub(super) fn should_leave_journal(&self) -> bool {
         let mut state = self.state.borrow_mut();
         if !state.waits_for_disk() {
@@ -102,9 +103,9 @@ impl Log {
         state.direct.is_wanted() && state.direct.on.is_none() && state.leads
     }
 
-    /// Has the next batches go straight to the segments. The caller has the turn to place: nothing is appended meanwhile.
+    /// Switches to direct appends. The caller holds the append lock (`placing`).
     pub(super) async fn leave_journal(self: &Rc<Self>) {
-        // All that the journal has of it goes to synced segments first.
+        // First flush and sync all of the log's data that is in the journal.
         if self.wait_committed(self.end() - 1).await.is_err() {
             return;
         }
@@ -129,7 +130,8 @@ impl Log {
         );
     }
 
-    /// Queues what was just placed for the next write. Gives the permit back if the log uses the journal.
+    /// Queues the batch that was just appended for the next direct write. Returns the permit as the error if
+    /// the log uses the journal.
     pub(super) fn submit_direct(
         self: &Rc<Self>,
         state: &mut LogState,
@@ -171,11 +173,11 @@ impl Log {
             waiting.ticket.finish(Ok(()));
         }
         self.progress.notify_all();
-        // A segment that was rolled meanwhile gets its true size and its index.
+        // The flush trims and indexes any segment that was rolled meanwhile.
         self.enqueue();
     }
 
-    /// Waits a little for more batches, if that pays.
+    /// Lingers briefly for more batches, if that has improved throughput and latency.
     async fn gather(&self) {
         let (complete, patience) = {
             let state = self.state.borrow();
@@ -188,7 +190,8 @@ impl Log {
         }
     }
 
-    /// What the next write takes. None: there is nothing, and the next batch begins anew.
+    /// Takes the batches for the next write. If there are none, the writer task must end, and the next append
+    /// starts a new one.
     fn take_waiting(&self) -> Option<Waiting> {
         let mut state = self.state.borrow_mut();
         let on = state.direct.on.as_mut()?;
@@ -211,7 +214,7 @@ impl Log {
         });
     }
 
-    /// Gives everything that is not committed to the journal, as for any other log that cannot be written.
+    /// Submits all uncommitted batches to the journal after a failed direct write.
     fn fall_back(self: &Rc<Self>, failed: Waiting) {
         let journal = self.volume().journal(Lane::Durable);
         let mut state = self.state.borrow_mut();
@@ -244,7 +247,7 @@ impl Log {
         self.io.spawn("direct append", told).detach();
     }
 
-    /// Until nothing is on its way.
+    /// Waits until no direct write is queued or in flight.
     pub(super) async fn wait_direct(&self) {
         loop {
             let progress = self.progress.notified();
@@ -269,20 +272,20 @@ impl LogState {
         self.lane == Lane::Durable && self.options.lane() == Lane::Durable
     }
 
-    /// Whether its segments may have more than its journal knows, so that a start has to look there.
+    /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
     pub(crate) fn may_lead(&self) -> bool {
         let direct = &self.direct;
         let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.reach.synced().offset;
-        // While a cut is under way, its segments may still have what was cut off.
+        // During a truncation, the segments may still hold truncated batches, which recovery must not pick up.
         !self.is_being_cut && (self.lane == Lane::Cached || is_direct)
     }
 
-    /// Whether a segment was rolled and is not finished.
+    /// Whether a rolled segment is not closed yet.
     pub(super) fn has_closing(&self) -> bool {
         self.open_segments().len() > 1
     }
 
-    /// What a write with this goal may take of the log now.
+    /// The offset up to which a flush with this goal may write.
     pub(super) fn writable_end(&self, goal: Goal) -> i64 {
         debug_assert!(goal != Goal::Appended || self.direct.on.is_some(), "a write before its commit");
         if goal == Goal::Appended { self.reach.end() } else { self.reach.committed() }

@@ -11,14 +11,15 @@ use super::{Log, LogState};
 use crate::canary::Canary;
 
 impl Log {
-    /// On the leader: whether followers may fetch the next batches before they are committed here. What they may fetch already stays
-    /// fetchable. [`begin_epoch`](Self::begin_epoch) turns it off.
+    /// On the leader: sets whether followers may fetch new batches before they are committed here. Batches
+    /// that are already fetchable stay so. [`begin_epoch`](Self::begin_epoch) turns it off.
     pub fn allow_early_replication(&self, is_allowed: bool) {
         self.replicates_early.set(is_allowed);
     }
 
-    /// On the leader: every in-sync follower has the records below `offset`. The high watermark rises to it as they are committed
-    /// here. A lower offset replaces a higher one, since a replica may have joined.
+    /// On the leader: records that every in-sync follower has the records below `offset`. The high watermark
+    /// advances to it as they are committed here. A lower offset replaces a higher one, since a replica may
+    /// have joined the ISR.
     pub fn set_replicated(&self, offset: i64) {
         self.state.borrow_mut().reach.set_replicated(offset);
         self.tell_high_watermark(offset);
@@ -48,7 +49,8 @@ impl Log {
         if !self.replicates_early.get() || !state.has_committed_in(self.leader_epoch.get()) {
             return;
         }
-        // Behind an uncommitted batch, that batch's commit wakes the followers. Waking every waiter for each append would cost more.
+        // If an earlier batch is uncommitted, its commit wakes the followers. Waking every waiter for each
+        // append would cost more.
         let is_first = state.reach.fetchable() == state.reach.committed();
         state.reach.make_fetchable();
         if is_first {

@@ -15,17 +15,17 @@ pub struct EpochStart {
     pub start_offset: i64,
 }
 
-/// The answer to OffsetForLeaderEpoch.
+/// The result of an OffsetForLeaderEpoch lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch known that is not above the one asked for; the one asked for when nothing of it or
-    /// before it is there any more; -1 when it is above the current one.
+    /// The largest known epoch at or below the requested one. If the cache has none, the requested epoch
+    /// itself. -1 if the requested epoch is above the current one.
     pub epoch: i32,
     /// Offset after the last record of that epoch; -1 with epoch -1.
     pub end_offset: i64,
 }
 
-/// Epochs rise, and so do their start offsets.
+/// The leader epoch cache. Both the epochs and their start offsets increase from entry to entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochHistory {
     starts: Vec<EpochStart>,
@@ -33,19 +33,19 @@ pub struct EpochHistory {
 }
 
 impl EpochHistory {
-    /// From stored entries, in their order.
+    /// Builds the cache from stored entries, applied in order.
     pub fn from_starts(starts: impl IntoIterator<Item = EpochStart>) -> EpochHistory {
         let mut history = EpochHistory::default();
         starts.into_iter().for_each(|start| history.note(start.epoch, start.start_offset));
         history
     }
 
-    /// Batches from this offset on have the epochs that the entries say.
+    /// The offset from which the batches' epochs are known to match the cache.
     pub fn exact_from(&self) -> i64 {
         self.exact_from
     }
 
-    /// What batches below `offset` have may be something else.
+    /// Declares that batches below `offset` may have other epochs than the cache has.
     pub fn with_exact_from(self, offset: i64) -> EpochHistory {
         EpochHistory { exact_from: self.exact_from.max(offset), ..self }
     }
@@ -58,14 +58,14 @@ impl EpochHistory {
         self.starts.last().map(|start| start.epoch)
     }
 
-    /// A batch with `epoch` lies at `offset`, behind all others; -1: it has none.
+    /// Records that the newest batch, at `offset`, has this leader epoch. An epoch of -1 is ignored.
     pub fn note(&mut self, epoch: i32, offset: i64) {
         let is_known = |last: &EpochStart| last.epoch == epoch && last.start_offset <= offset;
         if epoch < 0 || self.starts.last().is_some_and(is_known) {
             return;
         }
         while let Some(last) = self.starts.pop_if(|last| last.epoch >= epoch || last.start_offset >= offset) {
-            // One that wrote nothing leaves no entry; of another, batches are left.
+            // If the dropped epoch wrote batches, they stay in the log, so the cache is not exact below this offset.
             if last.start_offset < offset {
                 self.exact_from = offset;
             }
@@ -79,19 +79,20 @@ impl EpochHistory {
         if format < MAGIC { self.starts.clear() } else { self.note(epoch, offset) }
     }
 
-    /// The epoch that wrote `offset`; -1 when unknown.
+    /// The leader epoch in which `offset` was written; -1 if unknown.
     pub fn at(&self, offset: i64) -> i32 {
         let after = self.starts.partition_point(|start| start.start_offset <= offset);
         after.checked_sub(1).map_or(-1, |index| self.starts[index].epoch)
     }
 
-    /// The epoch that a batch at `offset` has; None where that is not known.
+    /// The epoch that the batch at `offset` must have. None where the cache is not exact.
     pub fn exactly_at(&self, offset: i64) -> Option<i32> {
         Some(self.at(offset)).filter(|epoch| *epoch >= 0 && offset >= self.exact_from)
     }
 
-    /// Where `epoch` ends in a log that ends at `log_end` and is now written in `current`. As Kafka's
-    /// `LeaderEpochFileCache.endOffsetFor`, whose leaders note their epoch at the log's end when they begin.
+    /// The end offset of `epoch` in a log that ends at `log_end` and whose current epoch is `current`. It
+    /// matches Kafka's `LeaderEpochFileCache.endOffsetFor`, where a new leader adds its epoch at the log end
+    /// offset.
     pub fn end_of(&self, epoch: i32, current: i32, log_end: i64) -> EpochEnd {
         if !(0..=current).contains(&epoch) {
             return EpochEnd { epoch: -1, end_offset: -1 };
@@ -105,12 +106,12 @@ impl EpochHistory {
         EpochEnd { epoch: known, end_offset }
     }
 
-    /// Forgets what started at or above `end`: the log was cut there.
+    /// Removes the epochs that start at or above `end`, after the log was truncated there.
     pub fn trim_above(&mut self, end: i64) {
         self.starts.retain(|start| start.start_offset < end);
     }
 
-    /// Forgets epochs that ended at or before the log's new start, keeping the one that covers it.
+    /// Removes the epochs that end at or before the new log start offset, and keeps the one that covers it.
     pub fn trim_below(&mut self, log_start: i64) {
         let covering = self.starts.partition_point(|start| start.start_offset <= log_start).saturating_sub(1);
         self.starts.drain(..covering);
@@ -142,7 +143,7 @@ mod tests {
         assert_eq!(history.end_of(-1, 5, 30), EpochEnd { epoch: -1, end_offset: -1 });
     }
 
-    /// A consumer that read, or waited, there in an epoch of which no record is left has lost nothing.
+    /// A consumer whose last epoch has no records left must not conclude that the log was truncated.
     #[test]
     fn an_epoch_without_records_ends_where_the_next_begins() {
         assert_eq!(EpochHistory::default().end_of(0, 5, 7), EpochEnd { epoch: 0, end_offset: 7 });
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn every_offset_has_its_epoch() {
+    fn an_offset_maps_to_the_epoch_that_wrote_it() {
         let history = history();
         assert_eq!([0, 9, 10, 19, 20, 99].map(|offset| history.at(offset)), [0, 0, 2, 2, 5, 5]);
     }
@@ -167,9 +168,9 @@ mod tests {
         assert_eq!(history.at(24), 5);
     }
 
-    /// Kafka's list after epochs 0, 3, 57 and 5, which the batches still have.
+    /// The cache equals Kafka's after epochs 0, 3, 57 and 5. The batches of epoch 57 keep their epoch.
     #[test]
-    fn an_epoch_that_went_back_drops_what_it_contradicts() {
+    fn a_lower_epoch_removes_the_conflicting_entries() {
         let mut history = EpochHistory::default();
         for (epoch, offset) in [(0, 0), (3, 100), (57, 200), (5, 300)] {
             history.note(epoch, offset);

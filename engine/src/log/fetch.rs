@@ -1,7 +1,7 @@
-//! Answers a fetch with a range of a segment file, where the page cache has batches that need no validation (`trusted`).
+//! Serves a fetch with a range of a segment file, if the page cache has batches that need no validation (`trusted`).
 //!
-//! Invariant: a range lies below the high watermark, so only an unclean leader election truncates it. The log remembers how far
-//! its ranges have reached, because a socket may hold their pages for any length of time.
+//! Invariant: a range lies below the high watermark, so only an unclean leader election truncates it. The log
+//! remembers the highest offset that it has sent this way, because a socket may hold the pages indefinitely.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::error::ReadError;
 use crate::reactor::File;
 
-/// A range that a fetch may get, if it is still cached.
+/// A file range that may be returned to a fetch, if it is still in the page cache.
 struct Candidate {
     segment: ColdSegment,
     /// If the fetch offset lies within a span, the batches up to this offset are read into memory.
@@ -49,7 +49,7 @@ impl Log {
         Ok((slice, range))
     }
 
-    /// Takes the batches that a read has just validated out of its slice, which saves their copy into the socket.
+    /// Replaces the batches that a read has just validated with a file range, which saves copying them into the socket.
     async fn leave_to_file(&self, slice: &mut LogSlice, offset: i64, content: u64) -> Option<FileRange> {
         let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
         let limit = Limit {
@@ -66,7 +66,8 @@ impl Log {
         let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
         let (segment, span) = (candidate.segment.clone(), candidate.span);
         let range = self.confirm(candidate, &file)?;
-        // The page cache serves other readers, and the next read gets memory that is still in the CPU's cache.
+        // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
+        // still in the CPU cache.
         let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
         self.cold.let_go(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
         let mut left = kept_bytes;
@@ -100,7 +101,7 @@ impl Log {
         (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
     }
 
-    /// None: the range cannot be sent from its file after all.
+    /// Completes a fetch with the candidate's range. None if the range cannot be sent from the file.
     async fn fetch_range(
         self: &Rc<Self>,
         candidate: Candidate,
@@ -113,7 +114,7 @@ impl Log {
             self.cold.pace_cached(span.bytes as usize, self.patience(&request, isolation)).await;
         }
         let mut slice = self.read_below(request, isolation, *prefix_end).await?;
-        // The tail's offset after a batch is that of the next one, also across a gap.
+        // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
         let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
         let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
         let added = (span.bytes as usize, span.next_offset);
@@ -125,10 +126,10 @@ impl Log {
         Ok(Some((slice, range)))
     }
 
-    /// Checks what may have changed since the candidate was found. The caller must send the range.
+    /// Checks that the candidate is still valid, and returns its range. The caller must send the range.
     fn confirm(&self, Candidate { segment, span, trust, .. }: Candidate, file: &File) -> Option<FileRange> {
         let is_stable = !self.replacing.get() && self.half_replaced().is_none();
-        // The read that follows drops the spans that were evicted.
+        // If pages were evicted, the caller falls back to a read, which drops their spans.
         if !is_stable
             || segment.content != self.content.get()
             || !trust.holds()

@@ -1,8 +1,9 @@
 //! Batches that go from the page cache to a socket without a copy, on any shard.
 //!
-//! The range keeps its file open, and nothing changes those bytes of that file: deletion, compaction and a move only take its name, and a
-//! truncation replaces it with a copy. But a slow reader gives the kernel time to evict the pages. So each step checks that they are
-//! still cached and trusted. If not, the range is read in a thread, validated, and sent from memory.
+//! The range keeps its file open, and those bytes of the file never change: deletion, compaction and a move
+//! only unlink or rename it, and a truncation replaces it with a copy. But a slow reader gives the kernel
+//! time to evict the pages. So each step checks that they are still cached and trusted. If not, the range is
+//! read in a thread, validated, and sent from memory.
 
 use std::io;
 use std::ops::Range;
@@ -18,7 +19,7 @@ use crate::canary::Canary;
 use crate::io::SharedFile;
 use crate::reactor::{Io, Socket};
 
-/// See the module. [`Log::fetch`](super::Log::fetch) returns it.
+/// A range of a segment file to send with sendfile. [`Log::fetch`](super::Log::fetch) returns it.
 #[derive(Clone, Debug)]
 pub struct FileRange {
     pub(super) file: SharedFile,
@@ -28,26 +29,27 @@ pub struct FileRange {
 }
 
 impl FileRange {
-    /// Its length.
+    /// The length of the range in bytes.
     pub fn bytes(&self) -> usize {
         self.span.bytes as usize
     }
 
-    /// Sends all of it over a connection without TLS. `sent_bytes` is told the bytes of each step.
+    /// Sends the whole range over a connection without TLS. `sent_bytes` is called with the byte count of each step.
     ///
     /// # Errors
-    /// As send(2), or the batches were evicted and cannot be read intact. The connection is of no use afterwards.
+    /// As send(2), or if the batches were evicted and cannot be read intact. The connection is unusable afterwards.
     pub async fn send(&self, io: &Io, socket: &Socket, mut sent_bytes: impl FnMut(usize)) -> io::Result<()> {
         let (mut position, end, mut has_waited) = (self.span.position, self.span.end(), false);
         while position < end {
             let step = position..end.min(position + SEND_FILE_STEP_BYTES);
-            // In this order: who reads evicted pages revokes the trust first.
+            // The order of the checks matters: a task that reads evicted pages back revokes the trust first.
             if !io.driver().is_cached(self.file.id(), step.clone()) || !self.is_trusted(io) {
                 break;
             }
             let sent = self.send_step(io, socket, step.clone())?;
             if sent == 0 && has_waited {
-                // Once the peer has shut down its sending side, io_uring's poll does not wait for room any more.
+                // Once the peer has shut down its sending side, io_uring's poll returns without waiting for
+                // buffer space.
                 break;
             }
             position += sent as u64;
@@ -81,7 +83,8 @@ impl FileRange {
     }
 
     async fn read_again(&self, io: &Io) -> io::Result<Bytes> {
-        // The read may go to the disk, or start readahead. But ranges that only follow a revocation would revoke each other for ever.
+        // The read may go to the disk or start readahead, so revoke the trust. Skip that if this read is only
+        // due to an earlier revocation, or ranges would revoke each other forever.
         if self.trust.holds() || !io.driver().is_cached(self.file.id(), self.span.range()) {
             self.trust.revoke();
         }
@@ -102,7 +105,7 @@ impl FileRange {
         })
     }
 
-    /// Checks the CRCs, and against the span what they do not cover: offsets, epochs and lengths.
+    /// Checks the CRCs, and compares the fields that they do not cover with the span: offsets, epochs and lengths.
     fn is_intact(&self, bytes: &[u8]) -> bool {
         let (mut next_offset, mut checked) = (self.span.base_offset, 0);
         for batch in StoredBatch::all(bytes) {

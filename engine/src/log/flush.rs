@@ -31,16 +31,16 @@ pub(crate) enum Goal {
     Appended,
 }
 
-/// How far a flush came.
+/// The outcome of a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub(crate) enum Written {
     AsWanted,
-    /// Others want the log's files; there are full chunks left.
+    /// The flush yielded to a task that waits for the flush lock. Sealed chunks may be left.
     GaveWay,
 }
 
-/// The way that a write has taken to the disk.
+/// Whether a write used direct I/O or the page cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Route {
     Direct,
@@ -53,21 +53,22 @@ struct Write {
     /// Identifies the chunk within the tail: two may start at the same page.
     first_offset: i64,
     file_start: u64,
-    /// Region byte that the write starts at: a page boundary.
+    /// The position in the chunk's memory at which the write starts, on a page boundary.
     from: usize,
-    /// Region byte up to which the chunk will then be written.
+    /// The position in the chunk's memory at which the write ends.
     to: usize,
     pages: Bytes,
-    /// Padded with zeros; empty where the write ends with a whole page.
+    /// The last partial page, padded with zeros. Empty if the write ends on a page boundary.
     last_page: Bytes,
-    /// Appended bytes among them, for the disk's accounting.
+    /// The bytes that are written for the first time, for the accounting of disk space.
     fresh_bytes: u64,
-    /// On stable storage when it ends. Otherwise a sync is to follow.
+    /// Whether the write itself is durable. Otherwise a sync must follow.
     is_durable: bool,
 }
 
 impl Write {
-    /// On either route, the device has taken each piece before the next starts, so no dirty pages pile up.
+    /// Writes in pieces. On either route, each piece reaches the device before the next starts, so no dirty
+    /// pages pile up.
     async fn perform(&self, file: &File, route: Route, piece_bytes: usize) -> std::io::Result<()> {
         let (mut rest, mut position) = (self.pages.clone(), self.file_start + self.from as u64);
         loop {
@@ -98,7 +99,7 @@ impl Log {
         Ok(written)
     }
 
-    /// The same without waiting until they are closed.
+    /// As [`flush`](Self::flush), but closes rolled segments in the background.
     ///
     /// # Errors
     /// The first failed write.
@@ -109,7 +110,8 @@ impl Log {
         Ok(written)
     }
 
-    /// Writes full chunks; while memory is short, also the page that the next one goes on with, without which the last stays.
+    /// Flushes the sealed chunks. Under memory pressure it also flushes the open chunk, because the last
+    /// sealed chunk cannot be evicted until the page that the two share is written.
     ///
     /// # Errors
     /// The first failed write.
@@ -126,8 +128,8 @@ impl Log {
         written
     }
 
-    /// Full chunks alone give way to whoever else wants the log's files: paced, they may never come to an end, and a checkpoint
-    /// must.
+    /// Writes chunks up to `goal`. A flush of sealed chunks yields to any task that waits for the flush lock:
+    /// it is throttled and may never catch up, whereas a checkpoint must finish.
     async fn write_chunks(&self, goal: Goal) -> Result<Written, IoFailure> {
         let _one = self.flushing.acquire(1).await;
         if goal == Goal::Sealed {
@@ -137,11 +139,11 @@ impl Log {
             return Ok(Written::AsWanted);
         }
         self.count_open_index_entries();
-        // Those that could not be the last time.
+        // Retry any trimming that failed during the last flush.
         self.cut_to_size().await.inspect_err(|_| self.failing.set(true))?;
         let until = match goal {
             Goal::Sealed => i64::MAX,
-            // As of now: with appends that keep pace there would be no end.
+            // Fix the target now, or continuous appends could keep the loop running forever.
             goal => self.state.borrow().writable_end(goal),
         };
         loop {
@@ -157,7 +159,7 @@ impl Log {
         }
     }
 
-    /// Brings everything before offset `end` into the segments, durably.
+    /// Durably writes everything below offset `end` to the segments.
     ///
     /// # Errors
     /// The first failed step.
@@ -183,7 +185,7 @@ impl Log {
             self.sync_names().await?;
         }
         let state = self.state.borrow();
-        // A segment that was rolled may not have its true size yet, and a start takes that from the file.
+        // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
         let is_synced = state.unsynced.is_empty() && !state.has_closing();
         let written = state.reach.written();
         drop(state);
@@ -195,11 +197,11 @@ impl Log {
 
     fn note_disk(&self, outcome: &Result<Route, IoFailure>) {
         self.failing.set(outcome.is_err());
-        // Another failure says no more of a full disk, and this log may be the only one that would find out.
+        // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
         self.room().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
     }
 
-    /// The next write of what lies before offset `until`.
+    /// Plans the next write of data below offset `until`.
     fn next_write(&self, goal: Goal, until: i64) -> Option<Write> {
         let state = self.state.borrow();
         let committed = state.writable_end(goal).min(until);
@@ -207,32 +209,33 @@ impl Log {
     }
 
     async fn write(&self, write: &Write, goal: Goal) -> Result<Route, IoFailure> {
-        // First, since it may take long, and logs that wait for the disk need the rest too.
+        // Acquire this first, because it may take long, and logs with `durability=disk` also need the other permits.
         let room = if goal == Goal::Appended { None } else { self.room_behind(write).await };
         let is_paced = goal == Goal::Sealed && room.is_none();
         let _turn = if is_paced { self.volume().pace().await } else { None };
         let bytes = write.pages.len() + write.last_page.len();
         let end = write.file_start + (write.from + bytes) as u64;
         if !self.has_room_for(write.segment, end) {
-            // Beforehand: making a file takes as long as a write, and no disk.
+            // Create and allocate the file before taking a write slot: that takes as long as a write, but
+            // uses no disk bandwidth.
             self.file_for(write.segment, end).await?;
         }
         let _slot = self.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
-        // Not before: the log may have been moved while it waited.
+        // Look up the file only now, because the log may have been moved during the waits.
         let (file, path) = self.file_for(write.segment, end).await?;
         if !write.is_durable {
             self.state.borrow_mut().unsynced.note(write.segment);
         }
         if let Some(room) = room {
             if self.state.borrow().true_sized == Some(write.segment) {
-                // Before the kernel has so much of it that a sync takes long.
+                // Sync now, before so many pages are dirty that the sync takes long.
                 self.sync_growth().await?;
             }
             return self.write_behind(write, &path, room).await.map(|()| Route::PageCache);
         }
         let is_commit = goal == Goal::Appended;
         let (file, route) = self.choose_route(file, &path, is_commit).await;
-        // One piece after the other: a large write would hold up the journal's commits on their way to the device.
+        // Write in pieces, because one large write would delay the journal's commits in the device queue.
         let piece_bytes = if is_commit { usize::MAX } else { self.volume().piece_bytes() };
         let began = self.io.now();
         let written = write.perform(&file, route, piece_bytes).await;
@@ -243,7 +246,8 @@ impl Log {
         Ok(route)
     }
 
-    /// A write goes past the page cache if there is no descriptor for the other way.
+    /// Chooses between the page cache and direct I/O. Falls back to direct I/O if the file cannot be opened
+    /// for buffered I/O.
     async fn choose_route(&self, direct: File, path: &Path, is_commit: bool) -> (File, Route) {
         if self.should_cache_write(is_commit)
             && let Ok(buffered) = self.volume().files.open_buffered(path).await
@@ -253,8 +257,8 @@ impl Log {
         (direct, Route::Direct)
     }
 
-    /// For a log that does not wait for the disk, the kernel takes the bytes if the disk lags or readers will want them cached: up to
-    /// the directory's bound, and until they are written back.
+    /// Reserves write-behind capacity for a log in the cached lane, if the disk lags or readers need the data
+    /// cached. The capacity is bounded per log directory, and is held until the pages are written back.
     async fn room_behind(&self, write: &Write) -> Option<OwnedPermit> {
         let volume = self.volume();
         if self.state.borrow().lane == Lane::Durable || !volume.disk_lags() && !self.should_cache_write(false)
@@ -277,13 +281,13 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the segment has a file with room up to `end`.
+    /// Whether the segment's file exists and is allocated up to `end`.
     fn has_room_for(&self, segment: i64, end: u64) -> bool {
         let mut state = self.state.borrow_mut();
         state.segment_mut(segment).is_none_or(|segment| segment.created && segment.allocated >= end)
     }
 
-    /// The segment's file, with room up to `end`, and where it lies.
+    /// Returns the segment's file, allocated up to `end`, and its path.
     async fn file_for(&self, segment: i64, end: u64) -> Result<(File, PathBuf), IoFailure> {
         let path = FileKind::Log.path(&self.directory(), segment);
         let file = self.segment_file(segment, &path).await?;
@@ -320,7 +324,7 @@ impl Log {
         state.reach.write(position);
     }
 
-    /// Drops chunks that nobody touched for long, the open one too: an idle log keeps no memory.
+    /// Evicts chunks that have been idle for long, including the open one, so that an idle log holds no memory.
     pub(crate) fn drop_idle_chunks(&self) {
         let now = self.io.now();
         let mut state = self.state.borrow_mut();
@@ -335,7 +339,7 @@ impl Log {
         }
     }
 
-    /// Reads the bytes of the last page before the end, for the next chunk to carry.
+    /// Reads the active segment's last partial page, with which the next chunk must start.
     pub(super) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
         let _one = self.flushing.acquire(1).await;
         self.check_appendable()?;
@@ -368,7 +372,7 @@ impl Log {
 
 fn plan(chunk: &Chunk, committed: i64, goal: Goal) -> Option<Write> {
     if committed < chunk.first_offset() {
-        // Not even the batch that it carries on is committed; its first part lies in the chunk before.
+        // The batch that spans from the previous chunk into this one is not committed yet.
         return None;
     }
     let commits = chunk.end_below(committed);

@@ -1,24 +1,24 @@
-//! Whether a write that takes large appends to their segment waits for more of them.
+//! Decides whether a direct append lingers for more batches before it writes.
 //!
-//! Producers that send the next batch as soon as the last one is acknowledged fall into two halves, each of which waits while the
-//! other's batches are written; one write for all may take little longer. Those that send at a pace of their own would only wait.
-//! Which kind a log has shows in how many batches it takes, and how long each of them takes. So both ways are tried in turn, and
-//! the better one stays for a while.
+//! Closed-loop producers, which send the next batch as soon as the last one is acknowledged, split into two
+//! groups. Each waits while the other's batches are written, although one write for both may take little
+//! longer. For open-loop producers, which send at their own rate, lingering only adds latency.
+//! So the log tries both strategies in turn, compares throughput and latency, and keeps the better one for a while.
 
 use std::time::Duration;
 
 use crate::bounds::{GATHERING_KEPT, GATHERING_MAX, GATHERING_TRIED, GATHERING_WORTH};
 use crate::io::Monotonic;
 
-/// Writes that went one way. What is added up is how quick they were and not how long they took: so a pause of the disk, which may
-/// come at any time, weighs as much as one write.
+/// Measurements of one strategy. It sums rates and not durations, so that a random disk stall weighs no more
+/// than one write.
 #[derive(Clone, Copy, Default)]
 struct Trial {
     writes: u32,
     batches: f64,
-    /// Of each write, batches for a second since the one before.
+    /// The sum over all writes of the batches per second since the previous write.
     rates: f64,
-    /// Of each batch, one by the seconds since it arrived.
+    /// The sum over all batches of the reciprocal of the latency in seconds.
     quickness: f64,
 }
 
@@ -30,7 +30,7 @@ impl Trial {
         self.quickness += batches * batches / waited.as_secs_f64().max(1e-9);
     }
 
-    /// Rate times quickness: one must not be gained at the price of the other.
+    /// The score: mean throughput times mean reciprocal latency, so that neither is gained at the expense of the other.
     fn worth(&self) -> f64 {
         self.rates / f64::from(self.writes) * self.quickness / self.batches
     }
@@ -38,32 +38,33 @@ impl Trial {
 
 #[derive(Clone, Copy)]
 enum Stage {
-    /// Writes go off at once.
+    /// Measuring writes that start immediately.
     AtOnce,
-    /// They wait; the other way was worth so much.
+    /// Measuring writes that linger. Holds the score of immediate writes.
     Waiting(f64),
     Chosen {
         waits: bool,
     },
 }
 
-/// A write that has ended.
+/// The measurements of a completed write.
 pub(super) struct Ended {
     pub began: Monotonic,
     pub now: Monotonic,
     pub batches: usize,
-    /// From the arrival of each batch on, added up.
+    /// The total latency of the batches, from the arrival of each to the end of the write.
     pub waited: Duration,
     /// Batches that arrived during the write.
     pub arrived: usize,
 }
 
-/// See the module.
+/// A log's adaptive linger for direct appends.
 pub(super) struct Gathering {
     stage: Stage,
     trial: Trial,
     last_end: Monotonic,
-    /// Batches that were on their way when the last write ended, and until when they may all be here again.
+    /// The number of batches that were in flight when the last write ended, and the deadline for as many to
+    /// arrive again.
     expected: usize,
     until: Monotonic,
 }
@@ -73,7 +74,7 @@ impl Gathering {
         Gathering { stage: Stage::AtOnce, trial: Trial::default(), last_end: now, expected: 0, until: now }
     }
 
-    /// How much longer a write waits for which so many batches are here.
+    /// How much longer the next write should linger, given the number of `batches` that are waiting.
     pub fn patience(&self, batches: usize, now: Monotonic) -> Duration {
         let waits = matches!(self.stage, Stage::Waiting(_) | Stage::Chosen { waits: true });
         if waits && batches < self.expected { self.until.since(now) } else { Duration::ZERO }
@@ -107,8 +108,8 @@ mod tests {
 
     const WRITE: Duration = Duration::from_micros(200);
 
-    /// How many batches a write has after a while, with a write that takes as long whatever is in it. Each producer sends its next
-    /// batch so long after `sends_after` says that it may.
+    /// Simulates writes of constant duration, and returns the batches per write in the steady state.
+    /// `sends_after` gives the minimum delay from each event to a producer's next batch.
     fn batches_for_a_write(sends_after: impl Fn(Moment) -> Duration) -> usize {
         let at = |now: Duration| Monotonic(u64::try_from(now.as_nanos()).unwrap());
         let mut gathering = Gathering::new(at(Duration::ZERO));
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_waits_for_producers_who_wait_for_it() {
+    fn a_write_lingers_for_closed_loop_producers() {
         let at_once = |moment| match moment {
             Moment::Sent => Duration::ZERO,
             Moment::Acknowledged => Duration::from_micros(20),
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn it_does_not_for_those_with_a_pace_of_their_own() {
+    fn a_write_does_not_linger_for_open_loop_producers() {
         let paced = |moment| match moment {
             Moment::Sent => Duration::from_micros(600),
             Moment::Acknowledged => Duration::ZERO,

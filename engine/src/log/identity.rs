@@ -1,7 +1,8 @@
 //! What a checkpoint stores to recognize a log's directory at the next start.
 //!
-//! The identity comes from the content, not from an id file: a copy would carry the id along, and so could not be told from the
-//! original. It is noted when a chunk is flushed, so an append pays nothing for it.
+//! The identity comes from the content and not from an id file, because a copy would include that file and be
+//! indistinguishable from the original. It is recorded when a chunk is flushed, so it costs an append
+//! nothing.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,7 +10,7 @@ use super::tail::Chunk;
 use super::{Log, LogPosition};
 use crate::batch::BatchHeader;
 
-/// A batch in the segment of a checkpoint's synced position, as a rule the last one before that position.
+/// A batch in the segment of a checkpoint's synced position, usually the last one before that position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Anchor {
@@ -32,16 +33,18 @@ impl Anchor {
 pub struct LogIdentity {
     /// None if the segment is empty, or no batch of it has been seen since a truncation or an upgrade.
     pub anchor: Option<Anchor>,
-    /// No segment file of the log has a lower base offset, whatever a crash undoes. One that does was restored by somebody.
+    /// A lower bound on the base offsets of the segment files, even after a crash. A file below it was
+    /// restored from elsewhere.
     pub first_file: i64,
     /// The segments may still have batches that a truncation has removed from the log.
     pub is_truncating: bool,
-    /// Of the aborted transactions with markers from the log start to the synced position. It shows a loss of transaction indexes.
+    /// A checksum of the aborted transactions with markers between the log start and the synced position. It
+    /// detects lost transaction indexes.
     pub aborted_checksum: Option<u64>,
 }
 
 impl Default for LogIdentity {
-    /// Says nothing about the files.
+    /// An identity that matches any directory.
     fn default() -> LogIdentity {
         LogIdentity { anchor: None, first_file: i64::MIN, is_truncating: false, aborted_checksum: None }
     }
@@ -57,7 +60,7 @@ pub(super) struct IdentityState {
 }
 
 impl IdentityState {
-    /// `chunk` was flushed. `synced`: the offset up to which the log is synced.
+    /// Records the last batch of a flushed chunk. `synced` is the offset up to which the log is synced.
     pub fn note_flush(&mut self, chunk: &Chunk, synced: i64) {
         let Some((position, header)) = chunk.last_written_batch() else { return };
         if self.flushed.back().is_none_or(|(_, last)| last.base_offset < header.base_offset) {
@@ -68,7 +71,7 @@ impl IdentityState {
         }
     }
 
-    /// The log was truncated.
+    /// Discards the recorded batches after a truncation.
     pub fn forget_batches(&mut self) {
         self.flushed.clear();
     }
@@ -77,7 +80,7 @@ impl IdentityState {
         self.deleting.extend(base_offsets);
     }
 
-    /// The files of these segments are durably gone.
+    /// Records that the files of these segments are durably deleted.
     pub fn end_deletion(&mut self, base_offsets: &[i64]) {
         self.deleting.retain(|base_offset| base_offsets.binary_search(base_offset).is_err());
     }

@@ -1,9 +1,10 @@
-//! Where a search for an offset or a time starts, and the rebuilding of an index that is missing or wrong.
+//! Index lookups by offset and by timestamp, and the rebuilding of missing or corrupt indexes.
 //!
-//! A closed segment's index is in its files. An open segment has its newest entries in memory; those before `complete_from` are in
-//! the files, or nowhere after a crash, until somebody needs them. An offset entry is a hint: the batch header at its position
-//! decides. The last time entry is compared with the batches before retention or a lookup relies on it. So a lost, torn or flipped
-//! index costs time and not an answer.
+//! A closed segment's index is in its files. An open segment has its newest entries in memory. Those before
+//! `complete_from` are in the files, or, after a crash, are rebuilt on demand. An offset entry is only a
+//! hint, which is checked against the batch header at its position. The last time entry is checked against
+//! the batches before retention or a lookup relies on it. So a lost, torn or corrupt index makes a lookup
+//! slower, but not wrong.
 
 use std::rc::Rc;
 
@@ -19,16 +20,16 @@ use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use crate::format::time_index::{TimeIndexView, TimestampOffset};
 use crate::format::{index, time_index};
 
-/// Who waits for an index to be rebuilt.
+/// Why an index is being rebuilt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Read,
-    /// A shutdown ends it.
+    /// A background rebuild, which a shutdown cancels.
     Background,
 }
 
 impl Log {
-    /// Byte of the segment where a search for `offset` starts.
+    /// The byte position in the segment at which a search for `offset` starts.
     pub(super) async fn position_hint(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -52,8 +53,8 @@ impl Log {
         Ok(if position < segment.valid { position } else { 0 })
     }
 
-    /// Two offsets of the segment at or before the first record with the timestamp. The earlier one holds even if one index entry is
-    /// damaged, which nothing in the segment would show.
+    /// Two offsets in the segment at or before the first record with the timestamp. The earlier one is valid
+    /// even if one index entry is corrupt, which the segment data would not reveal.
     pub(super) async fn time_hints(
         self: &Rc<Self>,
         base_offset: i64,
@@ -71,7 +72,8 @@ impl Log {
         if let Some(Index::Memory { bytes, .. }) =
             self.state.borrow_mut().segment_mut(base_offset).map(|s| &s.index)
         {
-            // The greatest entry strictly below: an entry says that all before it are at or below its time.
+            // Find the greatest entry strictly below the timestamp. All records before an entry have at most
+            // its timestamp.
             let times =
                 entries_after(base_offset, &bytes.time_index, stored.and_then(|stored| stored.max_timestamp));
             let entry = TimeIndexView::new(base_offset, times).lookup(timestamp_ms.saturating_sub(1));
@@ -113,8 +115,9 @@ impl Log {
         Ok(max)
     }
 
-    /// Whether the batches agree with the last entry of a time index: its own, some after it, and those at the end. A file that has
-    /// lost its last entries makes the segment look older than it is. Damaged batches contradict nothing.
+    /// Checks the last entry of a time index against the batch that it points to, some batches after it, and
+    /// those at the segment's end. An index that has lost its last entries makes the segment look older than
+    /// it is. Corrupt batches are skipped.
     async fn is_greatest(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -147,7 +150,8 @@ impl Log {
             reached = walk.position;
             self.cold.let_go(segment.source(), first.saturating_sub(1)..walk.chunk() + 2);
         }
-        // Retention asks this once of every log, and must not fill the cache of an idle broker.
+        // Evict the index blocks: retention runs this check once on every log, and must not fill the cache of
+        // an idle broker.
         for file in [stored.offsets, stored.times] {
             self.cold.indexes.forget(file.version, file.bytes);
         }
@@ -158,7 +162,7 @@ impl Log {
         self.cold_segment(base_offset).filter(|segment| segment.base_offset == base_offset)
     }
 
-    /// The segment's index files, after a rebuild if need be. None: all entries are in memory, or the segment has changed.
+    /// The segment's index files, rebuilt if necessary. None if all entries are in memory, or the segment has changed.
     async fn stored_or_rebuilt(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -179,7 +183,7 @@ impl Log {
             .filter(|_| state.stored_bytes(segment) > 0))
     }
 
-    /// Opens the index files unless they are known, or known to be useless. It reads nothing of the segment.
+    /// Opens the index files, unless they are already open or known to be unusable. It reads no segment data.
     pub(super) async fn stored_index(&self, segment: &ColdSegment) -> Result<Option<StoredIndex>, IoFailure> {
         let base_offset = segment.base_offset;
         let view = || {
@@ -199,7 +203,7 @@ impl Log {
         Ok(view().0)
     }
 
-    /// The index that has this file is rebuilt when it is next needed.
+    /// Marks the index that `file` belongs to as corrupt, so that it is rebuilt on its next use.
     pub(super) fn distrust_index(&self, base_offset: i64, file: IndexFile) {
         let mut state = self.state.borrow_mut();
         if state.stored_indexes.get(&base_offset).is_some_and(|now| [now.offsets, now.times].contains(&file))
@@ -210,7 +214,7 @@ impl Log {
         }
     }
 
-    /// Rebuilds an index that has led a search astray.
+    /// Rebuilds an index that has returned a wrong result.
     pub(super) async fn mend_index(self: &Rc<Self>, segment: &ColdSegment) {
         let stored = self.state.borrow().stored_indexes.get(&segment.base_offset).copied();
         let Some(stored) = stored.filter(|_| segment.content == self.content.get()) else { return };
@@ -224,8 +228,8 @@ impl Log {
         }
     }
 
-    /// A segment that was opened in its middle after a crash is closed without an index. This rebuilds it in the background. During
-    /// recovery, which has no journals, that is left to its first reader.
+    /// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
+    /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
     pub(super) fn complete_index_beside(self: &Rc<Self>, base_offset: i64) {
         let is_stored = self.state.borrow().stored_indexes.contains_key(&base_offset);
         if is_stored || self.is_closing() || self.volume().journals().next().is_none() {
@@ -244,7 +248,7 @@ impl Log {
         self.io.spawn("index rebuild", rebuild).detach();
     }
 
-    /// Makes sure that files or memory have the entries from the segment's start on.
+    /// Ensures that the index, in files and memory together, covers the segment from its start.
     async fn complete_index(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -259,7 +263,7 @@ impl Log {
             return Ok(());
         }
         let _one = self.rebuilding.acquire(1).await;
-        // An open segment may be closed meanwhile, and then all of it is missing.
+        // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
         while let bytes @ 1.. = missing() {
             let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
             let expected = entries * (index::ENTRY_BYTES + time_index::ENTRY_BYTES) as u64;
@@ -276,7 +280,7 @@ impl Log {
         Ok(())
     }
 
-    /// The entries that the batches below byte `to` would have got. None: a shutdown has begun.
+    /// Builds the index entries for the batches below byte `to`. None if a shutdown cancels it.
     async fn build_index(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -298,7 +302,7 @@ impl Log {
                     max_timestamp: found.max_timestamp,
                     position,
                 };
-                // Full: later batches are found by scanning from the last entry.
+                // If the index is full, later batches are found by scanning from the last entry.
                 let _ = indexer.append(span, &mut bytes);
             }
             if walk.chunk() > chunk {
@@ -311,7 +315,8 @@ impl Log {
         Ok(Some(bytes))
     }
 
-    /// Puts rebuilt entries in front of those in memory. A closed segment's go to its files, or stay in memory while that fails.
+    /// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
+    /// stay in memory if that fails.
     async fn install_index(self: &Rc<Self>, base_offset: i64, mut front: IndexBytes) {
         let is_closed = {
             let (options, mut state) = (self.options(), self.state.borrow_mut());
@@ -339,7 +344,7 @@ impl Log {
 }
 
 impl LogState {
-    /// The bytes at the segment's start whose entries are not in memory.
+    /// The length of the segment's prefix whose index entries are not in memory.
     fn stored_bytes(&mut self, segment: &ColdSegment) -> u64 {
         self.segment_mut(segment.base_offset).map_or(0, |segment| match segment.index {
             Index::Memory { complete_from, .. } => complete_from,
@@ -347,7 +352,7 @@ impl LogState {
         })
     }
 
-    /// These segments are gone, or have other content.
+    /// Discards the index state of segments that were deleted or rewritten.
     pub(super) fn forget_indexes(&mut self, is_gone: impl Fn(i64) -> bool) {
         self.stored_indexes.retain(|base_offset, _| !is_gone(*base_offset));
         self.wrong_indexes.retain(|base_offset| !is_gone(*base_offset));

@@ -1,5 +1,5 @@
-//! The memory of a shard's indexes, which is part of `cache.bytes`: blocks of index files that were read lately, and a count of
-//! the entries that logs have not written to files yet.
+//! A shard's index memory, which is part of `cache.bytes`: an LRU cache of index file blocks, and the total
+//! size of the entries that logs have not written to files yet.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -12,7 +12,7 @@ use crate::bounds::{INDEX_BLOCK_BYTES, INDEX_BLOCKS_SHARE, INDEX_ENTRIES_SHARE};
 /// The version of an index file (see `IndexFile`), and the number of a block in it.
 type Key = (u64, usize);
 
-/// See the module. One per shard.
+/// A shard's index cache and the accounting of its in-memory index entries.
 pub(crate) struct IndexCache {
     blocks: RefCell<Blocks>,
     blocks_max: usize,
@@ -28,7 +28,7 @@ struct Blocks {
 }
 
 impl IndexCache {
-    /// Takes shares of the cold cache's `bytes_max`.
+    /// Creates a cache whose limits are fractions of the cold cache's `bytes_max`.
     pub fn new(bytes_max: usize) -> Rc<IndexCache> {
         Rc::new(IndexCache {
             blocks: RefCell::default(),
@@ -42,12 +42,12 @@ impl IndexCache {
         self.entry_bytes.get() + self.blocks.borrow().by_key.len() * INDEX_BLOCK_BYTES
     }
 
-    /// Logs should write their entries to files.
+    /// Whether the in-memory entries exceed their limit, so that logs should write them to files.
     pub fn is_over(&self) -> bool {
         self.entry_bytes.get() > self.entry_bytes_max
     }
 
-    /// They have written enough of them.
+    /// Whether the in-memory entries are down to half their limit, so that logs can stop writing them out.
     pub fn is_half_free(&self) -> bool {
         self.entry_bytes.get() <= self.entry_bytes_max / 2
     }
@@ -61,7 +61,7 @@ impl IndexCache {
         Some(Rc::clone(block))
     }
 
-    /// Drops the blocks of a file of so many bytes.
+    /// Evicts the blocks of the index file with this version and size.
     pub(super) fn forget(&self, version: u64, bytes: usize) {
         let Blocks { by_key, by_use, .. } = &mut *self.blocks.borrow_mut();
         for number in 0..bytes.div_ceil(INDEX_BLOCK_BYTES) {

@@ -1,4 +1,4 @@
-//! A segment's aborted transactions, and the producer snapshot and leader epochs at its end, in Kafka's files.
+//! Writes Kafka's transaction indexes, producer snapshots and leader epoch checkpoint.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,7 +14,8 @@ use crate::handover::unlink;
 use crate::small_file::{read_file, replace_file, write_file};
 
 impl Log {
-    /// `NNN.txnindex` of a segment: the transactions whose abort markers it has. Durable, since checkpoints leave them out then.
+    /// Writes a segment's `NNN.txnindex`: the transactions whose abort markers are in it. The write is
+    /// durable, because later checkpoints omit these transactions.
     pub(super) async fn write_aborted(&self, segment: Range<i64>) -> Result<(), IoFailure> {
         let aborted = self.state.borrow().transactions.markers_in(segment.clone());
         let path = FileKind::TransactionIndex.path(&self.directory(), segment.start);
@@ -23,7 +24,8 @@ impl Log {
         Ok(())
     }
 
-    /// The same for every segment that lacks some: Kafka looks for them there. Returns the base offsets of those segments.
+    /// Writes every transaction index that lacks entries, because Kafka looks for aborted transactions there.
+    /// Returns the base offsets of those segments.
     pub(super) async fn write_all_aborted(&self) -> Result<Vec<i64>, IoFailure> {
         let segments = {
             let state = self.state.borrow();
@@ -40,8 +42,9 @@ impl Log {
         Ok(segments.iter().map(|segment| segment.start).collect())
     }
 
-    /// Durably takes the aborts with markers from offset `end` on out of every `.txnindex`: a start would believe them, and hide the
-    /// records that take their offsets. Any index may have some, since a replay does not roll segments where they were rolled before.
+    /// Durably removes the aborted transactions with markers at or above `end` from every `.txnindex`.
+    /// Otherwise recovery would load them, and hide the records that reuse their offsets. Any index may have
+    /// some, since a replay can roll segments at other offsets.
     pub(crate) async fn trim_transaction_indexes(&self, end: i64) -> Result<(), IoFailure> {
         let directory = self.directory();
         let files =
@@ -52,7 +55,7 @@ impl Log {
         for index in files.iter().filter_map(|entry| SegmentFile::parse(&entry.name)).filter(is_index) {
             let path = FileKind::TransactionIndex.path(&directory, index.base_offset);
             let bytes = read_file(&self.io, &path).await?.unwrap_or_default();
-            // A start reports an index that cannot be decoded, and takes nothing from it.
+            // Skip an index that cannot be decoded. Recovery reports it and loads nothing from it.
             let Ok(mut aborted) = transaction_index::decode(&bytes) else { continue };
             let before = aborted.len();
             aborted.retain(|aborted| aborted.last_offset < end);
@@ -63,13 +66,13 @@ impl Log {
         Ok(())
     }
 
-    /// `NNN.snapshot`: the producers' state at `offset`, as Kafka writes it when it rolls and when it stops.
+    /// Writes `NNN.snapshot`: the producer state at `offset`, as Kafka does on a roll and at shutdown.
     pub(crate) async fn write_snapshot(&self, offset: i64) -> Result<(), IoFailure> {
         let path = FileKind::Snapshot.path(&self.directory(), offset);
         self.write_if_changed(&path, self.producer_snapshot(offset)).await
     }
 
-    /// The content of that file.
+    /// Encodes the producer snapshot at `offset`.
     pub(super) fn producer_snapshot(&self, offset: i64) -> Vec<u8> {
         let entries: Vec<snapshot::ProducerEntry> = {
             let state = self.state.borrow();
@@ -89,7 +92,8 @@ impl Log {
         self.write_if_changed(&path, epoch_checkpoint::encode(&starts)).await
     }
 
-    /// The old file is removed and not truncated: a backup may have a hard link to it.
+    /// Writes a file unless it already has this content. The old file is unlinked and not truncated, because
+    /// a backup may have a hard link to it.
     async fn write_if_changed(&self, path: &Path, content: Vec<u8>) -> Result<(), IoFailure> {
         match read_file(&self.io, path).await {
             Ok(Some(old)) if old == content => return Ok(()),

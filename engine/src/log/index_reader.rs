@@ -1,4 +1,4 @@
-//! Searches index files by bisection, a block at a time. No file is ever read whole.
+//! Binary search in index files, a block at a time. No file is ever read whole.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -17,19 +17,19 @@ use crate::reactor::sync::OwnedPermit;
 /// One index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexFile {
-    /// Names its blocks in the cache. Every write gives it a new one.
+    /// The cache key of the file's blocks. It changes with every write.
     pub version: u64,
     pub bytes: usize,
 }
 
-/// The two index files of a closed segment, or of the part of an open one before its entries in memory.
+/// The two index files of a closed segment, or of the prefix of an open segment whose entries are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredIndex {
     pub offsets: IndexFile,
     pub times: IndexFile,
-    /// The last time entry, which is the greatest timestamp of that part.
+    /// The last time entry, which is the greatest timestamp that the files cover.
     pub max_timestamp: Option<TimestampOffset>,
-    /// This process has computed that entry, or has compared it with the batches.
+    /// Whether this process has computed `max_timestamp` or verified it against the batches.
     pub is_verified: bool,
 }
 
@@ -39,14 +39,16 @@ struct Reader<'a> {
     base_offset: i64,
     kind: FileKind,
     index: IndexFile,
-    /// With a turn, since a lookup by time over all partitions would open all their indexes at once.
+    /// The open file and a read permit. Without the permit, a timestamp lookup over all partitions would open
+    /// all their indexes at once.
     opened: Option<(File, OwnedPermit)>,
-    /// The last block with its number. Most steps of a bisection stay within one.
+    /// The last block read, with its number. Most steps of a binary search stay within one block.
     current: Option<(usize, Rc<[u8]>)>,
 }
 
 impl Log {
-    /// The files, if they exist and their last entries are possible for the first `covered` bytes. It reads nothing of the segment.
+    /// Opens the index files, if they exist and their last entries are plausible for the first `covered`
+    /// bytes. It reads no segment data.
     pub(super) async fn open_index(
         &self,
         segment: &ColdSegment,
@@ -90,8 +92,8 @@ impl Log {
         Ok(u64::from(position))
     }
 
-    /// The offsets of the last two entries below `timestamp_ms`, or the base offset for each that is lacking. None: they contradict
-    /// each other.
+    /// The offsets of the last two entries below `timestamp_ms`, with the base offset for any that is
+    /// missing. None if the entries are out of order.
     pub(super) async fn stored_offsets_before(
         &self,
         segment: &ColdSegment,
@@ -137,7 +139,7 @@ impl<'a> Reader<'a> {
         self.kind.path(&self.log.directory(), self.base_offset)
     }
 
-    /// Takes the size from the file. False: there is none, or it has a partial entry.
+    /// Reads the file's size. Returns false if the file is missing or ends with a partial entry.
     async fn measure(&mut self) -> Result<bool, IoFailure> {
         let Some(file) = self.file().await? else { return Ok(false) };
         let bytes = file.len().map_err(|error| IoFailure::new("stat", self.path(), error))?;
@@ -153,7 +155,7 @@ impl<'a> Reader<'a> {
         self.entry(number, |base_offset, bytes| TimeIndexView::new(base_offset, bytes).last()).await
     }
 
-    /// None: the file has no such entry, or has lost it since it was measured.
+    /// Reads one entry. None if the file has no such entry, or has shrunk since its size was read.
     async fn entry<T>(
         &mut self,
         number: usize,

@@ -1,7 +1,8 @@
-//! Moves a segment's index entries from memory to `.index` and `.timeindex`: when it is closed, at a shutdown, and when the shard's
-//! entries take too much memory. It never reads the segment.
+//! Writes a segment's index entries from memory to `.index` and `.timeindex`: when the segment is closed, at
+//! shutdown, and when the shard's entries take too much memory. It never reads the segment.
 //!
-//! Entries are appended to what the files have. After a crash, recovery does not trust the files of a segment that was open.
+//! Entries are appended to the existing files. After a crash, recovery does not trust the files of a segment
+//! that was open.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -23,16 +24,16 @@ use crate::small_file::{create_with, read_file, rename_into_place, replace_file}
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
-/// Why entries are written.
+/// The reason for writing index entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
-    /// To free their memory. Nothing is synced.
+    /// To free memory. Nothing is synced.
     Spill,
-    /// The segment is complete. The files are synced, and the caller syncs their names.
+    /// The segment is being closed. The files are synced, and the caller syncs the directory.
     Closing,
-    /// The segment was closed earlier. The files and their names are synced.
+    /// The segment was closed earlier. The files and the directory are synced.
     Closed,
-    /// The files are synced, and their names with the log's next sync.
+    /// The broker shuts down. The files are synced, and the log's next sync covers the directory.
     Shutdown,
 }
 
@@ -43,24 +44,26 @@ impl Occasion {
 }
 
 impl Log {
-    /// Counts the entries of the open segments. Flushes do that, so that appends need not.
+    /// Updates the memory accounting for the open segments' index entries. Flushes call it, to keep it off
+    /// the append path.
     pub(super) fn count_open_index_entries(&self) {
         self.open_entries.set(self.state.borrow().open_segments().iter().map(Segment::memory_bytes).sum());
     }
 
-    /// Also those of closed segments whose files could not be written.
+    /// Updates the memory accounting for all index entries, including those of closed segments whose files
+    /// could not be written.
     pub(super) fn count_all_index_entries(&self) {
         self.count_open_index_entries();
         let all: usize = self.state.borrow().segments.iter().map(Segment::memory_bytes).sum();
         self.closed_entries.set(all - self.open_entries.bytes());
     }
 
-    /// Memory of the index entries that are in no file, as last counted.
+    /// The memory of the index entries that are not written to a file, as last counted.
     pub(crate) fn index_entry_bytes(&self) -> usize {
         self.open_entries.bytes() + self.closed_entries.bytes()
     }
 
-    /// Frees that memory, unless the log is busy with its indexes.
+    /// Writes the in-memory index entries to files, unless the log is already writing or rebuilding an index.
     ///
     /// # Errors
     /// The first failed write. Its entries stay in memory.
@@ -80,8 +83,8 @@ impl Log {
         Ok(())
     }
 
-    /// The caller has the turn to write index files. If the entries before those in memory are unknown, the segment is left without
-    /// index files: Thalweg and Kafka both rebuild them.
+    /// Writes a segment's in-memory index entries. The caller holds `indexing`. If the earlier entries are
+    /// unknown, the segment is left without index files: Thalweg and Kafka both rebuild them.
     pub(super) async fn write_index(
         self: &Rc<Self>,
         base_offset: i64,
@@ -99,7 +102,7 @@ impl Log {
             else {
                 return Ok(());
             };
-            // Full or not: entries that no longer fit only make a lookup scan more.
+            // Ignore a full index: missing entries only make a lookup scan more.
             let _ = indexer.finish(bytes);
             (bytes.clone(), *complete_from, *reached)
         };
@@ -117,7 +120,7 @@ impl Log {
         let state = &mut *self.state.borrow_mut();
         let Some(segment) = state.segment_mut(base_offset) else { return Ok(()) };
         if occasion.is_final() {
-            // What was seen of it since the start may not be all there is.
+            // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
             let verified = stored.filter(|stored| stored.is_verified);
             (segment.index, segment.max_timestamp) = (Index::Files, verified.and_then(|s| s.max_timestamp));
         } else if let Index::Memory { bytes, complete_from, .. } = &mut segment.index {
@@ -145,7 +148,7 @@ impl Log {
                 rename_into_place(&self.io, &path, bytes).await?;
                 continue;
             }
-            // Not truncated: a backup may have a hard link to it.
+            // Unlink the old file instead of truncating it, because a backup may have a hard link to it.
             unlink(&self.io, &path).await?;
             let file = create_with(&self.io, &path, bytes).await?;
             if occasion == Occasion::Shutdown && !content.is_empty() {
@@ -161,7 +164,8 @@ impl Log {
         })
     }
 
-    /// Appends as much as `segment.index.bytes` allows, and always the greatest timestamp. None: a file is not what it was.
+    /// Appends as many entries as `segment.index.bytes` allows, and always the greatest timestamp. None if a
+    /// file is missing or has shrunk.
     async fn extend_index(
         &self,
         base_offset: i64,
@@ -183,7 +187,8 @@ impl Log {
             room => (&times[times.len().saturating_sub(room)..], before.times.bytes),
         };
         let is_synced = occasion != Occasion::Spill;
-        // An index that a start has found is durable, and one that this process has created may not be.
+        // There is nothing to write. An index found at startup is durable, but one that this process has
+        // created may need a sync.
         if offsets.is_empty()
             && times.is_empty()
             && self.end_at_open == Some(self.end())
@@ -208,7 +213,7 @@ impl Log {
         }))
     }
 
-    /// False: the file is missing, or ends before `at`.
+    /// Writes `entries` at byte `at`. Returns false if the file is missing or ends before `at`.
     async fn write_entries(
         &self,
         path: &Path,
@@ -225,7 +230,7 @@ impl Log {
             return Ok(false);
         }
         if !entries.is_empty() && file.users().is_ok_and(|users| users.hard_links > 1) {
-            // A broker on the other link would add other entries at the same place.
+            // Copy on write: a broker that uses the other hard link would write different entries at the same position.
             let before = read_file(&self.io, path).await?.unwrap_or_default();
             let Some(before) = before.get(..at) else { return Ok(false) };
             return replace_file(&self.io, path, [before, entries].concat().into()).await.map(|()| true);
@@ -237,7 +242,7 @@ impl Log {
         Ok(true)
     }
 
-    /// Files of an earlier shutdown would pass for the segment's index.
+    /// Deletes the index files, because stale ones from an earlier shutdown would be mistaken for the segment's index.
     async fn remove_index(&self, base_offset: i64, occasion: Occasion) -> Result<(), IoFailure> {
         for kind in KINDS {
             unlink(&self.io, &kind.path(&self.directory(), base_offset)).await?;
@@ -261,7 +266,8 @@ impl Log {
     }
 }
 
-/// The time entries that are later than `last`. The others were made without knowledge of the segment's earlier part.
+/// The time entries that are later than `last`. The others were created without knowing the segment's earlier
+/// timestamps.
 pub(super) fn entries_after(base_offset: i64, times: &[u8], last: Option<TimestampOffset>) -> &[u8] {
     let is_earlier = |entry: &TimestampOffset| last.is_some_and(|last| entry.timestamp <= last.timestamp);
     &times[TimeIndexView::new(base_offset, times).iter().take_while(is_earlier).count()

@@ -1,9 +1,10 @@
-//! What a topic's configuration asks of a batch before it is placed: a key in every record (`cleanup.policy`
-//! with `compact`), a timestamp near the broker's (`message.timestamp.*.max.ms`), another codec
-//! (`compression.type`), records of limited size (`max.decompressed.message.bytes`).
-//! Only for such topics are records looked at, and where the producer did not say the greatest
-//! timestamp (Sarama before 1.45.1), which retention and lookups by time need. Other batches pass as they are, and so
-//! does everything that a follower copies.
+//! Validates and converts a produced batch as the topic's configuration requires: a key in every record
+//! (`cleanup.policy` with `compact`), timestamps near the broker's clock (`message.timestamp.*.max.ms`),
+//! another codec (`compression.type`), and a limit on the record size (`max.decompressed.message.bytes`).
+//!
+//! Records are decoded only for such topics, and if the producer did not set the maximum timestamp (Sarama
+//! before 1.45.1), which retention and timestamp lookups need. Other batches are appended unchanged, and so
+//! is everything that a follower replicates.
 
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, NO_TIMESTAMP, Records};
@@ -17,7 +18,7 @@ use crate::bounds::{LOOKUP_RECORDS_PER_TURN, UNPACK_SLICE_BYTES};
 use crate::error::{ProduceError, Rejection};
 use crate::reactor::Io;
 
-/// Whether the batch has to be looked into.
+/// Whether the batch's records may have to be decoded.
 pub(super) fn is_needed(
     io: &Io,
     options: &LogOptions,
@@ -58,7 +59,7 @@ fn unreadable(what: String) -> Rejection {
     Rejection::Unreadable { what }
 }
 
-/// `record` begins with its length, a varint that Kafka does not count.
+/// Checks the size of a record, excluding its leading length varint, as Kafka does.
 fn check_record_size(record: &[u8], bytes_max: u32) -> Result<(), Rejection> {
     let bytes = record.len().saturating_sub(record.iter().take_while(|byte| **byte >= 0x80).count() + 1);
     if bytes <= bytes_max as usize {
@@ -70,11 +71,11 @@ fn check_record_size(record: &[u8], bytes_max: u32) -> Result<(), Rejection> {
 }
 
 impl Log {
-    /// The batch as it is to be stored. In slices; the number of batches that are
-    /// unpacked at a time is bounded.
+    /// Validates the records and returns the batch to store. It yields regularly, and the number of
+    /// concurrent decompressions is bounded.
     ///
     /// # Errors
-    /// Records that the topic does not take, or that cannot be read.
+    /// If a record is malformed or violates the topic's settings.
     pub(super) async fn taken_in(
         &self,
         batch: Bytes,
@@ -111,7 +112,8 @@ impl Log {
         Ok(stored)
     }
 
-    /// That the records in `body` are whole, have at most `bytes_max` each, and pass `check`. Returns their greatest timestamp.
+    /// Checks that the records in `body` are complete, have at most `bytes_max` each, and pass `check`.
+    /// Returns their greatest timestamp.
     async fn check_records(
         &self,
         view: &BatchView<'_>,

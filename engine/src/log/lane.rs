@@ -1,9 +1,9 @@
-//! Which journal a log's batches go to, and the change from one to the other while it runs.
+//! Chooses the journal lane for a log's batches, and switches lanes at run time.
 //!
-//! Lanes commit independently, and after a power loss the cached one may have lost any part of its end. So a
-//! log changes over only when a durable checkpoint has everything that it appended: then nothing of the lane
-//! left behind is needed, and what is appended next follows on from segments that survive. Until the change
-//! to `disk` is through, appends wait for it; an acknowledgement after that means stable storage.
+//! Lanes commit independently, and after a power loss the cached lane may have lost any part of its end. So a
+//! log switches only when a durable checkpoint covers all of its data. The old lane is then not needed for
+//! recovery, and the next append continues durable segments. Appends wait until a switch to `disk` is
+//! complete, so every later acknowledgement means stable storage.
 
 use std::io;
 use std::rc::Rc;
@@ -13,29 +13,27 @@ use super::{Durability, Log, LogOptions, LogState};
 use crate::error::{AppendError, IoFailure};
 use crate::journal::{Journal, Lane};
 
-/// The durability that the options ask for. `flush.messages` and `flush.ms` below their defaults only
-/// strengthen it: a topic that has either is `Disk`.
+/// The effective durability. A topic that sets `flush.messages` or `flush.ms` below its default gets `Disk`.
 pub(super) fn effective(options: &LogOptions) -> Durability {
     let flushed = options.flush_messages != u64::MAX || options.flush_ms != u64::MAX;
     if flushed { Durability::Disk } else { options.durability }
 }
 
 impl LogOptions {
-    /// Whether what is acknowledged outlives a power loss.
+    /// Whether acknowledged records survive a power loss.
     pub fn is_durable(&self) -> bool {
         effective(self) == Durability::Disk
     }
 
-    /// The journal that batches go to.
+    /// The journal lane that these options select.
     pub(crate) fn lane(&self) -> Lane {
         if self.is_durable() { Lane::Durable } else { Lane::Cached }
     }
 }
 
 impl Log {
-    /// Replaces the options: the next append goes by them. What is already written stays as it is, and
-    /// what a segment was begun with (`index.interval.bytes`, `segment.index.bytes`, `segment.jitter.ms`)
-    /// counts from the next one on.
+    /// Replaces the options, starting with the next append. Written data stays as it is, and
+    /// `index.interval.bytes`, `segment.index.bytes` and `segment.jitter.ms` apply from the next segment on.
     ///
     /// After a change to `durability=disk` appends first wait until everything before them is on stable
     /// storage. See [`settle_options`](Self::settle_options).
@@ -47,23 +45,23 @@ impl Log {
         self.options_unknown.set(false);
     }
 
-    /// Keeps retention and compaction away until [`set_options`](Self::set_options).
+    /// Disables retention and compaction until [`set_options`](Self::set_options) is called.
     pub(crate) fn await_options(&self) {
         self.options_unknown.set(true);
     }
 
-    /// Whether [`options`](Self::options) are the topic's. In a cluster, a log that a start found has the broker's defaults
-    /// until it is given others.
+    /// Whether [`options`](Self::options) are the topic's. In a cluster, a log that was loaded at startup has
+    /// the broker's defaults until the topic's configuration arrives.
     pub fn has_topic_options(&self) -> bool {
         !self.options_unknown.get()
     }
 
-    /// Brings into force what the options ask for and running appends hold up. When it returns, every
-    /// acknowledgement still to come promises what `durability` says.
+    /// Completes a change of `durability`, pausing appends if necessary. When it returns, every later
+    /// acknowledgement has the new guarantee.
     ///
     /// # Errors
-    /// When what was appended before cannot be made durable: appends get the same error until it can. A
-    /// change to a weaker durability has none: its acknowledgements promise more than they have to.
+    /// If earlier appends cannot be made durable; appends then fail with the same error until they can. A
+    /// change to a weaker durability never fails: the log keeps the stronger guarantee for the time being.
     pub async fn settle_options(self: &Rc<Self>) -> Result<(), AppendError> {
         let wanted = self.options().lane();
         self.volume().open_lane(wanted).await;
@@ -83,8 +81,7 @@ impl Log {
         }
     }
 
-    /// Waits until the other lane may be used. The caller has the turn to place:
-    /// nothing is appended meanwhile.
+    /// Waits until the log may switch lanes. The caller holds the append lock (`placing`).
     pub(super) async fn change_lane(self: &Rc<Self>) -> Result<(), AppendError> {
         loop {
             self.check_appendable()?;
@@ -98,7 +95,7 @@ impl Log {
             self.wait_committed(end - 1).await?;
             self.volume().try_checkpointed().await?;
             if self.failing.get() {
-                // The checkpoint is durable without this log: waiting for another one would have no end.
+                // The checkpoint left this log out because its writes fail, so waiting for another one would never end.
                 let error =
                     io::Error::other("the previous write failed (see the earlier error in the broker log)");
                 return Err(IoFailure::new("write", self.directory(), error).into());
@@ -108,7 +105,7 @@ impl Log {
         Ok(())
     }
 
-    /// The journal of the next append.
+    /// Returns the journal for the next append, and switches lanes if that is due and safe.
     pub(super) fn choose_journal(&self, state: &mut LogState) -> Rc<Journal> {
         let wanted = state.options.lane();
         if state.lane != wanted && state.is_drained() {
@@ -122,7 +119,7 @@ impl Log {
 }
 
 impl LogState {
-    /// A durable checkpoint has everything that was appended: no journal is needed for it.
+    /// Whether a durable checkpoint covers all appended data, so that no journal is needed to recover it.
     fn is_drained(&self) -> bool {
         self.reach.checkpointed().offset >= self.reach.end()
     }
@@ -133,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flush_settings_only_strengthen() {
+    fn flush_settings_raise_the_durability_to_disk() {
         let os = LogOptions { durability: Durability::Os, ..LogOptions::default() };
         assert_eq!(effective(&os), Durability::Os);
         assert_eq!(effective(&LogOptions { flush_ms: 1000, ..os.clone() }), Durability::Disk);

@@ -1,9 +1,9 @@
-//! Reading a batch that is larger than a whole response usually is. Kafka stores up to 2 GiB as one, and it leaves
-//! as one.
+//! Reads batches that are larger than a typical fetch response. Kafka stores batches of up to 2 GiB, and a
+//! batch is never split.
 //!
-//! It comes alone, and all of it is in memory until its last reader, on whichever shard, has let it go. So
-//! that many readers of such batches do not take a shard's memory one after the other, these count: what does
-//! not fit waits. One that the machine has no memory for is refused, and stays where it is.
+//! A large batch is returned alone, and stays in memory until its last reader, on any shard, has dropped it.
+//! To keep many such readers from exhausting memory, each shard has a budget, and a read that exceeds it
+//! waits. If the machine lacks the memory for a batch, the read fails and the batch stays in the log.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::bounds::{
 use crate::error::ReadError;
 use crate::reactor::Io;
 
-/// Bytes of large batches that a shard has read and that somebody still holds.
+/// The total size of the large batches that a shard has read and that are still referenced.
 #[derive(Clone, Default)]
 pub(super) struct LargeBatches(Arc<AtomicUsize>);
 
-/// The memory of one, counted until it is dropped.
+/// The memory reserved for one large batch. Dropping it releases the reservation.
 pub(super) struct Room {
     batches: LargeBatches,
     bytes: usize,
@@ -49,7 +49,7 @@ impl Drop for Room {
 }
 
 impl LargeBatches {
-    /// Waits until `bytes` more fit, or nobody holds any.
+    /// Reserves `bytes`, waiting until they fit the budget or no other large batch is held.
     pub(super) async fn room_for(&self, io: &Io, bytes: usize) -> Result<Room, ReadError> {
         let until = io.now().after(LARGE_BATCH_PATIENCE);
         loop {
@@ -61,7 +61,7 @@ impl LargeBatches {
                 let available = LARGE_BATCHES_BYTES_MAX.saturating_sub(held) as u64;
                 return Err(ReadError::NoMemory { bytes, available });
             }
-            // Readers let go on other shards, too: nobody is told of it.
+            // Poll, because readers on other shards release their reservations without a notification.
             io.sleep(LARGE_BATCH_PAUSE).await;
         }
         check_memory(io, bytes)?;
@@ -70,7 +70,7 @@ impl LargeBatches {
     }
 }
 
-/// Whether the machine has the memory for `bytes` more, and some to spare.
+/// Checks that the machine has `bytes` of available memory, plus a safety margin.
 ///
 /// # Errors
 /// [`ReadError::NoMemory`].
@@ -81,7 +81,7 @@ pub(crate) fn check_memory(io: &Io, bytes: usize) -> Result<(), ReadError> {
 }
 
 impl Log {
-    /// `slice` with this batch alone.
+    /// Reads one large batch and returns it in `slice`.
     pub(super) async fn collect_large(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -111,7 +111,7 @@ mod tests {
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
 
     #[test]
-    fn what_does_not_fit_beside_others_waits_for_them_and_a_larger_one_for_all() {
+    fn a_batch_above_the_budget_waits_for_all_others_or_times_out() {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
         let (io, batches) = (runner.io(0).clone(), LargeBatches::default());
         let reading = async move {

@@ -1,16 +1,17 @@
-//! How much of a log is on its way to the disk at a time, which decides whether it is worth writes of its own.
+//! Tracks a log's bytes in flight to the disk, which decide whether it uses direct appends.
 
 use crate::bounds::DIRECT_AFTER;
 
-/// Bytes that were appended and are not durable, and how much that has been lately.
+/// The bytes that are appended but not durable yet, and whether that amount has been large recently.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Load {
     bytes: u64,
     has_grown: bool,
-    /// Times that it was much, with none between that it was little; below zero, the other way round.
+    /// The number of high samples since the last low one. If negative, the number of low samples since the
+    /// last high one.
     streak: i32,
     is_large: bool,
-    /// When it last counted among those that might share their syncs; see `volume::sharing`.
+    /// When the log was last counted as a candidate for shared syncs; see `volume::sharing`.
     pub counted: u32,
 }
 
@@ -20,14 +21,15 @@ impl Load {
         self.has_grown = true;
     }
 
-    /// So much became durable. Returns how much was on its way until then, once for whatever was added.
+    /// Records that `bytes` became durable. Returns the bytes in flight until then, or None if nothing was
+    /// added since the last call.
     pub fn remove(&mut self, bytes: usize) -> Option<u64> {
         let most = self.bytes;
         self.bytes = self.bytes.saturating_sub(bytes as u64);
         std::mem::take(&mut self.has_grown).then_some(most)
     }
 
-    /// Takes note of what was on its way at a time. Returns whether the load has become large by it.
+    /// Records a sample of the bytes in flight. Returns whether the load has just become large.
     pub fn note(&mut self, bytes: u64, large: u64) -> bool {
         if bytes >= large {
             self.streak = self.streak.max(0) + 1;
@@ -47,7 +49,7 @@ impl Load {
         self.is_large
     }
 
-    /// Has it prove once more that it is large.
+    /// Resets the history, so that the load has to qualify as large again.
     pub fn forget(&mut self) {
         *self = Load { bytes: self.bytes, has_grown: self.has_grown, ..Load::default() };
     }
@@ -57,7 +59,7 @@ impl Load {
 mod tests {
     use super::*;
 
-    /// `batches` of 64 KiB are always on their way, and two become durable at a time.
+    /// Whether the load is large if `batches` of 64 KiB are always in flight and two become durable at a time.
     fn is_large_with(batches: u64) -> bool {
         let mut load = Load::default();
         (0..batches).for_each(|_| load.add(64 << 10));
@@ -71,13 +73,13 @@ mod tests {
     }
 
     #[test]
-    fn what_counts_is_what_is_on_its_way_together() {
+    fn the_load_is_the_peak_of_bytes_in_flight() {
         assert!(!is_large_with(2));
         assert!(is_large_with(3));
     }
 
     #[test]
-    fn a_load_stays_large_until_it_is_half_as_large() {
+    fn a_load_stays_large_until_it_falls_below_half_the_threshold() {
         let mut load = Load::default();
         let note = |load: &mut Load, bytes| (0..DIRECT_AFTER).filter(|_| load.note(bytes, 100)).count();
         assert_eq!((note(&mut load, 99), load.is_large()), (0, false));

@@ -1,6 +1,7 @@
-//! ListOffsets by time: the first record at or after a timestamp, and the record with the greatest one.
+//! ListOffsets by timestamp: the first record at or after a timestamp, and the record with the greatest timestamp.
 //!
-//! Segments and the time index narrow it down to one batch; only that batch is unpacked, to a bound.
+//! The segments' maximum timestamps and the time index narrow the search to one batch. Only that batch is
+//! decompressed, up to a size limit.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::error::ReadError;
 use crate::format::time_index::TimestampOffset;
 
-/// A record by its time.
+/// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
     pub offset: i64,
@@ -38,7 +39,8 @@ impl Log {
         self.look_up_time(Some(timestamp_ms), Isolation::Uncommitted).await
     }
 
-    /// The same, or without a timestamp [`max_timestamp`](Self::max_timestamp), in what such readers see.
+    /// As [`offset_for_timestamp`](Self::offset_for_timestamp), or as [`max_timestamp`](Self::max_timestamp)
+    /// if `timestamp_ms` is None, at the given isolation level.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -75,7 +77,7 @@ impl Log {
         Ok(None)
     }
 
-    /// The record with the greatest timestamp (KIP-734); the first of them.
+    /// The first record with the greatest timestamp (KIP-734).
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -96,9 +98,9 @@ impl Log {
             }
         }
         let Some(greatest) = greatest else { return Ok(None) };
-        // It counts from when its batch is placed, which may be before consumers see it.
+        // The maximum is updated on append, so its record may not be visible to consumers yet.
         if greatest.offset >= self.high_watermark() {
-            // After a failure, without it.
+            // If the commit fails, search without that record.
             let _ = self.wait_committed(greatest.offset).await;
         }
         self.scan_for(greatest.offset.max(self.log_start()), greatest.timestamp, isolation).await
@@ -108,8 +110,7 @@ impl Log {
         self.state.borrow().segments.iter().map(|segment| segment.base_offset).collect()
     }
 
-    /// Walks batches from the one that contains `offset` on until one reaches the
-    /// timestamp, and looks into that.
+    /// Scans batches from the one that contains `offset` until one reaches the timestamp, and searches its records.
     async fn scan_for(
         self: &Rc<Self>,
         offset: i64,
@@ -156,7 +157,7 @@ impl Log {
         let (batch, _) = first_batch(&self.io, &batch).await.map_err(|what| fault(&what))?;
         let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
         let leader_epoch = view.leader_epoch();
-        // The log may begin in the middle of a batch.
+        // The log start offset may lie inside a batch.
         let log_start = self.log_start();
         if view.timestamp_type() == TimestampType::LogAppendTime {
             let found = TimestampedOffset {

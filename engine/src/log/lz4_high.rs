@@ -64,7 +64,7 @@ struct HashChains<'a> {
     block: &'a [u8],
     attempts: usize,
     heads: Vec<u16>,
-    /// By position, for all that are chained so far.
+    /// For each position that is chained so far, the link to the previous position with the same hash.
     links: Vec<u16>,
 }
 
@@ -110,7 +110,7 @@ impl<'a> HashChains<'a> {
     }
 }
 
-/// Only the last sequence of a block has no match.
+/// Appends literals and a match. Only the last sequence of a block has no match.
 fn push_sequence(out: &mut Vec<u8>, literals: &[u8], found: Option<Match>) {
     let match_length = found.map_or(0, |found| found.length - MATCH_BYTES_MIN);
     out.push(((literals.len().min(TOKEN_LENGTH_MAX) << 4) | match_length.min(TOKEN_LENGTH_MAX)) as u8);

@@ -1,8 +1,8 @@
 //! One partition's log.
 //!
-//! Owned by one shard. Its state is in memory: `append` adds a batch at the end, `flush` writes it to
-//! segments, `read` serves it, `roll` closes a segment, and `retention` deletes the oldest. Offsets below
-//! `committed` are as durable as the topic requires, and are all that a consumer ever sees.
+//! One shard owns the log, and its state is in memory. `append` adds a batch at the end, `flush` writes it to
+//! segments, `read` serves it, `closing` closes rolled segments, and `retention` deletes the oldest. Offsets
+//! below `committed` are as durable as the topic requires.
 //!
 //! It deliberately does not depend on topic configuration keys, requests or other partitions.
 
@@ -142,12 +142,12 @@ use tail::Tail;
 use unsynced::Unsynced;
 use walk::Resumption;
 
-/// A place between two batches: everything before it, and nothing after.
+/// A boundary between two batches, both as an offset and as a byte position in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct LogPosition {
     /// Base offset of the segment.
     pub segment: i64,
-    /// Byte of that segment.
+    /// The byte position in that segment.
     pub position: u64,
     /// Offset of the next batch.
     pub offset: i64,
@@ -163,48 +163,48 @@ impl LogPosition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentSeed {
     pub base_offset: i64,
-    /// Bytes of whole, valid batches.
+    /// The total size of the segment's complete, valid batches.
     pub bytes: u64,
 }
 
-/// All that recovery knows of a log; plain data, so that it can go to the shard that will own it.
+/// The recovered state of a log. It is plain data, so that it can be sent to the owning shard.
 #[derive(Clone, Debug, Default)]
 pub struct LogSeed {
     pub id: Option<PartitionId>,
     pub name: Option<TopicPartition>,
     pub directory: PathBuf,
     pub log_start: i64,
-    /// In order.
+    /// The segments, in offset order.
     pub segments: Vec<SegmentSeed>,
-    /// Base offset of the segment that is appended to; it need not exist yet.
+    /// Base offset of the active segment, whose file need not exist yet.
     pub active_base: i64,
-    /// The end of the log: in the last segment, at its length.
+    /// The log end offset, which corresponds to the end of the last segment.
     pub end_offset: i64,
     pub epochs: EpochHistory,
     pub producers: Producers,
-    /// Whether the last segment's index files are whole (after a clean stop).
+    /// Whether the last segment's index files are complete, as they are after a clean shutdown.
     pub indexed: bool,
-    /// Everything below it was compacted.
+    /// The first dirty offset: the log is compacted below it.
     pub cleaned: i64,
-    /// How often it was moved to another log directory.
+    /// How often the log was moved to another log directory.
     pub moves: u32,
     pub transactions: Transactions,
     /// Why the partition must not be served.
     pub corruption: Option<Corruption>,
-    /// Its segments could not be written, and lack something.
+    /// Set if recovery could not write all records to the segments.
     pub left_out: Option<LeftOut>,
-    /// What consumers were last allowed to see, where that is not up to this log alone.
+    /// The last known high watermark of a replicated log. None if the high watermark depends on this log alone.
     pub told: Option<i64>,
 }
 
-/// What is left of a chunk that is on disk and not yet synced.
+/// The bookkeeping for an evicted chunk whose data is written to its segment but not synced yet.
 #[derive(Clone, Copy, Debug)]
 struct Retired {
     end_offset: i64,
     first_sequence: u64,
 }
 
-/// Whether the log takes part.
+/// Whether the log accepts appends and reads.
 #[derive(Clone, Debug)]
 enum Status {
     Open,
@@ -220,35 +220,37 @@ pub(crate) struct LogState {
     segments: Vec<Segment>,
     /// The index files that were opened or written, by base offset.
     stored_indexes: BTreeMap<i64, StoredIndex>,
-    /// Segments whose index files have turned out to be wrong.
+    /// Base offsets of the segments whose index files were found to be corrupt.
     wrong_indexes: BTreeSet<i64>,
     tail: Tail,
-    /// The part of the last page before the end that is on disk only, once read: for the next chunk to carry.
+    /// The segment's last partial page, read back from disk. The next chunk starts with these bytes.
     carry: Option<(LogPosition, Vec<u8>)>,
-    /// Chunks that left memory before what they hold was synced: the end of each, and
-    /// the first commit it needs.
+    /// Chunks that were evicted before their data was synced, each with its end offset and the first journal
+    /// commit that it needs.
     retired: VecDeque<Retired>,
     unsynced: Unsynced,
-    /// A segment that had its true size although the log goes on in it, until its growth is synced.
+    /// The active segment, if its file was trimmed to its data length. Cleared once the file's growth is synced.
     true_sized: Option<i64>,
-    /// Where the log ended in a segment that was found behind a link; see `shared_segment`.
+    /// The log end at open, if the last segment file is a link; see `shared_segment`.
     linked_end: Option<LogPosition>,
     producers: Producers,
     transactions: Transactions,
     epochs: EpochHistory,
     lane: Lane,
-    /// A durable checkpoint says that a start has to look for more in its segments than that checkpoint and the journals know.
+    /// Whether a durable checkpoint tells recovery to scan the segments for data that neither checkpoint nor
+    /// journals cover.
     leads: bool,
     direct: Direct,
-    /// Everything below it was compacted.
+    /// The first dirty offset: the log is compacted below it.
     cleaned: i64,
-    /// How often it was moved to another log directory.
+    /// How often the log was moved to another log directory.
     moves: u32,
-    /// Its segments cannot be written, and the journal does not keep what they lack.
+    /// Set while the segments cannot be written and the unflushed records are in a spill file instead of the journal.
     spill: Option<Spill>,
-    /// By lane: what commits below these sequences have of the log was cut off.
+    /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
     cut_below: [u64; 2],
-    /// No durable checkpoint says so yet, or its segments still have some of it.
+    /// Whether a truncation is in progress: no durable checkpoint records it yet, or the segments still hold
+    /// truncated data.
     is_being_cut: bool,
     identity: IdentityState,
 }
@@ -259,7 +261,8 @@ struct Place {
     /// `topic-N` in the volume's directory.
     directory: PathBuf,
     volume: Rc<Volume>,
-    /// Of the file system that holds the directory: the volume's, unless a link leads elsewhere.
+    /// The free space of the file system that holds the directory. That is the volume's, unless a symlink
+    /// leads elsewhere.
     room: Rc<DiskRoom>,
 }
 
@@ -269,7 +272,7 @@ impl Place {
     }
 }
 
-/// See the module.
+/// One partition's log; see the module documentation.
 pub struct Log {
     id: PartitionId,
     name: TopicPartition,
@@ -278,52 +281,54 @@ pub struct Log {
     cold: Rc<ColdCache>,
     tails: Rc<TailCache>,
     end_at_open: Option<i64>,
-    /// What appends are stamped with.
+    /// The leader epoch that is written into appended batches.
     leader_epoch: Cell<i32>,
-    /// Producers append here, and not at another broker.
+    /// Whether this broker is the partition's leader.
     is_leading: Cell<bool>,
     /// Followers may fetch batches before they are committed.
     replicates_early: Cell<bool>,
-    /// A cluster member found the log at its start, and has not given it a role yet.
+    /// Whether the log was loaded at the startup of a cluster member and has not become leader or follower yet.
     awaits_role: Cell<bool>,
     state: RefCell<LogState>,
-    /// Something was committed, or the status changed.
+    /// Notified after a commit and when the status changes.
     progress: Notify,
-    /// One at a time: a flush, and whatever else moves `written`.
+    /// Serializes flushes and everything else that moves the written position.
     flushing: Semaphore,
     /// Whether the log waits in its volume's backlog.
     queued: Cell<bool>,
-    /// The last write to its segments failed.
+    /// Whether the last segment write failed.
     failing: Cell<bool>,
-    /// One append at a time is between its turn and its offsets, so that a later one cannot overtake it.
+    /// The append lock. An append holds it until its offsets are assigned, so that a later append cannot overtake it.
     placing: Semaphore,
-    /// The options are the broker's defaults, and the topic may have others: nothing is deleted or rewritten by them.
+    /// Whether the options are only the broker's defaults, which the topic may override. Retention and
+    /// compaction are off meanwhile.
     options_unknown: Cell<bool>,
-    /// The options ask for a more durable lane than the one in use; the next append changes over first.
+    /// Whether the options require a more durable lane than the current one. The next append switches lanes first.
     lane_stale: Cell<bool>,
-    /// One [`sync`](Self::sync) at a time. Taken before `flushing`.
+    /// Serializes calls of [`sync`](Self::sync). Taken before `flushing`.
     syncing: Semaphore,
-    /// One writer of index files at a time: who closes segments, or a reader that found them wrong.
+    /// Serializes writes of index files, by the task that closes segments or by a reader that found them corrupt.
     indexing: Semaphore,
-    /// One index is rebuilt at a time. Taken before `indexing`.
+    /// Serializes index rebuilds. Taken before `indexing`.
     rebuilding: Semaphore,
-    /// The memory of the index entries of open and of closed segments.
+    /// Accounts for the in-memory index entries of open and of closed segments.
     open_entries: IndexCharge,
     closed_entries: IndexCharge,
     last_damage: Cell<Option<Resumption>>,
-    /// Segments are being closed beside appends.
+    /// Whether a background task is closing segments.
     closes_beside: Cell<bool>,
-    /// The active segment's index files are whole and durable up to where it was opened.
+    /// Whether the active segment's index files are complete and durable up to the position at which the log
+    /// was opened.
     indexed: Cell<bool>,
-    /// Names what is in this log's files in the cold cache, whatever its directory is called. Another one
-    /// once segments were replaced: what was read before then is of no use.
+    /// This log's key in the cold cache, independent of the directory name. It changes when segments are
+    /// replaced, which invalidates all cached data.
     content: Cell<u64>,
-    /// Segment files are being replaced: they are not read meanwhile.
+    /// Whether segment files are being replaced. Reads of segments wait meanwhile.
     replacing: Cell<bool>,
     replaced: Notify,
-    /// That failed half-way, and why.
+    /// The error of a segment replacement that failed halfway.
     half_replaced: RefCell<Option<Corruption>>,
-    /// Its way to another log directory.
+    /// The move to another log directory, if one is in progress.
     relocation: RefCell<Option<Rc<Relocation>>>,
     traffic: Cell<Traffic>,
     pin: cut::SegmentPin,
@@ -334,10 +339,10 @@ pub struct Log {
 }
 
 impl Log {
-    /// A log on what recovery found.
+    /// Opens a log from its recovered state.
     ///
     /// # Panics
-    /// If the seed has no identity: a bug of recovery.
+    /// If the seed has no id or name, which is a bug in recovery.
     pub fn open(
         seed: LogSeed,
         volume: Rc<Volume>,
@@ -452,12 +457,12 @@ impl Log {
         Rc::clone(&self.place.borrow().volume)
     }
 
-    /// The room for its segments.
+    /// The free space of the file system that holds the segments.
     pub(crate) fn room(&self) -> Rc<DiskRoom> {
         Rc::clone(&self.place.borrow().room)
     }
 
-    /// Whether its segments are on another file system than its journal.
+    /// Whether the segments are on another file system than the journal.
     pub(crate) fn is_on_other_disk(&self) -> bool {
         let place = self.place.borrow();
         !Rc::ptr_eq(&place.room, &place.volume.room)
@@ -496,18 +501,18 @@ impl Log {
         self.state.borrow().reach.end()
     }
 
-    /// The epoch that appends are stamped with. Alone, it is raised at every unclean start; with other brokers, see
-    /// [`begin_epoch`](Self::begin_epoch).
+    /// The leader epoch that is written into appended batches. A standalone broker bumps it after every
+    /// unclean shutdown; in a cluster, [`begin_epoch`](Self::begin_epoch) sets it.
     pub fn leader_epoch(&self) -> i32 {
         self.leader_epoch.get()
     }
 
-    /// Bytes of all its segments.
+    /// The total size of the log's segments.
     pub fn size_bytes(&self) -> u64 {
         self.state.borrow().segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// The number of its segments, including the active one.
+    /// The number of segments, including the active one.
     pub fn segment_count(&self) -> usize {
         self.state.borrow().segments.len()
     }
@@ -518,17 +523,18 @@ impl Log {
         state.tail.memory_bytes() + state.segments.iter().map(Segment::memory_bytes).sum::<usize>()
     }
 
-    /// The offset after the last one that readers of committed records may see: where the first open transaction begins.
+    /// The last stable offset (LSO): the first offset of the earliest open transaction, or else the high watermark.
     pub fn last_stable(&self) -> i64 {
         self.state.borrow().visible_end(Isolation::Committed)
     }
 
-    /// Up to where readers see the log.
+    /// The offset after the last record that is visible at this isolation level.
     pub fn visible_end(&self, isolation: Isolation) -> i64 {
         self.state.borrow().visible_end(isolation)
     }
 
-    /// Resolves when something above `offset` is visible to such readers, or the log is gone.
+    /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
+    /// or corrupt.
     pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
         self.wait_until(|state| state.visible_end(isolation) > offset).await;
     }
@@ -556,19 +562,19 @@ impl Log {
         self.state.borrow().transactions.of_producer(producer_id)
     }
 
-    /// Where `epoch` ends, as OffsetForLeaderEpoch wants it.
+    /// The end offset of `epoch`, for an OffsetForLeaderEpoch response.
     pub fn epoch_end(&self, epoch: i32) -> EpochEnd {
         let state = self.state.borrow();
         state.epochs.end_of(epoch, self.leader_epoch.get(), state.visible_end(Isolation::Replica))
     }
 
-    /// The epoch that wrote `offset`; -1 when unknown.
+    /// The leader epoch in which `offset` was written; -1 if unknown.
     pub fn epoch_of(&self, offset: i64) -> i32 {
         self.state.borrow().epochs.at(offset)
     }
 
-    /// The leader epoch that a stored batch should have, if it has another one: no CRC covers it. Where the epochs
-    /// are not known for each batch, any is right.
+    /// The leader epoch that a stored batch should have, if its header has a different one. The CRC does not
+    /// cover that field. None also where the epoch cache is not exact.
     pub(crate) fn epoch_expected(&self, header: &BatchHeader) -> Option<i32> {
         let expected = self.state.borrow().epochs.exactly_at(header.base_offset)?;
         (header.format == MAGIC && header.leader_epoch != expected).then_some(expected)
@@ -587,12 +593,12 @@ impl Log {
         }
     }
 
-    /// Its directory is, or is about to be, somebody else's: nothing is done by path any more.
+    /// Whether the log was removed. Its path may then belong to another log, so no file may be accessed by path.
     pub(crate) fn is_removed(&self) -> bool {
         matches!(self.state.borrow().status, Status::Removed)
     }
 
-    /// A shutdown has begun.
+    /// Whether a shutdown has begun.
     fn is_closing(&self) -> bool {
         matches!(self.state.borrow().status, Status::Closing)
     }
@@ -615,7 +621,7 @@ impl Log {
         }
     }
 
-    /// Refuses appends from now on; reads go on.
+    /// Rejects all further appends. Reads still work.
     pub(crate) fn close_to_appends(&self) {
         let mut state = self.state.borrow_mut();
         if matches!(state.status, Status::Open) {
@@ -634,7 +640,7 @@ impl Log {
         state.first_needed_sequence()
     }
 
-    /// What another `Log` needs to go on from here. Meaningful when everything is written and synced.
+    /// The state from which another `Log` can continue. Valid only when everything is written and synced.
     pub(crate) fn to_seed(&self) -> LogSeed {
         let state = self.state.borrow();
         let created = state.segments.iter().filter(|segment| segment.created);
@@ -642,7 +648,8 @@ impl Log {
             id: Some(self.id),
             name: Some(self.name.clone()),
             directory: self.directory(),
-            // With less than `Disk`, a deletion may have outlived what it deleted.
+            // With a durability below `Disk`, a new log start offset may survive a crash that loses the
+            // records below it.
             log_start: state.reach.log_start().min(state.reach.end()),
             segments: created.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             active_base: state.active().base_offset,
@@ -659,7 +666,7 @@ impl Log {
         }
     }
 
-    /// Whether the oldest chunk in memory is at or before the one that starts at this offset.
+    /// Whether the oldest chunk in memory is sealed and starts at or before `first_offset`.
     pub(super) fn holds_chunk(&self, first_offset: i64) -> bool {
         self.state
             .borrow()
@@ -669,12 +676,12 @@ impl Log {
             .is_some_and(|chunk| chunk.sealed && chunk.first_offset() <= first_offset)
     }
 
-    /// Its segments cannot be written for now.
+    /// Whether the last segment write failed.
     pub(crate) fn is_failing(&self) -> bool {
         self.failing.get()
     }
 
-    /// Drops the oldest chunk if its segment has all of it. Says whether it did.
+    /// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
     pub(crate) fn drop_oldest_chunk(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let written = state.reach.written().offset;
@@ -698,14 +705,14 @@ impl Log {
         !self.state.borrow().tail.chunks().is_empty()
     }
 
-    /// A snapshot of what a checkpoint stores.
+    /// Runs `view` on the log's state, for example to build a checkpoint.
     pub(crate) fn with_state<R>(&self, view: impl FnOnce(&LogState) -> R) -> R {
         view(&self.state.borrow())
     }
 }
 
 impl LogState {
-    /// Up to where readers see the log.
+    /// The offset after the last record that is visible at this isolation level.
     fn visible_end(&self, isolation: Isolation) -> i64 {
         let unstable = match isolation {
             Isolation::Replica => return self.reach.fetchable(),
@@ -716,7 +723,7 @@ impl LogState {
         unstable.map_or(high_watermark, |first| first.max(log_start).min(high_watermark))
     }
 
-    /// The high watermark may have risen.
+    /// Updates the transaction state after the high watermark may have advanced.
     fn settle_transactions(&mut self) {
         self.transactions.settle(self.reach.high_watermark());
     }
@@ -737,12 +744,12 @@ impl LogState {
         self.reach.log_start()
     }
 
-    /// Everything below it was compacted.
+    /// The first dirty offset: the log is compacted below it.
     pub(crate) fn cleaned(&self) -> i64 {
         self.cleaned
     }
 
-    /// How often it was moved to another log directory.
+    /// How often the log was moved to another log directory.
     pub(crate) fn moves(&self) -> u32 {
         self.moves
     }
@@ -752,41 +759,43 @@ impl LogState {
         self.reach.end()
     }
 
-    /// What consumers may see, where that is told.
+    /// The high watermark that replication has set. None if the log is not replicated.
     pub(crate) fn told(&self) -> Option<i64> {
         self.reach.told()
     }
 
-    /// By lane: what commits below these sequences have of the log was cut off.
+    /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
     pub(crate) fn cut_below(&self) -> [u64; 2] {
         self.cut_below
     }
 
-    /// Everything before it survives without the journal.
+    /// The position up to which the segments are synced, so that the data survives without the journal.
     pub(crate) fn synced(&self) -> LogPosition {
         self.reach.synced()
     }
 
-    /// Bytes that no segment file has yet.
+    /// The number of bytes that are not written to a segment file yet.
     pub(crate) fn unwritten_bytes(&self) -> u64 {
         self.tail.unwritten_bytes()
     }
 
-    /// Whether the cached journal must keep all that it has of the log until the next checkpoint.
+    /// Whether the cached lane must keep all of this log's entries until the next checkpoint.
     pub(crate) fn awaits_checkpoint(&self) -> bool {
         self.lane == Lane::Cached && !self.leads && self.reach.end() > self.reach.checkpointed().offset
     }
 
-    /// Whether a start that scans from a checkpoint's position finds all that is written, after the failures that the lane covers.
-    /// A deleted segment is never synced, so a power loss can leave a hole in it. It is complete in the page cache, though, and its
-    /// file stays until a later checkpoint is durable.
+    /// Whether recovery, scanning from a checkpoint's `position`, finds all written data after the failures
+    /// that the lane protects against.
+    /// A deleted segment is never synced, so a power loss can leave a hole in it. It is complete in the page
+    /// cache, though, and its file stays until a later checkpoint is durable.
     fn is_joined_to(&self, position: LogPosition) -> bool {
         self.lane == Lane::Cached
             || self.segments.first().is_none_or(|first| first.base_offset <= position.segment)
     }
 
-    /// Everything below this offset is found without the journal after what its lane is proof against. The kernel keeps
-    /// what was written to segments when the process ends.
+    /// The offset below which records are recoverable without the journal, after the failures that the lane
+    /// protects against.
+    /// For the cached lane, written segment data is enough, because the page cache survives a process crash.
     fn recoverable(&self) -> i64 {
         if self.leads && self.lane == Lane::Cached {
             self.kept().max(self.reach.written().offset)
@@ -795,7 +804,7 @@ impl LogState {
         }
     }
 
-    /// Sequence of the first commit that holds something which is nowhere else, as far as its lane promises.
+    /// The sequence of the first commit that is needed to meet the durability guarantee of the log's lane.
     fn first_needed_sequence(&self) -> Option<u64> {
         let kept = self.recoverable();
         let retired = self.retired.iter().find(|retired| retired.end_offset > kept);
@@ -830,12 +839,13 @@ impl LogState {
     }
 }
 
-/// Offsets without a record between the end of a log and the batch behind it. More than that are not possible in one segment.
+/// The number of unused offsets between the log end offset and the next batch. A gap within one segment fits
+/// in a `u32`.
 fn gap_between(end: i64, base_offset: i64) -> u32 {
     u32::try_from(base_offset.saturating_sub(end)).unwrap_or(u32::MAX)
 }
 
-/// Found segments, and the one to append to: found as well, or new.
+/// Builds the segment list from the recovered segments, and adds a new active segment unless the last one is active.
 fn open_segments(seeds: &[SegmentSeed], active_base: i64, options: &LogOptions) -> Vec<Segment> {
     let mut segments: Vec<Segment> =
         seeds.iter().map(|seed| Segment::found(seed.base_offset, seed.bytes)).collect();

@@ -1,8 +1,9 @@
-//! What segments hold in the record formats 0 and 1, as batches of format 2: for whoever looks into records.
+//! Up-converts stored messages of formats 0 and 1 to batches of format 2, for code that decodes records.
 //!
-//! Readers get such messages as they are stored. Lookups by time, compaction, the groups' offsets and conversions for
-//! old clients have to look inside, and know one format. Offsets, gaps between them and timestamps stay what
-//! they are; there is no leader epoch and no producer. Kafka's rules: `AbstractLegacyRecordBatch.DeepRecordsIterator`.
+//! Consumers get such messages as they are stored. Timestamp lookups, compaction, loading group offsets and
+//! conversions for old clients decode records, and handle only format 2. Offsets, offset gaps and timestamps
+//! are preserved; there is no leader epoch and no producer id. The rules are those of Kafka's
+//! `AbstractLegacyRecordBatch.DeepRecordsIterator`.
 
 use std::borrow::Cow;
 
@@ -16,10 +17,10 @@ use super::unpack::unpack;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::reactor::Io;
 
-/// The first batch of stored bytes, and how many of them are its own.
+/// Returns the first batch of `stored` in format 2, and the number of stored bytes that it takes.
 ///
 /// # Errors
-/// What is wrong with the bytes, in words.
+/// A description of why the bytes are invalid.
 pub async fn first_batch<'a>(io: &Io, stored: &'a [u8]) -> Result<(Cow<'a, [u8]>, usize), String> {
     if !is_old(stored) {
         let view = BatchView::parse(stored).map_err(|error| error.to_string())?;
@@ -31,15 +32,15 @@ pub async fn first_batch<'a>(io: &Io, stored: &'a [u8]) -> Result<(Cow<'a, [u8]>
     Ok((Cow::Owned(batch_of(io, &message).await?), messages.position()))
 }
 
-/// Whether records begin with a message of an old format.
+/// Whether `records` starts with a message of format 0 or 1.
 pub fn is_old(records: &[u8]) -> bool {
     matches!(records.get(MAGIC_AT), Some(0 | 1))
 }
 
-/// The set inside a compressed message.
+/// Decompresses the message set inside a wrapper message.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A description of why the message is invalid.
 pub async fn unpack_set(io: &Io, codec: Codec, message: &Message<'_>) -> Result<Vec<u8>, String> {
     let packed = message.value.ok_or("compressed message has no value")?;
     match (codec, message.format) {
@@ -61,7 +62,7 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
         _ => return Err("unknown compression codec".to_owned()),
     };
     let (first, last) = ends_of(io, &set).await?;
-    // Those of format 1 count from their own beginning, and the message outside says where that is.
+    // In format 1 the inner offsets are relative, and the wrapper message has the absolute offset of the last one.
     let shift = if message.format == 0 { 0 } else { message.offset - last };
     let base_offset = first + shift;
     if base_offset < 0 || last + shift != message.offset {
@@ -85,7 +86,7 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
     Ok(stamped(message, batch))
 }
 
-/// The first and the last offset of a set, which rise.
+/// The first and last offset of a message set. Fails unless the offsets increase.
 async fn ends_of(io: &Io, set: &[u8]) -> Result<(i64, i64), String> {
     let mut ends: Option<(i64, i64)> = None;
     for (index, message) in Messages::new(set).enumerate() {
@@ -107,7 +108,7 @@ async fn rest_after(io: &Io, index: usize) {
     }
 }
 
-/// The time at which the broker appended a set stands in the message outside alone.
+/// Builds the batch. With LogAppendTime, only the wrapper message has the broker's timestamp.
 fn stamped(message: &Message<'_>, batch: BatchBuilder) -> Vec<u8> {
     let mut batch = batch.build();
     if message.timestamp_type == TimestampType::LogAppendTime {
@@ -167,7 +168,7 @@ mod tests {
         set
     }
 
-    /// A compressed message at `offset` of those at `inside`.
+    /// A wrapper message at `offset`, with inner messages at the offsets `inside`.
     fn packed(format: i8, offset: i64, inside: &[i64], append_time: bool) -> Vec<u8> {
         let inner = set(&inside.iter().map(|at| message(format, *at, Codec::None, b"v")).collect::<Vec<_>>());
         let packed = run(async move |io| pack(&io, Codec::Gzip, &inner).await).unwrap();
@@ -177,7 +178,7 @@ mod tests {
         set(&[Message { timestamp_type, key: None, ..outer }])
     }
 
-    /// Offsets and times of the batch that stored bytes begin with.
+    /// The offsets, timestamps and maximum timestamp of the first batch in `stored`.
     fn records(stored: Vec<u8>) -> Result<(Vec<i64>, Vec<i64>, i64), String> {
         run(async move |io| {
             let (batch, taken) = first_batch(&io, &stored).await?;
@@ -200,9 +201,9 @@ mod tests {
         assert_eq!(records(one), Ok((vec![7], vec![-1], -1)));
     }
 
-    /// Also behind the gaps that compaction left.
+    /// This includes offset gaps that compaction has left.
     #[test]
-    fn messages_inside_another_have_their_places_in_the_log() {
+    fn inner_messages_get_absolute_offsets() {
         let times = vec![NOW_MS, NOW_MS + 2, NOW_MS + 3];
         assert_eq!(records(packed(1, 103, &[0, 2, 3], false)), Ok((vec![100, 102, 103], times, NOW_MS + 3)));
         assert_eq!(records(packed(0, 103, &[100, 103], false)), Ok((vec![100, 103], vec![-1, -1], -1)));
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_lie_in_a_log_is_refused() {
+    fn invalid_wrapper_messages_are_rejected() {
         for stored in [
             packed(1, 1, &[0, 1, 2], false),
             packed(0, 103, &[100, 104], false),
@@ -225,9 +226,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a segment holds: a batch whose offsets can lie in a log, or an error.
+        /// Any segment content converts to a batch with valid offsets, or gives an error.
         #[test]
-        fn any_bytes_are_a_batch_or_refused(
+        fn arbitrary_messages_convert_to_a_valid_batch_or_are_rejected(
             format in 0..2_i8,
             offset in any::<i64>(),
             codec in 0..4_usize,
@@ -254,7 +255,7 @@ mod tests {
 
     /// The checksum that librdkafka and the Java client of 0.8 and 0.9 write: over magic number and descriptor.
     #[test]
-    fn an_lz4_frame_of_format_0_is_read_in_spite_of_its_header() {
+    fn the_broken_lz4_header_checksum_of_format_0_is_corrected() {
         let right = [0x04, 0x22, 0x4D, 0x18, 0x60, 0x40, 0x82];
         let mut wrong = right;
         wrong[6] = (XxHash32::oneshot(0, &right[..6]) >> 8) as u8;

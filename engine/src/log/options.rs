@@ -1,4 +1,4 @@
-//! What a topic's configuration means to its logs. Values are validated where they are parsed, in the server.
+//! The topic settings that apply to a log. The server validates the values when it parses them.
 
 use thalweg_protocol::batch::Codec;
 
@@ -8,14 +8,13 @@ pub enum Durability {
     /// On stable storage: survives power loss.
     #[default]
     Disk,
-    /// Given to the kernel and the disk, not synced: survives the death of the
-    /// process, not that of the machine.
+    /// Written to the page cache but not synced: survives a process crash, but not a power loss or kernel crash.
     Os,
-    /// In the process's memory: survives nothing until it is flushed, within a second.
+    /// In the process's memory: any crash loses it until it is flushed, which happens within a second.
     Memory,
 }
 
-/// As the settings have it.
+/// Formats the value as it is written in the configuration.
 impl std::fmt::Display for Durability {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
@@ -26,7 +25,7 @@ impl std::fmt::Display for Durability {
     }
 }
 
-/// Whose clock a record's timestamp is (`message.timestamp.type`).
+/// Whether a record's timestamp comes from the producer or the broker (`message.timestamp.type`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TimestampType {
     #[default]
@@ -37,30 +36,30 @@ pub enum TimestampType {
 /// A topic's configuration, resolved. The defaults are those of Apache Kafka 3.2.0.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LogOptions {
-    /// A segment is closed before it grows past this many bytes (`segment.bytes`).
+    /// A segment is rolled before it grows past this many bytes (`segment.bytes`).
     pub segment_bytes: u32,
-    /// ... or when its records span this much time (`segment.ms`).
+    /// A segment is rolled when its records span this much time (`segment.ms`).
     pub segment_ms: u64,
     /// Random reduction of `segment_ms`, at most this much, so that not all logs roll at
     /// once (`segment.jitter.ms`).
     pub segment_jitter_ms: u64,
-    /// ... or when its offset index has this many bytes (`segment.index.bytes`).
+    /// A segment is rolled when its offset index has this many bytes (`segment.index.bytes`).
     pub segment_index_bytes: u32,
     /// Log bytes between two index entries (`index.interval.bytes`).
     pub index_interval_bytes: u32,
-    /// Largest batch, bytes (`max.message.bytes`).
+    /// The largest batch, in bytes (`max.message.bytes`).
     pub message_bytes_max: u32,
     pub timestamp_type: TimestampType,
     /// Largest distance of a CreateTime from the broker's clock (`message.timestamp.difference.max.ms`).
     pub timestamp_difference_max_ms: i64,
     pub durability: Durability,
-    /// Strengthens `Os` and `Memory`: sync at least after this many records (`flush.messages`).
+    /// `flush.messages`. Any value below the default, `u64::MAX`, raises the durability to `Disk`.
     pub flush_messages: u64,
-    /// Strengthens `Os` and `Memory`: sync at least after this long (`flush.ms`).
+    /// `flush.ms`. Any value below the default, `u64::MAX`, raises the durability to `Disk`.
     pub flush_ms: u64,
-    /// None keeps segments for ever (`retention.ms` = -1).
+    /// `retention.ms`. None, for -1, keeps segments forever.
     pub retention_ms: Option<u64>,
-    /// None sets no bound on the log's size (`retention.bytes` = -1).
+    /// `retention.bytes`. None, for -1, sets no limit on the log's size.
     pub retention_bytes: Option<u64>,
     /// How long a deleted segment's files stay on disk (`file.delete.delay.ms`).
     pub file_delete_delay_ms: u64,
@@ -68,8 +67,7 @@ pub struct LogOptions {
     pub preallocate: bool,
     /// Producer state unused for this long is dropped (`producer.id.expiration.ms`).
     pub producer_id_expiration_ms: u64,
-    /// The last record of every key is kept and older ones are cleaned away
-    /// (`cleanup.policy` with `compact`).
+    /// Whether the log is compacted, which keeps only the last record of each key (`cleanup.policy` with `compact`).
     pub compact: bool,
     /// How long a tombstone stays after it was first cleaned (`delete.retention.ms`).
     pub delete_retention_ms: u64,
@@ -80,10 +78,10 @@ pub struct LogOptions {
     /// Share of a log's bytes that must be uncleaned before it is cleaned
     /// (`min.cleanable.dirty.ratio`), 0 to 1.
     pub min_cleanable_dirty_ratio: f64,
-    /// What batches are stored with (`compression.type`); None keeps what the producer chose.
+    /// The codec that batches are stored with (`compression.type`). None keeps the producer's codec.
     pub compression: Option<Codec>,
-    /// Small records of the broker's own, which are also taken while the disk has no room for others, within a part
-    /// of its reserve. No setting of a topic.
+    /// Whether appends may use part of the disk's reserve when it is full for other topics. This is for the
+    /// broker's own small records, and is not a topic setting.
     pub uses_reserve: bool,
 }
 
@@ -127,11 +125,13 @@ pub struct AppendOptions {
     /// How far a CreateTime may lie before the broker's clock (`message.timestamp.before.max.ms`). With `i64::MAX`,
     /// [`LogOptions::timestamp_difference_max_ms`] applies, as in Kafka 3.6 to 3.9.
     pub timestamp_before_max_ms: i64,
-    /// The same for a CreateTime after the broker's clock (`message.timestamp.after.max.ms`).
+    /// How far a CreateTime may lie after the broker's clock (`message.timestamp.after.max.ms`), with the
+    /// same fallback.
     pub timestamp_after_max_ms: i64,
-    /// Without a limit into the past, a batch passes undecoded if the maximum timestamp in its header is within the limit.
+    /// Whether a batch is accepted without decoding if its header's maximum timestamp is within the limit.
+    /// Applies only if there is no limit on past timestamps.
     pub trusts_max_timestamp: bool,
-    /// For recompression to [`LogOptions::compression`].
+    /// The compression levels for recompression to [`LogOptions::compression`].
     pub levels: CompressionLevels,
     /// The batch was converted from message format 0 or 1. Then the broker has compressed it, so the level applies even if the
     /// batch has the topic's codec.
@@ -139,13 +139,13 @@ pub struct AppendOptions {
     /// The largest record of a compressed batch, in bytes after decompression and without its length field
     /// (`max.decompressed.message.bytes`). With None such a batch is not decompressed for that.
     pub decompressed_record_bytes_max: Option<u32>,
-    /// A batch that would be stored with more than [`LogOptions::segment_bytes`] is rejected as too large, with that limit.
+    /// Whether a batch whose stored size would exceed [`LogOptions::segment_bytes`] is rejected as too large.
     /// Otherwise it gets a segment of its own, which a Kafka follower cannot replicate.
     pub must_fit_segment: bool,
 }
 
 impl AppendOptions {
-    /// Adds nothing to [`LogOptions`].
+    /// The options that add no checks to those of [`LogOptions`].
     pub const DEFAULT: AppendOptions = AppendOptions {
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: i64::MAX,

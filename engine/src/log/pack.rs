@@ -1,5 +1,5 @@
-//! Packing a batch's body: the other half of `unpack`. Kafka's framings: gzip, xerial snappy, LZ4 frames with
-//! independent blocks of 64 KiB, zstd.
+//! Compresses a batch's body; the inverse of `unpack`. It uses Kafka's framings: gzip, xerial snappy, LZ4
+//! frames with independent blocks of 64 KiB, and zstd.
 
 use std::io::Write;
 
@@ -11,22 +11,22 @@ use super::{CompressionLevels, lz4_high};
 use crate::bounds::UNPACK_SLICE_BYTES;
 use crate::reactor::Io;
 
-/// Bytes of one block of xerial snappy, as the Java client makes them.
+/// The block size of xerial snappy, as in the Java client.
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
 
 /// Levels above this one would use a zstd window of up to 128 MiB, and tables of five times that size. They keep its 8 MiB.
 const ZSTD_FULL_WINDOW_LEVEL_MAX: i32 = 19;
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
-/// [`pack_at`] the default levels, which Kafka's log cleaner also uses whatever the topic's are.
+/// Compresses at the default levels, as Kafka's log cleaner does regardless of the topic's levels.
 pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
     pack_at(io, codec, CompressionLevels::DEFAULT, body).await
 }
 
-/// # Errors
-/// What the codec says of it, in words.
+/// Compresses `body` in slices, and yields to the shard's other tasks in between.
 ///
-/// Works in slices and lets the shard's other tasks run in between.
+/// # Errors
+/// The codec's error message.
 pub(super) async fn pack_at(
     io: &Io,
     codec: Codec,
@@ -62,10 +62,10 @@ pub(super) async fn pack_at(
     }
 }
 
-/// An uncompressed batch, packed with `codec`.
+/// Compresses an uncompressed batch with `codec`.
 ///
 /// # Errors
-/// As [`pack`]; also when it is no batch.
+/// If compression fails, or `batch` is not a valid batch.
 pub async fn packed_batch(io: &Io, batch: &[u8], codec: Codec) -> Result<Vec<u8>, String> {
     let view = BatchView::parse(batch).map_err(|error| error.to_string())?;
     let body = pack(io, codec, view.body()).await?;
@@ -104,7 +104,7 @@ async fn pack_lz4_high(io: &Io, level: i32, body: &[u8]) -> Vec<u8> {
 
 async fn pack_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = XERIAL_MAGIC.to_vec();
-    // Its version, and the oldest that can read it.
+    // The xerial format's version, and its minimum compatible version.
     out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
     let mut encoder = snap::raw::Encoder::new();
     for block in body.chunks(SNAPPY_BLOCK_BYTES) {
@@ -124,7 +124,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn every_codec_comes_back() {
+    fn every_codec_round_trips() {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
         let text = b"the quick brown fox ".repeat(20_000);
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {

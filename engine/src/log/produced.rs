@@ -1,26 +1,27 @@
-//! What a batch says of its producer: its sequences, or the end of its transaction.
+//! The producer data of a batch: its sequence numbers, or a transaction marker.
 
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use super::producer::{ProducerClaim, ProducerMarker, Producers, sequence_after};
 use super::transactions::Transactions;
 
-/// The end of a producer's transaction in one partition, as its coordinator writes it.
+/// A commit or abort marker, which the coordinator writes to end a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionMarker {
     pub producer_id: i64,
-    /// From now on older ones are refused.
+    /// The producer epoch. After this marker, older epochs are rejected.
     pub epoch: i16,
     pub coordinator_epoch: i32,
     pub commits: bool,
 }
 
-/// Type of a control record, behind its version.
+/// The control record types, which follow the version in the record's key.
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
 impl TransactionMarker {
-    /// The control batch of one record: key version and type (int16 each), value version (int16) and coordinator epoch (int32).
+    /// Encodes the marker as a control batch of one record. The key is version and type (int16 each); the
+    /// value is version (int16) and coordinator epoch (int32).
     pub fn batch(&self, now_ms: i64) -> Vec<u8> {
         let kind = if self.commits { COMMIT } else { ABORT };
         let key = [[0, 0], kind.to_be_bytes()].concat();
@@ -29,7 +30,7 @@ impl TransactionMarker {
         batch.record(now_ms, Some(&key), Some(&value)).build()
     }
 
-    /// None for other control batches, and for one that compaction has emptied.
+    /// Decodes a marker. None for other control batches, and for one that compaction has emptied.
     fn of(view: &BatchView<'_>) -> Option<TransactionMarker> {
         let record = view.records().ok()?.next()?.ok()?;
         let kind = i16::from_be_bytes(*record.key?.get(2..)?.first_chunk()?);
@@ -44,14 +45,14 @@ impl TransactionMarker {
     }
 }
 
-/// See the module.
+/// The effect of a batch on its producer's state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Produced {
     Records { claim: ProducerClaim, is_transactional: bool },
     Marker(TransactionMarker),
 }
 
-/// Where a batch lies.
+/// A batch's offsets and maximum timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub base_offset: i64,
@@ -60,7 +61,7 @@ pub(super) struct Place {
 }
 
 impl Produced {
-    /// None for a batch without a producer.
+    /// Extracts the producer data. None for a batch without a producer id.
     pub(crate) fn of(view: &BatchView<'_>) -> Option<Produced> {
         if !view.has_producer_id() {
             return None;
@@ -77,7 +78,7 @@ impl Produced {
         Some(Produced::Records { claim, is_transactional: view.is_transactional() })
     }
 
-    /// Takes note of a batch at its place in the log.
+    /// Applies an appended batch to the producer and transaction state.
     pub(super) fn note(
         &self,
         producers: &mut Producers,
@@ -102,7 +103,7 @@ impl Produced {
     }
 }
 
-/// Takes note of a batch that a log has already.
+/// Applies a batch that is already in the log to the producer and transaction state.
 pub(crate) fn note_stored(
     view: &BatchView<'_>,
     producers: &mut Producers,
@@ -121,7 +122,7 @@ mod tests {
 
     /// Key and value of the abort marker are those that Kafka 3.2.0 wrote.
     #[test]
-    fn a_marker_comes_back() {
+    fn a_marker_round_trips() {
         for commits in [true, false] {
             let marker = TransactionMarker { producer_id: 7, epoch: 3, coordinator_epoch: 12, commits };
             let batch = marker.batch(1_700_000_000_000);

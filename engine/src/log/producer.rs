@@ -1,9 +1,9 @@
-//! Idempotent producers' state of one partition: which sequence comes next, and which batches were seen last.
+//! A partition's state of idempotent producers: their next sequence numbers and their latest batches.
 //!
-//! Rules as in KIP-98 and Kafka's `ProducerStateManager`: an unknown producer may begin at any sequence
-//! (KIP-360), a new epoch of a known one begins at 0, and after that each batch must follow on. One of the
-//! last five repeated exactly is a duplicate and gets the original's offsets. State that was unused for
-//! `producer.id.expiration.ms` is dropped, and the number of producers is bounded.
+//! The rules are those of KIP-98 and Kafka's `ProducerStateManager`: an unknown producer may begin at any
+//! sequence (KIP-360), a new epoch of a known one begins at 0, and after that sequences must be consecutive.
+//! An exact retry of one of the last five batches is a duplicate and gets the original's offsets. State that
+//! was unused for `producer.id.expiration.ms` is dropped, and the number of producers is bounded.
 //!
 //! An unknown producer whose batch has entered verification may not begin above that batch, and with transaction version 2
 //! it begins at 0 (KIP-890). Otherwise a later batch could overtake one that is being retried.
@@ -13,7 +13,7 @@ use std::collections::{HashMap, VecDeque};
 use crate::bounds::{PRODUCER_BATCHES_MAX, PRODUCERS_PER_PARTITION_MAX};
 use crate::error::Rejection;
 
-/// One batch that a producer wrote here.
+/// The metadata of a batch that a producer has appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducedBatch {
     pub base_sequence: i32,
@@ -28,16 +28,16 @@ pub struct ProducedBatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerMarker {
     pub offset: i64,
-    /// Of the coordinator that sent it: older ones are refused.
+    /// The epoch of the coordinator that wrote the marker. Markers from older epochs are rejected.
     pub coordinator_epoch: i32,
 }
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
     pub producer_id: i64,
     pub epoch: i16,
-    /// Oldest first, at most `PRODUCER_BATCHES_MAX`.
+    /// The producer's latest batches, oldest first; at most `PRODUCER_BATCHES_MAX`.
     pub batches: VecDeque<ProducedBatch>,
     /// Broker time of the last append, ms; expiry counts from it.
     pub used_ms: i64,
@@ -45,7 +45,7 @@ pub struct ProducerEntry {
 }
 
 impl ProducerEntry {
-    /// Of the last batch, or of the marker behind it.
+    /// The timestamp of the last batch, or the append time of the marker after it.
     pub fn last_timestamp_ms(&self) -> i64 {
         let marker = self.marker.map_or(-1, |marker| marker.offset);
         let last = self.batches.back().filter(|last| last.last_offset > marker);
@@ -63,14 +63,14 @@ pub struct ProducerClaim {
 }
 
 impl ProducerClaim {
-    /// The claim as it lies in the log.
+    /// The metadata to remember once the batch has these offsets.
     pub fn batch(&self, base_offset: i64, last_offset: i64, timestamp_ms: i64) -> ProducedBatch {
         let (base_sequence, last_sequence) = (self.base_sequence, self.last_sequence);
         ProducedBatch { base_sequence, last_sequence, base_offset, last_offset, timestamp_ms }
     }
 }
 
-/// What the state says of a claim.
+/// The result of the sequence check for a valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     New,
@@ -83,7 +83,7 @@ struct FirstSequence {
     epoch: i16,
     /// The lowest base sequence in that epoch.
     lowest: i32,
-    /// The producer began with transaction version 2.
+    /// Whether the producer began with transaction version 2.
     bumps_epoch: bool,
     /// Broker time of the last verification, ms.
     used_ms: i64,
@@ -93,7 +93,7 @@ struct FirstSequence {
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
     entries: HashMap<i64, ProducerEntry>,
-    /// Of producers without an entry. It is not stored.
+    /// The first sequences of producers without an entry. They are not persisted.
     first_sequences: HashMap<i64, FirstSequence>,
 }
 
@@ -103,7 +103,7 @@ impl Producers {
         Producers { entries, ..Producers::default() }
     }
 
-    /// In order of producer id.
+    /// All entries, in order of producer id.
     pub fn entries(&self) -> Vec<&ProducerEntry> {
         let mut entries: Vec<_> = self.entries.values().collect();
         entries.sort_by_key(|entry| entry.producer_id);
@@ -125,10 +125,10 @@ impl Producers {
         marker.map_or(-1, |marker| marker.offset)
     }
 
-    /// Judges what a coordinator writes in a producer's name, which has no sequences.
+    /// Validates the epochs of a batch that a coordinator writes for a producer. Such batches have no sequence numbers.
     ///
     /// # Errors
-    /// An older epoch of the producer, or of the coordinator.
+    /// If the producer epoch or the coordinator epoch is older than the current one.
     pub fn check_epochs(
         &self,
         producer_id: i64,
@@ -147,10 +147,10 @@ impl Producers {
         }
     }
 
-    /// Judges a batch; changes nothing.
+    /// Validates a batch's epoch and sequence numbers without changing the state.
     ///
     /// # Errors
-    /// An older epoch, or a sequence that does not follow on.
+    /// If the epoch is older than the current one, or the sequence is out of order.
     pub fn check(&self, claim: &ProducerClaim) -> Result<Verdict, Rejection> {
         let ProducerClaim { producer_id, epoch, base_sequence, .. } = *claim;
         let Some(entry) = self.entries.get(&producer_id) else { return self.check_first(claim) };
@@ -211,7 +211,7 @@ impl Producers {
         }
     }
 
-    /// Takes note of an appended batch.
+    /// Records an appended batch.
     pub fn record(&mut self, claim: &ProducerClaim, batch: ProducedBatch, now_ms: i64) {
         let entry = self.entry(claim.producer_id, claim.epoch, now_ms);
         if entry.batches.len() == PRODUCER_BATCHES_MAX {
@@ -220,7 +220,7 @@ impl Producers {
         entry.batches.push_back(batch);
     }
 
-    /// Takes note of the end of a transaction. Another epoch begins its sequences anew.
+    /// Records a transaction marker. A new producer epoch resets the sequence numbers.
     pub fn record_marker(&mut self, producer_id: i64, epoch: i16, marker: ProducerMarker, now_ms: i64) {
         self.entry(producer_id, epoch, now_ms).marker = Some(marker);
     }
@@ -247,8 +247,8 @@ impl Producers {
         entry
     }
 
-    /// Forgets batches at or above `end`, and producers that are left with none: the log was cut there. A
-    /// producer that is not known may continue at any sequence, so nobody is refused for it.
+    /// Removes the batches at or above `end` after a truncation, and the producers that have no batch or
+    /// marker left. An unknown producer may continue at any sequence, so this causes no rejections.
     pub fn trim_above(&mut self, end: i64) {
         self.entries.retain(|_, entry| {
             entry.batches.retain(|batch| batch.last_offset < end);
@@ -257,7 +257,7 @@ impl Producers {
         });
     }
 
-    /// Whether a batch of the producer below `end` is remembered.
+    /// Whether the state has a batch of the producer below `end`.
     pub(super) fn has_batch_below(&self, producer_id: i64, end: i64) -> bool {
         self.entries
             .get(&producer_id)
@@ -269,14 +269,14 @@ impl Producers {
         self.entries.retain(|id, _| !is_forgotten(*id));
     }
 
-    /// Takes over the producers of `others` that are not known.
+    /// Adds the producers of `others` that have no entry yet.
     pub fn learn(&mut self, others: Producers) {
         for (producer_id, entry) in others.entries {
             self.entries.entry(producer_id).or_insert(entry);
         }
     }
 
-    /// Drops what was unused for `expiration_ms`, unless it is in a transaction.
+    /// Removes the producers that were idle for `expiration_ms`, unless they have an open transaction.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: u64, is_open: impl Fn(i64) -> bool) {
         let expiration_ms = i64::try_from(expiration_ms).unwrap_or(i64::MAX);
         let is_fresh = |used_ms: i64| now_ms.saturating_sub(used_ms) < expiration_ms;
@@ -292,7 +292,7 @@ impl Producers {
     }
 }
 
-/// The sequence `delta` records behind `sequence`; they wrap from `i32::MAX` to 0.
+/// The sequence number `delta` records after `sequence`. Sequence numbers wrap from `i32::MAX` to 0.
 pub fn sequence_after(sequence: i32, delta: i32) -> i32 {
     let after = i64::from(sequence) + i64::from(delta);
     let wrapped = if after > i64::from(i32::MAX) { after - i64::from(i32::MAX) - 1 } else { after };
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_batch_is_a_duplicate_with_the_first_ones_offsets() {
+    fn a_retried_batch_is_a_duplicate_with_the_original_offsets() {
         let producers = with(&[(0, 3), (3, 2)]);
         let Ok(Verdict::Duplicate(batch)) = producers.check(&claim(0, 0, 3)) else { panic!() };
         assert_eq!((batch.base_offset, batch.last_offset), (0, 2));
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_refused_and_so_is_an_old_epoch() {
+    fn a_sequence_gap_and_an_old_epoch_are_rejected() {
         let mut producers = with(&[(0, 3)]);
         let gap = producers.check(&claim(0, 4, 1));
         assert_eq!(gap, Err(Rejection::OutOfOrderSequence { producer_id: 7, expected: 3, got: 4 }));
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_with_a_newer_epoch_fences_and_begins_sequences_anew() {
+    fn a_marker_with_a_newer_epoch_fences_the_producer_and_resets_sequences() {
         let mut producers = with(&[(0, 3)]);
         let marker = ProducerMarker { offset: 3, coordinator_epoch: 2 };
         assert_eq!(producers.entries[&7].last_timestamp_ms(), 5);
@@ -410,7 +410,7 @@ mod tests {
         assert_eq!(producers.check(&claim(2, 9, 1)), Ok(Verdict::New));
     }
 
-    /// Kafka refuses every further batch of the epoch here.
+    /// In this case, Kafka rejects every further batch of the epoch.
     #[test]
     fn a_late_duplicate_does_not_block_a_known_producer() {
         let mut producers = with(&[(0, 3)]);

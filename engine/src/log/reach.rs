@@ -12,33 +12,34 @@
 use super::LogPosition;
 use crate::canary::Canary;
 
-/// See the module.
+/// A log's offsets; the module documentation gives their order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reach {
     log_start: i64,
-    /// A restart finds this log start offset, or a higher one.
+    /// The durable log start offset: a restart finds this one or a higher one.
     durable_start: i64,
-    /// Offset that the next batch gets.
+    /// The log end offset, which the next batch gets.
     end: i64,
-    /// Offset after the last batch that is as durable as asked for.
+    /// The offset after the last batch that is as durable as the topic requires.
     committed: i64,
     /// Offset after the last batch that followers may fetch.
     fetchable: i64,
-    /// On the leader: every in-sync follower has the records below it.
+    /// On the leader: the offset below which every in-sync follower has all records.
     replicated: i64,
-    /// What consumers may see.
+    /// The offset below which consumers may read.
     high_watermark: i64,
     is_told: bool,
-    /// Up to here everything was written to segment files.
+    /// The position up to which the log is written to segment files.
     written: LogPosition,
-    /// Up to here everything survives power loss without the journal.
+    /// The position up to which the log survives a power loss without the journal.
     synced: LogPosition,
-    /// Up to here a durable checkpoint says so.
+    /// The synced position that the last durable checkpoint records.
     checkpointed: LogPosition,
 }
 
 impl Reach {
-    /// Of a log that lies in synced segments up to `end`. `told`: what consumers were last allowed to see, if that is told.
+    /// The offsets of a log whose segments are synced up to `end`. `told` is the last known high watermark,
+    /// if the log is replicated.
     pub fn found(log_start: i64, end: LogPosition, told: Option<i64>) -> Reach {
         Reach {
             log_start,
@@ -79,7 +80,7 @@ impl Reach {
         self.high_watermark
     }
 
-    /// The high watermark, where somebody else decides about it.
+    /// The high watermark, if replication controls it.
     pub fn told(&self) -> Option<i64> {
         self.is_told.then_some(self.high_watermark)
     }
@@ -96,13 +97,13 @@ impl Reach {
         self.checkpointed
     }
 
-    /// A batch was added.
+    /// Advances the log end offset after an append.
     pub fn append(&mut self, end: i64) {
         debug_assert!(end > self.end, "an append that adds nothing");
         self.end = end;
     }
 
-    /// Everything below `end` is as durable as asked for.
+    /// Records that everything below `end` is as durable as the topic requires.
     pub fn commit(&mut self, end: i64) {
         self.committed = self.committed.max(end.min(self.end));
         self.fetchable = self.fetchable.max(self.committed);
@@ -110,25 +111,25 @@ impl Reach {
         self.high_watermark = self.high_watermark.max(visible);
     }
 
-    /// Followers may fetch all of the log.
+    /// Lets followers fetch up to the log end offset.
     pub fn make_fetchable(&mut self) {
         self.fetchable = self.end;
     }
 
-    /// Commits raise the high watermark up to `offset`.
+    /// Sets the offset up to which commits may advance the high watermark.
     pub fn set_replicated(&mut self, offset: i64) {
         self.replicated = offset;
     }
 
-    /// Consumers see all of it, durable or not, unless somebody else decides.
+    /// Advances the high watermark to the log end offset, durable or not, unless replication controls it.
     pub fn show_all(&mut self) {
         if !self.is_told {
             self.high_watermark = self.end;
         }
     }
 
-    /// Whether somebody else decides about the high watermark from now on. It stays where it is until then, or rises to what is
-    /// committed. Returns whether it did.
+    /// Sets whether replication controls the high watermark. If it does not, the high watermark advances to
+    /// the committed offset. Returns whether it advanced.
     pub fn let_tell(&mut self, is_told: bool) -> bool {
         let before = self.high_watermark;
         self.is_told = is_told;
@@ -136,7 +137,7 @@ impl Reach {
         self.high_watermark > before
     }
 
-    /// Consumers may see what lies below `offset`, as far as it is committed here. Returns whether that is more than before.
+    /// Advances the high watermark to `offset`, but not beyond the committed offset. Returns whether it advanced.
     pub fn tell(&mut self, offset: i64) -> bool {
         let before = self.high_watermark;
         if self.is_told {
@@ -152,7 +153,7 @@ impl Reach {
         }
     }
 
-    /// Returns whether that is more than before.
+    /// Advances the synced position, and returns whether it moved.
     pub fn sync(&mut self, position: LogPosition) -> bool {
         let is_more = position.offset > self.synced.offset;
         if is_more {
@@ -161,23 +162,23 @@ impl Reach {
         is_more
     }
 
-    /// A durable checkpoint has this log start offset, and says that the log is synced up to `position`.
+    /// Records a durable checkpoint with this log start offset and synced position.
     pub fn checkpoint(&mut self, log_start: i64, position: LogPosition) {
         self.durable_start = log_start;
         self.checkpointed = self.checkpointed.max(position);
     }
 
-    /// All that was written is synced, and a durable checkpoint says so.
+    /// Records that all written data is synced and covered by a durable checkpoint.
     pub fn settle(&mut self) {
         (self.synced, self.checkpointed) = (self.written, self.written);
     }
 
-    /// Nothing below `offset` is read any more.
+    /// Advances the log start offset to `offset`.
     pub fn start_at(&mut self, offset: i64) {
         self.log_start = self.log_start.max(offset);
     }
 
-    /// Segments below `floor` are gone: nothing may name them as written or synced any more.
+    /// Moves the written and synced positions out of the deleted segments below `floor`.
     pub fn drop_below(&mut self, floor: LogPosition) {
         let raised = |at: LogPosition| LogPosition { offset: at.offset.max(floor.offset), ..floor };
         if self.written.segment < floor.segment {
@@ -188,13 +189,13 @@ impl Reach {
         }
     }
 
-    /// The log is empty, and starts and ends at `at`.
+    /// Resets the offsets for an empty log that starts and ends at `at`.
     pub fn restart(&mut self, at: LogPosition) {
         let durable_start = self.durable_start.min(at.offset);
         *self = Reach { durable_start, ..Reach::found(at.offset, at, self.told().map(|_| at.offset)) };
     }
 
-    /// The log ends at `end`, which is in a segment, whatever it had behind that.
+    /// Resets the offsets after a truncation to `end`, which is a position in a segment.
     pub fn cut(&mut self, end: LogPosition) {
         self.end = end.offset;
         (self.committed, self.fetchable, self.replicated) = (end.offset, end.offset, -1);

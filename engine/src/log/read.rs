@@ -1,8 +1,9 @@
-//! Serving reads: from the tail's chunks without a copy, from segments through the cold cache.
+//! Serves reads: from the tail's chunks without a copy, and from segments through the cold cache.
 //!
-//! Only whole batches leave, the first one being the batch that contains the offset asked for. What comes
-//! from a segment is checked on the way (`stretch`), header against neighbours and, unless it is `trusted`, every byte against its CRC:
-//! a damaged medium is reported with file, position and offset, and never served.
+//! A read returns whole batches, starting with the one that contains the requested offset. Batches from a
+//! segment are validated (`stretch`): each header against its neighbours and, unless the batch is `trusted`,
+//! the content against its CRC.
+//! Corrupt data is reported with file, position and offset, and never served.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -20,31 +21,32 @@ use crate::error::{Corruption, IoFailure, ReadError};
 use crate::io::PAGE_BYTES;
 use crate::volume::Volume;
 
-/// Which records a reader sees.
+/// The isolation level, which determines the records that a reader sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// All that are as durable as the topic asks for.
+    /// `read_uncommitted`: the records below the high watermark.
     #[default]
     Uncommitted,
-    /// Of them those before the first open transaction.
+    /// `read_committed`: the records below the last stable offset.
     Committed,
-    /// For followers: all that are committed here, and those that are [replicated early](Log::allow_early_replication).
+    /// For followers: the records that are committed here, and those that are [replicated
+    /// early](Log::allow_early_replication).
     Replica,
 }
 
-/// What to read.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     pub offset: i64,
-    /// Bytes that the slices may add up to.
+    /// The maximum total size of the returned batches.
     pub max_bytes: usize,
     /// Return the first batch whole even if it is larger (KIP-74).
     pub at_least_one: bool,
-    /// Nobody is likely to read it again soon: segments' bytes are not kept in memory behind the reader.
+    /// Whether this is a one-time scan. Its chunks are then evicted from the cold cache as soon as they are read.
     pub once: bool,
 }
 
-/// Whole batches, starting with the one that contains the offset asked for; empty at the end of the log.
+/// Whole batches, starting with the one that contains the requested offset; empty at the end of the log.
 #[derive(Clone, Debug, Default)]
 pub struct LogSlice {
     pub bytes: Vec<Bytes>,
@@ -52,28 +54,28 @@ pub struct LogSlice {
     pub high_watermark: i64,
     /// See [`Log::last_stable`].
     pub last_stable: i64,
-    /// The reader sees nothing from here on.
+    /// The offset after the last record that is visible at the read's isolation level.
     pub visible_end: i64,
     pub log_start: i64,
-    /// Offset after the last batch in it.
+    /// The offset after the last batch in this slice.
     pub next_offset: i64,
 }
 
-/// A segment, as far as it can be read from its file.
+/// The part of a segment that can be read from its file.
 #[derive(Clone)]
 pub(super) struct ColdSegment {
     pub base_offset: i64,
     pub volume: Rc<Volume>,
     pub path: PathBuf,
     pub valid: u64,
-    /// What the files held when this was looked up: see `Log::content`.
+    /// The log's cache key when this segment was looked up; see `Log::content`.
     pub content: u64,
-    /// How long its reader may give way to appends, for each chunk.
+    /// The longest time for which the read of each chunk may be throttled in favour of appends.
     pub patience: Duration,
 }
 
 impl ColdSegment {
-    /// What the cold cache needs to know of it.
+    /// Describes the segment to the cold cache.
     pub fn source(&self) -> ColdSource<'_> {
         ColdSource {
             volume: &self.volume,
@@ -89,7 +91,7 @@ impl ColdSegment {
 pub(super) const OFFSETS_GO_BACK: &str = "the batch's offsets are lower than those of the previous batch";
 
 impl Log {
-    /// Reads from `offset` on what consumers may see.
+    /// Reads batches from the request's offset up to the high watermark.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -97,7 +99,7 @@ impl Log {
         self.read_isolated(request, Isolation::Uncommitted).await
     }
 
-    /// As [`read`](Self::read), for readers that may want committed transactions alone.
+    /// As [`read`](Self::read), at the given isolation level.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -111,7 +113,7 @@ impl Log {
         Ok(slice)
     }
 
-    /// Only batches below the offset `end`.
+    /// Reads only batches below offset `end`.
     pub(super) async fn read_below(
         self: &Rc<Self>,
         request: ReadRequest,
@@ -129,7 +131,7 @@ impl Log {
             }
         };
         if isolation == Isolation::Committed && request.offset < self.log_start() {
-            // Deleted during the read, and with them the knowledge of which were aborted.
+            // The records were deleted during the read, and so was the list of their aborted transactions.
             return Err(ReadError::OutOfRange {
                 log_start: self.log_start(),
                 high_watermark: self.high_watermark(),
@@ -138,8 +140,7 @@ impl Log {
         Ok(slice)
     }
 
-    /// Bytes of the batches from `offset` on that consumers may see. None where only
-    /// a segment file would tell.
+    /// The size of the visible batches from `offset` on. None if `offset` is below the tail, where that would take I/O.
     pub fn readable_bytes(&self, offset: i64, isolation: Isolation) -> Option<usize> {
         let state = self.state.borrow();
         let end = state.visible_end(isolation);
@@ -149,12 +150,12 @@ impl Log {
         state.tail.bytes_from(offset, end)
     }
 
-    /// The files change, so reads under way start again, and what is cached or trusted of them is dropped.
+    /// Invalidates all cached and trusted data when the files change. Reads in progress start again.
     pub(super) fn renew_content(&self) {
         self.cold.forget(self.content.replace(self.cold.new_key()), None);
     }
 
-    /// Reads from segment files, again if they have changed meanwhile.
+    /// Runs a read of segment files, and retries it if they changed meanwhile.
     pub(super) async fn consistent<T>(
         &self,
         read: impl AsyncFn() -> Result<T, ReadError>,
@@ -166,7 +167,8 @@ impl Log {
         }
     }
 
-    /// None: the files were replaced or truncated meanwhile, or the read failed while some were deleted.
+    /// Runs `read` once. None if the files were replaced or truncated meanwhile, or if it failed while
+    /// segments were deleted.
     async fn attempt<T>(
         &self,
         read: impl AsyncFnOnce() -> Result<T, ReadError>,
@@ -187,7 +189,8 @@ impl Log {
         outcome.map(Some).map_err(|error| self.attributed(error))
     }
 
-    /// Damage that a failed sync explains is no corruption: the journal has what it left out, and the next start serves it.
+    /// Reports corruption as an I/O error if a failed sync explains it. The journal has the missing data, and
+    /// the next recovery restores it.
     fn attributed(&self, error: ReadError) -> ReadError {
         let ReadError::Corrupt(corruption) = &error else { return error };
         let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse::<i64>().ok());
@@ -195,12 +198,12 @@ impl Log {
         failure.map_or(error, Into::into)
     }
 
-    /// Why a place in a segment may lack what was written there: it lies behind what was last synced, in a directory that failed
-    /// since.
+    /// The I/O failure that may explain missing data at this position: one in the log directory, if the
+    /// position was not synced yet.
     pub(super) fn failed_sync(&self, base_offset: i64, at: u64) -> Option<IoFailure> {
         let failure = self.volume().failure()?;
         let LogPosition { segment, position, .. } = self.state.borrow().reach.synced();
-        // The last page was written again with what followed.
+        // The last partial page is rewritten with later data, so it does not count as synced.
         let synced_pages = position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
     }
@@ -248,7 +251,7 @@ impl Log {
             if let Some(first) = start {
                 return self.collect(&segment, first, request, isolation, end).await;
             }
-            // Nothing at or above the offset in this segment: on to the next, or to the tail.
+            // This segment has nothing at or above the offset, so continue with the next segment or the tail.
             let next = self
                 .state
                 .borrow()
@@ -274,7 +277,8 @@ impl Log {
         }
     }
 
-    /// Consumers give way to appends. Followers have a pace of their own, and clients wait for what the server reads for itself.
+    /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
+    /// limits, and clients wait for the broker's internal reads.
     pub(super) fn patience(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
         if request.once || isolation == Isolation::Replica {
             return Duration::ZERO;
@@ -282,7 +286,7 @@ impl Log {
         cold_pace::patience(self.state.borrow().tail.growth_rate(self.io.recent()))
     }
 
-    /// The segment that would hold `offset`, as far as it is on disk.
+    /// The on-disk part of the segment that would hold `offset`.
     pub(super) fn cold_segment(&self, offset: i64) -> Option<ColdSegment> {
         let state = self.state.borrow();
         let after = state.segments.partition_point(|segment| segment.base_offset <= offset);
@@ -299,7 +303,7 @@ impl Log {
         Stretch::new(self, segment, position).header(position).await
     }
 
-    /// Whole batches from `first` on, within the request's bounds, to the end of what the segment's file has.
+    /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
     async fn collect(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -310,7 +314,7 @@ impl Log {
     ) -> Result<LogSlice, ReadError> {
         let mut slice = self.state.borrow().empty_slice(request.offset, isolation);
         let visible_end = slice.visible_end.min(end_offset);
-        // Otherwise the rest is sent from the file.
+        // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
         let reads_on = end_offset == i64::MAX;
         let mut stretch = Stretch::new(self, segment, first.position).for_request(request);
         let mut next = Some(first);
@@ -329,7 +333,7 @@ impl Log {
             }
             next = match stretch.check(&found).await {
                 Ok(following) => following,
-                // The damage lies behind good batches: those are served, and the next read reports it.
+                // Serve the valid batches before the corrupt one. The next read reports the error.
                 Err(_) if slice.total_bytes > 0 => break,
                 Err(error) => return Err(error),
             };
@@ -353,16 +357,15 @@ impl Log {
         Ok(slice)
     }
 
-    /// For a walk that is done with `chunks` for good: what comes next is read ahead
-    /// into the memory that they had.
+    /// Evicts the `chunks` that a sequential scan has finished with, and reads ahead into the freed memory.
     pub(super) fn pass_on(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
         let next = chunks.end;
         self.cold.let_go(segment.source(), chunks);
         self.cold.read_ahead(segment.source(), next);
     }
 
-    /// Offset after the last batch that a segment's file can have. Base offsets are under no CRC: one that
-    /// reaches past this was changed.
+    /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
+    /// bound detects a corrupt one.
     pub(super) fn cold_end(&self, base_offset: i64) -> i64 {
         let state = self.state.borrow();
         let after = state.segments.partition_point(|segment| segment.base_offset <= base_offset);
@@ -377,7 +380,7 @@ impl Log {
 
     pub(super) fn damage(&self, segment: &ColdSegment, position: u64, offset: i64, what: &str) -> ReadError {
         let corruption = Corruption { path: segment.path.clone(), position, offset, what: what.to_string() };
-        // Of a file that was replaced meanwhile: it is read again.
+        // If the file was replaced meanwhile, this is no corruption, and the read is retried.
         if segment.content == self.content.get() {
             tracing::error!(event = "segment_corrupt", "{}: {corruption}", self.name);
         }
@@ -385,7 +388,7 @@ impl Log {
     }
 }
 
-/// Whole batch as one view, copying only if it spans chunks.
+/// Joins the parts of a batch, and copies only if it spans chunks.
 pub(super) fn joined(parts: Vec<Bytes>) -> Bytes {
     match <[Bytes; 1]>::try_from(parts) {
         Ok([only]) => only,
@@ -409,8 +412,8 @@ impl LogState {
         }
     }
 
-    /// How much of a segment of `bytes` its file has: all of a closed one, up to
-    /// `written` of the one being written.
+    /// How many of a segment's `bytes` are in its file: all of an earlier segment, and up to the written
+    /// position of the current one.
     pub(super) fn written_bytes(&self, base_offset: i64, bytes: u64) -> u64 {
         match self.reach.written().segment.cmp(&base_offset) {
             std::cmp::Ordering::Greater => bytes,

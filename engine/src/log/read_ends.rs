@@ -8,10 +8,10 @@ use super::read::ColdSegment;
 use super::stretch::Found;
 use crate::bounds::READ_ENDS_MAX;
 
-/// A log's content, a segment's base offset, and the base offset of a batch in it.
+/// The log's cache key, a segment's base offset, and the base offset of a batch in it.
 type Key = (u64, i64, i64);
 
-/// See the module. Keys with their batch's position, oldest first.
+/// The batches at which recent reads ended, each with its byte position, oldest first.
 #[derive(Default)]
 pub(super) struct ReadEnds(RefCell<Vec<(Key, u64)>>);
 
@@ -26,7 +26,7 @@ impl ReadEnds {
         self.0.borrow().iter().find(|(key, _)| *key == wanted).map(|(_, position)| *position)
     }
 
-    /// A read from `offset` has ended before the batch `next`.
+    /// Records that a read from `offset` ended before the batch `next`.
     pub fn advance(&self, segment: &ColdSegment, offset: i64, next: &Found) {
         let (mut ends, began) = (self.0.borrow_mut(), key(segment, offset));
         let own = ends.iter().position(|(key, _)| *key == began);

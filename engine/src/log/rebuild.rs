@@ -1,8 +1,9 @@
-//! Producer and transaction state at the offset that a log is about to be truncated to.
+//! Rebuilds the producer and transaction state at the offset that a log is about to be truncated to.
 //!
-//! A log remembers only each producer's last five batches, and after a restart nothing of transactions that have ended. So
-//! the state of the producers that lose a batch or a marker is read back from the log, as far back as it takes. Kafka starts
-//! from a snapshot instead (`UnifiedLog.rebuildProducerState`); ours are not exact at segment boundaries.
+//! A log keeps only each producer's last five batches, and after a restart nothing about completed
+//! transactions. So the state of the producers that lose a batch or a marker is read back from the log, as
+//! far back as necessary. Kafka starts from a snapshot instead (`UnifiedLog.rebuildProducerState`), but
+//! Thalweg's snapshots are not exact at segment boundaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +18,7 @@ use crate::bounds::COLD_CHUNK_BYTES;
 use crate::canary::Canary;
 use crate::error::ReadError;
 
-/// Offsets that are read back at first; each further attempt reads four times as many.
+/// The number of offsets that the first attempt reads back. Each further attempt reads four times as many.
 const FIRST_WINDOW: i64 = 16;
 
 /// The state of some producers at an offset.
@@ -29,7 +30,7 @@ pub(super) struct Rebuilt {
 }
 
 impl Log {
-    /// What truncating to `end` does not leave in memory. The caller keeps appends out.
+    /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
     pub(super) async fn rebuild_producers(self: &Rc<Self>, end: i64) -> Result<Rebuilt, ReadError> {
         let has_none = self.with_state(|state| state.producers.is_empty() && state.transactions.is_empty());
         if has_none || Canary::ProducerStateNotRebuilt.is_active() {
@@ -60,7 +61,7 @@ impl Log {
         }
     }
 
-    /// Whether a producer has state before `end` that memory may lack; `batch` is the first that it loses.
+    /// Whether a producer has state before `end` that memory may lack. `batch` is its first batch that is truncated.
     fn needs_history(&self, batch: &BatchView<'_>, produced: &Produced, end: i64) -> bool {
         let state = self.state.borrow();
         match produced {
@@ -71,20 +72,22 @@ impl Log {
         }
     }
 
-    /// An abort that ended nothing is in no index. It says nothing of what came before, so the producer's next batch decides.
+    /// Whether the batch is an abort marker without an open transaction. Such a marker is in no index and
+    /// reveals nothing about earlier state, so the producer's next batch decides.
     fn is_empty_abort(&self, batch: &BatchView<'_>, produced: &Produced) -> bool {
         let offset = batch.base_offset();
         matches!(produced, Produced::Marker(marker) if !marker.commits)
             && self.state.borrow().transactions.markers_in(offset..offset + 1).is_empty()
     }
 
-    /// A group coordinator writes every transactional offset commit with sequence 0.
+    /// Whether the batch is the first of its producer epoch. Sequence 0 shows that, except in
+    /// `__consumer_offsets`, where every transactional offset commit has it.
     fn is_first_of_epoch(&self, batch: &BatchView<'_>) -> bool {
         batch.base_sequence() == 0 && self.name.topic != "__consumer_offsets"
     }
 
-    /// Also returns whether nothing before `offsets` can change the result: each producer has a batch there, and the
-    /// start of any transaction that it leaves open.
+    /// Replays the batches of the producers `ids` in `offsets`. Also returns whether the result is complete:
+    /// each producer has a batch in the range, and the start of any transaction that it leaves open.
     async fn replay_producers(
         self: &Rc<Self>,
         offsets: Range<i64>,
@@ -110,7 +113,7 @@ impl Log {
         Ok((rebuilt, with_batch == *ids && with_boundary == *ids))
     }
 
-    /// Shows the batches with a producer that have offsets in a range.
+    /// Calls `show` for each batch with a producer id in a range of offsets.
     async fn visit(
         self: &Rc<Self>,
         offsets: Range<i64>,
@@ -136,7 +139,7 @@ impl Log {
 }
 
 impl LogState {
-    /// Makes producer and transaction state what they were when the log ended at `end`.
+    /// Restores the producer and transaction state that the log had when it ended at `end`.
     pub(super) fn truncate_producers(&mut self, end: i64, rebuilt: Rebuilt) {
         self.producers.trim_above(end);
         self.producers.forget(|id| rebuilt.producer_ids.contains(&id));

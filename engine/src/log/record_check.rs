@@ -1,4 +1,5 @@
-//! The checks of each record in a producer's batch, with the order and the messages of Kafka's `LogValidator`. Pure.
+//! Validates each record of a produced batch, with the order and the messages of Kafka's `LogValidator`. It
+//! does no I/O.
 
 use thalweg_protocol::batch::NO_TIMESTAMP;
 
@@ -55,7 +56,8 @@ impl<'a> RecordCheck<'a> {
         RecordCheck { partition, needs_keys, limits, now_ms, keyless, untimely, exceeded_ms: None, errors }
     }
 
-    /// A record has one error at most, and a missing key comes first. `offset` is the one that the producer sent.
+    /// Checks one record. It gets at most one error, and a missing key takes precedence. `offset` is the one
+    /// that the producer sent.
     pub(super) fn record(&mut self, index: i32, offset: i64, timestamp_ms: i64, has_key: bool) {
         if self.needs_keys && !has_key {
             self.refuse_key(index);
@@ -95,7 +97,7 @@ impl<'a> RecordCheck<'a> {
     }
 
     /// # Errors
-    /// If a record is invalid. An invalid timestamp decides the error of the batch, wherever it is.
+    /// If a record is invalid. An invalid timestamp in any record determines the error of the whole batch.
     pub(super) fn finish(mut self) -> Result<(), ProduceError> {
         let rejection = match self.exceeded_ms {
             Some(difference_max_ms) => {

@@ -1,10 +1,9 @@
-//! The moment in which a log changes its directory.
+//! The cutover at the end of a move to another log directory.
 //!
-//! Appends are held up, everything that was appended is brought into the copy and synced, and the copy
-//! says of itself that it is whole. Then the log's directory is renamed to be deleted: that one step
-//! decides. A start that finds a whole copy and no live directory gives the copy its name, and so does
-//! this process at once. As nothing is appended in between, either directory has all that was
-//! acknowledged whenever the power goes.
+//! Appends are paused, all data is copied and synced, and the copy is marked as complete. Then the original
+//! directory is renamed for deletion, which is the commit point. This process then gives the copy the
+//! partition's name, and so does a recovery that finds a complete copy and no live directory. Nothing is
+//! appended in between, so after a power loss at any step, either directory has all acknowledged records.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -22,17 +21,17 @@ use crate::io::PAGE_BYTES;
 use crate::relocation::{Copy, Relocation, RelocationError};
 use crate::volume::Volume;
 
-/// A segment, as far as its file has it.
+/// The part of a segment that is written to its file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WrittenSegment {
     pub base_offset: i64,
     pub bytes: u64,
-    /// Nothing is added to it any more, and its indexes are there.
+    /// Whether the segment is closed: it no longer grows, and its index files are written.
     pub is_closed: bool,
 }
 
 impl Log {
-    /// Where the partition is being moved to, if it is.
+    /// The move to another log directory, if one is in progress.
     pub fn relocation(&self) -> Option<Rc<Relocation>> {
         self.relocation.borrow().clone()
     }
@@ -56,29 +55,29 @@ impl Log {
         state.segments.iter().filter(|segment| segment.created).map(written).collect()
     }
 
-    /// Waits while files are being replaced, unless that failed half-way.
+    /// Waits until a replacement of segment files has finished or failed.
     pub(crate) async fn unless_replacing(&self) {
         while self.replacing.get() && self.half_replaced.borrow().is_none() {
             self.replaced.notified().await;
         }
     }
 
-    /// Why its files are not read until the next start, if that is so.
+    /// The error of a segment replacement that failed halfway. The files are then not read until a restart.
     pub(crate) fn half_replaced(&self) -> Option<Corruption> {
         self.half_replaced.borrow().clone()
     }
 
-    /// Brings what is committed into the files.
+    /// Flushes all committed data to the segment files.
     pub(crate) async fn settle_files(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.flush(Goal::Committed).await.map(drop)
     }
 
-    /// Puts the copy in the log's place. Durable when it returns; false if the log did not come to rest in
-    /// time: appends go on, and it may be tried again.
+    /// Durably replaces the log's directory with the copy. Returns false if the log did not quiesce in time;
+    /// appends then continue, and the caller may retry.
     ///
     /// # Errors
-    /// The failed step. The log goes on where it was, except after [`RelocationError::Undecided`]: then it
-    /// takes no appends until a start.
+    /// The failed step. The log continues in its old directory, except after [`RelocationError::Undecided`]:
+    /// then it rejects appends until a restart.
     pub(crate) async fn hand_over(
         self: &Rc<Self>,
         copy: &mut Copy,
@@ -86,7 +85,7 @@ impl Log {
         head: &Checkpoint,
     ) -> Result<bool, RelocationError> {
         let source = self.volume();
-        // What a checkpoint of the old directory says of the log would be of the new one.
+        // Block checkpoints of the source, which would otherwise record the log's state in the target.
         let _unchecked = source.checkpointing.acquire(1).await;
         let patience = Duration::from_millis(RELOCATION_PATIENCE_MS);
         let Ok(_turn) = self.io.timeout(patience, self.placing.acquire(1)).await else { return Ok(false) };
@@ -102,9 +101,9 @@ impl Log {
             return Ok(false);
         }
         relocation.check(self)?;
-        // From here on nothing is deleted or read from the files, either, and the move cannot be called off.
+        // From here on, no segment is read or deleted, and the move cannot be cancelled.
         self.replacing.set(true);
-        // Who was reading reads again: a file may be gone under it.
+        // Make reads in progress retry, because their files may disappear.
         self.renew_content();
         let outcome = self.change_place(copy, relocation, head, &source).await;
         self.replacing.set(false);
@@ -137,15 +136,15 @@ impl Log {
         Ok(())
     }
 
-    /// What is to be known of the log in its new directory.
+    /// The log's checkpoint entry for its new directory.
     fn on_arrival(&self) -> PartitionCheckpoint {
         let written = self.state.borrow().reach.written();
         let now = PartitionCheckpoint::up_to(self, written);
-        // Another journal.
+        // `cut_below` refers to the source's journals, so it is reset.
         PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
     }
 
-    /// The partition's directory there. What is left of a topic that was deleted may lie in the way.
+    /// The partition's path in `target`. Fails if that exists, for example as a leftover of a deleted topic.
     async fn free_name_in(&self, target: &Volume) -> Result<PathBuf, IoFailure> {
         let live = target.dir().join(self.name.to_string());
         let entries = self.io.list_dir(target.dir()).await;
@@ -156,7 +155,7 @@ impl Log {
         }
     }
 
-    /// The deciding step: the old directory is not the partition's any more. Returns its new name.
+    /// The commit point: durably renames the original directory for deletion. Returns its new path.
     async fn leave(&self, source: &Volume) -> Result<PathBuf, RelocationError> {
         self.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
         let here = self.directory();
@@ -172,15 +171,15 @@ impl Log {
         if let Err(error) = self.io.sync_dir(source.dir()).await {
             let failure = IoFailure::new("sync", source.dir(), error);
             source.fence(failure.clone());
-            // For its readers, until the start that decides.
+            // Rename it back for the log's readers. The next recovery decides which copy is live.
             let _ = self.io.rename(&away, &here).await;
             return Err(RelocationError::Undecided(failure));
         }
         Ok(away)
     }
 
-    /// Gives the copy the partition's name, and removes the original, which is at `away`. Where the copy's
-    /// disk does not take the name, the original gets its own back.
+    /// Gives the copy the partition's name, and removes the original, which is at `away`. If that rename
+    /// fails, the original is renamed back.
     async fn arrive(
         &self,
         relocation: &Relocation,
@@ -193,7 +192,7 @@ impl Log {
             let failure = IoFailure::new("rename", &relocation.directory, error);
             target.fence(failure.clone());
             if self.free_name_in(target).await.is_err_and(|error| is_taken(&error)) {
-                // It took effect all the same.
+                // The rename took effect despite the error.
                 return Ok(live);
             }
             let back = self.io.rename(away, &self.directory()).await;
@@ -204,7 +203,7 @@ impl Log {
             return Err(failure.into());
         }
         if let Err(error) = self.io.sync_dir(target.dir()).await {
-            // The original goes at the next start.
+            // Keep the original. The next recovery removes it.
             target.fence(IoFailure::new("sync", target.dir(), error));
             return Ok(live);
         }
@@ -223,7 +222,7 @@ impl Log {
         let state = &mut *guard;
         let held = state.tail.chunks().iter().map(Chunk::capacity).sum();
         source.tails.hand_over(held, &target.tails);
-        // The copy is synced, and says so itself until a checkpoint of the directory does.
+        // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
         state.reach.settle();
         state.retired.clear();
         state.unsynced = Unsynced::default();
@@ -242,11 +241,11 @@ impl Log {
         self.renew_content();
         source.checkpoint_stale.set(true);
         target.checkpoint_stale.set(true);
-        // Until then, only a file in the partition's own directory says what it has.
+        // Until the target has a new checkpoint, only a file in the partition's own directory records the log's state.
         target.checkpoint_wanted.notify_one();
     }
 
-    /// This partition's directory in a volume, at a stage of its life.
+    /// The path of this partition's directory in `volume`, with the suffix for `stage`.
     pub(crate) fn directory_in(&self, volume: &Volume, stage: DirectoryStage) -> PathBuf {
         let live = PartitionDirectory::live(&self.name.topic, self.name.partition);
         volume.dir().join(PartitionDirectory { stage, ..live }.directory_name())

@@ -1,7 +1,7 @@
-//! The end of a log: its directory is renamed away durably, then its files go in the background.
+//! Deletes a log: its directory is durably renamed, and then its files are deleted in the background.
 //!
-//! If the directory is a symbolic link, the link and the partition's files in its target go. As in Kafka, the target itself stays,
-//! with anything else that is in it.
+//! If the directory is a symbolic link, the link and the partition's files in its target are deleted. As in
+//! Kafka, the target directory stays, with any other files in it.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,16 +16,15 @@ use crate::reactor::Io;
 use crate::volume::{Discarder, Volume};
 
 impl Log {
-    /// Deletes files in the log's directory.
+    /// The helper that deletes files in this log's directory.
     pub(super) fn discarder(&self) -> Discarder {
         self.volume().discarder.clone()
     }
 
-    /// Removes the partition. When it returns, no start will find it again. Its readers
-    /// and writers get `Removed`.
+    /// Removes the partition durably. Its readers and writers get `Removed`.
     ///
     /// # Errors
-    /// When the directory cannot be renamed; the log is closed all the same.
+    /// If the directory cannot be renamed. The log is closed in any case.
     pub(crate) async fn remove(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.close_for_good().await;
         self.leave_tombstone().await?;
@@ -44,7 +43,7 @@ impl Log {
         Ok(())
     }
 
-    /// Drops what the log has in memory, and returns when nothing writes to its files any more.
+    /// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
     pub(crate) async fn close_for_good(&self) {
         self.state.borrow_mut().status = Status::Removed;
         self.progress.notify_all();
@@ -59,16 +58,16 @@ impl Log {
         };
         let (volume, directory) = (self.volume(), self.directory());
         self.room().written(unwritten);
-        // Its files go: whether there is room now shows with the next write.
+        // Deleting the files frees space. The next write shows whether the disk is still full.
         self.room().set_full(false);
         volume.forget_files(&directory);
-        // A log that could not be written may have been all that kept the journal full.
+        // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
         volume.checkpoint_stale.set(true);
         volume.checkpoint_wanted.notify_one();
         self.cold.forget(self.content.get(), None);
     }
 
-    /// Gives the directory the name of a removed partition, and returns that.
+    /// Renames the directory to a `-delete` name, and returns the new path.
     async fn rename_away(&self, volume: &Volume) -> Result<PathBuf, IoFailure> {
         let directory = self.directory();
         let mut away = self.directory_in(volume, DirectoryStage::Delete(self.id.topic));
@@ -80,7 +79,7 @@ impl Log {
             renamed = self.io.rename(&directory, &away).await;
         }
         match renamed {
-            // NotFound: an earlier attempt has come this far, or somebody has removed it.
+            // NotFound is no error: an earlier attempt has renamed the directory, or it was deleted externally.
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(IoFailure::new("rename", &directory, error))
             }
@@ -89,7 +88,7 @@ impl Log {
     }
 }
 
-/// As [`purge`], beside clients whose commits share the device.
+/// As [`purge`], but throttled, so that it does not delay commits on the same device.
 pub(crate) async fn purge_slowly(discarder: &Discarder, directory: &Path) {
     purge_with(discarder.io(), directory, async |path| discarder.discard_file(path).await).await;
 }

@@ -1,12 +1,16 @@
-//! Putting a compacted segment in the place of those that it was made from.
+//! Swaps a compacted segment in for the segments that it was made from.
 //!
-//! The order is what makes a crash harmless. The new files are whole and synced as `.cleaned`; renamed to
-//! `.swap`, the log last, and the directory synced, they are decided on: from then on recovery finishes
-//! what is begun. The segments after the first are renamed away and the indexes put in place, and that is
-//! synced too before the last rename puts the new log over the first one's. So every start finds all of the
-//! old segments or the new one.
+//! The order of the steps makes the swap crash-safe:
 //!
-//! Readers wait meanwhile, and those that were on their way read again (`Log::consistent`).
+//! 1. The new files are written and synced as `.cleaned`.
+//! 2. They are renamed to `.swap`, the log file last, and the directory is synced. This is the commit point,
+//!    after which recovery completes the swap.
+//! 3. The segments after the first are renamed to `.deleted`, the indexes get their final names, and the
+//!    directory is synced.
+//! 4. The new log file is renamed over that of the first segment.
+//!
+//! So recovery finds either all old segments or the new one. Readers wait meanwhile, and reads in progress
+//! are retried (`Log::consistent`).
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -33,24 +37,24 @@ pub(crate) struct CleanedSegment {
     pub max_timestamp: Option<TimestampOffset>,
 }
 
-/// What became of it.
+/// The outcome of a segment replacement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Replacement {
     Done,
-    /// Segments that it was made from were deleted meanwhile: it is of no use.
+    /// The compacted segment is obsolete, because some of its source segments were deleted meanwhile.
     Stale,
 }
 
-/// The files of a segment, the log last.
+/// The index files of a segment, which are renamed before its log file.
 const INDEXES: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
 impl Log {
-    /// Creates the file that a compacted segment is written to. None when the log is gone.
+    /// Creates the file that a compacted segment is written to. None if the log was removed.
     ///
     /// # Errors
-    /// When it cannot be created.
+    /// If the file cannot be created.
     pub(crate) async fn create_cleaned(&self, base_offset: i64) -> Result<Option<File>, IoFailure> {
-        // Against a removal: a directory of the same name may be another partition's afterwards.
+        // The lock excludes a removal, after which the directory's name may belong to another partition.
         let _one = self.flushing.acquire(1).await;
         if self.is_removed() {
             return Ok(None);
@@ -60,7 +64,7 @@ impl Log {
         created.map(Some).map_err(|error| IoFailure::new("create", &path, error))
     }
 
-    /// Removes what is left of a compaction that was given up.
+    /// Deletes the `.cleaned` files of an aborted compaction.
     pub(crate) async fn discard_cleaned(&self, base_offset: i64) {
         let _one = self.flushing.acquire(1).await;
         if self.is_removed() {
@@ -73,19 +77,18 @@ impl Log {
         self.free_in_background(records);
     }
 
-    /// Gives back the blocks of a file that has no name any more, little by little.
+    /// Frees the blocks of an unlinked file gradually, in the background.
     fn free_in_background(&self, unnamed: Option<File>) {
         let Some(file) = unnamed else { return };
         let discarder = self.discarder();
         self.io.spawn("segment deletion", async move { discarder.shorten(&file).await }).detach();
     }
 
-    /// Replaces the closed segments at `group`, which follow one another, by
-    /// `cleaned`. Durable when it returns.
+    /// Durably replaces the consecutive closed segments with the base offsets `group` by `cleaned`.
     ///
     /// # Errors
-    /// The failed step. Before the first rename nothing has changed; after it the log's files are not read
-    /// until a start has finished what is begun, or dropped it.
+    /// The failed step. Before the first rename, nothing has changed. After it, the log's files are not read
+    /// until a restart completes or rolls back the swap.
     pub(crate) async fn replace_segments(
         self: &Rc<Self>,
         group: &[i64],
@@ -93,7 +96,7 @@ impl Log {
     ) -> Result<Replacement, IoFailure> {
         let one = self.flushing.acquire(1).await;
         let _index = self.indexing.acquire(1).await;
-        // Before anything is written by path: another partition may have the directory's name by now.
+        // Check before any file is written by path, because another partition may have the directory's name by now.
         if !self.holds_group(group) {
             return Ok(Replacement::Stale);
         }
@@ -101,7 +104,7 @@ impl Log {
         if !self.holds_group(group) {
             return Ok(Replacement::Stale);
         }
-        // From here on no segment is dropped, either.
+        // From here on, no segment is read or deleted.
         self.replacing.set(true);
         self.renew_content();
         let outcome = self.swap_files(group, cleaned.base_offset).await;
@@ -143,7 +146,7 @@ impl Log {
         Ok(())
     }
 
-    /// When it returns, the new segment is decided on.
+    /// The commit point: durably renames the `.cleaned` files to `.swap`.
     async fn decide_on(&self, base_offset: i64) -> Result<(), IoFailure> {
         for kind in INDEXES.into_iter().chain([FileKind::Log]) {
             let live = kind.path(&self.directory(), base_offset);
@@ -152,7 +155,7 @@ impl Log {
         self.sync_directory().await
     }
 
-    /// Returns the files of the segments after the first, renamed to be deleted.
+    /// Performs the renames. Returns the `.deleted` files of the segments after the first.
     async fn swap_files(&self, group: &[i64], base_offset: i64) -> Result<Vec<PathBuf>, IoFailure> {
         self.decide_on(base_offset).await?;
         let mut deleted = Vec::new();
@@ -173,7 +176,8 @@ impl Log {
         }
         self.sync_directory().await?;
         let live = FileKind::Log.path(&self.directory(), base_offset);
-        // Open, it keeps its blocks when the new one takes its name: freed all at once they hold up the journal.
+        // Keep the old file open, so that the rename does not free all its blocks at once, which would stall
+        // the journal.
         let old = self.io.open(&live, OpenMode::Direct).await.ok();
         self.rename(&staged(&live, FileStage::Swap), &live).await?;
         self.sync_directory().await?;
@@ -200,8 +204,8 @@ impl Log {
         self.replacing.set(false);
     }
 
-    /// What its files hold is not known to this process any more. Appends go on; nothing is read from the
-    /// files, or dropped, until a start has finished what was begun.
+    /// Records a failed swap, after which the state of the files is unknown. Appends continue, but no segment
+    /// is read or deleted until a restart completes the swap.
     fn note_half_replaced(&self, failure: &IoFailure) {
         tracing::error!(
             "Failed to swap in the compacted segments of {}: {failure}. Its older records are unreadable \
@@ -226,7 +230,7 @@ impl Log {
     }
 }
 
-/// The name of a live file in another stage of its life.
+/// The path of a live file with the suffix for `stage`.
 pub(crate) fn staged(live: &Path, stage: FileStage) -> PathBuf {
     let mut name = live.as_os_str().to_owned();
     name.push(stage.suffix());

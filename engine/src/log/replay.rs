@@ -1,4 +1,4 @@
-//! Taking back what a journal or an unchecked segment holds: batches that have their offsets already.
+//! Replays batches that already have their offsets, from a journal or an unchecked segment, into a log.
 
 use std::rc::Rc;
 
@@ -9,24 +9,25 @@ use crate::batch::{BatchHeader, StoredBatch};
 use crate::error::{AppendError, IoFailure};
 use crate::io::PAGE_BYTES;
 
-/// What became of a replayed batch.
+/// The outcome of replaying a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replayed {
     Appended {
-        /// A chunk became full: it can be written.
+        /// Whether a chunk was sealed and can be flushed.
         sealed: bool,
     },
-    /// The log has it already.
+    /// The log already has the batch.
     Known,
-    /// It starts after the log's end: something in between is missing.
+    /// The batch starts after the log end offset, so records are missing in between.
     Gap { end: i64 },
 }
 
 impl Log {
-    /// Appends a stored batch as it is, behind a gap of so many offsets. Idempotent: what the log already has is passed over.
+    /// Appends a stored batch unchanged, after `gap` unused offsets. It is idempotent: a batch that the log
+    /// already has is skipped.
     ///
     /// # Errors
-    /// When the page before the log's end cannot be read.
+    /// If the segment's last partial page cannot be read.
     pub(crate) async fn replay(
         self: &Rc<Self>,
         batch: &StoredBatch<'_>,
@@ -55,7 +56,7 @@ impl Log {
         Ok(Replayed::Appended { sealed: sealed.is_some() })
     }
 
-    /// Writes the chunks that are full, and lets their memory go.
+    /// Flushes the sealed chunks and evicts them.
     ///
     /// # Errors
     /// The first failed step.
@@ -65,7 +66,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes all of the tail, and lets its memory go but for what the next chunk has to carry.
+    /// Flushes the whole tail and evicts it, except for the last partial page, which the next chunk needs.
     ///
     /// # Errors
     /// The first failed step.
@@ -89,7 +90,7 @@ impl Log {
 }
 
 impl LogState {
-    /// What a batch in the log means to epochs and producers.
+    /// Applies a batch to the leader epoch cache and the producer state.
     fn remember(&mut self, batch: &StoredBatch<'_>, now_ms: i64) {
         self.epochs.note_batch(batch.header.format, batch.header.leader_epoch, batch.header.base_offset);
         if let Some(view) = batch.view() {

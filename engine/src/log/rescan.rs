@@ -14,7 +14,7 @@ use crate::handover::unlink;
 pub(crate) struct Rescan {
     /// The base offset of the first segment to scan.
     pub from: i64,
-    /// None: the log's producers and open transactions are right, and stay.
+    /// The producer state at `from`. None if the log's producers and open transactions are correct and are kept.
     pub producers: Option<Producers>,
     pub open: Vec<OpenTransaction>,
 }
@@ -29,18 +29,19 @@ impl Log {
         self.size_bytes() - self.state.borrow().active().bytes
     }
 
-    /// Whether anything shows that a transactional producer has written to the log.
+    /// Whether there is any sign that a transactional producer has written to the log.
     pub(crate) fn has_transactions(&self) -> bool {
         let state = self.state.borrow();
         !state.transactions.is_empty() || state.producers.entries().iter().any(|entry| entry.marker.is_some())
     }
 
-    /// Replaces the aborted transactions from `from` on with those that the batches show, in memory and in the transaction indexes.
+    /// Rebuilds the aborted transactions from offset `from` on by scanning the batches, in memory and in the
+    /// transaction indexes.
     ///
     /// # Errors
     /// When a segment cannot be read.
     pub(crate) async fn rescan(&self, Rescan { from, producers, open }: Rescan) -> Result<(), IoFailure> {
-        // A log that cannot be written has its last batches in memory only.
+        // If the log could not be flushed, its last batches are only in memory, and the scan misses them.
         let written = self.state.borrow().reach.written().offset;
         let has_producers = producers.is_some() && written == self.end();
         let (producers, transactions) = (producers.unwrap_or_default(), Transactions::found(open, [], []));
@@ -50,7 +51,7 @@ impl Log {
         let bases = self.segment_bases();
         for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([self.end()])) {
             if base >= from && !self.scan_segment(base, next, &known, &mut found).await? {
-                // The batches no longer show everything that the indexes do.
+                // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
                 kept_end = i64::MAX;
             }
             found.transactions.settle(self.high_watermark());
@@ -76,7 +77,7 @@ impl Log {
         Ok(())
     }
 
-    /// Adds a segment's batches to `found`. False: some are damaged.
+    /// Applies a segment's batches to `found`. Returns false if some are corrupt.
     async fn scan_segment(
         &self,
         base: i64,
@@ -110,13 +111,14 @@ impl Log {
             for aborted in known.iter().filter(|aborted| lost.contains(&aborted.last_offset)) {
                 found.transactions.end(aborted.producer_id, aborted.last_offset, false);
             }
-            // A producer's last batch may be among the lost ones, and an unknown producer may go on with any sequence.
+            // Reset the producer state: a producer's last batch may be among the lost ones, and an unknown
+            // producer may continue with any sequence.
             found.producers = Producers::default();
             found.end_offset = lost.end;
         }
     }
 
-    /// Afterwards, exactly the segments with abort markers have a transaction index.
+    /// Rewrites the transaction indexes, so that exactly the segments with abort markers have one.
     async fn replace_transaction_indexes(&self) -> Result<(), IoFailure> {
         let directory = self.directory();
         let files =
@@ -132,7 +134,8 @@ impl Log {
         self.io.sync_dir(&directory).await.map_err(|error| IoFailure::new("sync", &directory, error))
     }
 
-    /// Finds the first batch of each leader epoch by bisection, which reads a few batches for each.
+    /// Rebuilds the leader epoch cache. A binary search finds the first batch of each epoch, so only a few
+    /// batches are read.
     ///
     /// # Errors
     /// When a segment cannot be read.
@@ -141,7 +144,7 @@ impl Log {
         let mut next = self.readable_from(self.log_start()).await?;
         while let Some(first) = next {
             epochs.note_batch(first.header.format, first.header.leader_epoch, first.base_offset);
-            // The epoch reaches up to `low`, and `next` is the first batch from `high` on.
+            // Loop invariant: the epoch extends at least to `low`, and `next` is the first batch at or after `high`.
             let (mut low, mut high) = (first.last_offset + 1, self.end());
             let mut probe = high - 1;
             next = None;

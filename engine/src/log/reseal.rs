@@ -6,12 +6,12 @@ use thalweg_protocol::batch::{
 };
 use thalweg_protocol::checksum::crc32c;
 
-/// The header of a batch to be.
+/// The header of a batch under construction.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeaderBytes([u8; HEADER_BYTES]);
 
 impl BatchHeaderBytes {
-    /// As the batch has it.
+    /// Copies the header of an existing batch.
     pub fn of(view: &BatchView<'_>) -> BatchHeaderBytes {
         let mut header = [0; HEADER_BYTES];
         header.copy_from_slice(&view.bytes()[..HEADER_BYTES]);
@@ -23,7 +23,7 @@ impl BatchHeaderBytes {
         self.0[at..at + field.len()].copy_from_slice(field);
     }
 
-    /// The batch with this body, which is packed with the codec that the header names.
+    /// Builds the batch and sets its length and CRC. `body` must be compressed with the codec that the header names.
     pub fn seal(mut self, body: &[u8]) -> Vec<u8> {
         let length = i32::try_from(HEADER_BYTES - LOG_OVERHEAD_BYTES + body.len()).unwrap_or(i32::MAX);
         self.put(BATCH_LENGTH_AT, &length.to_be_bytes());
@@ -36,7 +36,7 @@ impl BatchHeaderBytes {
     }
 }
 
-/// The batch with its records packed otherwise: `body` is what `codec` made of them.
+/// Rebuilds a batch with a new maximum timestamp and with `body`, its records compressed with `codec`.
 pub(super) fn repacked(view: &BatchView<'_>, codec: Codec, max_timestamp: i64, body: &[u8]) -> Vec<u8> {
     let mut header = BatchHeaderBytes::of(view);
     let attributes = view.attributes() & !ATTRIBUTE_CODEC_MASK | codec as i16;

@@ -1,4 +1,4 @@
-//! Dropping the oldest segments: by age, by size, and below a log start that a client moved (DeleteRecords).
+//! Deletes the oldest segments: by age, by size, and below a log start offset that DeleteRecords has advanced.
 //!
 //! Files are renamed to `.deleted` at once and unlinked after `file.delete.delay.ms`, in the
 //! background. The active segment stays.
@@ -42,8 +42,8 @@ impl fmt::Display for DeletionReason {
 type Deletion = (i64, DeletionReason);
 
 impl Log {
-    /// Applies `retention.ms` and `retention.bytes`, and forgets producers that were not heard of for
-    /// `producer.id.expiration.ms`; returns how many segments went.
+    /// Applies `retention.ms` and `retention.bytes`, and expires producers that were idle for
+    /// `producer.id.expiration.ms`. Returns the number of deleted segments.
     pub(crate) async fn apply_retention(self: &Rc<Self>) -> usize {
         if self.left_out().is_some()
             || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
@@ -72,14 +72,15 @@ impl Log {
         let gone = {
             let state = self.state.borrow();
             candidates.retain(|(base, _)| !self.keeps_for_epoch(&state, *base));
-            // Deleted by a client while they were not closed yet.
+            // DeleteRecords leaves segments below the log start offset if they were not closed yet.
             let below = state.below(state.reach.log_start());
             if below.is_empty() { state.expired(&candidates) } else { below }
         };
         self.drop_segments(gone)
     }
 
-    /// Deletion stops at the first segment that stays, so the ages of those behind it are not looked up.
+    /// Fills in the candidates' ages. Deletion stops at the first segment that is kept, so later ones are not
+    /// looked up.
     async fn add_ages(
         self: &Rc<Self>,
         candidates: &mut [(i64, Option<i64>)],
@@ -104,7 +105,8 @@ impl Log {
         self.options().retention_ms.is_some_and(|most| age_ms > i64::try_from(most).unwrap_or(i64::MAX))
     }
 
-    /// After a crash, the greatest timestamp takes a scan of the segment. One record that has not expired spares that.
+    /// Whether all records of the active segment have expired. After a crash, finding the greatest timestamp
+    /// takes a scan, which is skipped if any record is known to be unexpired.
     async fn has_active_expired(self: &Rc<Self>, base: i64, written: &WriteTimes<'_>) -> bool {
         let seen = || self.with_state(|state| state.active().max_timestamp);
         if Canary::AgeFromFileTime.is_active() {
@@ -135,7 +137,7 @@ impl Log {
         Ok(WriteTimes::of(self).newest_ms(base, max).await)
     }
 
-    /// None: its time index cannot be read, so that it stays.
+    /// As `newest_timestamp`, but None if the time index cannot be read, so that the segment is kept.
     async fn segment_newest_ms(self: &Rc<Self>, base: i64, written: &WriteTimes<'_>) -> Option<i64> {
         let max = self.consistent(async || self.segment_max_timestamp(base).await).await.ok()?;
         written.newest_ms(base, max).await
@@ -143,15 +145,15 @@ impl Log {
 
     fn closed_segments(&self) -> Vec<i64> {
         let state = self.state.borrow();
-        // What consumers may not see yet is not old, whatever its records say.
+        // Records above the high watermark are never deleted, whatever their timestamps.
         let high_watermark = state.reach.high_watermark();
         let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
         let closed = pairs.filter(|(s, next)| s.phase == Phase::Closed && next.base_offset <= high_watermark);
         closed.map(|(segment, _)| segment.base_offset).collect()
     }
 
-    /// Closes an active segment whose records are all past their retention, or of a log that may have no
-    /// bytes at all, so that it can go too (as Kafka does).
+    /// Rolls the active segment if all its records have expired or `retention.bytes` is 0, so that it can be
+    /// deleted too, as Kafka does.
     async fn roll_if_expired(self: &Rc<Self>, written: &WriteTimes<'_>) {
         let active_of =
             |state: &LogState| (state.active().base_offset, state.active().bytes, self.content.get());
@@ -170,14 +172,15 @@ impl Log {
         }
     }
 
-    /// Raises the log start: everything below `before` is gone for readers at once; segments wholly below it
-    /// go too. -1 means the high watermark. The caller checkpoints, which makes it durable.
+    /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become
+    /// unreadable at once, and segments entirely below it are deleted. The caller makes the change durable
+    /// with a checkpoint.
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
     pub async fn delete_records(self: &Rc<Self>, before: i64) -> Result<i64, ReadError> {
         let target = if before == -1 { self.high_watermark() } else { before };
-        // What is said of the log for its new directory is fixed already.
+        // Wait for a cutover to another log directory, which has already recorded the log start offset.
         self.unless_replacing().await;
         while self.with_state(|state| state.must_keep_below(target)) {
             if !self.wait_for_early_batches().await {
@@ -205,8 +208,9 @@ impl Log {
         Ok(self.log_start())
     }
 
-    /// Removes segments from the front of the log and their files behind it. Not while compacted ones are put
-    /// in place, or a backup or early replication needs them: the next check does it then.
+    /// Removes segments from the front of the log, and deletes their files in the background. It does nothing
+    /// during a segment swap, or while a backup or early replication needs them; the next retention check
+    /// retries.
     fn drop_segments(self: &Rc<Self>, gone: Vec<Deletion>) -> usize {
         if self.replacing.get() || self.pin.is_held() {
             return 0;
@@ -226,7 +230,7 @@ impl Log {
             state.epochs.trim_below(log_start);
             state.transactions.trim(log_start);
             state.raise_to(LogPosition { segment: next, position: 0, offset: next });
-            // They are not synced any more, so a power loss can leave a hole in front of the next segment.
+            // Deleted segments are never synced, so a power loss can leave a hole before the next segment.
             state.leads &= state.is_joined_to(state.reach.checkpointed());
             self.volume().checkpoint_stale.set(true);
             self.volume().checkpoint_wanted.notify_one();
@@ -247,7 +251,7 @@ impl Log {
         count
     }
 
-    /// One line for each run of segments with the same reason. `next` is the base offset after the last of them.
+    /// Logs one line for each run of segments with the same reason. `next` is the base offset after the last of them.
     fn report_deletions(&self, gone: &[Deletion], next: i64) {
         let mut runs = gone.chunk_by(|one, other| one.1 == other.1).peekable();
         while let Some(run) = runs.next() {
@@ -264,10 +268,11 @@ impl Log {
 
     async fn delete_files(&self, gone: Vec<i64>, delay: Duration) {
         let io = &self.io;
-        // Until the log start is durable, a crash would leave a hole where only some of the files are gone.
+        // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
+        // leave a hole in the log.
         while self.volume().try_checkpointed().await.is_err() {
             if self.volume().failure().is_some() || self.is_removed() {
-                // The next start finds out what is below the log's start.
+                // The next recovery deals with the segments below the log start offset.
                 return;
             }
         }
@@ -300,8 +305,8 @@ impl Log {
     }
 }
 
-/// When the segments' files were last written, milliseconds since 1970 by base offset. The directory is listed
-/// once, and only if some segment has no record with a timestamp.
+/// The modification times of the segment files by base offset, in milliseconds since the Unix epoch. The
+/// directory is listed once, and only if some segment has no record with a timestamp.
 struct WriteTimes<'a> {
     log: &'a Log,
     by_base: OnceCell<HashMap<i64, i64>>,
@@ -312,8 +317,8 @@ impl WriteTimes<'_> {
         WriteTimes { log, by_base: OnceCell::new() }
     }
 
-    /// The greatest timestamp of a segment. Where its records have none, when the file was last written, as Kafka has it
-    /// (`LogSegment.largestTimestamp`).
+    /// The greatest timestamp of a segment, or the file's modification time if its records have none, as in
+    /// Kafka's `LogSegment.largestTimestamp`.
     async fn newest_ms(&self, base_offset: i64, max: Option<TimestampOffset>) -> Option<i64> {
         match max.map(|max| max.timestamp).filter(|timestamp| *timestamp >= 0) {
             None => self.of_segment(base_offset).await,
@@ -350,7 +355,7 @@ pub(crate) async fn unlink_all(discarder: &Discarder, paths: Vec<PathBuf>) {
 }
 
 impl LogState {
-    /// Segments below `floor` are gone: nothing may name them as written, synced or to be synced any more.
+    /// Removes all references to the deleted segments below `floor` from the written, synced and unsynced state.
     fn raise_to(&mut self, floor: LogPosition) {
         self.reach.drop_below(floor);
         self.unsynced.forget(|base| base < floor.segment);
@@ -358,8 +363,7 @@ impl LogState {
         self.retired.retain(|retired| retired.end_offset > synced);
     }
 
-    /// The closed segments from the front on that retention lets go. `candidates`:
-    /// base offset and age, in order.
+    /// The leading closed segments that retention deletes. `candidates` has their base offsets and ages, in order.
     fn expired(&self, candidates: &[(i64, Option<i64>)]) -> Vec<Deletion> {
         let mut excess = self.options.retention_bytes.map_or(0, |most| {
             self.segments.iter().map(|segment| segment.bytes).sum::<u64>().saturating_sub(most)
@@ -372,7 +376,7 @@ impl LogState {
             }
             let aged = retention_ms.filter(|most| age_ms.is_some_and(|age| age > *most));
             let oversize = self.options.retention_bytes.filter(|_| excess > 0 && excess >= segment.bytes);
-            // Compaction left nothing of it.
+            // Compaction has removed all records of the segment.
             let empty = segment.bytes == 0
                 && (self.options.retention_ms, self.options.retention_bytes) != (None, None);
             let reason = match (aged, oversize) {

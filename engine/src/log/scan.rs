@@ -15,14 +15,14 @@ use crate::error::IoFailure;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
 
-/// Walks one segment's batches, every byte against its CRC.
+/// Iterates over one segment's batches and checks their CRCs.
 pub(crate) struct SegmentScan {
     file: File,
     path: PathBuf,
     bytes: u64,
-    /// End of the last good batch.
+    /// The position after the last valid batch.
     pub position: u64,
-    /// Each batch begins where the one before ended: nothing was compacted.
+    /// Whether an offset gap ends the scan. Set it only for data that cannot have been compacted.
     pub is_gapless: bool,
     /// The last batch that [`run`](Self::run) has accepted.
     pub last: Option<Anchor>,
@@ -61,7 +61,7 @@ impl SegmentScan {
         while let Some(header) = self.next_batch(seed.end_offset).await? {
             seed.end_offset = header.last_offset + 1;
             seed.epochs.note_batch(header.format, header.leader_epoch, header.base_offset);
-            // An older format knows no producers.
+            // Formats 0 and 1 have no producer ids.
             if let Ok(batch) = BatchView::parse(self.at_position(header.total_bytes).await?) {
                 note_stored(&batch, &mut seed.producers, &mut seed.transactions, batch.max_timestamp());
             }
@@ -71,14 +71,15 @@ impl SegmentScan {
         Ok(())
     }
 
-    /// The batch at `position` if it is whole, sound, and at or above `end_offset` (compaction leaves gaps).
+    /// The batch at `position`, if it is complete, passes its CRC check and starts at or above `end_offset`.
+    /// Compaction leaves gaps.
     pub async fn next_batch(&mut self, end_offset: i64) -> Result<Option<BatchHeader>, IoFailure> {
         let Some(header) = self.next_header(end_offset).await? else { return Ok(None) };
         let bytes = self.at_position(header.total_bytes).await?;
         Ok(Some(header).filter(|header| header.is_sound(bytes)))
     }
 
-    /// As [`next_batch`](Self::next_batch), whatever is in it.
+    /// As [`next_batch`](Self::next_batch), without the CRC check.
     pub async fn next_header(&mut self, end_offset: i64) -> Result<Option<BatchHeader>, IoFailure> {
         let left = self.bytes - self.position;
         let header_bytes = usize::try_from(left).unwrap_or(usize::MAX).min(HEADER_BYTES);
@@ -90,14 +91,16 @@ impl SegmentScan {
         Ok(Some(header))
     }
 
-    /// Passes over one damaged batch that a sound one follows. In a segment that `is_whole`, also over a last one, and over any
-    /// damage before a sound batch. Its readers are told. Says whether it did.
+    /// Skips one corrupt batch if a valid one follows. If the segment `is_whole`, it also skips a corrupt
+    /// last batch, and any corrupt bytes before a valid batch. Reads of the skipped offsets fail. Returns
+    /// whether it skipped anything.
     pub async fn pass_damaged(&mut self, seed: &mut LogSeed, is_whole: bool) -> Result<bool, IoFailure> {
         Ok(self.pass_damaged_batch(seed, is_whole).await?
             || is_whole && self.pass_damaged_stretch(seed).await?)
     }
 
-    /// No crash has left a hole, so sound batches behind the damage belong to the log.
+    /// Skips to the next valid batch. No crash has left a hole in this segment, so the batches after the
+    /// corruption belong to the log.
     async fn pass_damaged_stretch(&mut self, seed: &mut LogSeed) -> Result<bool, IoFailure> {
         if Canary::ZeroedBlockEndsSegment.is_active() || self.rest_is_blank().await? {
             return Ok(false);
@@ -144,7 +147,8 @@ impl SegmentScan {
         Ok(is_followed)
     }
 
-    /// Moves from damage at `position` to the next sound batch with offsets in `offsets`, or to the end if there is none.
+    /// Moves from corrupt data at `position` to the next valid batch with offsets in `offsets`, or to the end
+    /// if there is none.
     pub async fn resynchronize(&mut self, offsets: Range<i64>) -> Result<Option<BatchHeader>, IoFailure> {
         let is_candidate = |peek: &[u8]| {
             let base_offset = peek.first_chunk().map_or(-1, |field| i64::from_be_bytes(*field));
@@ -169,7 +173,8 @@ impl SegmentScan {
         }
     }
 
-    /// The sound batch at `position`, if another batch, zeros or the end follow it. A batch inside a record's value fails that test.
+    /// The valid batch at `position`, if another batch, zeros or the end of the file follow it. That rules
+    /// out a batch inside a record's value.
     async fn batch_in_line(&mut self, offsets: &Range<i64>) -> Result<Option<BatchHeader>, IoFailure> {
         let header = self.next_header(offsets.start).await?;
         let Some(header) = header.filter(|header| header.last_offset < offsets.end) else { return Ok(None) };
@@ -182,7 +187,7 @@ impl SegmentScan {
         if is_followed { self.next_batch(offsets.start).await } else { Ok(None) }
     }
 
-    /// Whether a whole batch of a record format lies here that is not known yet.
+    /// Whether a complete batch with an unknown, newer magic value starts at `position`.
     pub async fn is_of_later_format(&mut self) -> Result<bool, IoFailure> {
         let left = self.bytes - self.position;
         let peek_bytes = usize::try_from(left).unwrap_or(usize::MAX).min(PEEK_BYTES);
@@ -200,7 +205,7 @@ impl SegmentScan {
         let held = self.position >= self.window_start && start + len as u64 <= self.window.len() as u64;
         if !held {
             self.window_start = self.position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
-            // Most scans at a start end after one header.
+            // Grow the readahead gradually, because most scans at startup end after one header.
             let ahead = (4 * self.window.len()).min(JOURNAL_SCAN_BYTES);
             let wanted = (len + PAGE_BYTES).max(ahead).next_multiple_of(PAGE_BYTES);
             let (read, buf) = self.file.read_at(AlignedBuf::zeroed(wanted), wanted, self.window_start).await;
@@ -225,7 +230,7 @@ impl SegmentScan {
         Ok(blank)
     }
 
-    /// Keeps all that is cut off beside the segment. Durable when it returns.
+    /// Durably saves the bytes after `position` to a `.torn` file next to the segment, before they are truncated.
     pub async fn save_torn(&mut self, io: &Io) -> Result<(), IoFailure> {
         let resume = self.position;
         let mut beside = self.path.clone().into_os_string();
@@ -245,7 +250,7 @@ impl SegmentScan {
                 break;
             }
             let (at, len) = (self.position - resume, piece.len());
-            // What was allocated ahead takes no room once more.
+            // Skip zeros, so that preallocated space stays sparse in the copy.
             if piece.iter().any(|byte| *byte != 0) {
                 torn.write_at(piece, at, false).await.map_err(failed("write"))?;
             }

@@ -1,8 +1,8 @@
-//! Finds the batch of an offset in a segment, from an index entry on.
+//! Finds the batch that contains an offset in a segment, starting from an index entry.
 //!
-//! The search steps over batches by their headers alone. A damaged header can make its batch seem to end early, which looks like
-//! a gap that compaction has left. So a gap is accepted only after the batch before it has been validated. A search that
-//! meets damage is repeated as a `Walk`, which gets past it.
+//! The search reads only batch headers. A corrupt header can make its batch seem to end early, which looks
+//! like an offset gap from compaction. So a gap is accepted only after the batch before it has been
+//! validated. A search that hits corruption is repeated as a `Walk`, which can skip it.
 
 use std::rc::Rc;
 
@@ -15,9 +15,9 @@ use crate::error::ReadError;
 
 /// The result of a search for an offset.
 struct Search {
-    /// The position at which it began.
+    /// The byte position at which the search began.
     start: u64,
-    /// The last batch that it stepped over.
+    /// The last batch that the search skipped.
     skipped: Option<Found>,
     found: Option<Found>,
 }
@@ -27,7 +27,7 @@ impl Search {
         self.found.is_some_and(|found| found.base_offset <= offset)
     }
 
-    /// It has neither stopped at zeros, nor started behind the offset.
+    /// Whether the search neither stopped at zeros nor started after the offset.
     fn is_plausible(&self, segment: &ColdSegment, offset: i64) -> bool {
         let reached = self.skipped.map_or(self.start, |skipped| skipped.end());
         (self.found.is_some() || reached >= segment.valid)
@@ -36,7 +36,7 @@ impl Search {
 }
 
 impl Log {
-    /// Finds the first batch whose last offset is at or above `offset`. None: there is none in the segment.
+    /// Finds the first batch whose last offset is at or above `offset`. None if the segment has no such batch.
     pub(super) async fn seek(
         self: &Rc<Self>,
         segment: &ColdSegment,
@@ -45,7 +45,7 @@ impl Log {
         if let Some(position) = self.read_ends.position(segment, offset) {
             match self.header_at(segment, position).await {
                 Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
-                // Damage since the previous read: the search finds its extent.
+                // The data was corrupted since the previous read. The full search determines the extent.
                 Ok(_) | Err(ReadError::Corrupt(_)) => (),
                 Err(error) => return Err(error),
             }
@@ -97,7 +97,8 @@ impl Log {
         }
     }
 
-    /// After a failed search from `hint`. If no damage explains the failure, the index entry is wrong.
+    /// Searches with full validation after a search from `hint` has failed. If no corruption explains the
+    /// failure, the index is rebuilt.
     async fn walk_to(
         self: &Rc<Self>,
         segment: &ColdSegment,

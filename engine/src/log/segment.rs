@@ -1,4 +1,4 @@
-//! One segment of a log as its shard knows it: where it starts, how long it is, how to find things in it.
+//! The in-memory state of one segment: its base offset, size and index.
 
 use std::path::{Path, PathBuf};
 
@@ -8,25 +8,26 @@ use crate::format::time_index::{TimeIndexView, TimestampOffset};
 use crate::io::Monotonic;
 use crate::log::options::LogOptions;
 
-/// How far a segment's files are.
+/// The stage of a segment's life, from active to closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// Appended to; its index is in memory.
+    /// The segment receives appends, and its index is in memory.
     Active,
-    /// Closed to appends; its last bytes are on their way to its file.
+    /// The segment is rolled, but its last bytes are not flushed yet.
     Closing,
-    /// They are there, and the file has its true size; its index is on its way.
+    /// The segment is flushed and trimmed to its data length, but its index is not written yet.
     Whole,
-    /// All of it is in files of their true size.
+    /// The segment and its indexes are completely written and trimmed.
     Closed,
 }
 
-/// Where the index of a segment is.
+/// Where a segment's index entries are kept.
 #[derive(Debug)]
 pub enum Index {
-    /// The entries from byte `complete_from` of the segment on. Those below it are in the files, or unknown after an unclean start.
+    /// Memory has the entries from byte `complete_from` of the segment on. Earlier ones are in the files, or
+    /// unknown after an unclean shutdown.
     Memory { indexer: Box<SegmentIndexer>, bytes: IndexBytes, complete_from: u64 },
-    /// In `.index` and `.timeindex`.
+    /// All entries are in `.index` and `.timeindex`.
     Files,
 }
 
@@ -38,19 +39,19 @@ pub struct Segment {
     pub bytes: u64,
     pub phase: Phase,
     pub index: Index,
-    /// Bytes that the file has allocated.
+    /// The allocated size of the file, in bytes.
     pub allocated: u64,
     /// Whether the file exists.
     pub created: bool,
-    /// Timestamp of the first batch, ms; -1 when it has none, None before anybody looked.
+    /// The timestamp of the first batch in milliseconds; -1 if it has none. None if it has not been read yet.
     pub first_timestamp_ms: Option<i64>,
-    /// Greatest timestamp and where; None while unknown (a segment found on disk) or without any.
+    /// The greatest timestamp and its offset. None if it has not been read from disk yet, or no record has a timestamp.
     pub max_timestamp: Option<TimestampOffset>,
-    /// Its files were looked through, and no record has a timestamp.
+    /// Whether a lookup has established that no record has a timestamp.
     pub untimed: bool,
-    /// When the first batch was appended, or this process found the segment.
+    /// When the first batch was appended, or when this process loaded the segment.
     pub started: Option<Monotonic>,
-    /// Drawn at random: decides on this segment's share of `segment.jitter.ms`.
+    /// A random number that selects this segment's jitter within `segment.jitter.ms`.
     pub jitter: u64,
 }
 
@@ -76,7 +77,7 @@ impl Segment {
         }
     }
 
-    /// A segment that was found on disk, with its true size.
+    /// A closed segment that was loaded from disk, whose file has no preallocated space.
     pub fn found(base_offset: i64, bytes: u64) -> Segment {
         Segment {
             base_offset,
@@ -93,13 +94,14 @@ impl Segment {
         }
     }
 
-    /// Makes a found segment the one to append to. Its index is in memory from here on.
+    /// Makes a closed segment the active one. New index entries are kept in memory.
     pub fn reopen(&mut self, options: &LogOptions) {
         self.phase = Phase::Active;
         self.index_from(options, None);
     }
 
-    /// Keeps the index in memory: on top of `indexed`, complete from the segment's start, or from its end on.
+    /// Switches to an in-memory index. It covers the whole segment if `indexed` has the existing entries, and
+    /// otherwise only later appends.
     pub fn index_from(&mut self, options: &LogOptions, indexed: Option<IndexBytes>) {
         let (indexer, bytes, complete_from) = match indexed {
             Some(bytes) => {
@@ -115,7 +117,7 @@ impl Segment {
         self.index = Index::Memory { indexer: Box::new(indexer), bytes, complete_from };
     }
 
-    /// Takes note of a batch of `total` bytes at the segment's end.
+    /// Records that a batch of `total` bytes was appended.
     pub fn note(&mut self, total: usize, last_offset: i64, timestamp_ms: i64, now: Monotonic) {
         if self.bytes == 0 {
             self.first_timestamp_ms = Some(timestamp_ms);
@@ -123,8 +125,8 @@ impl Segment {
         self.started.get_or_insert(now);
         if let Index::Memory { indexer, bytes, .. } = &mut self.index {
             let position = u32::try_from(self.bytes).unwrap_or(u32::MAX);
-            // Full or out of range: the caller rolls before that (`must_roll`); without
-            // the entry a lookup scans more.
+            // The caller rolls before the index is full or out of range (`must_roll`). A missing entry would
+            // only make a lookup scan more.
             let _ = indexer.append(BatchSpan { last_offset, max_timestamp: timestamp_ms, position }, bytes);
         }
         if timestamp_ms > self.max_timestamp.map_or(-1, |max| max.timestamp) {
@@ -153,8 +155,8 @@ impl Segment {
             || self.age_ms(timestamp_ms, now) > self.age_max_ms(options)
     }
 
-    /// Records span less time than this. A compacted log closes its segments in time for
-    /// `max.compaction.lag.ms`: only closed ones are cleaned.
+    /// The age at which the segment is rolled. A compacted log rolls in time for `max.compaction.lag.ms`,
+    /// because only closed segments are compacted.
     fn age_max_ms(&self, options: &LogOptions) -> u64 {
         let lag_ms = if options.compact { options.max_compaction_lag_ms } else { u64::MAX };
         let jitter_max_ms = options.segment_jitter_ms.min(options.segment_ms);
@@ -162,7 +164,8 @@ impl Segment {
         options.segment_ms.min(lag_ms).saturating_sub(jitter_ms)
     }
 
-    /// By the records' own time when they have one, by the broker's clock otherwise (Kafka's `timeWaitedForRoll`).
+    /// The segment's age, by record timestamps if there are any and by the broker's clock otherwise (Kafka's
+    /// `timeWaitedForRoll`).
     fn age_ms(&self, timestamp_ms: i64, now: Monotonic) -> u64 {
         if let Some(first_ms) = self.first_timestamp_ms.filter(|first_ms| *first_ms >= 0)
             && timestamp_ms >= 0
@@ -172,7 +175,7 @@ impl Segment {
         self.started.map_or(0, |started| u64::try_from(now.since(started).as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Byte of the segment where a search for `offset` starts, when the index is in memory.
+    /// The byte position at which a search for `offset` starts. None unless the index is in memory.
     pub fn position_hint(&self, offset: i64) -> Option<u64> {
         let Index::Memory { bytes, .. } = &self.index else { return None };
         let entry = OffsetIndexView::new(self.base_offset, &bytes.offset_index).lookup(offset);
@@ -195,7 +198,7 @@ pub(super) fn limits(options: &LogOptions) -> IndexLimits {
     }
 }
 
-/// Which of a segment's files.
+/// The kinds of file that belong to a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileKind {
     Log,
@@ -219,7 +222,7 @@ impl FileKind {
         }
     }
 
-    /// `00000000000000000000.log` and so on, as Kafka names them.
+    /// The file's path, with Kafka's name for it, such as `00000000000000000000.log`.
     pub fn path(self, directory: &Path, base_offset: i64) -> PathBuf {
         directory.join(format!("{base_offset:020}.{}", self.suffix()))
     }
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_kafkas() {
+    fn segment_file_names_match_kafka() {
         let path = FileKind::TimeIndex.path(Path::new("/d/t-0"), 17);
         assert_eq!(path, Path::new("/d/t-0/00000000000000000017.timeindex"));
     }

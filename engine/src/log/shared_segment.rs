@@ -1,9 +1,11 @@
-//! An active segment that a start found behind a link, hard or symbolic.
+//! Protects an active segment whose file is a hard or symbolic link at startup.
 //!
-//! Another log directory may have the same file, and a broker may have appended to it there. So the first append rolls a new segment,
-//! and the file stays as it is. Only if it is empty or has more than this log's batches is it [copied](crate::volume::Volume) first.
+//! Another log directory may have the same file, and a broker may have appended to it there. So the first
+//! append rolls a new segment, and the file stays unchanged. Only if it is empty or has more than this log's
+//! batches is it [copied](crate::volume::Volume) first.
 //!
-//! A link that is made while the broker runs needs nothing: the log is appended to as in Kafka, and loses only its own preallocation.
+//! A link that is created while the broker runs needs no handling: appends continue as in Kafka, and the log
+//! loses only its own preallocation.
 
 use std::path::Path;
 
@@ -13,7 +15,7 @@ use crate::canary::Canary;
 use crate::error::IoFailure;
 use crate::reactor::{File, Io};
 
-/// `end`, if the segment in which the log ends there is behind a link.
+/// Returns `end` if its segment file is a symbolic link or has several hard links.
 pub(super) fn if_linked(io: &Io, directory: &Path, end: LogPosition) -> Option<LogPosition> {
     let status = io.driver().path_status(&FileKind::Log.path(directory, end.segment)).ok()?;
     let is_linked = status.hard_links > 1 || status.link_target.is_some();
@@ -21,7 +23,7 @@ pub(super) fn if_linked(io: &Io, directory: &Path, end: LogPosition) -> Option<L
 }
 
 impl LogState {
-    /// Whether the next batch would be the first that this run adds to a linked segment.
+    /// Whether the next batch would be the first that this process appends to a linked segment.
     pub(super) fn must_leave_linked_segment(&self) -> bool {
         self.linked_end.is_some_and(|end| {
             let active = self.active();
@@ -31,7 +33,7 @@ impl LogState {
 }
 
 impl Log {
-    /// Opens an existing segment for a write. The caller has the turn to write.
+    /// Opens an existing segment for a write. The caller holds `flushing`.
     pub(super) async fn open_to_write(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
         let Some(end) = self.linked_end(segment) else { return self.volume().files.open(path).await };
         let file = self.volume().open_unshared(path, end.position).await?;
@@ -39,7 +41,7 @@ impl Log {
         Ok(file)
     }
 
-    /// Removes what follows the log's batches in a segment.
+    /// Truncates a segment file to its data length, `bytes`.
     pub(super) async fn trim_segment(&self, segment: i64, bytes: u64) -> Result<(), IoFailure> {
         let path = FileKind::Log.path(&self.directory(), segment);
         if self.linked_end(segment).is_some() {

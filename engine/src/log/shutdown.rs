@@ -1,4 +1,4 @@
-//! A log's part of a clean shutdown. It reads no segment, and changes no file that is already right.
+//! A log's part of a clean shutdown. It reads no segment, and rewrites no file that is already up to date.
 
 use std::rc::Rc;
 
@@ -7,8 +7,8 @@ use super::{FileKind, Goal, Log};
 use crate::error::IoFailure;
 
 impl Log {
-    /// Leaves everything written and synced, the active segment at its true size, and the index, snapshot and epoch files that
-    /// Kafka looks for.
+    /// Flushes and syncs everything, trims the active segment, and writes the index, snapshot and leader
+    /// epoch files that Kafka expects.
     ///
     /// # Errors
     /// The first failed step.
@@ -40,7 +40,8 @@ impl Log {
             true => self.volume().files.open(&path).await?,
             false => self.segment_file(segment, &path).await?,
         };
-        // A truncation renews the modification time, which is the age of records without timestamps.
+        // Truncate only if necessary: it updates the modification time, which retention uses for records
+        // without timestamps.
         if file.len().map_err(|error| IoFailure::new("stat", &path, error))? != bytes {
             drop(file);
             self.trim_segment(segment, bytes).await?;

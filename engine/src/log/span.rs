@@ -1,6 +1,6 @@
 //! Spans: runs of whole batches in a segment's page cache that this broker has written or validated.
 //!
-//! A span says where its batches start and end, so a fetch can be answered without reading the segment.
+//! A span records where its batches start and end, so a fetch can be served without reading the segment.
 
 use std::ops::Range;
 
@@ -8,17 +8,17 @@ use crate::batch::BatchHeader;
 use crate::bounds::SPAN_BYTES_MAX;
 use crate::io::Monotonic;
 
-/// See the module. It is at most [`SPAN_BYTES_MAX`] long, unless it is a single batch.
+/// A run of consecutive batches in a segment. It is at most [`SPAN_BYTES_MAX`] long, unless it is a single batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub position: u64,
     pub bytes: u32,
-    /// Of all its batches.
+    /// The leader epoch of all batches in the span.
     pub leader_epoch: i32,
     pub base_offset: i64,
-    /// The offset after its last batch.
+    /// The offset after the span's last batch.
     pub next_offset: i64,
-    /// When the oldest of its bytes were written or read.
+    /// When the span's oldest bytes were written or read.
     pub since: Monotonic,
 }
 
@@ -37,7 +37,7 @@ impl Span {
         self.position..self.end()
     }
 
-    /// Both as one, if `next` follows directly, in the same epoch, and they fit `bytes_max`.
+    /// Merges this span with `next`, if they are adjacent, have the same leader epoch and fit `bytes_max` together.
     fn joined(&self, next: &Span, bytes_max: usize) -> Option<Span> {
         let bytes = self.bytes.checked_add(next.bytes).filter(|bytes| *bytes as usize <= bytes_max)?;
         let follows = self.end() == next.position && self.leader_epoch == next.leader_epoch;
@@ -50,11 +50,11 @@ impl Span {
     }
 }
 
-/// What a fetch may get.
+/// The limits on the spans that one fetch may return.
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
     pub bytes_max: usize,
-    /// The first batch may be larger, up to this.
+    /// The size limit for a first batch that exceeds `bytes_max`.
     pub first_bytes_max: usize,
     pub end_offset: i64,
     pub end_position: u64,
@@ -65,7 +65,7 @@ pub(super) struct Limit {
 pub(super) struct Spans(Vec<Span>);
 
 impl Spans {
-    /// Adds a batch, unless a span has it.
+    /// Adds a batch, unless a span already covers it.
     pub fn add(&mut self, batch: Span) {
         let is_last = self.0.last().is_none_or(|last| last.end() <= batch.position);
         let at =
@@ -79,7 +79,7 @@ impl Spans {
         }
     }
 
-    /// Those that have any byte of the range.
+    /// The spans that overlap the byte range.
     pub fn within(&self, range: &Range<u64>) -> &[Span] {
         &self.0[self.indexes(range)]
     }
@@ -89,7 +89,7 @@ impl Spans {
         first..first + self.0[first..].partition_point(|span| span.position < range.end)
     }
 
-    /// The first unbroken stretch of spans that has bytes of the range. It may be empty, or reach beyond the range.
+    /// The first contiguous run of spans that overlaps the range. It may be empty, or extend beyond the range.
     pub fn first_run_within(&self, range: &Range<u64>) -> Range<u64> {
         runs(self.within(range)).next().unwrap_or(0..0)
     }
@@ -99,12 +99,14 @@ impl Spans {
         self.0.extract_if(self.indexes(range), |span| !wanted(span)).count() > 0
     }
 
-    /// The longest run within the limit that starts at `offset`, or else with the span after the one that has that offset.
+    /// The longest run of spans within the limit that starts at `offset`, or else after the span that
+    /// contains `offset`.
     /// Also returns the offset up to which the caller has to read the batches before the run.
     pub fn run_from(&self, offset: i64, mut limit: Limit) -> Option<(i64, Span)> {
         let mut at = self.0.partition_point(|span| span.next_offset <= offset);
         let first = self.0.get(at)?;
-        // Compaction has left a gap, or a batch is not known.
+        // A first span above `offset` means a gap from compaction or a batch that no span covers. The byte
+        // positions show which.
         let follows_known = at.checked_sub(1).map_or(0, |before| self.0[before].end()) == first.position;
         if first.base_offset > offset && !follows_known {
             return None;
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_never_skips_a_batch_that_is_not_known() {
+    fn a_run_never_skips_a_batch_that_no_span_covers() {
         let spans = spans([0, 1, 2, 3, 5, 6]);
         assert_eq!(batches(&spans, 19, NO_LIMIT), Some(2..4));
         assert_eq!([30, 39, 45].map(|offset| batches(&spans, offset, NO_LIMIT)), [None, None, None]);
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_from_within_a_span_leaves_room_for_the_rest_of_it() {
+    fn the_rest_of_a_partly_fetched_span_counts_against_the_size_limit() {
         assert_eq!(batches(&spans(0..8), 10, Limit { bytes_max: 5 * BATCH, ..NO_LIMIT }), Some(2..4));
     }
 

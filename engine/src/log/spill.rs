@@ -24,26 +24,26 @@ use crate::io::PAGE_BYTES;
 use crate::journal::commit::Entry;
 use crate::journal::rest::{RestId, RestWriter};
 
-/// A log that a start could not write: it is not served until another one can.
+/// A log that recovery could not flush to its segments. It is offline until a later recovery succeeds.
 #[derive(Clone, Debug)]
 pub struct LeftOut {
     pub cause: IoFailure,
-    /// What the segments lack, for that start.
+    /// The spill file with the records that the segments lack.
     pub file: PathBuf,
 }
 
 /// The state of a log that has spilled.
 pub(super) struct Spill {
-    /// Why it takes no appends.
+    /// The error with which appends are rejected.
     pub cause: IoFailure,
-    /// It takes them again once a durable checkpoint has everything below.
+    /// Appends resume once a durable checkpoint covers everything below this offset.
     until: i64,
-    /// Everything below is in `files`, or in synced segments.
+    /// The offset below which all records are in `files` or in synced segments.
     kept: i64,
     files: Vec<PathBuf>,
 }
 
-/// No checkpoint of this run reaches it.
+/// An offset that no checkpoint reaches, so the log stays offline until a restart.
 const NEVER: i64 = i64::MAX;
 
 impl From<LeftOut> for Spill {
@@ -53,10 +53,10 @@ impl From<LeftOut> for Spill {
 }
 
 impl Log {
-    /// Refuses appends because of `cause`, and keeps what is committed in a file of its own instead of the
-    /// journal. If that fails, the journal keeps it as before.
+    /// Rejects appends with `cause`, and moves the unflushed committed records from the journal to a spill
+    /// file. If that fails, they stay in the journal.
     pub(crate) async fn spill(self: &Rc<Self>, cause: &IoFailure) {
-        // Nothing is written to segments meanwhile, and the log is not removed.
+        // The lock keeps the log from being flushed or removed meanwhile.
         let _one = self.flushing.acquire(1).await;
         let Some(missing) = self.refuse_appends(cause) else { return };
         let generation = self.volume().generation();
@@ -68,7 +68,7 @@ impl Log {
         }
     }
 
-    /// Returns which offsets only the journal has; None if there are none.
+    /// Starts to reject appends. Returns the offsets that only the journal has, if any.
     fn refuse_appends(&self, cause: &IoFailure) -> Option<Range<i64>> {
         let mut state = self.state.borrow_mut();
         if !matches!(state.status, Status::Open | Status::Closing) {
@@ -93,11 +93,11 @@ impl Log {
         (!missing.is_empty()).then_some(missing)
     }
 
-    /// In a start that cannot write the log because of `cause`: keeps what was replayed for the next one,
-    /// which will be of this generation.
+    /// Spills the replayed records when recovery cannot flush the log because of `cause`. The file is for the
+    /// next recovery, which will read `generation`.
     ///
     /// # Errors
-    /// When there is no other place for it, either.
+    /// If the spill file cannot be written either.
     pub(crate) async fn leave_out(
         self: &Rc<Self>,
         cause: IoFailure,
@@ -108,7 +108,7 @@ impl Log {
         Ok(LeftOut { cause, file })
     }
 
-    /// Why this run does not serve it, if a start could not write it.
+    /// The error that keeps the log offline, if recovery could not flush it.
     pub(crate) fn left_out(&self) -> Option<IoFailure> {
         let state = self.state.borrow();
         state.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
@@ -163,7 +163,8 @@ impl Log {
                 at += total_bytes;
             }
             if batches.is_empty() || at < bytes.len() {
-                // Deleted meanwhile: the next checkpoint says so, and what is left is tried again after it.
+                // The records were deleted meanwhile. The next checkpoint records that, and the spill is then
+                // retried for the rest.
                 return Err(ReadError::OutOfRange { log_start: self.log_start(), high_watermark: id.end });
             }
             writer.add(&batches).await?;
@@ -171,8 +172,8 @@ impl Log {
         Ok(writer.finish().await?)
     }
 
-    /// Whole batches from `offset` on, also where no consumer may read any more: until a checkpoint says that
-    /// they are deleted, they are part of the log.
+    /// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
+    /// a checkpoint records their deletion.
     async fn unsynced_from(self: &Rc<Self>, offset: i64, end: i64) -> Result<Bytes, ReadError> {
         let tail = self.state.borrow().tail.read(offset, end, COMMIT_BYTES_MAX, true);
         if let Some(slices) = tail {
@@ -184,7 +185,7 @@ impl Log {
         Ok(joined(slice.bytes))
     }
 
-    /// A durable checkpoint has everything below `offset`: if that is all, the log takes appends again.
+    /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
     pub(crate) async fn take_up_again(&self, offset: i64) {
         let is_whole = |spill: &mut Spill| spill.until <= offset;
         let spill = self.state.borrow_mut().spill.take_if(is_whole);
@@ -194,21 +195,21 @@ impl Log {
         }
     }
 
-    /// The spill files; the log is gone.
+    /// Takes the paths of the spill files of a removed log.
     pub(super) fn take_spill_files(&self) -> Vec<PathBuf> {
         self.state.borrow_mut().spill.take().map_or(Vec::new(), |spill| spill.files)
     }
 }
 
 impl LogState {
-    /// Everything below this offset survives without the journal.
+    /// The offset below which all records survive without the journal.
     pub(super) fn kept(&self) -> i64 {
         self.spill
             .as_ref()
             .map_or(self.reach.synced().offset, |spill| spill.kept.max(self.reach.synced().offset))
     }
 
-    /// Bytes behind what is synced, in whole pages.
+    /// The size of the data after the synced position, rounded up to whole pages.
     fn unsynced_bytes(&self) -> u64 {
         let behind =
             self.segments.iter().filter(|segment| segment.base_offset >= self.reach.synced().segment);

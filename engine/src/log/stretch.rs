@@ -1,7 +1,9 @@
-//! A stretch of a segment in memory, from a batch on and as far as a walk has come: its headers, and the checks of its batches.
+//! A window of a segment in memory, which grows from a first batch as it is read. It decodes headers and
+//! validates batches.
 //!
-//! Invariant: it keeps each chunk that it has looked at, so what leaves is the very memory that was checked, whatever the cache
-//! has dropped meanwhile. The cache is asked once for each chunk, however many batches that has.
+//! Invariant: it holds on to every chunk that it has read, so it returns the very memory that was validated,
+//! even if the cache has evicted it meanwhile. Each chunk is looked up in the cache once, however many
+//! batches it has.
 
 use std::ops::Range;
 
@@ -18,7 +20,7 @@ use crate::error::ReadError;
 
 const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
 
-/// The header of a batch in a segment, with where it is.
+/// A batch's header and its position in a segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
     pub position: u64,
@@ -30,28 +32,28 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Where the next batch begins.
+    /// The position of the next batch.
     pub fn end(&self) -> u64 {
         self.position + self.total as u64
     }
 }
 
-/// See the module.
+/// A window of consecutive cold chunks of one segment.
 pub(super) struct Stretch<'a> {
     log: &'a Log,
     segment: &'a ColdSegment,
     /// Index of the first chunk.
     first: u64,
-    /// All are whole but the segment's last.
+    /// The chunks read so far. All are full, except for the segment's last.
     chunks: Vec<ColdChunk>,
-    /// It is read for a consumer or follower.
+    /// Whether the read is for a consumer or follower.
     is_fetch: bool,
-    /// For a fetch: the batches that it has validated, and that the page cache has as well.
+    /// For a fetch: the batches that it has validated and that are also in the page cache.
     validated: Vec<Span>,
 }
 
 impl<'a> Stretch<'a> {
-    /// Nothing before `position` may be asked of it.
+    /// Creates an empty window. Only data from `position` on may be read through it.
     pub fn new(log: &'a Log, segment: &'a ColdSegment, position: u64) -> Stretch<'a> {
         Stretch {
             log,
@@ -68,7 +70,8 @@ impl<'a> Stretch<'a> {
         Stretch { is_fetch: !request.once, ..self }
     }
 
-    /// The header at `position`; None at the end of the segment, or at zeros in a closed one. Checks everything that can be told of a header without its body.
+    /// The header at `position`, validated as far as possible without its body. None at the end of the
+    /// segment, or at zeros in a closed one.
     pub async fn header(&mut self, position: u64) -> Result<Option<Found>, ReadError> {
         if position >= self.segment.valid {
             return Ok(None);
@@ -88,7 +91,7 @@ impl<'a> Stretch<'a> {
         let fault = |what: String| log.damage(segment, position, -1, &what);
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
-            // Preallocated space or damage: only a walk can tell.
+            // Zeros are either preallocated space or corruption. Only a `Walk` can distinguish them.
             Err(_) if header.iter().all(|byte| *byte == 0) && log.is_closed(segment.base_offset) => {
                 let failure = log.failed_sync(segment.base_offset, position);
                 return failure.map_or(Ok(None), |failure| Err(failure.into()));
@@ -114,8 +117,9 @@ impl<'a> Stretch<'a> {
         Ok(Some(Found { position, total, base_offset, last_offset, max_timestamp, header }))
     }
 
-    /// Checks a batch's bytes against its CRC, and its offsets, which no CRC covers, against what follows it. Returns that, unless
-    /// the segment ends there or it is damaged: that is for its own reader to hear.
+    /// Checks a batch's CRC, and checks its offsets, which no CRC covers, against the next header. Returns
+    /// that header, or None if the segment ends or the header is corrupt; the read of the next batch reports
+    /// that.
     pub async fn check(&mut self, found: &Found) -> Result<Option<Found>, ReadError> {
         if self.chunks.is_empty() {
             self.confirm_header(found).await?;
@@ -140,7 +144,8 @@ impl<'a> Stretch<'a> {
         Ok(following)
     }
 
-    /// The first batch was found in other memory, and its chunk may have been read again since. No CRC covers the start of a header.
+    /// Reads the first header again, because its chunk may have been reloaded since the seek and no CRC
+    /// covers the start of a header.
     async fn confirm_header(&mut self, found: &Found) -> Result<(), ReadError> {
         if self.header(found.position).await?.is_some_and(|again| again.header == found.header) {
             return Ok(());
@@ -167,7 +172,7 @@ impl<'a> Stretch<'a> {
         Ok(())
     }
 
-    /// Batches that were checked, without a copy.
+    /// Returns validated batches as slices of the chunks, without a copy.
     pub fn into_slices(mut self, range: Range<u64>) -> Vec<Bytes> {
         let Log { cold, io, .. } = self.log;
         if self.is_fetch {
@@ -183,7 +188,7 @@ impl<'a> Stretch<'a> {
         self.pieces(range).map(|(chunk, within)| chunk.bytes.slice(within)).collect()
     }
 
-    /// Gets the chunks up to `end`, which the segment's file has.
+    /// Loads the chunks up to position `end`, which must be within the segment's written data.
     async fn reach(&mut self, end: u64) -> Result<(), ReadError> {
         debug_assert!(end <= self.segment.valid, "a walk past the end of a segment");
         for index in self.first + self.chunks.len() as u64..end.div_ceil(CHUNK_BYTES) {
@@ -192,7 +197,7 @@ impl<'a> Stretch<'a> {
         Ok(())
     }
 
-    /// The chunks that have a part of `range`, each with that part.
+    /// The chunks that overlap `range`, each with the overlapping part.
     fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = (&ColdChunk, Range<usize>)> {
         let end = if range.is_empty() { 0 } else { range.end.div_ceil(CHUNK_BYTES) };
         (range.start / CHUNK_BYTES..end).map(move |index| {

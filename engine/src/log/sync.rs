@@ -1,4 +1,4 @@
-//! Making durable what segments have, and knowing up to where.
+//! Syncs a log's segments, and tracks the position up to which they are durable.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -11,38 +11,38 @@ use super::{Log, LogPosition, LogState};
 use crate::error::IoFailure;
 use crate::journal::Lane;
 
-/// What a log has to know of its entry in a checkpoint.
+/// The fields of a log's checkpoint entry that the log itself needs.
 #[derive(Clone, Copy)]
 pub(crate) struct Checkpointed {
     pub log_start: i64,
-    /// Everything up to here is in synced segments.
+    /// The position up to which the segments are synced.
     pub synced: LogPosition,
-    /// More may follow there.
+    /// Whether recovery scans the segments beyond `synced`.
     pub leads: bool,
 }
 
 impl Log {
-    /// Brings everything that is committed into synced segments. Returns up to where.
+    /// Flushes and syncs all committed data. Returns the synced position.
     ///
     /// # Errors
-    /// The first failed step. Nothing is synced of a log that could not be written: a closed segment may not
-    /// have its true size yet, and recovery takes that from the file.
+    /// The first failed step. If the flush fails, nothing is synced: a rolled segment may not be trimmed yet,
+    /// and recovery takes its length from the file size.
     pub(crate) async fn settle(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let _ = self.flush(Goal::Committed).await?;
         self.sync().await
     }
 
-    /// Makes what was written durable. Returns up to where. Writes wait only for the sync of the last segment: closing and syncing
-    /// the earlier ones can take seconds if they are small. The caller keeps truncations and moves away, for example with the turn to
-    /// place.
+    /// Syncs the written data, and returns the synced position. Writes wait only for the sync of the last
+    /// segment, because closing and syncing many small earlier ones can take seconds. The caller excludes
+    /// truncations and moves, for example with the append lock.
     ///
     /// # Errors
-    /// After a failed sync the volume is fenced: what it covered may be lost.
+    /// A failed sync fences the volume, because the data that it covered may be lost.
     pub(crate) async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let _sync = self.syncing.acquire(1).await;
         let (written, mut rolled) = {
             let _one = self.flushing.acquire(1).await;
-            // Another one may have been rolled and written by now.
+            // Another segment may have been rolled and flushed since the last trim.
             self.cut_to_size().await?;
             let state = self.state.borrow();
             (state.reach.written(), state.unsynced.marks())
@@ -54,7 +54,7 @@ impl Log {
             let group: Vec<Mark> = rolled.drain(..=permits.len()).collect();
             self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
         }
-        // No direct append is under way meanwhile.
+        // The lock excludes direct appends during this sync.
         let _one = self.flushing.acquire(1).await;
         for mark in last {
             self.sync_unless_gone(mark).await?;
@@ -65,7 +65,7 @@ impl Log {
         Ok(written)
     }
 
-    /// Retention may have deleted the segment since its mark was taken.
+    /// Syncs a segment, unless retention has deleted it since its mark was taken.
     async fn sync_unless_gone(&self, mark: Mark) -> Result<(), IoFailure> {
         let is_gone = || self.is_removed() || !self.has_segment(mark.segment);
         if is_gone() {
@@ -74,8 +74,8 @@ impl Log {
         self.sync_segment(mark).await.or_else(|failure| if is_gone() { Ok(()) } else { Err(failure) })
     }
 
-    /// As [`sync`](Self::sync), but the log goes on meanwhile: the kernel may have much to bring onto the disk. Where it has too
-    /// much of a segment, or one is yet to be closed, that one and what follows are left for another time.
+    /// As [`sync`](Self::sync), but without blocking writes, because the kernel may have many dirty pages to
+    /// write back. It stops at the first segment that has too many of them or is not closed yet.
     ///
     /// # Errors
     /// After a failed sync the volume is fenced.
@@ -103,7 +103,7 @@ impl Log {
                 return Ok(end.min(LogPosition::start_of(mark.segment)));
             }
             if let Err(failure) = self.sync_segment(mark).await {
-                // Deleted or moved meanwhile: then nothing here is the log's.
+                // If the segment was deleted or moved meanwhile, the failure does not concern this log.
                 return if self.is_removed() || !self.has_segment(mark.segment) {
                     Ok(self.state.borrow().reach.synced())
                 } else {
@@ -114,7 +114,7 @@ impl Log {
         Ok(end)
     }
 
-    /// No write may be in flight.
+    /// Syncs all segments with unsynced writes. No write may be in flight.
     pub(super) async fn sync_segments(&self) -> Result<(), IoFailure> {
         let segments = self.state.borrow().unsynced.marks();
         for mark in segments {
@@ -140,7 +140,7 @@ impl Log {
     pub(super) async fn sync_names(&self) -> Result<(), IoFailure> {
         let (directory, names) = (self.directory(), self.state.borrow().unsynced.names());
         match self.io.sync_dir(&directory).await {
-            // Removed or moved meanwhile: nothing there is the log's.
+            // The log was removed or moved meanwhile, so the old directory needs no sync.
             Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => return Ok(()),
             synced => self.synced_or_fenced(synced.map_err(|e| IoFailure::new("sync", &directory, e)))?,
         }
@@ -156,7 +156,7 @@ impl Log {
         outcome.inspect_err(|failure| self.volume().fence(failure.clone()))
     }
 
-    /// Everything up to `position` is in synced segments.
+    /// Records that the segments are synced up to `position`.
     pub(crate) fn note_synced(&self, position: LogPosition) {
         let mut state = self.state.borrow_mut();
         if state.reach.sync(position) {
@@ -165,27 +165,28 @@ impl Log {
         }
     }
 
-    /// A checkpoint that says this of the log is durable.
+    /// Records that a checkpoint with this entry is durable.
     pub(crate) fn note_checkpointed(&self, Checkpointed { log_start, synced, leads }: Checkpointed) {
         let mut state = self.state.borrow_mut();
         state.reach.checkpoint(log_start, synced);
         state.leads = leads && state.is_joined_to(synced);
     }
 
-    /// A checkpoint is made that does not say that the log leads: what an earlier one says no longer counts.
+    /// Clears `leads` while a checkpoint without that flag is written, because it supersedes the earlier one.
     pub(crate) fn forget_leading(&self) {
         self.state.borrow_mut().leads = false;
     }
 
-    /// Without a checkpoint, a start would take for deleted or compacted what a power loss took in front of a name. So the one in
-    /// front is durable first, and that a segment has grown which had looked complete.
+    /// Before a segment file is created, syncs the previous segment's directory entry, and its growth if it
+    /// had been trimmed. Otherwise a power loss could leave a gap before the new file, which a recovery
+    /// without a checkpoint would mistake for deletion or compaction.
     pub(super) async fn sync_what_names_follow(&self) -> Result<(), IoFailure> {
         self.sync_growth().await?;
         let has_names = self.state.borrow().unsynced.has_names();
         if has_names { self.sync_names().await } else { Ok(()) }
     }
 
-    /// Has the disk know that a segment grew that had its true size, as a complete one has.
+    /// Syncs a segment that has grown since it was trimmed, so that it cannot look complete after a power loss.
     pub(super) async fn sync_growth(&self) -> Result<(), IoFailure> {
         let grown = {
             let state = self.state.borrow();
@@ -199,13 +200,14 @@ impl Log {
         Ok(())
     }
 
-    /// Whether something committed is in no synced segment.
+    /// Whether any committed data is not in a synced segment yet.
     pub(crate) fn is_dirty(&self) -> bool {
         let state = self.state.borrow();
         state.reach.synced().offset < state.reach.committed()
     }
 
-    /// Whether a checkpoint would free something of this log, or brings it to another journal. Others are synced beside it.
+    /// Whether a checkpoint must sync this log, to free durable journal space or to let it switch lanes.
+    /// Other logs are synced in the background.
     pub(crate) fn waits_for_checkpoint(&self) -> bool {
         let is_durable =
             |state: &LogState| state.lane == Lane::Durable || state.options.lane() == Lane::Durable;

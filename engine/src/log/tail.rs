@@ -1,8 +1,9 @@
-//! The end of a log in memory: chunks that are appended to, sent from, and written to segments.
+//! The tail, the newest part of a log, in memory: chunks that receive appends, serve fetches, and are flushed
+//! to segments.
 //!
-//! A chunk maps a range of one segment file, from a page boundary on. It starts with the bytes of that page
-//! that lie before its first batch (the carry), so that every segment write is whole pages and a page has one
-//! writer. Bytes of a chunk never change once appended.
+//! A chunk mirrors a range of one segment file, from a page boundary on. It starts with the bytes of that
+//! page that precede its first batch (the carry), so that every segment write is whole pages and a page has
+//! one writer. Appended bytes never change.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,43 +14,44 @@ use crate::batch::BatchHeader;
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS};
 use crate::io::{AlignedBuf, Monotonic, PAGE_BYTES, SharedRegion};
 
-/// Where a batch lies in a chunk.
+/// The location of a batch in a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub base_offset: i64,
-    /// Byte in the region.
+    /// The batch's byte position in the chunk.
     pub start: u32,
-    /// Sequence of the commit that carries it.
+    /// The sequence of the journal commit that holds the batch.
     pub sequence: u64,
 }
 
 /// A contiguous run of batches of one segment.
 #[derive(Debug)]
 pub struct Chunk {
-    /// Base offset of the segment it belongs to.
+    /// Base offset of the chunk's segment.
     pub segment: i64,
-    /// Byte of the segment file where the region starts: a page boundary.
+    /// The chunk's position in the segment file, on a page boundary.
     pub file_start: u64,
-    /// Bytes of the region before the first batch.
+    /// The number of bytes before the first batch, which repeat the segment's last partial page.
     pub carry: usize,
-    /// Region byte from which its bytes count as unwritten: the chunk before answers for those below.
+    /// The position from which this chunk counts its bytes as unwritten. The previous chunk accounts for
+    /// those before it.
     pub counted_from: usize,
     region: SharedRegion,
     marks: Vec<Mark>,
     /// Offset after the last batch.
     pub end_offset: i64,
-    /// No more is appended.
+    /// Whether the chunk is closed to appends.
     pub sealed: bool,
-    /// Whether the next chunk carries this one's last partial page on (same segment).
+    /// Whether the next chunk, in the same segment, starts with this one's last partial page.
     pub continued: bool,
-    /// Region bytes that were written to the segment.
+    /// The number of leading bytes that are written to the segment.
     pub written: usize,
     pub created: Monotonic,
     pub touched: Monotonic,
 }
 
 impl Chunk {
-    /// Region byte where the batch with `offset` or the next one after it starts.
+    /// The position in the chunk of the first batch whose base offset is at least `offset`.
     fn start_of(&self, offset: i64) -> usize {
         let at = self.marks.partition_point(|mark| mark.base_offset < offset);
         self.marks.get(at).map_or(self.region.filled(), |mark| mark.start as usize)
@@ -68,7 +70,7 @@ impl Chunk {
         self.region.filled()
     }
 
-    /// Bytes of memory for data.
+    /// The size of the chunk's buffer.
     pub fn capacity(&self) -> usize {
         self.region.capacity()
     }
@@ -88,13 +90,13 @@ impl Chunk {
         page.freeze()
     }
 
-    /// Region bytes of batches below `offset`.
+    /// The position in the chunk at which the batches below `offset` end.
     pub fn end_below(&self, offset: i64) -> usize {
         if offset >= self.end_offset { self.region.filled() } else { self.start_of(offset) }
     }
 
-    /// The last batch boundary at or before a region byte: the byte, and the offset of
-    /// the batch that starts there.
+    /// The last batch boundary at or before position `byte`: its position, and the offset of the batch that
+    /// starts there.
     pub fn boundary_at(&self, byte: usize) -> (usize, i64) {
         if byte >= self.filled() {
             return (self.filled(), self.end_offset);
@@ -106,7 +108,7 @@ impl Chunk {
         }
     }
 
-    /// The last batch of which anything is written, and the byte of the segment at which it starts.
+    /// The segment position and header of the last batch that is at least partly written.
     pub fn last_written_batch(&self) -> Option<(u64, BatchHeader)> {
         let after = self.marks.partition_point(|mark| (mark.start as usize) < self.written);
         let start = self.marks.get(after.checked_sub(1)?)?.start;
@@ -114,7 +116,7 @@ impl Chunk {
         Some((self.file_start + u64::from(start), header))
     }
 
-    /// The batches that start within these region bytes, each with its byte of the segment.
+    /// The segment positions and headers of the batches that start within this range of the chunk.
     pub(super) fn batches_starting_in(
         &self,
         range: Range<usize>,
@@ -128,13 +130,13 @@ impl Chunk {
         )
     }
 
-    /// Up to where this chunk is the one to write: a continued one leaves its last
-    /// partial page to its successor.
+    /// The position up to which this chunk must be written. A continued chunk leaves its last partial page to
+    /// its successor.
     pub fn responsibility(&self) -> usize {
         if self.continued { self.filled() / PAGE_BYTES * PAGE_BYTES } else { self.filled() }
     }
 
-    /// Whether everything in it was written to its segment, here or by its successor.
+    /// Whether the chunk is sealed and written, apart from a last page that its successor writes.
     pub fn is_written(&self) -> bool {
         self.sealed && self.written >= self.responsibility()
     }
@@ -146,12 +148,12 @@ impl Chunk {
     }
 }
 
-/// What a new chunk is for.
+/// The size requirements for a new chunk.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
-    /// Of the batch that it must take.
+    /// The size of the batch that the chunk must hold.
     pub bytes: usize,
-    /// Of the chunk, unless the batch needs more; at least [`CHUNK_BYTES_MIN`].
+    /// The maximum size of the chunk, unless the batch needs more; at least [`CHUNK_BYTES_MIN`].
     pub chunk_bytes_max: usize,
 }
 
@@ -167,12 +169,12 @@ pub struct TailSlice {
 pub struct Tail {
     chunks: VecDeque<Chunk>,
     next_bytes: usize,
-    /// `next_bytes` stays as it is.
+    /// Whether the chunk size, `next_bytes`, is fixed.
     steady: bool,
 }
 
 impl Tail {
-    /// Chunks of this size, however fast they fill; None: the rate decides.
+    /// Creates a tail with a fixed chunk size. With None, the size adapts to the append rate.
     pub fn with_chunks_of(bytes: Option<usize>) -> Tail {
         Tail { chunks: VecDeque::new(), next_bytes: bytes.unwrap_or(0), steady: bytes.is_some() }
     }
@@ -199,9 +201,8 @@ impl Tail {
         self.chunks.back().filter(|chunk| !chunk.sealed && chunk.segment == segment)
     }
 
-    /// Starts a chunk at `position` of the segment for a batch. `carry` is the part of the page
-    /// before `position` that the file already has; when the chunk before continues into this
-    /// one, its own bytes are taken.
+    /// Opens a chunk for a batch at `position` of the segment. `carry` is the partial page before `position`,
+    /// as read from the file. Without it, those bytes are copied from the previous chunk.
     pub fn open(
         &mut self,
         segment: i64,
@@ -242,8 +243,7 @@ impl Tail {
             end_offset: end,
             sealed: false,
             continued: false,
-            // What the chunk before continues into this one is written here; a carry
-            // from disk is there already.
+            // This chunk must write a carry from the previous chunk. A carry from disk is already written.
             written: if from_disk { carried } else { 0 },
             created: now,
             touched: now,
@@ -360,7 +360,7 @@ impl Tail {
             .and_then(|chunk| chunk.sequence_from(offset))
     }
 
-    /// Bytes that were appended in a second, lately.
+    /// The recent append rate, in bytes per second.
     pub fn growth_rate(&self, now: Monotonic) -> f64 {
         let newest = self.chunks.iter().rev().take(GROWTH_CHUNKS);
         let (bytes, since) =
@@ -373,7 +373,7 @@ impl Tail {
         self.chunks.iter().rev().find(|chunk| chunk.sealed).is_some_and(|chunk| !chunk.is_written())
     }
 
-    /// Bytes that no segment file has yet.
+    /// The number of bytes that are not written to a segment file yet.
     pub fn unwritten_bytes(&self) -> u64 {
         let unwritten =
             |chunk: &Chunk| chunk.responsibility().saturating_sub(chunk.written.max(chunk.counted_from));
@@ -385,7 +385,7 @@ impl Tail {
     }
 }
 
-/// Region byte after the last whole batch that fits `bytes_max` from the batch at index `first` on.
+/// The end position of the whole batches that fit `bytes_max`, from the batch at index `first` on.
 fn whole_batches(
     chunk: &Chunk,
     first: usize,
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_carries_the_partial_page_of_the_one_before() {
+    fn a_chunk_starts_with_the_last_partial_page_of_the_previous_chunk() {
         let size = 5000;
         let tail = filled(&[size; 12]);
         assert!(tail.chunks().len() > 1);
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_needed_commit_follows_the_offset() {
+    fn an_offset_maps_to_the_commit_that_holds_its_batch() {
         let tail = filled(&[10, 10, 10]);
         assert_eq!(tail.sequence_from(1), Some(2));
         assert_eq!(tail.sequence_from(3), None);

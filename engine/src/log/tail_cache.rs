@@ -1,9 +1,9 @@
-//! How much memory the tails of a shard's logs may hold, and who gives some back.
+//! The memory budget and eviction for the tails of a shard's logs.
 //!
-//! Chunks leave in the order in which they were sealed, as soon as their segment has them; the
-//! memory goes straight to the next chunk that is opened (see `io::buf`), so that a busy shard
-//! touches the same pages over and over. Where the disk takes them too slowly, appends wait: those to the log directories that have
-//! more than their share of the memory.
+//! Chunks are evicted in the order in which they were sealed, once they are flushed. The memory goes straight
+//! to the next chunk that is opened (see `io::buf`), so that a busy shard reuses the same pages. If flushing
+//! falls behind, backpressure applies to appends, but only in the log directories that use more than their
+//! share of the memory.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
@@ -16,49 +16,49 @@ use crate::bounds::{
 use crate::id::PartitionId;
 use crate::reactor::sync::{Notified, Notify};
 
-/// What the logs of one log directory hold.
+/// The tail memory that the logs of one log directory use.
 #[derive(Default)]
 pub struct TailShare {
     bytes: Cell<usize>,
-    /// Sealed chunks in order: the log, and the chunk's first offset.
+    /// The eviction queue: each sealed chunk's log and first offset, oldest first.
     sealed: RefCell<VecDeque<(Weak<Log>, i64)>>,
 }
 
 impl TailShare {
-    /// A log with so much in memory was moved to another directory.
+    /// Moves the accounting of `bytes` to another directory, after a log was moved there.
     pub(super) fn hand_over(&self, bytes: usize, other: &TailShare) {
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
         other.bytes.set(other.bytes.get() + bytes);
     }
 }
 
-/// One per shard.
+/// The memory budget for the tails of one shard.
 pub struct TailCache {
     bytes_max: usize,
-    /// With more than this, appends wait for the disk.
+    /// The usage above which appends wait for the disk.
     full_bytes: usize,
-    /// But not those to a directory that holds no more than this.
+    /// A directory's fair share. Appends to a directory that uses no more never wait.
     share_bytes: usize,
     freed: Notify,
-    /// All chunks have this size; None: each log's own rate decides.
+    /// A fixed size for all chunks. With None, each log adapts it to its append rate.
     chunk_bytes: Option<usize>,
     bytes: Cell<usize>,
-    /// Logs that hold chunks.
+    /// The number of logs that hold chunks.
     holders: Cell<usize>,
-    /// Their ids, and those of logs that have dropped their last chunk since the last [`trim`](Self::trim).
+    /// The ids of the logs that hold chunks, or have dropped their last one since the last [`trim`](Self::trim).
     tracked: RefCell<BTreeSet<PartitionId>>,
 }
 
 impl TailCache {
-    /// For the logs of so many directories. `behind_bytes`: what there may be beside `bytes_max` for as long as the disk lags; some
-    /// there always may.
+    /// Creates the cache for the logs of `directories` log directories. While the disk lags, usage may exceed
+    /// `bytes_max` by `behind_bytes`, or by a fixed minimum if that is more.
     pub fn new(bytes_max: usize, behind_bytes: u64, directories: usize) -> Rc<TailCache> {
         let behind = usize::try_from(behind_bytes.max(SEGMENT_BACKLOG_BYTES)).unwrap_or(usize::MAX);
         TailCache::with_chunks_of(None, bytes_max, bytes_max.saturating_add(behind), directories)
     }
 
-    /// For recovery: chunks of one size, such that an open one of each of `logs` takes half of the memory;
-    /// the other half is for those on their way to the disk.
+    /// Creates the cache for recovery. The chunk size is fixed so that one open chunk for each of `logs`
+    /// takes half of the memory. The other half is for chunks that are being flushed.
     pub fn shared_by(logs: usize, bytes_max: usize) -> Rc<TailCache> {
         let share = (bytes_max / 2 / logs.max(1)).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
         TailCache::with_chunks_of(Some(1 << share.ilog2()), bytes_max, usize::MAX, 1)
@@ -79,22 +79,22 @@ impl TailCache {
         self.chunk_bytes
     }
 
-    /// There are more bytes than there may be.
+    /// Whether the usage exceeds the budget.
     pub(crate) fn is_over(&self) -> bool {
         self.bytes.get() > self.bytes_max
     }
 
-    /// There are so many that appends should wait.
+    /// Whether the usage is so high that backpressure applies.
     pub(super) fn is_full(&self) -> bool {
         self.bytes.get() > self.full_bytes
     }
 
-    /// The next append to a directory should wait, if the disk has some to take.
+    /// Whether backpressure applies to the directory with this share.
     pub(super) fn is_full_for(&self, share: &TailShare) -> bool {
         self.is_full() && share.bytes.get() > self.share_bytes
     }
 
-    /// Ready once there is room again.
+    /// Resolves when an eviction ends the backpressure.
     pub(super) fn freed(&self) -> Notified {
         self.freed.notified()
     }
@@ -104,21 +104,21 @@ impl TailCache {
         self.bytes.get()
     }
 
-    /// Largest size for a log's next chunk: the open chunks of all logs should fit the memory there is.
+    /// The maximum size of a log's next chunk, chosen so that the open chunks of all logs fit the budget.
     pub(super) fn chunk_bytes_max(&self) -> usize {
         let least = if self.is_full() { CHUNK_BYTES_MIN } else { CHUNK_SHARE_MIN };
         let share = (self.bytes_max / self.holders.get().max(1)).clamp(least, CHUNK_BYTES_MAX);
         1 << share.ilog2()
     }
 
-    /// A log has one more chunk: its first, if it has no others.
+    /// Accounts for a new chunk. `is_first` means that its log had none.
     pub(super) fn opened(&self, share: &TailShare, bytes: usize, is_first: bool) {
         self.bytes.set(self.bytes.get() + bytes);
         share.bytes.set(share.bytes.get() + bytes);
         self.holders.set(self.holders.get() + usize::from(is_first));
     }
 
-    /// A log has opened its first chunk.
+    /// Registers a log that has opened its first chunk, so that `trim` visits it.
     pub(super) fn track(&self, id: PartitionId) {
         self.tracked.borrow_mut().insert(id);
     }
@@ -132,7 +132,7 @@ impl TailCache {
         self.tracked.borrow_mut().retain(|id| log(*id).is_some_and(keeps_chunks));
     }
 
-    /// A log has one chunk less, and it was the `last`, or others are left.
+    /// Accounts for an evicted chunk. `was_last` means that its log has none left.
     pub(super) fn dropped(&self, share: &TailShare, bytes: usize, was_last: bool) {
         let before = (self.is_full(), self.is_full_for(share));
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
@@ -143,12 +143,12 @@ impl TailCache {
         self.holders.set(self.holders.get().saturating_sub(usize::from(was_last)));
     }
 
-    /// A chunk of the log was sealed: its turn to go will come.
+    /// Adds a sealed chunk to the eviction queue.
     pub(super) fn sealed(&self, share: &TailShare, log: &Rc<Log>, first_offset: i64) {
         share.sealed.borrow_mut().push_back((Rc::downgrade(log), first_offset));
     }
 
-    /// Where there is no more room, has the directory's logs written whose chunks were sealed first.
+    /// Under backpressure, queues a flush of the directory's logs with the oldest sealed chunks.
     pub(super) fn write_oldest(&self, share: &TailShare) {
         if self.is_full() {
             let sealed = share.sealed.borrow();
@@ -157,14 +157,14 @@ impl TailCache {
         }
     }
 
-    /// Lets a directory's chunks go while there are too many bytes and the oldest are in their segments. A log that cannot
-    /// be written keeps its own, and holds up nobody else's. Says whether there are still too many, and the oldest is on
-    /// its way to the disk.
+    /// Evicts a directory's oldest flushed chunks while the cache is over budget. It skips logs whose writes
+    /// fail, so that they do not block others. Returns whether the cache is still over budget and the oldest
+    /// chunk is waiting for its flush.
     pub(crate) fn reclaim(&self, share: &TailShare) -> bool {
         let sealed = share.sealed.borrow().len();
         for _ in 0..sealed {
             let Some((log, first_offset)) = share.sealed.borrow().front().cloned() else { return false };
-            // Gone otherwise: idle for long, deleted, or with its whole log.
+            // The chunk may be gone already, because it was idle, or its segment or log was deleted.
             if let Some(log) = log.upgrade().filter(|log| log.holds_chunk(first_offset)) {
                 if self.bytes.get() <= self.bytes_max {
                     return false;
@@ -194,7 +194,7 @@ mod tests {
         let share = &TailShare::default();
         assert_eq!(tails.chunk_bytes_max(), CHUNK_BYTES_MAX);
         (0..256).for_each(|_| tails.opened(share, CHUNK_BYTES_MIN, true));
-        // A log's further chunks make it no more of a holder.
+        // A log counts as one holder, however many chunks it has.
         tails.opened(share, CHUNK_BYTES_MIN, false);
         tails.dropped(share, CHUNK_BYTES_MIN, false);
         assert_eq!(tails.chunk_bytes_max(), BYTES_MAX / 256);

@@ -1,6 +1,6 @@
-//! Tells the next start that the broker itself has taken a log out of its log directory.
+//! Tombstone files, which record for recovery that the broker itself removed a log from its log directory.
 //!
-//! Without that, the log's journal entries would look like those of a directory that somebody has moved away.
+//! Without one, the log's journal entries would look like those of a directory that an operator has moved away.
 
 use std::path::PathBuf;
 
@@ -13,8 +13,8 @@ use crate::sidecar::Tombstone;
 use crate::volume::Volume;
 
 impl Log {
-    /// Before the directory is renamed, and after the last append here. A full disk may have no room for it, which costs no
-    /// more than a needless held file.
+    /// Creates the log's tombstone file. Call it after the last append and before the directory is renamed.
+    /// If the file cannot be created, as on a full disk, the only cost is a needless held file.
     ///
     /// # Errors
     /// If the log directory cannot be synced.
@@ -35,14 +35,15 @@ impl Log {
 }
 
 impl Volume {
-    /// By lane: the sequence that the next new commit will have.
+    /// Per lane, the sequence that the next new commit will have.
     pub(crate) fn next_sequences(&self) -> [u64; 2] {
         let mut next = [0, 0];
         self.journals().for_each(|journal| next[journal.lane().index()] = journal.next_sequence());
         next
     }
 
-    /// The tombstones that are needless, now that a durable checkpoint has recovery start at the sequences `needed`.
+    /// Takes the tombstones that are obsolete once a durable checkpoint starts the journal replay at the
+    /// sequences `needed`.
     pub(crate) fn take_expired_tombstones(&self, needed: [u64; 2]) -> Vec<PathBuf> {
         let is_expired = |it: &mut Tombstone| needed[0] >= it.below[0] && needed[1] >= it.below[1];
         let mut tombstones = self.tombstones.borrow_mut();

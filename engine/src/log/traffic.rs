@@ -1,10 +1,10 @@
-//! What a log took from producers and gave to consumers since somebody last asked.
+//! Counts a log's traffic from producers and to consumers.
 
 use std::ops::AddAssign;
 
 use super::{Appended, Isolation, Log};
 
-/// See the module. What replicas copy is not in it.
+/// A log's produced and consumed traffic. It excludes replication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub appended_records: u64,
@@ -36,7 +36,7 @@ impl Log {
         }
     }
 
-    /// What there was since the last call.
+    /// Returns the traffic since the last call, and resets the counters.
     pub fn take_traffic(&self) -> Traffic {
         self.traffic.take()
     }

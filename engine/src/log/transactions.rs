@@ -1,11 +1,12 @@
 //! The transactions of one partition: which are open, and which were aborted.
 //!
-//! A transaction begins here with the first transactional batch of its producer, and ends with a marker, which is a control
-//! batch. Readers of committed records see nothing from the first open one on (the last stable offset), and leave out what
-//! belongs to aborted ones. Until its marker is committed a transaction counts as open.
+//! A transaction begins in a partition with its producer's first transactional batch, and ends with a marker,
+//! which is a control batch. `read_committed` consumers see nothing from the first open transaction on (the
+//! last stable offset), and skip the records of aborted ones. A transaction counts as open until its marker
+//! is below the high watermark.
 //!
-//! What has ended is remembered until its marker is in synced segments, so that a checkpoint can say what was open where those
-//! end: behind them a power loss may take the marker away.
+//! A completed transaction is remembered until its marker is in a synced segment. A checkpoint must list the
+//! transactions that are open at the synced position, because a power loss may lose a marker after it.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -16,7 +17,7 @@ use crate::format::transaction_index::AbortedTransaction;
 /// A transaction without a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpenTransaction {
-    /// Of its first batch here.
+    /// The offset of the transaction's first batch in this partition.
     pub first_offset: i64,
     pub producer_id: i64,
 }
@@ -31,27 +32,28 @@ struct Ended {
 #[derive(Clone, Copy, Debug)]
 struct Aborted {
     transaction: AbortedTransaction,
-    /// Its segment's `.txnindex` has it.
+    /// Whether the entry is written to its segment's `.txnindex`.
     is_stored: bool,
 }
 
-/// See the module.
+/// The open and aborted transactions of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
-    /// First offset by producer: each has at most one.
+    /// The first offset of each producer's open transaction.
     open: HashMap<i64, i64>,
-    /// First offsets of those that are open, or whose marker is not committed.
+    /// The first offsets of the transactions that are open, or whose marker is not below the high watermark yet.
     unstable: BTreeSet<i64>,
-    /// In the order of their markers.
+    /// Recently completed transactions, in the order of their markers.
     ended: VecDeque<Ended>,
-    /// How many of them have a committed marker.
+    /// How many entries of `ended` have their marker below the high watermark.
     settled: usize,
-    /// In the order of their markers.
+    /// The aborted transactions, in the order of their markers.
     aborted: Vec<Aborted>,
 }
 
 impl Transactions {
-    /// What a start has found: `stored` are entries of index files, `noted` those of a checkpoint.
+    /// Builds the recovered state. `stored` are the aborted transactions from index files, and `noted` those
+    /// from a checkpoint.
     pub fn found(
         open: impl IntoIterator<Item = OpenTransaction>,
         stored: impl IntoIterator<Item = AbortedTransaction>,
@@ -62,13 +64,13 @@ impl Transactions {
         let stored = stored.into_iter().map(|transaction| Aborted { transaction, is_stored: true });
         let noted = noted.into_iter().map(|transaction| Aborted { transaction, is_stored: false });
         transactions.aborted = stored.chain(noted).collect();
-        // Stable: what is stored comes first.
+        // The sort is stable, so of two duplicates the stored one is kept.
         transactions.aborted.sort_by_key(|aborted| aborted.transaction.last_offset);
         transactions.aborted.dedup_by_key(|aborted| aborted.transaction.last_offset);
         transactions
     }
 
-    /// A producer's transactional batch begins at `first_offset`.
+    /// Records a transactional batch at `first_offset`. It opens a transaction unless the producer has one.
     pub fn begin(&mut self, producer_id: i64, first_offset: i64) {
         if let Entry::Vacant(free) = self.open.entry(producer_id) {
             free.insert(first_offset);
@@ -76,7 +78,7 @@ impl Transactions {
         }
     }
 
-    /// The marker of a producer's transaction lies at `marker_offset`. Without a transaction it means nothing.
+    /// Ends a producer's transaction with the marker at `marker_offset`. It has no effect if none is open.
     pub fn end(&mut self, producer_id: i64, marker_offset: i64, commits: bool) {
         let Some(first_offset) = self.open.remove(&producer_id) else { return };
         let transaction = OpenTransaction { first_offset, producer_id };
@@ -93,7 +95,7 @@ impl Transactions {
         }
     }
 
-    /// Markers below `high_watermark` are committed.
+    /// Makes the transactions stable whose markers are below `high_watermark`.
     pub fn settle(&mut self, high_watermark: i64) {
         while let Some(ended) = self.ended.get(self.settled).filter(|e| e.marker_offset < high_watermark) {
             self.unstable.remove(&ended.transaction.first_offset);
@@ -101,7 +103,7 @@ impl Transactions {
         }
     }
 
-    /// Everything below `offset` is in synced segments.
+    /// Discards the completed transactions whose markers are below the synced `offset`.
     pub fn forget_synced(&mut self, offset: i64) {
         while self.settled > 0 && self.ended.front().is_some_and(|ended| ended.marker_offset < offset) {
             self.ended.pop_front();
@@ -109,7 +111,7 @@ impl Transactions {
         }
     }
 
-    /// The offset of the first record that is not decided on; None if there is none.
+    /// The first offset of the earliest unstable transaction, if any.
     pub fn first_unstable(&self) -> Option<i64> {
         self.unstable.first().copied()
     }
@@ -119,12 +121,12 @@ impl Transactions {
         self.open.get(&producer_id).copied()
     }
 
-    /// Whether there is nothing to know.
+    /// Whether there are no open, recently completed or aborted transactions.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty() && self.ended.is_empty() && self.aborted.is_empty()
     }
 
-    /// What was open where the log had `end`, by offset.
+    /// The transactions that were open when the log ended at `end`, ordered by first offset.
     pub fn open_at(&self, end: i64) -> Vec<OpenTransaction> {
         let open = self.open.iter().map(|(producer_id, first_offset)| OpenTransaction {
             first_offset: *first_offset,
@@ -137,7 +139,7 @@ impl Transactions {
         found
     }
 
-    /// Makes it what it was where the log had `end`: the rest is about to be told again.
+    /// Rolls the state back to when the log ended at `end`, for a truncation or a replay.
     pub fn cut(&mut self, end: i64) {
         let open = self.open_at(end);
         self.aborted.retain(|aborted| aborted.transaction.last_offset < end);
@@ -145,12 +147,12 @@ impl Transactions {
         *self = Transactions { aborted, ..Transactions::found(open, [], []) };
     }
 
-    /// Readers see nothing below `log_start` any more.
+    /// Discards the aborted transactions that ended below `log_start`.
     pub fn trim(&mut self, log_start: i64) {
         self.aborted.retain(|aborted| aborted.transaction.last_offset >= log_start);
     }
 
-    /// The aborted ones that have records in a range of offsets.
+    /// The aborted transactions that have records in a range of offsets.
     pub fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
         let from = self.aborted.partition_point(|aborted| aborted.transaction.last_offset < offsets.start);
         let mut found = Vec::new();
@@ -159,33 +161,34 @@ impl Transactions {
                 found.push(*transaction);
             }
             if transaction.last_stable_offset >= offsets.end {
-                // Whatever ended later began behind the range.
+                // Every transaction that ended later began after the range.
                 break;
             }
         }
         found
     }
 
-    /// Those whose markers lie in a range of offsets, for the index of a segment.
+    /// The aborted transactions whose markers lie in a range of offsets, for a segment's transaction index.
     pub fn markers_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
         let all = self.aborted.iter().map(|aborted| aborted.transaction);
         all.filter(|aborted| offsets.contains(&aborted.last_offset)).collect()
     }
 
-    /// A segment's index has all whose markers lie in `offsets`.
+    /// Records that the aborted transactions with markers in `offsets` are written to a transaction index.
     pub fn note_stored(&mut self, offsets: &Range<i64>) {
         for aborted in &mut self.aborted {
             aborted.is_stored |= offsets.contains(&aborted.transaction.last_offset);
         }
     }
 
-    /// Aborted ones below `end` that no index has: a checkpoint has to.
+    /// The aborted transactions below `end` that are in no transaction index, so that a checkpoint must store them.
     pub fn unstored(&self, end: i64) -> Vec<AbortedTransaction> {
         let unstored = self.aborted.iter().filter(|aborted| !aborted.is_stored);
         unstored.map(|aborted| aborted.transaction).filter(|aborted| aborted.last_offset < end).collect()
     }
 
-    /// A checksum of the aborted ones whose markers lie in `offsets`; 0 if there are none. Checkpoints store it.
+    /// A checksum of the aborted transactions whose markers lie in `offsets`; 0 if there are none.
+    /// Checkpoints store it.
     pub fn aborted_checksum(&self, offsets: Range<i64>) -> u64 {
         // FNV-1a's prime, over whole fields. Each step is reversible, so any change of one field changes the result.
         let mix = |sum: u64, field: i64| {
@@ -199,12 +202,14 @@ impl Transactions {
         })
     }
 
-    /// Makes these the aborted ones, which no index has yet. Of two with the same marker, the first counts.
+    /// Replaces the aborted transactions, and marks them as not written to an index. Of two with the same
+    /// marker, the first is kept.
     pub(super) fn replace_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTransaction>) {
         self.aborted = Transactions::found([], [], aborted).aborted;
     }
 
-    /// Compaction has taken all that these transactions wrote, and their markers, which come in order.
+    /// Discards aborted transactions whose records and markers compaction has removed. `markers` are their
+    /// sorted marker offsets.
     pub fn forget_aborted(&mut self, markers: &[i64]) {
         self.aborted.retain(|aborted| markers.binary_search(&aborted.transaction.last_offset).is_err());
     }
@@ -219,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_open_one_holds_back_until_its_marker_is_committed() {
+    fn a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark() {
         let mut log = Transactions::default();
         log.begin(1, 10);
         log.begin(2, 20);
@@ -236,7 +241,7 @@ mod tests {
 
     /// The figures are those that Kafka 3.2.0 wrote for two producers whose transactions overlap.
     #[test]
-    fn aborted_ones_are_found_by_the_records_that_they_have() {
+    fn aborted_transactions_are_looked_up_by_offset_range() {
         let mut log = Transactions::default();
         log.begin(1, 0);
         log.begin(2, 5);
@@ -260,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_open_at_an_offset_is_known_until_that_is_synced() {
+    fn a_completed_transaction_is_remembered_until_its_marker_is_synced() {
         let mut log = Transactions::default();
         log.begin(1, 10);
         log.begin(2, 15);

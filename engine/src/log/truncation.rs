@@ -24,12 +24,13 @@ use crate::io::Monotonic;
 use crate::reactor::sync::OwnedPermit;
 
 impl Log {
-    /// Cuts off everything from offset `end` on; a batch that has it and others below goes whole. Before its start the log begins
-    /// anew: its leader may have other records there. Returns where the log ends now.
-    /// When it returns, no start brings back what was cut off.
+    /// Durably truncates the log to offset `end`, and returns the new log end offset. A batch that spans
+    /// `end` is removed whole.
+    /// If `end` is below the log start offset, the log is truncated fully and starts at `end`, because the
+    /// leader may have other records there.
     ///
     /// # Errors
-    /// When the log is not served, or its directory fails. Nothing is appended to it then before the next start.
+    /// If the log is offline or its directory fails. It then rejects appends until a restart.
     pub async fn cut(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
         let turn = self.rest().await?;
         if end >= self.end() {
@@ -55,7 +56,7 @@ impl Log {
         Ok(at.offset)
     }
 
-    /// Lets go of everything and begins at `offset`: the leader has none of it any more.
+    /// Truncates the log fully and starts it at `offset`, because the leader has none of its records.
     ///
     /// # Errors
     /// As [`cut`](Self::cut).
@@ -72,16 +73,16 @@ impl Log {
         Ok(())
     }
 
-    /// Journal commits below these sequences, by lane, are of an earlier log with this id.
+    /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
     pub(crate) fn ignore_commits_below(&self, sequences: [u64; 2]) {
         self.state.borrow_mut().cut_below = sequences;
     }
 
-    /// The turn to place, with everything that was appended in synced segments.
+    /// Takes the append lock, and flushes and syncs all appended data.
     async fn rest(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
         let turn = self.placing.acquire(1).await;
         if let Some(relocation) = self.relocation() {
-            // Its copy has what is about to go.
+            // Cancel the move, because its copy has the records that are about to be truncated.
             relocation.stop();
         }
         self.unless_replacing().await;
@@ -97,13 +98,13 @@ impl Log {
         }
     }
 
-    /// The end of the last batch that is wholly below `offset`. Between that and `offset` there may be nothing, and a log does not
-    /// end with nothing: whoever reads there would miss a batch.
+    /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
+    /// batch: a log must not end in a gap, because a fetch from there would find no batch.
     async fn position_of(self: &Rc<Self>, offset: i64) -> Result<LogPosition, ReadError> {
         self.consistent(async || {
             let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
             if let Some(found) = self.seek(&segment, offset).await? {
-                // As a rule a batch ends right before it, and the segment need not be walked through.
+                // Usually a batch ends right before this one, which saves a scan of the segment.
                 let end = found.base_offset.min(offset);
                 if self.has_batch_at(end - 1).await? {
                     return Ok(LogPosition {
@@ -128,7 +129,7 @@ impl Log {
         Ok(self.seek(&segment, offset).await?.is_some_and(|found| found.base_offset <= offset))
     }
 
-    /// The same, in the segment where `inside` would be.
+    /// Scans the segment that holds offset `inside` for the end of the last batch that is entirely below `offset`.
     async fn end_below(self: &Rc<Self>, offset: i64, inside: i64) -> Result<LogPosition, ReadError> {
         let Some(segment) = self.cold_segment(inside) else { return Err(ReadError::Removed) };
         let mut at = LogPosition { segment: segment.base_offset, position: 0, offset: segment.base_offset };
@@ -141,21 +142,21 @@ impl Log {
         Ok(at)
     }
 
-    /// From here on the log ends at `at`, in memory, and without producers' state also begins there. Returns the segments that are no part of
-    /// it any more. The caller has the turn to place.
+    /// Truncates the in-memory state to `at`, or fully if `rebuilt` is None. Returns the base offsets of the
+    /// removed segments. The caller holds the append lock.
     async fn forget_behind(
         self: &Rc<Self>,
         at: LogPosition,
         rebuilt: Option<Rebuilt>,
     ) -> Result<Vec<i64>, AppendError> {
-        // A checkpoint under way would say of the log what was true before.
+        // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = self.volume();
         let _departure = volume.checkpointing.acquire(1).await;
         let _one = self.flushing.acquire(1).await;
-        // Nor is a segment closed that goes on from here.
+        // The lock keeps the segment that becomes active again from being closed meanwhile.
         let _index = self.indexing.acquire(1).await;
         self.check_appendable()?;
-        // Who was reading reads again.
+        // Make reads in progress retry.
         self.renew_content();
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
@@ -174,7 +175,7 @@ impl Log {
         Ok(gone)
     }
 
-    /// Makes it durable that the log ends at `at`, then takes the rest out of its files.
+    /// Durably checkpoints that the log ends at `at`, and then truncates its files.
     async fn shorten(self: &Rc<Self>, at: LogPosition, gone: Vec<i64>) -> Result<(), AppendError> {
         let volume = self.volume();
         while let Err(failure) = volume.try_checkpointed().await {
@@ -194,7 +195,7 @@ impl Log {
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
                 continue;
             }
-            // What follows would be written among what was cut off.
+            // Fence the volume, or later appends would be written among the truncated data.
             volume.fence(failure.clone());
             return Err(failure.into());
         }
@@ -241,7 +242,7 @@ impl Log {
 }
 
 impl LogState {
-    /// Makes `at` the end. Returns the segments that lie behind it.
+    /// Truncates the state to `at`. Returns the base offsets of the segment files after it.
     fn cut_to(&mut self, at: LogPosition, rebuilt: Rebuilt, now: Monotonic) -> Vec<i64> {
         let behind = self.segments.partition_point(|segment| segment.base_offset <= at.segment);
         let gone = self.segments.split_off(behind);
@@ -262,7 +263,7 @@ impl LogState {
         self.settle_cut(at, gone)
     }
 
-    /// Makes `at` beginning and end. Returns all segments that there were.
+    /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
     fn begin_at(&mut self, at: LogPosition) -> Vec<i64> {
         let gone = std::mem::take(&mut self.segments);
         self.segments.push(Segment::new(at.segment, &self.options, 0));

@@ -1,4 +1,5 @@
-//! Which bytes in the page cache need no validation: those that this broker wrote or validated, and that the kernel has kept since.
+//! Tracks which bytes in the page cache need no validation: those that this broker wrote or validated, and
+//! that the kernel has not evicted since.
 //!
 //! The kernel does not report evictions, so trust is checked where it could go wrong:
 //! - Bytes are used only while they are cached.
@@ -21,10 +22,10 @@ use crate::canary::Canary;
 use crate::io::Monotonic;
 use crate::reactor::File;
 
-/// A log's content, and a segment's base offset.
+/// The log's cache key, and a segment's base offset.
 pub(super) type SegmentKey = (u64, i64);
 
-/// A claim that a segment's spans are as they were when it was made. Any shard can test or revoke it.
+/// A token that is valid while a segment's spans have not been revoked. Any shard can check or revoke it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trust {
     revocations: Arc<AtomicU64>,
@@ -45,17 +46,19 @@ impl Trust {
 struct Segment {
     spans: Spans,
     trust: Trust,
-    /// What a sequential reader is fetching from the disk. Readahead makes it look cached before the reader gets there.
+    /// The range that a sequential reader is loading from disk. Readahead makes it look cached before the
+    /// reader gets there.
     missing: Range<u64>,
     used: Monotonic,
-    /// Its trust was revoked, and no batch has been added since.
+    /// Whether the trust was revoked and no batch has been added since.
     is_revoked: bool,
-    /// A check of bytes that were copied before this says nothing about the page cache.
+    /// Batches that were copied from the page cache before this time cannot become spans, because the pages
+    /// may have changed.
     copies_count_from: Monotonic,
 }
 
 impl Drop for Segment {
-    /// Nothing watches the reads of the segment any more.
+    /// Revokes the trust, because evictions of this segment are no longer tracked.
     fn drop(&mut self) {
         self.trust.revoke();
     }
@@ -72,12 +75,13 @@ impl Segment {
         if runs(within).all(|run| file.is_cached(run)) {
             return;
         }
-        // The eviction probably goes on. Finding it piece by piece would revoke each response of a reader that moves forward.
+        // The eviction probably extends further, so drop the rest too. Finding it piece by piece would revoke
+        // every response of a sequential reader.
         let last = within[within.len() - 1].range();
         let goes_on = last.end >= range.end && !file.is_cached(last.clone());
         let dropped_rest = goes_on && self.spans.retain_within(&(last.start..u64::MAX), |_| false);
         if self.spans.retain_within(range, |span| file.is_cached(span.range())) || dropped_rest {
-            // For the ranges that are being sent.
+            // Revoke the file ranges that are being sent, but keep the remaining spans.
             self.trust.revoke();
             self.trust.seen += 1;
         }
@@ -102,14 +106,14 @@ impl Segment {
     }
 }
 
-/// Where a read will get its bytes.
+/// The source of the bytes of a read.
 pub(super) struct ReadOrigin {
     /// The batches within this range need no validation.
     pub trusted: Range<u64>,
     pub is_disk: bool,
 }
 
-/// See the module. One per shard.
+/// The trusted spans of one shard, by segment.
 pub(super) struct TrustedSpans {
     segments: RefCell<HashMap<SegmentKey, Segment, FixedState>>,
     bytes: Cell<usize>,
@@ -127,13 +131,13 @@ impl TrustedSpans {
         }
     }
 
-    /// None if nothing is known of the segment.
+    /// Runs `change` on a segment's entry, after applying any revocation. None if the segment has no entry.
     fn with<T>(&self, key: SegmentKey, change: impl FnOnce(&mut Segment) -> T) -> Option<T> {
         let mut segments = self.segments.borrow_mut();
         let segment = segments.get_mut(&key)?;
         let before = segment.memory_bytes();
         if !segment.trust.holds() {
-            // It keeps the counter, so that ranges from before can revoke again.
+            // Keep the shared counter, so that earlier file ranges can still revoke the trust.
             segment.trust.seen = segment.trust.revocations.load(Ordering::SeqCst);
             (segment.spans, segment.is_revoked) = (Spans::default(), true);
         }
@@ -155,7 +159,7 @@ impl TrustedSpans {
         segment.used = now;
     }
 
-    /// An eighth at a time, because finding them takes a pass over all.
+    /// Evicts the least recently used eighth of the segments at once, because finding them takes a pass over all.
     fn drop_least_used(&self) {
         let mut used: Vec<_> = self.segments.borrow().iter().map(|(key, it)| (it.used, *key)).collect();
         let eighth = used.len() / 8;
@@ -169,7 +173,7 @@ impl TrustedSpans {
         self.bytes.set(segments.values().map(Segment::memory_bytes).sum());
     }
 
-    /// These batches were just written through the page cache, or validated after a read from it.
+    /// Adds batches that were just written through the page cache, or validated after a read from it.
     pub fn add(&self, key: SegmentKey, batches: impl IntoIterator<Item = Span>, now: Monotonic) {
         self.touch(key, now);
         self.with(key, |segment| {
@@ -184,7 +188,7 @@ impl TrustedSpans {
         });
     }
 
-    /// The segment was written from `position` on, past the page cache.
+    /// Drops the spans from `position` on, after a direct write there.
     pub fn forget_from(&self, key: SegmentKey, position: u64) {
         self.with(key, |segment| segment.spans.retain_within(&(position..u64::MAX), |_| false));
     }
@@ -193,7 +197,7 @@ impl TrustedSpans {
         self.retain(|key, _| !is_gone(key));
     }
 
-    /// To be called right before each read of a segment through the page cache. `end`: the bytes that the segment has.
+    /// Must be called right before each read of a segment through the page cache. `end` is the segment's written size.
     pub fn before_read(
         &self,
         key: SegmentKey,
@@ -207,7 +211,7 @@ impl TrustedSpans {
             self.touch(key, now);
         }
         let origin = self.with(key, |segment| {
-            // Also before a read of cached pages: one may carry the kernel's readahead mark.
+            // Check before a read of cached pages too, because one may carry the kernel's readahead mark.
             if !Canary::EvictedPagesTrusted.is_active() {
                 segment.drop_evicted(file, &(read.start..read.end + KERNEL_READAHEAD_BYTES_MAX));
             }

@@ -1,4 +1,4 @@
-//! Unpacking a batch's body, to a bound: the only place where the engine looks inside compressed records.
+//! Decompresses a batch's body, up to a size limit. All decompression in the engine goes through here.
 
 use std::io::Read;
 
@@ -7,15 +7,16 @@ use thalweg_protocol::batch::Codec;
 use crate::bounds::{UNPACK_SLICE_BYTES, UNPACKED_BYTES_MAX};
 use crate::reactor::Io;
 
-/// Magic of the block framing that the Java client puts around snappy.
+/// The magic bytes of the xerial framing, which the Java client uses for snappy.
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// Magic and two version fields.
+/// The xerial header: the magic bytes and two version fields.
 const XERIAL_HEADER_BYTES: usize = 16;
 
-/// # Errors
-/// What is wrong with the bytes, in words; also when they unpack to more than the bound.
+/// Decompresses `body` in slices, and yields to the shard's other tasks in between, because a small batch can
+/// expand enormously.
 ///
-/// Works in slices and lets the shard's other tasks run in between: a small batch can unpack to a lot.
+/// # Errors
+/// A description of why the bytes are invalid, or that they exceed the size limit.
 pub async fn unpack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
     match codec {
         Codec::None => Ok(body.to_vec()),
@@ -65,8 +66,8 @@ async fn unpack_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
 
 fn unpack_snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     let length = snap::raw::decompress_len(block).map_err(|error| format!("snappy: {error}"))?;
-    // Snappy packs at most about 1:22 (copies of 64 bytes take 3), so the claim is bounded
-    // by the bytes that are there.
+    // Snappy compresses at most about 22:1 (a copy of 64 bytes takes 3), so the block's size bounds the
+    // length that it declares.
     if length > block.len().saturating_mul(32).saturating_add(64) || out.len() + length > UNPACKED_BYTES_MAX {
         return Err(format!("snappy: invalid block length of {length} bytes"));
     }
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn every_codec_comes_back() {
+    fn every_codec_is_decompressed() {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         gzip.write_all(&text()).unwrap();
         assert_eq!(unpack(Codec::Gzip, &gzip.finish().unwrap()).unwrap(), text());
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_refused() {
+    fn a_decompression_bomb_is_rejected() {
         let bomb = zstd::encode_all(std::io::repeat(0).take(UNPACKED_BYTES_MAX as u64 + 1), 1).unwrap();
         assert!(bomb.len() < 1 << 20);
         assert!(unpack(Codec::Zstd, &bomb).unwrap_err().contains("records exceed"));

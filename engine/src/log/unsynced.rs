@@ -1,18 +1,18 @@
-//! What of a log's files changed since it was last synced: segments that were written to, and names in its directory.
+//! Tracks the changes to a log's files that are not synced yet: segment writes and new directory entries.
 
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct Unsynced {
-    /// The last write to each, by number.
+    /// The number of the last write to each segment, by base offset.
     segments: BTreeMap<i64, u64>,
     writes: u64,
-    /// Segment files that were created, and how many of their names are durable.
+    /// The number of files created, and how many of their directory entries are synced.
     names: u64,
     names_synced: u64,
 }
 
-/// What a sync that begins now will have made durable when it ends.
+/// A segment and its last write, which a sync that starts now will make durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     pub segment: i64,
@@ -20,7 +20,7 @@ pub(super) struct Mark {
 }
 
 impl Unsynced {
-    /// A write begins.
+    /// Records that a write to the segment begins.
     pub fn note(&mut self, segment: i64) {
         self.writes += 1;
         self.segments.insert(segment, self.writes);
@@ -30,19 +30,19 @@ impl Unsynced {
         self.segments.is_empty()
     }
 
-    /// No write may be in flight.
+    /// The marks of all unsynced segments. No write may be in flight.
     pub fn marks(&self) -> Vec<Mark> {
         self.segments.iter().map(|(segment, last)| Mark { segment: *segment, last_write: *last }).collect()
     }
 
-    /// The sync has ended; there may have been writes since it began.
+    /// Records a completed sync. The segment stays unsynced if it was written since `mark`.
     pub fn synced(&mut self, mark: Mark) {
         if self.segments.get(&mark.segment) == Some(&mark.last_write) {
             self.segments.remove(&mark.segment);
         }
     }
 
-    /// A segment's file was created.
+    /// Records that a file was created, so the directory needs a sync.
     pub fn note_name(&mut self) {
         self.names += 1;
     }
@@ -51,7 +51,7 @@ impl Unsynced {
         self.names_synced < self.names
     }
 
-    /// What a sync of the directory that begins now will have made durable.
+    /// The number of created files that a directory sync that starts now will make durable.
     pub fn names(&self) -> u64 {
         self.names
     }
@@ -60,7 +60,7 @@ impl Unsynced {
         self.names_synced = self.names_synced.max(names);
     }
 
-    /// Forgets the segments that are gone.
+    /// Removes the entries of deleted segments.
     pub fn forget(&mut self, is_gone: impl Fn(i64) -> bool) {
         self.segments.retain(|segment, _| !is_gone(*segment));
     }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_during_a_sync_is_left_for_the_next_one() {
+    fn a_write_during_a_sync_needs_another_sync() {
         let mut unsynced = Unsynced::default();
         unsynced.note(5);
         let [mark] = unsynced.marks()[..] else { panic!("one segment was written to") };
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_comes_during_a_sync_is_left_for_the_next_one() {
+    fn a_file_created_during_a_directory_sync_needs_another_sync() {
         let mut unsynced = Unsynced::default();
         unsynced.note_name();
         let names = unsynced.names();

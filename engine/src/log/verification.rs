@@ -1,5 +1,5 @@
-//! The first step of a transactional append (KIP-890): whether the coordinator has to be asked before the batch may start a
-//! transaction in this partition.
+//! The first step of a transactional append (KIP-890): decides whether the coordinator must verify the
+//! partition before the batch may start a transaction in it.
 
 use super::producer::ProducerClaim;
 use super::{Log, TransactionPass};
@@ -12,7 +12,7 @@ impl Log {
     /// The log remembers the batch's sequence even if the verification fails, so that the producer's next batch cannot overtake it.
     ///
     /// # Errors
-    /// The log has seen a newer epoch of the producer.
+    /// If the log has seen a newer epoch of the producer.
     pub fn begin_verification(
         &self,
         claim: &ProducerClaim,

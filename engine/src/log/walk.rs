@@ -1,6 +1,8 @@
-//! Walks a segment's batches across damage: validates each, and after a damaged stretch continues at the next sound batch.
+//! Iterates over a segment that may be corrupt: validates each batch, and after a corrupt range continues at
+//! the next valid one.
 //!
-//! Readers use it only when a plain search has failed. It never passes damage silently: each stretch is a step of its own.
+//! Readers use it only when a plain search has failed. It never skips corruption silently: each corrupt range
+//! is a step of its own.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,27 +18,27 @@ const ZEROS: &str = "expected a record batch, found zeros";
 
 pub(super) enum Step {
     Batch(Found),
-    /// No batch has the offsets in `lost`, as far as can be read.
+    /// A corrupt range, which makes the offsets in `lost` unreadable.
     Damage {
         lost: Range<i64>,
         error: ReadError,
     },
 }
 
-/// Where a walk has continued after damage. A log remembers the last one, because consumers retry.
+/// The point at which a walk resumed after corruption. A log caches the last one, because consumers retry.
 #[derive(Clone, Copy)]
 pub(super) struct Resumption {
-    /// The log's content, the segment, its valid bytes and the position of the damage.
+    /// The log's cache key, the segment's base offset and written size, and the position of the corruption.
     key: (u64, i64, u64, u64),
     position: u64,
     offset: i64,
 }
 
-/// See the module.
+/// A validating iterator over a segment's batches and corrupt ranges.
 pub(super) struct Walk<'a> {
     log: &'a Rc<Log>,
     segment: &'a ColdSegment,
-    /// Where the next batch begins.
+    /// The position of the next batch.
     pub position: u64,
     /// The offset after the last batch.
     end: i64,
@@ -52,7 +54,7 @@ impl<'a> Walk<'a> {
         self.position / COLD_CHUNK_BYTES as u64
     }
 
-    /// None at the end of the segment.
+    /// The next batch or corrupt range. None at the end of the segment.
     pub async fn next(&mut self) -> Result<Option<Step>, ReadError> {
         if self.position >= self.segment.valid {
             return Ok(None);
@@ -80,7 +82,7 @@ impl<'a> Walk<'a> {
         Ok(Some(Step::Damage { lost, error }))
     }
 
-    /// None: there are zeros.
+    /// Validates the batch at the current position. None if there are only zeros.
     async fn sound_batch(&self) -> Result<Option<Found>, ReadError> {
         let mut stretch = Stretch::new(self.log, self.segment, self.position);
         let Some(found) = stretch.header(self.position).await? else { return Ok(None) };
@@ -88,11 +90,11 @@ impl<'a> Walk<'a> {
             return Err(self.log.damage(self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
         }
         if found.total > LARGE_BATCH_BYTES {
-            // Its readers validate it, within the memory for large batches.
+            // A large batch is validated when it is read, within the memory budget for large batches.
             return Ok(Some(found));
         }
         match stretch.check(&found).await {
-            // It continues the batch before it, so the offsets of the one after it are wrong.
+            // This batch continues the previous one, so the wrong offsets are those of the next batch.
             Err(ReadError::Corrupt(at)) if at.position > self.position && found.base_offset == self.end => (),
             checked => drop(checked?),
         }

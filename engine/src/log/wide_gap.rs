@@ -1,7 +1,8 @@
-//! Following a leader across a gap that compaction has left and that no segment can span.
+//! Lets a follower cross an offset gap from compaction that is too wide for one segment.
 //!
-//! A segment's indexes have 31 bits for an offset, and a journal entry has 32 for the gap before its batch. So the log ends its
-//! active segment and begins one at the offset behind the gap, and a durable checkpoint says so before anything is appended there.
+//! A segment's indexes have 31 bits for a relative offset, and a journal entry has 32 for the gap before its
+//! batch. So the log rolls a new segment at the offset after the gap, and a durable checkpoint records that
+//! before anything is appended there.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,19 +13,20 @@ use crate::bounds::JOURNAL_RETRY_MS;
 use crate::error::{AppendError, IoFailure};
 
 impl Log {
-    /// Whether a batch that ends at `last_offset` is out of reach of a segment that begins at the log end offset.
+    /// Whether `last_offset` would overflow the relative offsets of a segment that begins at the log end offset.
     pub(super) fn is_behind_wide_gap(&self, last_offset: i64) -> bool {
         last_offset - self.end() > i64::from(i32::MAX)
     }
 
-    /// Moves the log end offset up to `base_offset`. The caller has the turn to place.
+    /// Advances the log end offset to `base_offset`. The caller holds the append lock.
     pub(super) async fn cross_gap(self: &Rc<Self>, base_offset: i64) -> Result<(), AppendError> {
         self.unless_replacing().await;
         self.wait_committed(self.end() - 1).await?;
         self.wait_direct().await;
         self.note_synced(self.settle().await?);
         self.roll_to(base_offset).await?;
-        // No way leads back: without the checkpoint, a start would miss the offsets before the next commit.
+        // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
+        // before the next commit.
         while let Err(failure) = self.checkpoint_end().await {
             self.check_appendable()?;
             self.volume().check_acknowledging()?;
@@ -34,7 +36,7 @@ impl Log {
         Ok(())
     }
 
-    /// All of the log is in synced segments.
+    /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.
     async fn roll_to(&self, base_offset: i64) -> Result<(), AppendError> {
         let _one = self.flushing.acquire(1).await;
         self.check_appendable()?;

@@ -19,24 +19,26 @@ use crate::io::{OpenMode, PAGE_BYTES};
 use crate::log::{FileKind, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed};
 use crate::small_file::read_file;
 
-/// What may follow the last sound batch of a log.
+/// What may explain the bytes after the last valid batch of a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remains {
-    /// What a journal has as well, and which is about to be replayed.
+    /// Data that a journal has too, and that is about to be replayed.
     Journaled,
-    /// The same of a log that leads. Compaction has not come as far, so there is no gap: one is what a power loss took.
+    /// As `Journaled`, for a log whose segments may be ahead of the journal. That part is not compacted, so
+    /// an offset gap means a power loss.
     Leading,
-    /// Of our own writes, which a crash cut off.
+    /// A torn write of Thalweg's, from a crash.
     Torn,
-    /// Of Kafka's, which a crash may have cut off.
+    /// A torn write of Kafka's, which may have crashed.
     Kafkas,
-    /// Nothing: Kafka stopped cleanly.
+    /// Nothing, because Kafka shut down cleanly.
     Nothing,
 }
 
 impl Directory {
-    /// A partition without a checkpoint of ours. With Kafka's mark of a clean stop the sizes of its files are
-    /// believed and only the end of the last one is looked for; without it the last segment is proven whole.
+    /// Recovers a partition that has no Thalweg checkpoint, by scanning its last segment. If it is `marked`
+    /// with Kafka's clean shutdown file, its indexes and final snapshot are trusted. Otherwise a torn write
+    /// is expected, and the segments are synced.
     pub(super) async fn adopt(
         &self,
         seed: &mut LogSeed,
@@ -62,7 +64,7 @@ impl Directory {
         open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
         let start = LogPosition { segment: last.base_offset, position: 0, offset: last.base_offset };
         let stored_epochs = seed.epochs.clone();
-        // The batches say it again.
+        // The scan adds the last segment's epochs again.
         seed.epochs.trim_above(start.offset);
         let remains = if marked { Remains::Nothing } else { Remains::Kafkas };
         self.scan_on(seed, on_disk, start, remains).await?;
@@ -75,26 +77,27 @@ impl Directory {
                 seed.producers = end;
             }
             if stored_epochs.latest() >= seed.epochs.latest() {
-                // Compaction may have taken the batches with which an epoch began. But the file may be older than the last segment.
+                // Prefer the file unless it is older than the last segment, because compaction may have
+                // removed an epoch's first batches.
                 seed.epochs = stored_epochs;
             }
         }
-        // Nobody held Kafka's batches against the list.
+        // The epochs of Kafka's batches have not been checked against the cache.
         seed.epochs = std::mem::take(&mut seed.epochs).with_exact_from(seed.end_offset);
         Ok(())
     }
 
-    /// In a cluster, consumers see a log that Kafka wrote up to the high watermark that Kafka stored. Opening the log keeps
-    /// that between its start and its end.
+    /// Loads the high watermark that Kafka stored, up to which consumers see the log in a cluster. Opening
+    /// the log clamps it to the log's start and end.
     pub(super) async fn take_kafkas_high_watermark(&self, seed: &mut LogSeed) -> Result<(), IoFailure> {
         let without = "High watermarks start at the log start offset";
         seed.told = self.stored_offset(seed, HIGH_WATERMARK_FILE_NAME, without).await?.or(seed.told);
         Ok(())
     }
 
-    /// Whether Kafka has served the partition since our clean stop and rolled its log. What was our last
-    /// segment may then be compacted, merged or deleted, and our checkpoint says nothing of the log any more.
-    /// Kafka's own checkpoint has to confirm it.
+    /// Whether Kafka has served the partition since Thalweg's clean shutdown and rolled its log. Thalweg's
+    /// last segment may then be compacted, merged or deleted, so its checkpoint does not apply. Kafka's
+    /// recovery point has to confirm this.
     pub(super) async fn kafka_rolled_on(
         &self,
         seed: &LogSeed,
@@ -112,13 +115,13 @@ impl Directory {
         Ok(self.recovery_point(seed).await?.is_some_and(|flushed| flushed >= stored.synced.offset))
     }
 
-    /// The offset up to which Kafka's checkpoint says that the log is synced.
+    /// Kafka's recovery point: the offset up to which its checkpoint records the log as synced.
     pub(super) async fn recovery_point(&self, seed: &LogSeed) -> Result<Option<i64>, IoFailure> {
         self.stored_offset(seed, RECOVERY_POINT_FILE_NAME, "Using Thalweg's own checkpoint instead").await
     }
 
-    /// A partition whose checkpoint is damaged. An older one, if there is any, says where to begin; but what
-    /// it speaks of may have been deleted or compacted since, and then all there is gets walked through.
+    /// Recovers a partition whose checkpoint is corrupt. It starts from an older checkpoint, if there is one.
+    /// If that one's segments have been deleted or compacted since, it scans all segments.
     pub(super) async fn walk(
         &self,
         fresh: LogSeed,
@@ -148,7 +151,7 @@ impl Directory {
         Ok(seed)
     }
 
-    /// Takes everything from `from` on that the segments prove.
+    /// Scans the segments from position `from`, and adds all valid batches to `seed`.
     pub(super) async fn scan_on(
         &self,
         seed: &mut LogSeed,
@@ -166,19 +169,20 @@ impl Directory {
         for segment in on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {
             if segment.base_offset < seed.end_offset && segment.base_offset != from.segment {
                 if is_kafkas {
-                    // Somebody has put it back, after the one before it had got its offsets.
+                    // Skip a segment that was restored externally, after its offsets were merged into the previous one.
                     continue;
                 }
-                // A start that was interrupted has given the one before it what the journals have, and this one is from before
-                // that start. The journals go on where it stopped.
+                // An interrupted recovery has replayed the journals into the previous segment, and this one
+                // is a leftover from before. The journal replay continues where that recovery stopped.
                 break;
             }
             if segment.base_offset > seed.end_offset && segment.base_offset != from.segment {
                 if !is_closed || remains == Remains::Leading {
                     break;
                 }
-                // Compaction took out what was last in the one before, or a deletion was not finished. What a
-                // producer wrote last may be among it; one that is not known may go on with any sequence.
+                // The gap comes from compaction or an unfinished deletion. Reset the producer state: a
+                // producer's last batch may be in the gap, and an unknown producer may continue with any
+                // sequence.
                 seed.end_offset = segment.base_offset;
                 seed.producers = Producers::default();
             }
@@ -220,7 +224,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether a segment begins with a whole and sound batch.
+    /// Whether a segment begins with a complete, valid batch.
     pub(super) async fn holds_a_batch(
         &self,
         directory: &Path,
@@ -237,8 +241,8 @@ impl Directory {
         SegmentScan::open_at(&self.io, &path, segment.bytes).await?.rest_is_blank().await
     }
 
-    /// Whether a segment was cut to its size, which is done when it has all of its batches. Others have whole
-    /// pages, and one that compaction left nothing of has an empty time index.
+    /// Whether a segment was trimmed, which happens once it is complete. An untrimmed segment is a whole
+    /// number of pages. One that compaction has emptied has an empty time index.
     async fn is_of_true_size(&self, seed: &LogSeed, segment: &SegmentSeed) -> Result<bool, IoFailure> {
         if segment.bytes > 0 {
             return Ok(!segment.bytes.is_multiple_of(PAGE_BYTES as u64));
@@ -247,13 +251,13 @@ impl Directory {
         Ok(read_file(&self.io, &times).await?.is_some_and(|times| times.is_empty()))
     }
 
-    /// Makes what was found by looking through segments durable: a process that was killed may have left it
-    /// to the kernel alone, and from now on no journal holds it.
+    /// Syncs the scanned segments. After a process crash their data may be only in the page cache, and from
+    /// now on no journal has it.
     pub(super) async fn sync_found(&self, seed: &LogSeed) -> Result<(), IoFailure> {
         self.sync_found_from(seed, i64::MIN).await
     }
 
-    /// The same of the segments from `base_offset` on.
+    /// As `sync_found`, for the segments from `base_offset` on.
     pub(super) async fn sync_found_from(&self, seed: &LogSeed, base_offset: i64) -> Result<(), IoFailure> {
         for segment in seed.segments.iter().filter(|segment| segment.base_offset >= base_offset) {
             let path = FileKind::Log.path(&seed.directory, segment.base_offset);
@@ -264,7 +268,7 @@ impl Directory {
         self.sync_partition(&seed.directory).await
     }
 
-    /// What one of Kafka's checkpoints of the directory says of the log. Each file is read once.
+    /// The log's offset in one of Kafka's offset checkpoint files. Each file is read once.
     async fn stored_offset(
         &self,
         seed: &LogSeed,
@@ -289,7 +293,7 @@ impl Directory {
     }
 }
 
-/// Bytes that no crash explains, nor a record format that is known.
+/// The error for trailing bytes that are neither a known record format nor explained by a crash.
 fn unexplained(seed: &LogSeed, segment: &SegmentSeed, position: u64) -> Corruption {
     let path = FileKind::Log.path(&seed.directory, segment.base_offset);
     let what = format!(
@@ -300,7 +304,7 @@ fn unexplained(seed: &LogSeed, segment: &SegmentSeed, position: u64) -> Corrupti
     corruption(&path, position, seed.end_offset, what)
 }
 
-/// A corruption found while looking at a partition as a whole.
+/// Builds a [`Corruption`].
 pub(super) fn corruption(path: &Path, position: u64, offset: i64, what: String) -> Corruption {
     Corruption { path: path.to_path_buf(), position, offset, what }
 }

@@ -1,4 +1,4 @@
-//! The checkpoints of a log directory, put together: the base, and over it each shard's running checkpoint.
+//! Merges the checkpoints of a log directory: the base checkpoint, overlaid with each shard's running checkpoint.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -26,13 +26,13 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// Of a checkpoint before version 8, or of a partition that has just been moved.
+    /// An entry without an identity: from a checkpoint before version 8, or of a partition that has just been moved.
     pub fn without_identity(checkpoint: PartitionCheckpoint) -> Stored {
         let is_truncating = checkpoint.cut_below != [0, 0];
         Stored { checkpoint, identity: LogIdentity { is_truncating, ..LogIdentity::default() } }
     }
 
-    /// Stands in for the entry of a partition that is newer than the checkpoint.
+    /// A placeholder entry for a partition that was created after the checkpoint.
     pub fn empty(id: PartitionId, topic: String) -> Stored {
         Stored::without_identity(PartitionCheckpoint::empty(
             id,
@@ -49,10 +49,10 @@ impl Deref for Stored {
     }
 }
 
-/// See the module.
+/// The merged checkpoints of a log directory.
 #[derive(Default)]
 pub(super) struct Checkpoints {
-    /// Without its partitions.
+    /// The base checkpoint's header, without its partitions.
     pub base: Option<Checkpoint>,
     pub partitions: HashMap<PartitionId, Stored>,
     pub needed: HashMap<ShardId, [u64; 2]>,
@@ -60,7 +60,7 @@ pub(super) struct Checkpoints {
     pub damaged: Vec<ShardId>,
     pub base_damaged: bool,
     pub clean: bool,
-    /// Written by a release that leaves [sidecar files](crate::sidecar).
+    /// Whether the release that wrote the checkpoints also writes [sidecar files](crate::sidecar).
     pub has_sidecars: bool,
     /// Partitions that only the base has, although their shard has written a checkpoint since: they were removed, or are offline.
     pub superseded: HashSet<PartitionId>,
@@ -81,7 +81,7 @@ impl Checkpoints {
         Checkpoints::read_with(io, dir, entries, false).await
     }
 
-    /// `is_base_needed`: a base that does not exist counts as a damaged one.
+    /// Reads the checkpoints. With `is_base_needed`, a missing base checkpoint counts as a corrupt one.
     pub async fn read_with(
         io: &Io,
         dir: &Path,
@@ -143,7 +143,7 @@ impl Checkpoints {
                 self.superseded.extend(self.needed.contains_key(&base.id.home(shards)).then_some(base.id));
                 free.insert(base);
             }
-            // A running log knows only the batches that it has flushed itself.
+            // A running checkpoint has an anchor only if the log was flushed in that run, so fall back to the base's.
             Entry::Occupied(running) => {
                 let running = running.into_mut();
                 if (running.synced, running.moves, running.cut_below) == (base.synced, base.moves, [0, 0]) {
@@ -164,12 +164,13 @@ impl Checkpoints {
         self.partitions.contains_key(&partition)
     }
 
-    /// Whether every shard has stopped cleanly without the partition, so that the base's entry is of no use.
+    /// Whether every shard has shut down cleanly without the partition, so that its entry in the base
+    /// checkpoint is obsolete.
     pub fn is_outdated(&self, id: PartitionId) -> bool {
         self.clean && self.superseded.contains(&id)
     }
 
-    /// They do not say which commits the journals have, nor that these are not needed.
+    /// Distrusts all checkpoints: they determine neither where the journal replay starts, nor that it can be skipped.
     pub fn distrust_all(&mut self) {
         (self.base_damaged, self.clean) = (true, false);
         self.needed.clear();
@@ -180,13 +181,13 @@ impl Checkpoints {
         self.base_damaged || !self.damaged.is_empty()
     }
 
-    /// Whether that is so of the checkpoint that would have this partition.
+    /// Whether the checkpoint that would have this partition is damaged, missing or outdated.
     pub fn is_distrusted(&self, id: PartitionId) -> bool {
         let is_damaged = |base: &Checkpoint| self.damaged.contains(&id.home(base.shards));
         self.base_damaged || self.base.as_ref().map_or(!self.damaged.is_empty(), is_damaged)
     }
 
-    /// The base, and what is stored of a partition. None if a checkpoint is damaged, or the partition's is not the latest word.
+    /// The base checkpoint and the partition's entry. None if any checkpoint is distrusted, or the entry is obsolete.
     pub fn trusted(&self, id: PartitionId) -> Option<(&Checkpoint, &Stored)> {
         let is_trusted = !self.is_any_distrusted() && !self.is_outdated(id);
         self.base.as_ref().zip(self.partitions.get(&id)).filter(|_| is_trusted)
@@ -196,7 +197,7 @@ impl Checkpoints {
         self.base.is_none() && !self.is_any_distrusted()
     }
 
-    /// The journals' id and generation; without a sound checkpoint, what the journals say themselves.
+    /// The journals' id and generation. Without a valid checkpoint, they are read from the journal files.
     pub async fn identity(
         &self,
         io: &Io,
@@ -213,7 +214,7 @@ impl Checkpoints {
     }
 }
 
-/// `Some(Err(()))`: it is there and damaged, which was reported.
+/// Reads one checkpoint file. None if it is missing, and `Some(Err(()))` if it is corrupt, which is logged.
 async fn read_checkpoint(io: &Io, path: &Path) -> Result<Option<Result<File, ()>>, IoFailure> {
     let Some(bytes) = read_file_within(io, path, CHECKPOINT_BYTES_MAX).await? else { return Ok(None) };
     let decoded = checkpoint::decode_with_identities(&bytes).map_err(|fault| {

@@ -1,7 +1,7 @@
-//! Compares a partition's directory with what a checkpoint and a journal claim of it, before anything is replayed.
+//! Compares a partition's directory with its checkpoint and journal entries, before anything is replayed.
 //!
-//! Invariant: nothing here writes. A directory counts as another one only on evidence that damage would not give, because a log
-//! with a damaged batch has to keep its end offset.
+//! Invariant: nothing here writes. A directory counts as a different log only on evidence that corruption
+//! cannot produce, because a log with a corrupt batch has to keep its end offset.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,10 +14,11 @@ use crate::io::PAGE_BYTES;
 use crate::log::{FileKind, LogIdentity, LogPosition, SegmentScan, SegmentSeed};
 use crate::reactor::Io;
 
-/// So many bytes before the synced position show whether a preallocated segment was copied before they were written.
+/// The number of bytes before the synced position that are checked for zeros, to detect a preallocated
+/// segment that was copied too early.
 const PROBE_BYTES: u64 = 64;
 
-/// What a checkpoint and a journal say of a log.
+/// The state of a log according to its checkpoint and the journal.
 pub(super) struct Claim {
     synced: LogPosition,
     log_start: i64,
@@ -27,31 +28,31 @@ pub(super) struct Claim {
     trust: Trust,
 }
 
-/// How far a checkpoint describes the segments.
+/// How reliably a checkpoint describes the segments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// Nothing follows its position.
+    /// The shutdown was clean, so the log ends at the checkpoint's position.
     Clean,
-    /// What follows its position is in the journal, unless the log leads.
+    /// The data after the checkpoint's position is in the journal, unless the checkpoint has the `leads` flag.
     Unclean,
-    /// There was a later one, so its segments may have been compacted or deleted.
+    /// A later checkpoint existed, so this one's segments may have been compacted or deleted.
     Outdated,
 }
 
 /// How a directory relates to a [`Claim`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fit {
-    /// It is the log, as the shutdown or the crash has left it.
+    /// The directory holds the log as the shutdown or crash left it.
     Exact,
-    /// It is the log, with further batches.
+    /// The directory holds the log and further batches.
     Ahead,
-    /// The checkpoint does not apply to it, but the journal's batches continue it.
+    /// The checkpoint does not apply to the directory, but the journal's batches continue its log.
     Detached,
-    /// It is an older copy of the log, or lacks its last segments.
+    /// The directory is an older copy of the log, or lacks its last segments.
     Behind,
-    /// Its last synced segment ends in the middle of a batch.
+    /// The last synced segment ends in the middle of a batch.
     Truncated { segment: i64, bytes: u64 },
-    /// It has other batches, at this offset if that is known.
+    /// The directory has different batches, from this offset if that is known.
     Diverged { offset: Option<i64> },
 }
 
@@ -83,15 +84,16 @@ impl fmt::Display for Fit {
     }
 }
 
-/// The result.
+/// The result of comparing a directory with a [`Claim`].
 #[derive(Clone, Debug)]
 pub(super) struct Comparison {
     pub fit: Fit,
     /// Whether the directory has the log up to the checkpoint's position.
     pub is_anchored: bool,
-    /// The journal's batches start after the directory's end, which a power loss may explain.
+    /// Whether the journal's batches start after the directory's log end, which a power loss may explain.
     pub has_gap: bool,
-    /// Base offsets of the segments with a valid batch that is neither before that position nor in the journal.
+    /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
+    /// in the journal.
     pub unexplained: Vec<i64>,
 }
 
@@ -101,20 +103,20 @@ impl Comparison {
     }
 }
 
-/// A partition's directory.
+/// The segment files of a partition's directory.
 pub(super) struct Segments {
     pub io: Io,
     pub directory: PathBuf,
     pub on_disk: Vec<SegmentSeed>,
 }
 
-/// What a walk through segments has found.
+/// The result of comparing segments with the journal's batches.
 #[derive(Default)]
 struct Walk {
     /// The offset after the last batch that was seen.
     end: i64,
     has_first_batch: bool,
-    /// How many of the journal's batches were seen.
+    /// How many of the journal's batches were found in the segments.
     matched: usize,
     diverges_at: Option<i64>,
     unexplained: Vec<i64>,
@@ -128,6 +130,8 @@ impl Claim {
 }
 
 impl Segments {
+    /// Compares the directory with `claim`.
+    ///
     /// # Errors
     /// If a segment cannot be read.
     pub async fn compare(&self, claim: &Claim) -> Result<Comparison, IoFailure> {
@@ -136,7 +140,7 @@ impl Segments {
         let is_anchored = fit == Fit::Exact;
         match (claim.trust, claim.batches.first) {
             (Trust::Outdated, _) => {
-                // The last segment is never compacted.
+                // Compare only the last segment, which is never compacted.
                 let last = self.on_disk.last().map_or(0, |last| last.base_offset);
                 let offset = self.walk(LogPosition::start_of(last), &claim.batches).await?.diverges_at;
                 Ok(Comparison::of(offset.map_or(Fit::Detached, |_| Fit::Diverged { offset }), is_anchored))
@@ -149,7 +153,7 @@ impl Segments {
                 let fit = if is_ahead { Fit::Ahead } else { Fit::Exact };
                 Ok(Comparison { unexplained: later.collect(), ..Comparison::of(fit, true) })
             }
-            // As `thalweg recover --keep journal` leaves it.
+            // A single empty segment at the journal's first offset is what `thalweg recover --keep journal` leaves.
             (_, Some(first))
                 if self.on_disk == [SegmentSeed { base_offset: first.follows, bytes: 0 }]
                     && LogPosition::start_of(first.follows) != claim.synced =>
@@ -198,7 +202,7 @@ impl Segments {
         }
     }
 
-    /// The log goes on in a segment that has no file yet.
+    /// Checks the earlier segments, if the checkpoint's segment has no file yet.
     async fn check_earlier_segments(&self, claim: &Claim) -> Result<Fit, IoFailure> {
         let last = self.on_disk.iter().rev().find(|segment| segment.base_offset < claim.synced.segment);
         let Some(last) = last else {
@@ -236,7 +240,7 @@ impl Segments {
         if is_written && (is_at_boundary || anchored.is_some()) {
             return Ok(Fit::Exact);
         }
-        // The rare case: the batches decide.
+        // The quick checks are inconclusive, which is rare, so scan the batches.
         scan.position = if anchored.is_some() { start } else { 0 };
         let (mut end, mut has_anchor) = (0, false);
         while scan.position < synced.position
@@ -256,14 +260,15 @@ impl Segments {
         let is_cut_short =
             segment.bytes < synced.position && !segment.bytes.is_multiple_of(PAGE_BYTES as u64);
         Ok(match (is_written, is_cut_short && !scan.rest_is_blank().await?) {
-            // Damage, which its readers are told of.
+            // The data is corrupt but belongs to this log. Reads will report the corruption.
             (true, _) => Fit::Exact,
             (_, true) => Fit::Truncated { segment: segment.base_offset, bytes: segment.bytes },
             _ => Fit::Behind,
         })
     }
 
-    /// After an unclean shutdown, of a directory that has the log up to the synced position.
+    /// Compares the data after the synced position with the journal, after an unclean shutdown. The directory
+    /// must match up to that position.
     async fn compare_what_follows(&self, claim: &Claim) -> Result<Comparison, IoFailure> {
         let first = claim.batches.first;
         if claim.identity.is_truncating && first.is_none() || Canary::SegmentsNotCompared.is_active() {
@@ -273,13 +278,13 @@ impl Segments {
         let has_gap = first.is_some_and(|first| first.follows > walk.end.max(claim.synced.offset));
         let has_no_place =
             first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
-        // They would fall into a gap between its segments.
+        // Whether some of the journal's batches would fall into a gap between the segments.
         let skips_batches = claim.batches.is_attested() && walk.matched < claim.batches.count_below(walk.end);
         let fit = match walk.diverges_at {
             offset @ Some(_) => Fit::Diverged { offset },
             None if has_gap && claim.batches.is_attested() => Fit::Behind,
             None if walk.unexplained.is_empty() || claim.leads => Fit::Exact,
-            // Retention has deleted the first of the journal's batches, and the checkpoint that says so is gone.
+            // Retention has deleted the first of the journal's batches, and the checkpoint that recorded that is gone.
             None if has_no_place && walk.matched > 0 => Fit::Detached,
             None if has_no_place || skips_batches => Fit::Diverged { offset: None },
             None => Fit::Ahead,
@@ -292,7 +297,8 @@ impl Segments {
         })
     }
 
-    /// Compares the batches from `from` on with the journal's. It checks a CRC only where a header would decide something.
+    /// Compares the batches from `from` on with the journal's. It checks a CRC only if the batch would affect
+    /// the result.
     async fn walk(&self, from: LogPosition, batches: &Batches) -> Result<Walk, IoFailure> {
         let mut walk = Walk::default();
         for segment in self.on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {

@@ -1,6 +1,6 @@
-//! How a log directory was left, and whether the journal files and checkpoints that belong to that are all there.
+//! Determines how a log directory was last shut down, and whether all its journal files and checkpoints are present.
 //!
-//! Invariant: nothing here writes. A directory that is refused starts normally once its files are back.
+//! Invariant: nothing here writes. A directory that is rejected starts normally once its files are restored.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,12 +16,12 @@ use crate::journal::{JournalFileId, Lane};
 use crate::reactor::Io;
 use crate::sidecar::{ACCEPT_LOSS_NAME, Expected};
 
-/// What the names in a log directory say of its last use.
+/// What the file names in a log directory show about its last use.
 pub(super) struct LastUse {
     pub journal_files: Vec<JournalFileId>,
     expected: Vec<Expected>,
     pub has_clean_mark: bool,
-    /// Kafka has not started since Thalweg did.
+    /// Whether the guard exists, which means that Kafka has not started since Thalweg did.
     is_guarded: bool,
     has_recovery_points: bool,
     pub is_loss_accepted: bool,
@@ -32,7 +32,7 @@ pub(super) fn is_guarded(entries: &[DirEntry]) -> bool {
 }
 
 impl LastUse {
-    /// `is_guarded`: as the start has found the directory, before it has made a guard of its own.
+    /// `is_guarded` is whether the guard existed before this startup created its own.
     pub fn of(entries: &[DirEntry], is_guarded: bool) -> LastUse {
         let has = |name: &str| entries.iter().any(|entry| entry.name == name);
         LastUse {
@@ -45,7 +45,7 @@ impl LastUse {
         }
     }
 
-    /// The checkpoints. They count as clean if no journal has anything to replay.
+    /// Reads the checkpoints. They count as clean if no journal has anything to replay.
     pub async fn read_checkpoints(
         &self,
         io: &Io,
@@ -56,10 +56,10 @@ impl LastUse {
         let is_handed_over = was_clean && running_shards(entries).is_empty();
         let needs_base = !self.journal_files.is_empty() && !is_handed_over;
         let mut checkpoints = Checkpoints::read_with(io, dir, entries, needs_base).await?;
-        // A directory that never was Thalweg's is as clean as Kafka left it.
+        // A directory that Thalweg has never used has no journal to replay.
         checkpoints.clean |= checkpoints.is_absent();
         if checkpoints.base.as_ref().is_some_and(|base| base.generation < self.newest_generation()) {
-            // Somebody has restored them. The journals show whether they are as old.
+            // The checkpoints were restored from a copy. The journal survey shows whether the journals are as old.
             checkpoints.clean = false;
         }
         Ok(checkpoints)
@@ -70,7 +70,8 @@ impl LastUse {
         self.expected.iter().map(|expected| expected.generation).max().unwrap_or(0)
     }
 
-    /// Whether Kafka has used the directory after an unclean shutdown of Thalweg. A start removes both of these files.
+    /// Whether Kafka has used the directory after an unclean shutdown of Thalweg. Thalweg's startup removes
+    /// both files that show this.
     pub fn has_kafka_run(&self, checkpoints: &Checkpoints) -> bool {
         let has_kafkas_files = self.has_clean_mark || self.has_recovery_points && checkpoints.has_sidecars;
         !checkpoints.clean && !self.is_guarded && has_kafkas_files
@@ -79,7 +80,7 @@ impl LastUse {
     /// The journal files that may hold acknowledged records and do not exist.
     pub fn missing_journals(&self, checkpoints: &Checkpoints) -> BTreeSet<String> {
         let is_complete = checkpoints.clean && (checkpoints.base.is_some() || self.has_clean_mark);
-        // Kafka has gone on without their records.
+        // Kafka has already continued without the journals' records.
         let is_too_late = self.has_clean_mark && !self.is_guarded;
         if is_complete || is_too_late || Canary::MissingJournalIgnored.is_active() {
             return BTreeSet::new();
@@ -92,7 +93,7 @@ impl LastUse {
         if !missing.is_empty() {
             return missing;
         }
-        // An earlier release does not list its files.
+        // An earlier release does not record its journal files, so infer them from the checkpoints.
         let has_file =
             |shard| self.journal_files.iter().any(|file| (file.shard, file.lane) == (shard, Lane::Durable));
         let used = checkpoints.needed.iter().filter(|(_, needed)| needed[Lane::Durable.index()] > 1);
@@ -101,8 +102,10 @@ impl LastUse {
             .collect()
     }
 
+    /// Checks that no journal file is missing.
+    ///
     /// # Errors
-    /// If journal files are missing, unless the operator has accepted that.
+    /// If journal files are missing, unless the operator has accepted the loss.
     pub fn check_journals(&self, dir: &Path, checkpoints: &Checkpoints) -> Result<(), StartError> {
         let (missing, dir) = (Vec::from_iter(self.missing_journals(checkpoints)), dir.display());
         if !missing.is_empty() && !self.is_loss_accepted {
@@ -113,7 +116,8 @@ impl LastUse {
                  ({missing}). Put them back. If they are lost, run: thalweg recover {dir}"
             )));
         }
-        // A first start that has crashed early looks the same, so this is no reason to refuse.
+        // Only warn about a directory without journal files, because an early crash of the first startup
+        // looks the same.
         let was_running = !checkpoints.clean || self.is_guarded && !self.has_clean_mark;
         if self.is_loss_accepted || was_running && self.journal_files.is_empty() {
             tracing::warn!(

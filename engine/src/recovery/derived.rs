@@ -1,8 +1,9 @@
-//! Files that are derived from the segments: reads them, notices when they are missing or damaged, and rebuilds what they held.
+//! Reads the files that are derived from the segments, detects missing or corrupt ones, and rebuilds their content.
 //!
-//! A checkpoint has the producers, the leader epochs and a checksum of the aborted transactions, so it proves whether the
-//! transaction indexes are complete. Without one, as in a directory that Kafka wrote, the remaining files give evidence. Offset and
-//! time indexes are not checked here: a log rebuilds them when it needs them.
+//! A checkpoint has the producers, the leader epochs and a checksum of the aborted transactions, so it proves
+//! whether the transaction indexes are complete. Without one, as in a directory that Kafka wrote, the
+//! remaining files give evidence. Offset and time indexes are not checked here: a log rebuilds them on
+//! demand.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
@@ -24,7 +25,7 @@ use crate::log::{
 };
 use crate::small_file::read_file;
 
-/// What the start has found of each partition's derived files.
+/// The state of each partition's derived files at startup.
 #[derive(Default)]
 pub(super) struct DerivedFiles(RefCell<BTreeMap<PartitionId, Findings>>);
 
@@ -39,31 +40,33 @@ struct Findings {
     snapshots: Vec<i64>,
 }
 
-/// Where a log's state has come from.
+/// The source of a log's recovered state.
 #[derive(Clone, Copy, Default)]
 enum Source {
-    /// From all of its batches.
+    /// A scan of all its batches.
     #[default]
     Batches,
-    /// From a checkpoint with a checksum of the aborted transactions.
+    /// A checkpoint with a checksum of the aborted transactions.
     Checkpoint { has_all_aborted: bool },
-    /// From a checkpoint of an earlier release. The segments below `indexed_end` had their indexes.
+    /// A checkpoint of an earlier release. The segments below `indexed_end` had their indexes.
     OlderCheckpoint { indexed_end: i64 },
-    /// From the derived files and the last segment.
+    /// The derived files and the last segment.
     Files { is_clean: bool },
 }
 
-/// Whether segments are scanned for something.
+/// Whether the segments must be scanned to rebuild some state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     No,
-    /// Nothing shows that a file is missing, and nothing shows that none is. Kafka trusts the files then.
+    /// There is no evidence either way that a file is missing, so only a small log is scanned. Kafka trusts
+    /// the files in this case.
     IfSmall,
     Yes,
 }
 
 impl DerivedFiles {
-    /// The seed has its state from a checkpoint, which may have a `checksum` of the aborted transactions from `log_start` on.
+    /// Records that the seed's state comes from a checkpoint, which may have a `checksum` of the aborted
+    /// transactions from `log_start` on.
     pub fn note_checkpoint(&self, seed: &LogSeed, log_start: i64, checksum: Option<u64>, is_clean: bool) {
         let found = seed.transactions.aborted_checksum(log_start..seed.end_offset);
         let indexed_end = if is_clean { i64::MAX } else { seed.active_base };
@@ -74,7 +77,7 @@ impl DerivedFiles {
         );
     }
 
-    /// The seed gets its state from the derived files.
+    /// Records that the seed's state comes from the derived files.
     pub fn note_adopted(&self, seed: &LogSeed, is_clean: bool) {
         self.note(seed, Source::Files { is_clean });
     }
@@ -98,14 +101,14 @@ impl Findings {
             Source::Checkpoint { has_all_aborted: false } => return Need::Yes,
             Source::OlderCheckpoint { indexed_end } => indexed_end,
             Source::Files { .. } if log.closed_bytes() == 0 => return Need::No,
-            // The last segment shows aborts that no file has.
+            // The last segment has aborted transactions, but no transaction index exists.
             Source::Files { is_clean: true } if !self.has_transaction_index && !log.aborted().is_empty() => {
                 return Need::Yes;
             }
             Source::Files { .. } => log.active_base(),
         };
         if self.first_unindexed.is_some_and(|base| base < indexed_end) {
-            // Kafka's rule: all indexes of a segment go with its offset index.
+            // As in Kafka, a missing offset index means that all indexes of the segment are rebuilt.
             Need::Yes
         } else if self.has_transaction_index || log.has_transactions() {
             Need::IfSmall
@@ -149,7 +152,8 @@ impl Directory {
         Ok(())
     }
 
-    /// `allowance`: the bytes that may still be scanned without evidence of a missing file.
+    /// Decides whether and from where to scan a log. `allowance` is the bytes that may still be scanned
+    /// without evidence of a missing file.
     async fn plan_rescan(
         &self,
         log: &Log,
@@ -189,7 +193,8 @@ impl Directory {
         Ok(Some(rescan))
     }
 
-    /// An adopted log starts from the snapshot at the base of its last segment.
+    /// Whether the producer state needs a scan. A log without a checkpoint starts from the snapshot at the
+    /// base of its last segment.
     async fn need_for_producers(&self, log: &Log, findings: &Findings) -> Result<Need, IoFailure> {
         let Source::Files { is_clean } = findings.source else { return Ok(Need::No) };
         if log.closed_bytes() == 0 || self.snapshot(&log.directory(), log.active_base()).await?.is_some() {
@@ -208,7 +213,7 @@ impl Directory {
         })
     }
 
-    /// What the partition's transaction indexes have. Takes note of the derived files among `files`.
+    /// Reads the partition's transaction indexes, and records which derived files are among `files`.
     pub(super) async fn aborted_transactions(
         &self,
         id: PartitionId,
@@ -241,7 +246,7 @@ impl Directory {
         Ok(aborted)
     }
 
-    /// None: it is damaged.
+    /// Reads one transaction index. None if it is corrupt.
     async fn transaction_index(
         &self,
         directory: &Path,
@@ -262,7 +267,7 @@ impl Directory {
         Ok(None)
     }
 
-    /// Empty if the file is missing or damaged.
+    /// Reads `leader-epoch-checkpoint`. The result is empty if the file is missing or corrupt.
     pub(super) async fn stored_epochs(&self, directory: &Path) -> Result<EpochHistory, IoFailure> {
         let path = directory.join(epoch_checkpoint::FILE_NAME);
         let Some(bytes) = read_file(&self.io, &path).await? else { return Ok(EpochHistory::default()) };
@@ -278,7 +283,7 @@ impl Directory {
         Ok(EpochHistory::from_starts(starts.into_iter().map(start)))
     }
 
-    /// The producers of `NNN.snapshot` and their open transactions; none when there is no such file or it is damaged.
+    /// The producers in `NNN.snapshot` and their open transactions. Both are empty if the file is missing or corrupt.
     pub(super) async fn stored_producers(
         &self,
         directory: &Path,
@@ -308,7 +313,8 @@ impl Directory {
     }
 }
 
-/// What a snapshot at offset `end` says of a producer. It does not say where the last marker is.
+/// Converts an entry of the snapshot at offset `end`. A snapshot lacks the offset of the last marker, so `end
+/// - 1` is assumed.
 fn producer(stored: &snapshot::ProducerEntry, end: i64) -> ProducerEntry {
     let marker = (stored.coordinator_epoch >= 0 || stored.last_offset < 0)
         .then_some(ProducerMarker { offset: end - 1, coordinator_epoch: stored.coordinator_epoch });

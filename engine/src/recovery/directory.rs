@@ -41,10 +41,10 @@ use crate::sidecar::{ACCEPT_LOSS_NAME, Expected, HeldId, Rewound, Tombstone};
 use crate::small_file::read_file;
 use crate::volume::{Volume, VolumeSeed};
 
-/// In a partition's directory: it was refused, and stays so until the operator removes this file.
+/// A marker file in the directory of a corrupt partition, which stays offline until the operator removes it.
 pub(super) const REFUSED_MARK: &str = "thalweg.refused";
 
-/// Of files of ours that are evidence of corruption.
+/// The suffix of journal and spill files that are kept as evidence of corruption.
 pub(super) const REFUSED_SUFFIX: &str = ".refused";
 
 /// A directory being recovered.
@@ -57,9 +57,9 @@ pub(super) struct Directory {
     pub generation: u64,
     /// The generation that this start opens.
     pub next_generation: u64,
-    /// Shards of the generation being recovered.
+    /// The number of shards in the generation being recovered.
     pub shards: u16,
-    /// The highest epoch seen.
+    /// The highest leader epoch seen.
     pub leader_epoch: i32,
     pub checkpoints: Checkpoints,
     pub last_use: LastUse,
@@ -71,17 +71,17 @@ pub(super) struct Directory {
     /// Partitions whose entries in the journals do not apply to their directories.
     pub not_replayed: HashSet<PartitionId>,
     pub tombstones: Vec<Tombstone>,
-    /// Partitions of which there is a deleted or stray directory.
+    /// Partitions that have a `-delete` or `-stray` directory.
     pub departed: HashSet<TopicPartition>,
     /// The held files in this directory.
     pub held: Vec<Held>,
-    /// Held files of any directory that fit a partition here, each with the offset after its last batch.
+    /// The held files, from any log directory, that match a partition here, each with the offset after its last batch.
     pub applied: Vec<(Held, i64)>,
-    /// The batches of the last partition's.
+    /// The batches of the held files in `applied` that belong to the latest partition.
     pub applied_batches: Vec<(PartitionId, Batches)>,
-    /// Partitions that had a [`Rewound`] file at the start.
+    /// Partitions that had a [`Rewound`] file at startup.
     pub rewound: HashSet<PartitionId>,
-    /// A log may have another end than its clients know.
+    /// Whether some log's end offset may differ from what its clients have seen.
     pub has_rewound: bool,
     /// The latest batch that was seen in each partition's segments, with its segment.
     pub anchors: RefCell<HashMap<PartitionId, (i64, Anchor)>>,
@@ -90,28 +90,29 @@ pub(super) struct Directory {
     /// Partitions to which Kafka's offset checkpoints do not apply.
     pub ignored_kafka_offsets: HashSet<TopicPartition>,
     pub journal_files: Vec<JournalFileId>,
-    /// Those of cached journals of which a power loss left a part.
+    /// The files of cached journals that a power loss left incomplete.
     pub torn_journals: Vec<JournalFileId>,
     /// Spill files of any generation.
     spill_files: Vec<DirEntry>,
     pub volume: Rc<Volume>,
     pub logs: HashMap<PartitionId, Rc<Log>>,
-    /// Partitions that are refused, with what is known of them.
+    /// Partitions that are offline because of corruption or a conflict, with the cause.
     pub refused: HashMap<PartitionId, Corruption>,
-    /// Those of them that an earlier start refused: the evidence is kept already.
+    /// The offline partitions whose evidence is already saved, usually by an earlier recovery.
     pub refused_before: HashSet<PartitionId>,
-    /// Partitions that cannot be written.
+    /// Partitions whose segments cannot be written.
     pub left_out: HashMap<PartitionId, LeftOut>,
     pub stale_names: Vec<String>,
-    /// The segments that each partition's directory had at the start.
+    /// The segments that each partition's directory had at startup.
     pub found: HashMap<PartitionId, Vec<SegmentSeed>>,
-    /// Partitions that no checkpoint of ours knows, after an unclean stop: the journal comes first.
+    /// Partitions without a trusted checkpoint after an unclean shutdown. The journal is replayed before
+    /// their segments are considered.
     pub unexplained: Vec<PartitionId>,
-    /// Partitions whose segments were looked through for more than a checkpoint says.
+    /// Partitions whose segments may have data after the recovered log end, which is saved and truncated.
     pub leading: Vec<PartitionId>,
     pub cuts: Vec<Cut>,
     pub derived: DerivedFiles,
-    /// Segments whose index may be from before they were full.
+    /// Segments whose index files may be incomplete, because they date from before the segment was closed.
     pub doubtful_indexes: Vec<(PartitionId, i64)>,
     /// The offset of the last abort marker in each partition's transaction indexes.
     pub last_indexed_aborts: HashMap<PartitionId, i64>,
@@ -119,7 +120,7 @@ pub(super) struct Directory {
     pub deleting: HashSet<PartitionId>,
     /// Partitions that were truncated in the last generation.
     pub truncated: HashSet<PartitionId>,
-    /// Directories of removed partitions, whose files a stop left.
+    /// The directories of removed partitions that were not deleted before the shutdown.
     pub removed: Vec<PathBuf>,
     pub writeback: Writeback,
     pub topic_ids: Rc<TopicIds>,
@@ -158,7 +159,7 @@ impl Directory {
         };
         // After Kafka has run under KRaft, the journals have a new id.
         let other = own.filter(|(id, _)| *id != journal);
-        // The later start has removed the running checkpoints that belonged to a restored base.
+        // A restored base has no running checkpoints, because a later startup has removed them.
         let is_base_alone = is_restored && checkpoints.needed.is_empty();
         if checkpoints.base.is_some() && (last_use.is_loss_accepted || other.is_some() || is_base_alone) {
             checkpoints.distrust_all();
@@ -237,19 +238,20 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Reused journal files still have the commits of earlier generations, so no number may recur, even after an older checkpoint
-    /// was restored. The wall clock provides for that.
+    /// Chooses the next generation. Reused journal files still have the commits of earlier ones, so no number
+    /// may recur, even after an older checkpoint was restored. Using the wall clock ensures that.
     fn choose_generation(&self) -> u64 {
         let now_ms = u64::try_from(self.io.wall_clock_ms()).unwrap_or(0);
         now_ms.max(self.generation.max(self.last_use.newest_generation()).saturating_add(1))
     }
 
-    /// Whether a checkpoint is damaged, missing or outdated: what seems left over may then be all that there is.
+    /// Whether a checkpoint is damaged, missing or outdated. Files that look like leftovers may then be the
+    /// only copy of their records.
     pub fn distrusted(&self) -> bool {
         self.checkpoints.is_any_distrusted()
     }
 
-    /// The spill files that have what the journals need not have.
+    /// The spill files of this generation, whose records the journals may no longer have.
     pub fn rests(&self) -> Vec<RestId> {
         rests_of(&self.spill_files, self.generation)
     }
@@ -284,8 +286,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Producers' snapshots belong to the beginning of a segment, and the last one to the end of the log at a
-    /// clean stop. Those of earlier stops are of no use (Kafka's `removeStraySnapshots`).
+    /// Marks stray producer snapshots for deletion, like Kafka's `removeStraySnapshots`. A snapshot is needed
+    /// at the base of each segment, and at the log end of the last clean shutdown.
     pub(super) fn note_stray_snapshots(&mut self, path: &Path, files: &[DirEntry], on_disk: &[SegmentSeed]) {
         let parsed = files.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
         let snapshots = parsed
@@ -302,8 +304,7 @@ impl Directory {
         }
     }
 
-    /// After the replay: a partition of which no journal knew the beginning is taken from its
-    /// segments.
+    /// After the replay, recovers from their segments the partitions whose beginning was in no journal.
     pub async fn adopt_unexplained(&mut self, remains: Remains) -> Result<(), StartError> {
         for id in std::mem::take(&mut self.unexplained) {
             while let Some(seed) = self.seed_of_segments(id, remains).await? {
@@ -316,10 +317,11 @@ impl Directory {
         Ok(())
     }
 
-    /// A log that begins with the first of its segments that has data. Where a checkpoint was damaged and no
-    /// journal added to what was found, the segments may go on after a gap. If a deletion was under way, the log begins there: a
-    /// power loss may bring some deleted segments back. Otherwise it keeps both sides of the gap, as in Kafka. None when there is
-    /// nothing better than what the log has.
+    /// Recovers a log from its first segment that has data. None if that gains nothing over the current log.
+    ///
+    /// If a checkpoint was corrupt and no journal added to the log, the segments may continue after a gap. If
+    /// a deletion was in progress, the log starts after the gap, because a power loss may bring some deleted
+    /// segments back. Otherwise it keeps both sides of the gap, as in Kafka.
     async fn seed_of_segments(
         &self,
         id: PartitionId,
@@ -331,7 +333,8 @@ impl Directory {
             return Ok(None);
         }
         let is_first = |segment: &SegmentSeed| {
-            // One that is newer than the checkpoints has lost nothing to deletion: without its beginning it is empty.
+            // A log that is newer than the checkpoints has had no deletions, so it must start with its first
+            // segment or is empty.
             !self.distrusted() || segment.bytes > 0 && (end == 0 || segment.base_offset > end)
         };
         let at = on_disk.iter().position(is_first).or((end == 0 && !on_disk.is_empty()).then_some(0));
@@ -373,9 +376,9 @@ impl Directory {
         Ok(Some(seed))
     }
 
-    /// Last, where a checkpoint was damaged: segments hold only what was committed, so one that begins
-    /// behind the end of its log proves that the end is not the true one. Such a log is refused and
-    /// not served without the rest.
+    /// The final check if a checkpoint was corrupt. Segments hold only committed data, so one that begins
+    /// after the log end offset proves that records are missing. Such a log is taken offline instead of being
+    /// served incomplete.
     pub async fn refuse_what_does_not_follow(&mut self) -> Result<(), StartError> {
         if !self.distrusted() {
             return Ok(());
@@ -406,7 +409,7 @@ impl Directory {
     }
 
     pub(super) fn open(&mut self, mut seed: LogSeed) {
-        // Indexes may be ahead of what is known of the log so far.
+        // The transaction indexes may have entries beyond the log end that is recovered so far.
         seed.transactions.cut(seed.end_offset);
         let Some(id) = seed.id else { return };
         if let Some(corruption) = &seed.corruption {
@@ -424,7 +427,7 @@ impl Directory {
         self.logs.insert(id, log);
     }
 
-    /// What the checkpoint says, held against the files.
+    /// Fills `seed` from the checkpoint, and checks it against the segment files.
     pub(super) fn seed_from(&self, seed: &mut LogSeed, stored: &Stored, on_disk: &[SegmentSeed]) {
         let synced = stored.synced;
         seed.end_offset = synced.offset;
@@ -441,7 +444,7 @@ impl Directory {
             Transactions::found(stored.open.iter().copied(), indexed, stored.aborted.iter().copied());
         let checksum = stored.identity.aborted_checksum;
         self.derived.note_checkpoint(seed, stored.log_start, checksum, self.checkpoints.clean);
-        // Segments wholly below the log start were deleted, as far as anybody was told.
+        // Segments entirely below the log start offset count as deleted, even if their files still exist.
         let first =
             on_disk.partition_point(|segment| segment.base_offset <= stored.log_start).saturating_sub(1);
         let closed = on_disk[first.min(on_disk.len())..].iter().copied();
@@ -471,12 +474,12 @@ pub(super) async fn reason_of_refusal(io: &Io, path: &Path) -> Result<Corruption
     Ok(Corruption::of_file(mark, what))
 }
 
-/// Subdirectories that hold no partition of this broker.
+/// Whether a subdirectory is skipped because it holds no partition of this broker.
 pub(super) fn is_left_alone(name: &str, handover: Handover) -> bool {
     name == PLAIN_GUARD_NAME || handover == Handover::KRaft && [GUARD_NAME, METADATA_LOG_NAME].contains(&name)
 }
 
-/// Names to remove once the new base is durable.
+/// The files to delete once the new base checkpoint is durable.
 fn stale_names(entries: &[DirEntry]) -> Vec<String> {
     let mut names: Vec<String> = running_shards(entries).into_iter().map(checkpoint::running_name).collect();
     let others = entries.iter().filter(|entry| !entry.is_dir);

@@ -34,7 +34,7 @@ pub(super) struct Held {
     pub dir: PathBuf,
 }
 
-/// Those of all log directories. A partition's directory may have been moved to another one.
+/// The held files of all log directories, because a partition's directory may have been moved to another one.
 pub(super) type HeldFiles = HashMap<PartitionId, Vec<Held>>;
 
 impl Held {
@@ -42,7 +42,7 @@ impl Held {
         self.dir.join(self.id.file_name())
     }
 
-    /// Reads and validates all of it.
+    /// Reads and validates the whole file.
     pub async fn read(&self, io: &Io) -> Result<(Stored, Batches), ReadError> {
         let mut file = HeldFile::open(io, &self.path(), self.id).await?;
         let mut batches = Batches::default();
@@ -53,7 +53,7 @@ impl Held {
         Ok((Stored { checkpoint: file.partition, identity: file.identity }, batches))
     }
 
-    /// Durably gives it the name that says whether its partition waits for it.
+    /// Durably renames the file to mark it as set aside, or as pending for its partition.
     pub async fn rename(&self, io: &Io, is_aside: bool) -> Result<Held, IoFailure> {
         let renamed = Held { id: HeldId { is_aside, ..self.id }, dir: self.dir.clone() };
         io.rename(self.path(), renamed.path())
@@ -70,12 +70,13 @@ pub(super) struct Hold {
     pub is_aside: bool,
     /// See [`HeldFile::is_attested`].
     pub is_attested: bool,
-    /// The checkpoint is worth keeping even without a batch.
+    /// Whether to write the file even without batches, to preserve the checkpoint entry.
     pub may_be_empty: bool,
 }
 
 impl Directory {
-    /// Holds the batches of the partitions that have no directory here. `found`: the partitions of all log directories.
+    /// Writes held files for the partitions that have no directory here. `found` has the partitions of all
+    /// log directories.
     pub(super) async fn hold_missing(&mut self, found: &HashSet<PartitionId>) -> Result<(), IoFailure> {
         self.report_missing(found).await?;
         let here: HashSet<PartitionId> = self.partitions.iter().map(|partition| partition.id).collect();
@@ -85,7 +86,8 @@ impl Directory {
             !self.survey.batches[id].is_empty() && !Canary::MissingDirectoryForgotten.is_active()
         });
         let hold = |id: &PartitionId| {
-            // No journal file is expected after a clean shutdown, so an unclean checkpoint is a restored one.
+            // No journal file is expected after a clean shutdown, so an unclean checkpoint without any must
+            // have been restored.
             let is_distrusted = self.checkpoints.is_distrusted(*id)
                 || self.checkpoints.has_sidecars && self.last_use.newest_generation() == 0;
             let stored = self.checkpoints.partitions.get(id).cloned();
@@ -103,7 +105,8 @@ impl Directory {
             )
         };
         let holds: BTreeMap<_, _> = missing.iter().map(hold).collect();
-        // Of one in another log directory, this start applies them or reports a conflict.
+        // Skip the warning if the partition is in another log directory: this recovery then applies the file
+        // or reports a conflict.
         for held in self.hold(&holds).await?.iter().filter(|held| !found.contains(&held.id.partition)) {
             let id = held.id.partition;
             let name = Some(&holds[&id].stored.name).filter(|name| !name.topic.is_empty());
@@ -119,8 +122,9 @@ impl Directory {
         Ok(())
     }
 
-    /// Sets aside the batches of logs that end before them, each from the given offset on. A crash may explain the gap, but so may a
-    /// directory that was replaced, and the original can take them.
+    /// Sets aside the batches that follow a gap after their log's end, from the offsets in `gaps` on. A crash
+    /// may explain the gap, but so may a replaced directory, and they can be applied if the original is
+    /// restored.
     pub(super) async fn hold_after_gap(
         &mut self,
         gaps: &BTreeMap<PartitionId, i64>,
@@ -145,7 +149,8 @@ impl Directory {
         Ok(())
     }
 
-    /// An earlier release leaves no tombstones, so only its checkpoint tells a missing partition from a removed one.
+    /// Whether the broker may have removed the partition itself. An earlier release writes no tombstones, so
+    /// only its checkpoint distinguishes a missing partition from a removed one.
     fn may_have_removed(&self, id: PartitionId) -> bool {
         if self.checkpoints.has_sidecars || self.checkpoints.base.is_none() {
             return false;
@@ -155,7 +160,7 @@ impl Directory {
         stored.is_none_or(|stored| self.departed.contains(&stored.name))
     }
 
-    /// Writes a durable held file for each of these partitions, and returns those that have something to hold.
+    /// Writes a durable held file for each of these partitions that has something to hold, and returns those files.
     pub(super) async fn hold(&mut self, holds: &BTreeMap<PartitionId, Hold>) -> Result<Vec<Held>, IoFailure> {
         let mut written = Vec::new();
         for some in Vec::from_iter(holds).chunks(HELD_WRITERS_MAX) {
@@ -163,7 +168,7 @@ impl Directory {
             for (partition, hold) in some {
                 let id =
                     HeldId { partition: **partition, generation: self.generation, is_aside: hold.is_aside };
-                // Its sequences mean nothing to a later journal.
+                // Reset `cut_below`, whose commit sequences do not apply to a later journal.
                 let checkpoint = PartitionCheckpoint { cut_below: [0, 0], ..hold.stored.checkpoint.clone() };
                 let stored = (&checkpoint, &hold.stored.identity);
                 writers.insert(
@@ -243,7 +248,7 @@ impl Directory {
                     && floor.admits(&entry, *lane, found.header.id.sequence)
                     && check_payload(&entry, &bytes[range.clone()]).is_ok()
                 {
-                    // A copy, so that the whole commit does not stay in memory.
+                    // Copy the bytes, so that the whole commit does not stay in memory.
                     let bytes = Bytes::copy_from_slice(&bytes[range]);
                     writer.add(Entry { partition: entry.partition, bytes, gap: entry.gap }).await?;
                 }
@@ -252,14 +257,15 @@ impl Directory {
         Ok(())
     }
 
-    /// Replays the held files that fit their directories.
+    /// Replays the held files that match their directories.
     pub(super) async fn replay_held_files(&mut self, report: &mut RecoveryReport) -> Result<(), StartError> {
         for (held, end) in self.applied.clone() {
             let id = held.id.partition;
             let Some(log) = self.logs.get(&id).cloned().filter(|_| !self.refused.contains_key(&id)) else {
                 continue;
             };
-            // The batches are in journal order, which differs from the log's where the topic has changed its durability.
+            // Repeat while the log grows: the batches are in journal order, which differs from offset order
+            // if the topic changed its durability.
             let mut reached = -1;
             while reached < log.end() && log.end() < end {
                 reached = log.end();
@@ -283,7 +289,8 @@ impl Directory {
         let mut file = HeldFile::open(&self.io, path, id).await.map_err(start_error)?;
         while let Some(part) = file.batches.next().await.map_err(start_error)? {
             for (batch, gap) in part.stored_batches() {
-                // The log has gone on without them, and happens to end where they begin.
+                // Stop if the log has continued in a later epoch without these batches, and only happens to
+                // end where they begin.
                 let header = &batch.header;
                 if id.is_aside && header.base_offset >= log.end() && header.leader_epoch < log.last_epoch() {
                     return Ok(());
@@ -295,7 +302,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Once the new base checkpoint is durable.
+    /// Deletes the held files that were applied, and sets the rest aside. The new base checkpoint must be durable.
     pub(super) async fn remove_applied_files(&self) -> Result<(), IoFailure> {
         for (held, end) in
             self.applied.iter().filter(|(held, _)| !self.refused.contains_key(&held.id.partition))

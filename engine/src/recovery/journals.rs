@@ -1,4 +1,4 @@
-//! Replaying journals onto the checkpoints.
+//! Replays the journals on top of the checkpointed logs.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -22,7 +22,7 @@ use crate::log::{Log, Replayed};
 use crate::reactor::Io;
 use crate::small_file::write_file;
 
-/// A batch that starts above its log's end: another lane may hold what is missing, or it was torn.
+/// A batch that starts above its log's end. The missing batches may be in another lane, or may have been torn.
 struct Postponed {
     entry: EntryHeader,
     bytes: Bytes,
@@ -31,7 +31,7 @@ struct Postponed {
     standing: Standing,
 }
 
-/// A sound commit that is to be replayed.
+/// A valid commit that is to be replayed.
 struct Found<'s> {
     scan: &'s Scan,
     found: &'s FoundCommit,
@@ -39,13 +39,14 @@ struct Found<'s> {
     standing: Standing,
 }
 
-/// What damage to a commit would mean. Those of the cached lane are never attested.
+/// Whether a commit is proven to have been durable, which decides what damage to it means. Commits of the
+/// cached lane never are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Standing {
-    /// A later commit says that this one was durable, and all before it.
+    /// A later commit records that this one, and all before it, were durable.
     Attested,
-    /// It may have been in flight when the journal ended: what is damaged of it was torn,
-    /// and nobody was told of it.
+    /// The commit may have been in flight at the crash, so damage to it is a torn write that was never
+    /// acknowledged as durable.
     Unattested,
 }
 
@@ -69,8 +70,8 @@ impl Directory {
         Ok(())
     }
 
-    /// A log of which the journals have a later part and not what comes before: that is in its segments, and
-    /// a damaged checkpoint did not say from where on.
+    /// Loads from their segments the logs of which the journals have only a later part. The earlier part is
+    /// in the segments, and the checkpoint that described it is corrupt.
     async fn adopt_what_begins_earlier(&mut self, postponed: &[Postponed]) -> Result<(), StartError> {
         let by_partition = postponed.chunk_by(|one, next| one.entry.partition == next.entry.partition);
         let later: HashSet<PartitionId> =
@@ -92,8 +93,7 @@ impl Directory {
         report: &mut RecoveryReport,
     ) -> Result<(), StartError> {
         let stored = self.checkpoints.needed.get(&shard).map(|needed| needed[lane.index()]);
-        // With its checkpoint damaged it is not known which commits were needed, and the
-        // others may be written over.
+        // With a corrupt checkpoint, the first needed commit is unknown, and earlier ones may have been overwritten.
         let is_start_known = stored.is_some() || !self.distrusted();
         let needed = stored.unwrap_or(1);
         let attested = scan.attested();
@@ -105,7 +105,8 @@ impl Directory {
             let sequence = found.header.id.sequence;
             let is_reused = match lane {
                 Lane::Durable => !is_start_known && sequence > expected && !scan.is_damaged_after(last),
-                // What was in segments was written over, whatever a checkpoint says.
+                // The cached journal overwrites commits once they are flushed to segments, regardless of the
+                // checkpoint.
                 Lane::Cached => last.is_none(),
             };
             if let Some(what) = fault_of(found, expected, last).filter(|_| !is_reused) {
@@ -125,14 +126,14 @@ impl Directory {
         self.report_unfinished(lane, scan, expected, last).await
     }
 
-    /// Of a cached journal there may be thousands of pieces after a power loss: its files are kept whole.
+    /// Marks all files of a cached journal to be kept, because a power loss may leave thousands of fragments.
     fn keep_cached(&mut self, scan: &Scan) {
         if !scan.files.iter().any(|file| self.torn_journals.contains(&file.id)) {
             self.torn_journals.extend(scan.files.iter().map(|file| file.id));
         }
     }
 
-    /// Applies one commit, as far as it is sound.
+    /// Replays the valid entries of one commit.
     async fn replay_commit(
         &mut self,
         commit: &Found<'_>,
@@ -176,19 +177,19 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether a checkpoint says that the segments have this batch, or that it is no part of its log any more.
+    /// Whether the checkpoint shows that this batch is already in the segments, or is no longer part of its log.
     fn is_obsolete(&self, entry: &EntryHeader, lane: Lane, sequence: u64) -> bool {
         let floor =
             self.survey.floors.get(&entry.partition).filter(|_| self.logs.contains_key(&entry.partition));
         floor.is_some_and(|floor| !floor.admits(entry, lane, sequence))
     }
 
-    /// Whether nothing of the journals is replayed on this partition.
+    /// Whether the journal replay skips this partition.
     pub(super) fn is_skipped(&self, id: PartitionId) -> bool {
         self.refused.contains_key(&id) || self.not_replayed.contains(&id)
     }
 
-    /// Whether a batch is in its log already, whatever became of its bytes in the journal.
+    /// Whether the log already has this batch, so that its copy in the journal does not matter.
     fn has(&self, entry: &EntryHeader) -> bool {
         self.logs.get(&entry.partition).is_some_and(|log| entry.last_offset() < log.end())
     }
@@ -222,7 +223,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Gives a batch back to its log.
+    /// Replays one batch into its log, and flushes any chunk that it fills.
     pub(super) async fn take_back(
         &mut self,
         log: &Rc<Log>,
@@ -241,9 +242,8 @@ impl Directory {
         Ok(replayed)
     }
 
-    /// Batches that came before what they follow on. What still does not fit proves that
-    /// something is missing, unless the batch may have been in flight together with what it
-    /// follows on: then it is set aside.
+    /// Replays the batches that were read before their predecessors. A remaining gap proves that records are
+    /// missing, unless the batch may have been in flight together with its predecessor; then it is set aside.
     async fn replay_postponed(
         &mut self,
         postponed: Vec<Postponed>,
@@ -272,8 +272,8 @@ impl Directory {
         Ok(self.hold_after_gap(&cut).await?)
     }
 
-    /// Where the commit after `last` would be, its remains may lie: no telling a torn write from one that was
-    /// acknowledged and damaged later, so they are kept and reported.
+    /// Saves and reports any remains of the commit after `last`, because a torn write is indistinguishable
+    /// from an acknowledged commit that was corrupted later.
     async fn report_unfinished(
         &mut self,
         lane: Lane,
@@ -302,8 +302,8 @@ impl Directory {
         Ok(self.keep_torn(path, position, &name, &bytes, "the commit header is damaged").await?)
     }
 
-    /// A commit that was durable is not there, or not as it was written. Which partitions it held is not
-    /// known any more: none of the shard's can be shown to be whole.
+    /// Takes all of a shard's partitions offline because a durable commit is missing or corrupt. Which
+    /// partitions it held is unknown, so none can be proven complete.
     fn refuse_shard(&mut self, shard: ShardId, scan: &Scan, found: &FoundCommit, what: &str) {
         let damage = corruption(scan.path_of(found), found.position, -1, what.to_string());
         tracing::error!(
@@ -359,7 +359,7 @@ impl Directory {
     }
 }
 
-/// What is wrong with a sound commit where `expected` should be, behind `last`.
+/// Why a valid commit does not continue the journal after `last`, where sequence `expected` should be.
 fn fault_of(found: &FoundCommit, expected: u64, last: Option<&FoundCommit>) -> Option<String> {
     if found.header.id.sequence != expected {
         return Some(format!("found commit {}, expected {expected}", found.header.id));
@@ -376,8 +376,8 @@ fn start_error(error: AppendError) -> StartError {
     }
 }
 
-/// The id and newest generation that the journals themselves name; None when there are none. `preferred`: the id that counts if the
-/// files differ, as when some were put back beside those of a later start.
+/// The journal id and newest generation according to the journal files; None if there are none. `preferred`
+/// is the id that wins if the files differ, as when some were restored next to those of a later run.
 pub(super) async fn identity(
     io: &Io,
     dir: &Path,

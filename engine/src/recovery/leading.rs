@@ -12,14 +12,14 @@ use crate::error::IoFailure;
 use crate::id::PartitionId;
 use crate::log::{FileKind, LogSeed, SegmentScan, SegmentSeed};
 
-/// A segment to be cut to the bytes that belong to its log.
+/// A segment to truncate to the bytes that belong to its log.
 pub(super) struct Cut {
     partition: PartitionId,
     segment: SegmentSeed,
 }
 
 impl Directory {
-    /// Takes what the segments have behind a checkpoint. The journals go on from there.
+    /// Recovers the batches that the segments have after the checkpoint. The journal replay continues from there.
     pub(super) async fn take_leading(
         &mut self,
         seed: &mut LogSeed,
@@ -34,13 +34,14 @@ impl Directory {
             stored.synced.offset,
             seed.end_offset
         );
-        // With thousands of idle logs this would take long, and what a checkpoint names is synced.
+        // Skip the sync if nothing follows the checkpoint: that data is synced, and thousands of idle logs
+        // would take long.
         let is_all = stored.synced.position > 0
             && (seed.active_base, seed.end_offset) == (stored.synced.segment, stored.synced.offset);
         if !is_all {
             self.sync_found_from(seed, stored.synced.segment).await?;
         }
-        // One that was rolled and not finished: it has what was allocated ahead.
+        // A segment that was rolled but not trimmed still has its preallocated space.
         let is_longer = |segment: &SegmentSeed| {
             own.iter().any(|found| found.base_offset == segment.base_offset && found.bytes > segment.bytes)
         };
@@ -53,11 +54,12 @@ impl Directory {
         Ok(())
     }
 
-    /// An open segment may have a part of its index in files. If it was closed since the checkpoint, and not synced, that part may be
-    /// all there is, by which its records are older than they are. `open`: the first such segment; None: it may be any.
+    /// Marks the indexes that may be incomplete. An open segment may have part of its index in files. If it
+    /// was closed since the checkpoint but not synced, only that part may survive, which makes its records
+    /// look older than they are. `open` is the first such segment; None means that any may be.
     pub(super) fn doubt_index(&mut self, seed: &LogSeed, open: Option<i64>) {
         let Some(id) = seed.id else { return };
-        // Of one without a batch the empty index says that compaction left nothing.
+        // Skip empty segments, whose empty index shows that compaction removed everything.
         let bases = seed.segments.iter().skip(1).map(|next| next.base_offset).chain([seed.active_base]);
         let closed =
             seed.segments.iter().zip(bases).filter(|(s, _)| s.base_offset != seed.active_base && s.bytes > 0);
@@ -69,7 +71,8 @@ impl Directory {
         self.doubtful_indexes.extend(doubtful.map(|(base, _)| (id, base)));
     }
 
-    /// Once everything is replayed: keeps what lies behind the ends of such logs.
+    /// After the replay, saves the bytes that follow each log's end in its active segment, and schedules
+    /// their truncation.
     pub(super) async fn keep_what_is_behind(&mut self) -> Result<(), IoFailure> {
         for id in std::mem::take(&mut self.leading) {
             let Some(log) = self.logs.get(&id).filter(|_| !self.refused.contains_key(&id)) else { continue };
@@ -83,7 +86,7 @@ impl Directory {
             };
             if end.bytes >= found.bytes {
                 if self.truncated.contains(&id) {
-                    // A process that was killed may have shortened it, and the disk not know yet.
+                    // A crashed process may have truncated the file without a sync, so truncate and sync it again.
                     self.cuts.push(Cut { partition: id, segment: end });
                 }
                 continue;
@@ -97,7 +100,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Once the logs are written: nothing follows them any more.
+    /// Once the logs are flushed, truncates the data that follows their ends.
     pub(super) async fn cut_what_is_behind(&mut self) -> Result<(), IoFailure> {
         for Cut { partition, segment } in std::mem::take(&mut self.cuts) {
             let Some(log) = self.logs.get(&partition).filter(|_| self.may_change(partition)) else {
@@ -110,7 +113,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Removes indexes that may be old: they are made again when they are needed.
+    /// Deletes the indexes that may be incomplete. They are rebuilt on demand.
     pub(super) async fn drop_doubtful_indexes(&mut self) -> Result<(), IoFailure> {
         for (partition, base_offset) in std::mem::take(&mut self.doubtful_indexes) {
             let Some(log) = self.logs.get(&partition).filter(|_| self.may_change(partition)) else {

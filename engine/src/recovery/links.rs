@@ -1,7 +1,9 @@
-//! Symbolic links that cannot be followed safely. They are found before anything is read, and nothing behind them is touched.
+//! Finds symbolic links that cannot be followed safely. This runs before anything is read, and their targets
+//! are never touched.
 //!
-//! A partition is offline for this run if its directory or one of its segments is a dangling link, as when another disk is not
-//! mounted, or if its link leads to the directory of another partition. Recovery takes it for missing, and it is not created again.
+//! A partition is offline until a restart if its directory or one of its segments is a dangling link, as when
+//! another disk is not mounted, or if its link leads to the directory of another partition. Recovery treats
+//! it as missing, and it is not created again.
 //! A dangling link in place of a journal, a checkpoint or the metadata log takes the whole log directory offline.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -26,8 +28,8 @@ use crate::volume::{VolumeSeed, is_reserve_file};
 pub(crate) struct OfflineLinks(Arc<BTreeMap<PathBuf, String>>);
 
 impl OfflineLinks {
-    /// Looks at all links in `dirs` and their partitions, and logs the offline ones. Also returns the log directories that cannot be
-    /// used, and why.
+    /// Checks all links in `dirs` and their partitions, and logs the offline partitions. Also returns the log
+    /// directories that cannot be used, and why.
     pub(super) fn report(io: &Io, dirs: &[&PathBuf]) -> (OfflineLinks, Vec<(PathBuf, String)>) {
         let (offline, failed) = OfflineLinks::find(io, dirs);
         for (directory, cause) in offline.0.iter() {
@@ -80,20 +82,22 @@ impl OfflineLinks {
         self.0.is_empty()
     }
 
-    /// Whether one of them is the directory of a partition, and not of a removed or stray log.
+    /// Whether any offline directory belongs to a live partition, and not to a removed or stray log.
     pub fn has_live_partition(&self) -> bool {
         let mut parsed =
             self.0.keys().filter_map(|path| PartitionDirectory::parse(path.file_name()?.to_str()?));
         parsed.any(|parsed| matches!(parsed.stage, DirectoryStage::Live))
     }
 
-    /// Lists a log directory without them.
+    /// Lists a log directory without the offline partition directories.
     pub(super) fn list(&self, io: &Io, dir: &Path) -> Result<Vec<DirEntry>, IoFailure> {
         let mut entries = list(io, dir)?;
         entries.retain(|entry| self.is_empty() || !self.0.contains_key(&dir.join(&entry.name)));
         Ok(entries)
     }
 
+    /// Checks that no broken link keeps the partition offline.
+    ///
     /// # Errors
     /// The cause, if the partition has an offline directory in any log directory.
     pub fn check(&self, name: &TopicPartition) -> Result<(), IoFailure> {
@@ -105,7 +109,7 @@ impl OfflineLinks {
         }
     }
 
-    /// Gives all log directories what they have in common: these, and the ledgers of their file systems.
+    /// Gives all log directories their shared state: the offline links, and the space accounting of their file systems.
     pub(super) fn share_with(&self, volumes: &mut [VolumeSeed]) {
         let ledgers = Ledgers::default();
         for volume in volumes {
@@ -114,7 +118,7 @@ impl OfflineLinks {
     }
 }
 
-/// What is wrong with each link that keeps a partition or one of `dirs` offline. It changes nothing.
+/// Describes each link that keeps a partition or one of `dirs` offline. It changes nothing.
 pub fn broken_links(io: &Io, dirs: &[PathBuf]) -> Vec<String> {
     let (offline, failed) = OfflineLinks::find(io, &dirs.iter().collect::<Vec<_>>());
     let causes: BTreeSet<String> =
@@ -122,7 +126,7 @@ pub fn broken_links(io: &Io, dirs: &[PathBuf]) -> Vec<String> {
     causes.into_iter().collect()
 }
 
-/// Removes the files in a partition's directory that a crash kept from replacing a shared one.
+/// Deletes the temporary copies of linked segments that a crash left in a partition's directory.
 pub(super) async fn remove_unfinished_copies(io: &Io, directory: &Path, files: &[DirEntry]) {
     let paths = files
         .iter()
@@ -130,12 +134,12 @@ pub(super) async fn remove_unfinished_copies(io: &Io, directory: &Path, files: &
         .map(|file| directory.join(&file.name));
     for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == UNSHARED_EXTENSION))
     {
-        // One that stays only takes space.
+        // Ignore errors, because a leftover file only wastes space.
         let _ = io.unlink(path).await;
     }
 }
 
-/// A directory that cannot be listed fails when it is read.
+/// The symbolic links in a directory. A listing error is ignored here, and surfaces when the directory is read.
 fn links_in(io: &Io, directory: &Path) -> Vec<Symlink> {
     io.driver().list_links(directory).unwrap_or_default()
 }
@@ -161,7 +165,7 @@ fn unreachable(io: &Io, directory: &Path, link: &Symlink) -> Option<String> {
     ))
 }
 
-/// The `linked` partitions whose directory another partition has too.
+/// The `linked` partitions whose link leads to the directory of another partition.
 fn duplicates(io: &Io, partitions: &[PathBuf], linked: &[PathBuf]) -> Vec<(PathBuf, String)> {
     if linked.is_empty() {
         return Vec::new();

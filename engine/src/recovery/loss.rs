@@ -1,6 +1,7 @@
 //! Reports logs that lack records which this broker has acknowledged, and leaves a durable [`Rewound`] file for each.
 //!
-//! Invariant: that file is durable before the base checkpoint that forgets how far the log had been written.
+//! Invariant: that file is durable before the new base checkpoint replaces the record of how far the log had
+//! been written.
 
 use std::collections::{HashMap, HashSet};
 
@@ -21,7 +22,8 @@ const CONSEQUENCE: &str = "Unless another replica has the missing records, their
                            records, so check the offsets of the groups that read it";
 
 impl Directory {
-    /// The partitions that had synced records here, and whose directories somebody else than the broker has taken away.
+    /// The partitions that had synced records here, and whose directories were removed externally and not by
+    /// the broker.
     pub(super) fn taken_away(&self) -> Vec<&Stored> {
         let here = self.partitions.iter().map(|partition| partition.id);
         let known: HashSet<_> =
@@ -36,7 +38,8 @@ impl Directory {
         taken
     }
 
-    /// Of those that are in no log directory. `found`: the partitions of all log directories.
+    /// Warns of partitions that have disappeared from all log directories. `found` has the partitions of all
+    /// log directories.
     pub(super) async fn report_missing(&mut self, found: &HashSet<PartitionId>) -> Result<(), IoFailure> {
         let mut missing = self.taken_away();
         missing.retain(|stored| !found.contains(&stored.id));
@@ -50,14 +53,14 @@ impl Directory {
                 stored.synced.offset
             );
         }
-        // What is put back for a replica may be an older copy, which no checkpoint would show any more.
+        // Mark replicas as rewound: a restored directory may be an older copy, which no later checkpoint would reveal.
         let replicas: Vec<_> =
             missing.iter().filter(|stored| stored.told.is_some()).map(|stored| stored.id).collect();
         self.has_rewound |= !missing.is_empty();
         self.note_rewound(&replicas).await
     }
 
-    /// Of a directory that has just been compared with its own checkpoint.
+    /// Warns and marks the partition as rewound if its directory does not match its own checkpoint.
     pub(super) async fn report_mismatch(
         &mut self,
         partition: &Partition,
@@ -91,7 +94,7 @@ impl Directory {
         self.note_rewound(&[*id]).await
     }
 
-    /// Of recovered logs that end before the offset that another log directory's checkpoint has for them.
+    /// Warns of recovered logs that end before the offset that another log directory's checkpoint has for them.
     pub(super) async fn report_older_copies(
         &mut self,
         written: &HashMap<PartitionId, i64>,

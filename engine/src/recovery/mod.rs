@@ -1,11 +1,13 @@
-//! From whatever a directory holds to logs that can be served.
+//! Recovery: turns the content of the log directories into logs that can be served.
 //!
-//! Order: checkpoints, partitions, a survey of the journals; the comparison of each partition's directory with them
-//! (`reconciliation`); the replay; then everything that was accepted is made durable in segments, a
-//! new base checkpoint opens the next generation, and only then the old journals may be written again. A
-//! crash in between is an ordinary crash: until the new base is there, the old files say what they said.
+//! 1. Read the checkpoints and partition directories, and survey the journals.
+//! 2. Compare each partition's directory with them (`reconciliation`).
+//! 3. Replay the journals, and make everything that was accepted durable in segments.
+//! 4. Write a new base checkpoint, which opens the next generation. Only then may the old journal files be reused.
 //!
-//! Runs on one reactor before the shards start. It knows nothing of topics' configuration or of requests.
+//! A crash during recovery is harmless, because the old files stay valid until the new base checkpoint is durable.
+//!
+//! Recovery runs on one reactor before the shards start. It does not depend on topic configurations or requests.
 
 mod adopt;
 mod checkpoints;
@@ -56,18 +58,18 @@ pub use links::broken_links;
 #[derive(Clone, Debug)]
 pub struct RecoveryOptions {
     pub dirs: Vec<PathBuf>,
-    /// Those of them that are known not to work, and why.
+    /// The log directories that are known to have failed, and why.
     pub failed_dirs: Vec<(PathBuf, String)>,
     pub shards: u16,
     pub options: Arc<LogOptions>,
-    /// Memory for what is replayed and not yet written, bytes.
+    /// The memory limit for replayed data that is not flushed yet, in bytes.
     pub memory_bytes_max: u64,
 }
 
-/// What recovery did, for the start's summary.
+/// What recovery did, for the summary that is logged at startup.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryReport {
-    /// Nothing had to be recovered.
+    /// Whether the last shutdown was clean, so that nothing had to be recovered.
     pub clean: bool,
     pub partitions: usize,
     pub replayed_batches: u64,
@@ -100,16 +102,16 @@ impl RecoveryReport {
     }
 }
 
-/// A recovered server: plain data for the shards to start from.
+/// The result of recovery: plain data for the shards to start from.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     pub volumes: Vec<VolumeSeed>,
     pub logs: Vec<LogSeed>,
-    /// Partitions on their way to another log directory when the server ended: they set out again.
+    /// The moves to another log directory that the last shutdown or crash interrupted. They start again.
     pub relocations: Vec<(PartitionId, PathBuf)>,
-    /// Directories of removed partitions, to be deleted while the server runs: that may take long.
+    /// The directories of removed partitions. Deleting them may take long, so it happens while the broker runs.
     pub removed: Vec<PathBuf>,
-    /// Stamped on this run's appends.
+    /// The leader epoch for this run's appends.
     pub leader_epoch: i32,
     pub report: RecoveryReport,
 }
@@ -117,7 +119,7 @@ pub struct Recovered {
 /// Recovers all directories.
 ///
 /// # Errors
-/// When a partition is in two directories, or no directory can be used. One that fails is reported and left out.
+/// If a partition is in two directories, or no directory can be used. A directory that fails is reported and skipped.
 pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, StartError> {
     recover_with(io, options, Handover::Plain).await
 }
@@ -144,7 +146,7 @@ pub async fn recover_with(
         dirs.retain(|dir| *dir != failed);
     }
     let mut topic_ids = TopicIds::read(io, &dirs, handover).await;
-    // Before the first write.
+    // Check this before anything is written.
     topic_ids.check_no_duplicates(io)?;
     let settled =
         relocation::settle(io, &dirs, report.failed_dirs.is_empty() && links.is_empty(), handover).await;
@@ -178,7 +180,7 @@ pub async fn recover_with(
     for file in directories.iter().flat_map(|directory| &directory.held) {
         held.entry(file.id.partition).or_default().push(file.clone());
     }
-    // The newest first.
+    // Sort each partition's held files, newest first.
     held.values_mut().for_each(|files| files.sort_by(|one, other| other.cmp(one)));
     let recover = async |directory: &mut Directory, report: &mut RecoveryReport| {
         recover_one(directory, &held, report).await?;
@@ -222,8 +224,8 @@ pub async fn recover_with(
     Ok(recovered)
 }
 
-/// A partition in two directories is two logs under one name, and it cannot be told
-/// which of them was promised. This finds what only a checkpoint or a finished move shows to be a partition.
+/// Fails if a partition is in two directories, because it is unknown which has the acknowledged records. This
+/// catches the duplicates that only a checkpoint or a completed move reveals.
 fn check_no_partition_is_twice(directories: &[Directory]) -> Result<(), StartError> {
     let mut seen: HashMap<PartitionId, PathBuf> = HashMap::new();
     for (id, log) in directories.iter().flat_map(|directory| &directory.logs) {
@@ -259,7 +261,7 @@ fn explained(error: &StartError) -> String {
     }
 }
 
-/// Runs one step of recovery on each directory, and leaves out those on which it fails.
+/// Runs one step of recovery on each directory, and takes those offline on which it fails.
 async fn those_that_work(
     directories: Vec<Directory>,
     report: &mut RecoveryReport,

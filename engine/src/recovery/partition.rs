@@ -1,4 +1,4 @@
-//! One partition's directory: what it has, and the log that is opened from it before the journals are replayed.
+//! Inspects one partition's directory, and opens its log before the journals are replayed.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -28,12 +28,12 @@ pub(super) struct Partition {
     pub files: Vec<DirEntry>,
     pub on_disk: Vec<SegmentSeed>,
     arrival: Arrival,
-    /// An earlier start has taken it offline as corrupt.
+    /// Whether an earlier recovery has taken the partition offline as corrupt.
     pub is_refused: bool,
 }
 
 impl Directory {
-    /// Adds the directory to [`partitions`](Directory::partitions) if it is one.
+    /// Adds the directory to [`partitions`](Directory::partitions) if it holds a partition.
     pub(super) async fn find_partition(
         &mut self,
         path: PathBuf,
@@ -57,7 +57,8 @@ impl Directory {
         Ok(())
     }
 
-    /// What the partition brought along when it was moved here. Its file goes once the new base has the partition.
+    /// Reads the checkpoint that a move has left in the partition's directory. That file is deleted once the
+    /// new base checkpoint has the partition.
     async fn arrival(&mut self, path: &Path, files: &[DirEntry]) -> Result<Arrival, IoFailure> {
         if !files.iter().any(|file| file.name == ARRIVAL_NAME) {
             return Ok(Arrival::None);
@@ -66,7 +67,7 @@ impl Directory {
         if let Ok(name) = file.strip_prefix(&self.path) {
             self.stale_names.push(name.to_string_lossy().into_owned());
         }
-        // Without a base nothing is known of what happened since.
+        // Without a base checkpoint, changes since the move are unknown, so the file cannot be trusted.
         if self.checkpoints.base.is_some() { read_arrival(&self.io, path).await } else { Ok(Arrival::None) }
     }
 
@@ -74,15 +75,15 @@ impl Directory {
     pub(super) fn stored(&self, partition: &Partition) -> Option<Stored> {
         let stored = self.checkpoints.partitions.get(&partition.id);
         match &partition.arrival {
-            // A Kafka that still has the topic creates the partition again.
+            // The entry is of a removed log. Kafka creates the partition again if it still has the topic.
             Arrival::None if self.checkpoints.is_outdated(partition.id) && !partition.is_refused => None,
             Arrival::None => stored.cloned(),
-            // A checkpoint from before a partition was moved away says nothing of it once it is back.
+            // A checkpoint from before the partition was moved away does not apply once it has been moved back.
             Arrival::Whole(arrival) => stored
                 .filter(|stored| arrival.moves <= stored.moves)
                 .cloned()
                 .or_else(|| Some(Stored::without_identity((**arrival).clone()))),
-            // What a checkpoint says may be from an earlier stay here.
+            // The checkpoint's entry may be from before the partition was moved away and back.
             Arrival::Damaged => None,
         }
     }
@@ -97,7 +98,7 @@ impl Directory {
         }
     }
 
-    /// Which journal entries count, of the partitions that are here and of those that are not.
+    /// The bounds below which journal entries are obsolete, for both present and missing partitions.
     pub(super) fn floors(&self) -> HashMap<PartitionId, Floor> {
         let floor = |stored: &Stored| Floor { offset: stored.synced.offset, sequences: stored.cut_below };
         let mut floors: HashMap<_, _> =
@@ -132,7 +133,7 @@ impl Directory {
                 "Partition {} is offline: {conflict}",
                 partition.name
             );
-            // The held file is the evidence, and says so to the next start.
+            // The held file is the evidence, from which the next recovery finds the conflict again.
             self.refused_before.insert(id);
             self.open(LogSeed { corruption: Some(conflict), ..seed });
             return Ok(());
@@ -198,7 +199,8 @@ impl Directory {
                 let stored = stored.unwrap_or_else(|| Stored::empty(partition.id, String::new()));
                 self.seed_unclean(seed, on_disk, &stored, plan).await?;
             }
-            // Created after the last checkpoint: the journal has all of it, and nothing of the segments is synced.
+            // The partition was created after the last checkpoint, so the journal has all of it and its
+            // segments are not synced.
             (Trust::Unclean, Some(Fit::Exact), None)
                 if plan.journal_start == Some(0)
                     || on_disk.first().is_none_or(|first| first.base_offset == 0) =>
@@ -229,7 +231,7 @@ impl Directory {
         let last = (stored.synced.position > 0).then_some((stored.synced.segment, stored.synced.position));
         seed.indexed = on_disk.last().map(|last| (last.base_offset, last.bytes)) == last;
         if !seed.indexed && seed.corruption.is_none() {
-            // Something else wrote here since the clean stop.
+            // Another program, such as Kafka, has written here since the clean shutdown.
             let remains = if self.is_closed(partition) { Remains::Nothing } else { Remains::Kafkas };
             self.scan_on(seed, from_first_kept(seed, on_disk, stored), stored.synced, remains).await?;
             self.sync_found(seed).await?;
@@ -261,7 +263,7 @@ impl Directory {
         }
         if stored.cut_below != [0, 0] {
             self.truncated.insert(stored.id);
-            // The last segment may still have what was cut off.
+            // The last segment may still have truncated data.
             self.leading.push(stored.id);
         }
         Ok(())
@@ -274,24 +276,25 @@ impl Directory {
             || self.last_use.newest_generation() > self.generation
     }
 
-    /// Whether a power loss may have left a gap in a log, which then has to end there. That takes a topic without `disk`. Otherwise
-    /// what follows a gap is served, as by Kafka.
+    /// Whether a power loss may have left a gap in a log, which then has to end there. That requires a topic
+    /// without `durability=disk`. Otherwise the records after a gap are served, as in Kafka.
     pub(super) fn may_have_holes(&self) -> bool {
         !self.is_overtaken() && self.journal_files.iter().any(|file| file.lane == Lane::Cached)
     }
 
-    /// Recovers a directory by itself, as Kafka would.
+    /// Recovers a partition from its own files only, as Kafka would.
     async fn adopt_partition(&mut self, seed: &mut LogSeed, partition: &Partition) -> Result<(), IoFailure> {
-        // One that was absent at the last shutdown may be as a crash has left it.
+        // The clean shutdown file does not cover a partition that was absent at that shutdown.
         let was_present = self.checkpoints.base.is_none() || self.recovery_point(seed).await?.is_some();
         if !self.has_kafka_written(seed, partition).await? {
-            // They are of the log that had this name at the last shutdown, and would hide the records of another.
+            // Kafka's offset checkpoints describe the log that had this name at the last shutdown, and would
+            // hide this one's records.
             self.ignored_kafka_offsets.insert(partition.name.clone());
         }
         self.adopt(seed, &partition.on_disk, was_present && self.is_closed(partition)).await
     }
 
-    /// Whether the entries of Kafka's offset checkpoints for this partition are not those of Thalweg's last clean shutdown.
+    /// Whether Kafka, and not Thalweg's last clean shutdown, wrote this partition's entries in the offset checkpoints.
     pub(super) async fn has_kafka_written(
         &self,
         seed: &LogSeed,
@@ -304,15 +307,17 @@ impl Directory {
         Ok(self.recovery_point(seed).await?.is_some_and(|point| point != *own || has_rolled(point)))
     }
 
-    /// Whether the log directory's mark of a clean shutdown holds for this partition. It does not for one that was copied here from
-    /// a running or crashed broker, whose last segment has whole pages.
+    /// Whether the log directory's clean shutdown file applies to this partition. It does not if the
+    /// partition was copied here from a running or crashed broker, which shows in a last segment of whole
+    /// pages.
     fn is_closed(&self, partition: &Partition) -> bool {
         let is_padded = |last: &SegmentSeed| last.bytes > 0 && last.bytes.is_multiple_of(PAGE_BYTES as u64);
         let is_copy = self.checkpoints.base.is_some() && partition.on_disk.last().is_some_and(is_padded);
         self.last_use.has_clean_mark && !is_copy && !self.rewound.contains(&partition.id)
     }
 
-    /// Renames the segments that have batches of their own and are no part of the log. A replay would overwrite or delete them.
+    /// Renames the segments that have unknown batches and are not part of the log, because a replay would
+    /// overwrite or delete them.
     async fn keep_unexplained_segments(
         &self,
         partition: &mut Partition,
@@ -335,7 +340,7 @@ impl Directory {
     }
 }
 
-/// The checkpoint with a log start offset that includes the segments which somebody has put back.
+/// Lowers the checkpoint's log start offset to include segments that an operator has restored.
 fn with_restored(stored: &Stored, partition: &Partition) -> Stored {
     let mut stored = stored.clone();
     let restored = partition.on_disk.first().filter(|first| first.base_offset < stored.identity.first_file);
@@ -348,14 +353,15 @@ fn with_restored(stored: &Stored, partition: &Partition) -> Stored {
             first.base_offset
         );
         stored.checkpoint.log_start = first.base_offset;
-        // It says nothing of their transactions.
+        // The checksum does not cover the restored segments' transactions.
         stored.identity.aborted_checksum = None;
     }
     stored
 }
 
-/// The checkpoint of a log that is ahead of its journal, moved to the first segment if the one that it names has been deleted.
-/// A segment's name is durable before the next is created, so a power loss does not explain that.
+/// For a log that is ahead of its journal, advances the checkpoint to the first segment if its own segment
+/// has been deleted.
+/// A segment's directory entry is durable before the next is created, so a power loss cannot explain the missing file.
 fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> Stored {
     let Some(first) = on_disk.first().map(|first| first.base_offset) else { return stored };
     let is_unexplained =
@@ -364,7 +370,7 @@ fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> 
     if stored.leads && first > stored.synced.segment && is_unexplained && !is_journaled {
         let checkpoint = &mut stored.checkpoint;
         checkpoint.synced = LogPosition::start_of(first);
-        // The deleted segments may have ended them, or had later batches of theirs.
+        // The deleted segments may have ended these transactions, or held later batches of these producers.
         checkpoint.open.clear();
         checkpoint.producers.clear();
         stored.identity.aborted_checksum = None;
@@ -372,7 +378,7 @@ fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> 
     stored
 }
 
-/// The segments without those that are below the log start and wait for their deletion.
+/// The segments without those below the log start offset, whose deletion is pending.
 fn from_first_kept<'a>(seed: &LogSeed, on_disk: &'a [SegmentSeed], stored: &Stored) -> &'a [SegmentSeed] {
     let first = seed.segments.first().map_or(stored.synced.segment, |first| first.base_offset);
     &on_disk[on_disk.partition_point(|segment| segment.base_offset < first)..]

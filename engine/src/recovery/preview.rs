@@ -1,6 +1,6 @@
-//! What can be known of log directories before recovery, for a start that may still be refused.
+//! Inspects log directories before recovery, for startup checks that may still fail.
 //!
-//! Invariant: nothing here writes. Where only recovery can tell, the answer is "unknown" and never a guess.
+//! Invariant: nothing here writes. If only recovery can determine something, the result is "unknown" and never a guess.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ pub struct FoundPartition {
 pub struct LogPreview {
     pub log_start: i64,
     pub batches: Vec<Bytes>,
-    /// Recovery will find no more than these.
+    /// Whether `batches` has everything that recovery will find.
     pub is_complete: bool,
     /// The offset after the last batch.
     end: i64,
@@ -52,13 +52,13 @@ pub struct LogPreview {
 /// How much of a log is read after an unclean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreviewDepth {
-    /// What the last checkpoint has in segments.
+    /// Only the segment data that the last checkpoint covers.
     Segments,
-    /// Also the journal of its shard, which takes about as long as recovery does.
+    /// The segments and the shard's journal, which takes about as long as recovery.
     Journal,
 }
 
-/// The partitions in `dirs`, with the ids that recovery gives them. What cannot be read is left out.
+/// The partitions in `dirs`, with the ids that recovery gives them. Unreadable directories are skipped.
 pub async fn partitions(io: &Io, dirs: &[PathBuf]) -> Vec<FoundPartition> {
     TopicIds::read(io, &dirs.iter().collect::<Vec<_>>(), Handover::Plain).await.partitions()
 }
@@ -66,7 +66,7 @@ pub async fn partitions(io: &Io, dirs: &[PathBuf]) -> Vec<FoundPartition> {
 /// Looks for a partition that is in two of `dirs`. It reads no file unless two directories have the same name.
 ///
 /// # Errors
-/// Names both directories.
+/// If there is a duplicate. The error names both directories.
 pub async fn check_no_duplicates(io: &Io, dirs: &[PathBuf]) -> Result<(), StartError> {
     let is_live = |entry: &DirEntry| {
         let parsed = PartitionDirectory::parse(&entry.name).filter(|_| entry.is_dir);
@@ -80,11 +80,11 @@ pub async fn check_no_duplicates(io: &Io, dirs: &[PathBuf]) -> Result<(), StartE
     TopicIds::read(io, &dirs.iter().collect::<Vec<_>>(), Handover::Plain).await.check_no_duplicates(io)
 }
 
-/// Reads a small log with `durability=disk` that is never compacted into memory. None: no sound checkpoint knows it, or a file
-/// cannot be read, and recovery has to decide.
+/// Reads a small, never compacted log with `durability=disk` into memory. None if no valid checkpoint has the
+/// log or a file cannot be read, so that recovery has to decide.
 ///
 /// # Errors
-/// When its synced segments are damaged, or an earlier start has refused it.
+/// If its synced segments are corrupt, or an earlier recovery has taken it offline.
 pub async fn log(
     io: &Io,
     directory: &Path,
@@ -131,7 +131,7 @@ async fn read_log(
     let fit = segments.compare(&Claim::new(stored, Batches::default(), trust)).await?.fit;
     let is_held =
         entries.iter().any(|entry| HeldId::parse(&entry.name).is_some_and(|held| held.partition == id));
-    // Somebody has replaced the directory.
+    // The directory was replaced externally.
     if is_held || matches!(fit, Fit::Behind | Fit::Diverged { .. }) || fit == Fit::Ahead && checkpoints.clean
     {
         return Ok(None);
@@ -151,7 +151,8 @@ async fn read_log(
     Ok(Some(preview))
 }
 
-/// What the checkpoint says is synced. None: there is damage below the log start, which a read may or may not meet.
+/// Reads the batches up to the checkpoint's synced position. None if there is corruption below the log start
+/// offset, which a real read may or may not hit.
 async fn read_segments(
     io: &Io,
     directory: &Path,
@@ -181,7 +182,7 @@ async fn read_segments(
 }
 
 impl LogPreview {
-    /// Takes the batch that `bytes` begin with, and returns its length.
+    /// Validates and adds the first batch of `bytes`, and returns its length.
     fn push(&mut self, bytes: &Bytes) -> Result<usize, String> {
         let batch =
             StoredBatch::first(bytes)?.ok_or("the file ends before the last checkpoint's position")?;
@@ -198,7 +199,8 @@ impl LogPreview {
         Ok(batch.bytes.len())
     }
 
-    /// Adds what the commits from sequence `needed` on have of the log. False: one is missing or damaged.
+    /// Adds the log's batches from the commits from sequence `needed` on. Returns false if a commit is
+    /// missing or corrupt.
     async fn read_journal(
         &mut self,
         io: &Io,
@@ -222,7 +224,7 @@ impl LogPreview {
                 if entry.last_offset() < self.end {
                     continue;
                 }
-                // A copy, so that the whole commit does not stay in memory.
+                // Copy the bytes, so that the whole commit does not stay in memory.
                 let payload = Bytes::copy_from_slice(&bytes[range.clone()]);
                 if check_payload(entry, &payload).is_err() || self.push(&payload).is_err() {
                     return Ok(false);

@@ -6,7 +6,8 @@
 //! | lacks synced records, or has others | hold them; the partition is offline | serve the directory, with a warning |
 //! | the same, after Kafka has run | set them aside; serve the directory, with a warning | serve the directory |
 //!
-//! A held file is compared in the same way. One that is set aside is looked at only when the directory has been replaced.
+//! A held file is compared in the same way. One that is set aside is considered only if the directory has
+//! been replaced.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,20 +22,20 @@ use crate::error::{Corruption, IoFailure, ReadError, StartError};
 
 /// How a partition is recovered.
 pub(super) struct Plan {
-    /// The checkpoint from which the log starts: the directory's own, or a held one.
+    /// The checkpoint entry from which the log starts: the directory's own, or that of a held file.
     pub stored: Option<Stored>,
     pub trust: Trust,
-    /// Of the directory with that checkpoint. None: neither a checkpoint nor the journal knows the partition.
+    /// The comparison of the directory with that entry. None if neither a checkpoint nor the journal has the partition.
     pub comparison: Option<Comparison>,
-    /// The directory is not what the broker has last written, and lacks records of that.
+    /// Set if the directory lacks records that the broker has written to it.
     pub mismatch: Option<Fit>,
     /// Why the partition is offline.
     pub conflict: Option<Corruption>,
-    /// The checkpoint is that of a held file, so later runs have not seen the directory.
+    /// Whether the entry comes from a held file, which means that later runs have not seen the directory.
     pub is_held: bool,
     /// The offset at which the log has to end for the journal's first batch to follow.
     pub journal_start: Option<i64>,
-    /// What the journal has of the partition.
+    /// The partition's batches in the journal.
     journaled: Batches,
 }
 
@@ -45,7 +46,7 @@ impl Directory {
         let mut plans = self.compare_all(&partitions).await;
         let mut holds = BTreeMap::new();
         for (partition, plan) in partitions.iter().zip(&mut plans) {
-            // A held file may replace it in the plan.
+            // Save the directory's own entry, because a held file may replace it in the plan.
             let own = plan.stored.clone();
             for held in held.get(&partition.id).into_iter().flatten().filter(|_| !partition.is_refused) {
                 self.consider(held, partition, plan).await?;
@@ -130,7 +131,8 @@ impl Directory {
         }
     }
 
-    /// Makes a held file part of the plan if it fits, or takes the partition offline for it.
+    /// Adds a held file to the plan if it matches the directory. Otherwise it takes the partition offline,
+    /// unless the file is set aside.
     async fn consider(
         &mut self,
         held: &Held,
@@ -153,12 +155,13 @@ impl Directory {
                 return Ok(());
             }
         };
-        // Retention has deleted the part of the log that it continues.
+        // Skip the file if retention has deleted the part of the log that it continues.
         let start = batches.first.map_or(i64::MAX, |first| first.base_offset).min(stored.synced.offset);
         if held.id.is_aside && partition.on_disk.first().is_some_and(|first| first.base_offset > start) {
             return Ok(());
         }
-        // It may have been written with an outdated checkpoint, and the latest one be back.
+        // The held file may have been written with an outdated checkpoint. Prefer the latest one if it has
+        // been restored.
         let latest = self.checkpoints.of_held.get(&(partition.id, held.id.generation));
         let latest = latest.filter(|it| it.synced.offset >= stored.synced.offset && it.cut_below == [0, 0]);
         let stored = latest.cloned().unwrap_or(stored);
@@ -179,7 +182,7 @@ impl Directory {
             return Ok(());
         }
         if !is_journal_replayed && self.applied_batches.last().is_none_or(|(id, _)| *id != partition.id) {
-            // The directory's own checkpoint may be of a log that stood in for this one.
+            // The directory's own checkpoint may describe a log that temporarily replaced this one.
             self.not_replayed.insert(partition.id);
             (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
             (plan.is_held, plan.journal_start) = (true, claim.batches.first.map(|first| first.follows));
@@ -191,7 +194,8 @@ impl Directory {
     }
 }
 
-/// A segment that cannot be read takes only its own partition offline, when that is written or read.
+/// Compares the directory, and assumes a match on a read error. An unreadable segment then fails only its own
+/// partition, when it is used.
 async fn compare_or_trust(segments: &Segments, claim: &Claim) -> Comparison {
     segments.compare(claim).await.unwrap_or_else(|failure| {
         tracing::warn!("Failed to compare {} with its checkpoint: {failure}", segments.directory.display());

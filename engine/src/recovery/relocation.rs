@@ -1,12 +1,12 @@
-//! What a crash left of moves between log directories, settled before any directory is read.
+//! Completes or rolls back interrupted moves between log directories, before any directory is recovered.
 //!
-//! A partition is where its live directory is. A copy that has none beside it and is whole (it says so
-//! itself, in `thalweg.arrival`) was about to take its place, and gets its name now. Every other copy is
-//! removed, and its partition set on its way again. Nothing is decided while a directory cannot be looked
-//! into: what seems to be missing may be there.
+//! A partition's live directory is authoritative. A complete copy (one with `thalweg.arrival`) without a live
+//! directory was interrupted during its cutover, and is renamed now. Every other copy is deleted, and its
+//! move starts again. Nothing is decided while a log directory is unreadable, because the live directory may
+//! be in it.
 //!
-//! Under KRaft controllers, a copy that has records and no live directory becomes a stray. Kafka's copies never say that they are whole,
-//! and the original may have been on a disk that is gone.
+//! Under KRaft controllers, a copy that has records and no live directory becomes a stray log. Kafka never
+//! marks its copies as complete, and the original may have been on a disk that is gone.
 
 use std::collections::HashMap;
 use std::io;
@@ -32,18 +32,18 @@ use crate::small_file::{read_file, replace_file};
 /// A partition that is to be moved to a log directory.
 pub type Intent = (PartitionId, PathBuf);
 
-/// What is left to do, and which directories must not be used in this run.
+/// The moves to restart, and the log directories that must stay offline in this run.
 #[derive(Default)]
 pub(super) struct Settled {
     pub intents: Vec<Intent>,
     pub failed: Vec<(PathBuf, IoFailure)>,
-    /// There were copies, of which some may be live directories now.
+    /// Whether there were any copies, some of which may be live directories now.
     pub had_copies: bool,
 }
 
-/// What a directory says of its arrival.
+/// The state of a directory's `thalweg.arrival` file.
 pub(super) enum Arrival {
-    /// The copy was not whole, or it never was one.
+    /// There is no such file: the copy is incomplete, or the directory was never a copy.
     None,
     Whole(Box<PartitionCheckpoint>),
     Damaged,
@@ -52,9 +52,9 @@ pub(super) enum Arrival {
 struct Copy {
     path: PathBuf,
     index: i32,
-    /// Not known of a copy whose move was called off.
+    /// The topic id. None for a copy whose move was cancelled.
     topic: Option<Uuid>,
-    /// Of the live directory.
+    /// The name of the partition's live directory.
     name: String,
     arrival: Arrival,
 }
@@ -62,18 +62,18 @@ struct Copy {
 #[derive(Default)]
 struct Found {
     copies: Vec<(PathBuf, PartitionDirectory)>,
-    /// Live directories by name: a topic that was deleted and made anew may have two.
+    /// The live directories by name. A topic that was deleted and created again may have two.
     live: HashMap<String, Vec<PathBuf>>,
-    /// Log directories that were used before, and others: one of those may be the place
-    /// where a disk is to be mounted.
+    /// The number of log directories that were used before, and the empty ones, which may be mount points of
+    /// missing disks.
     used: usize,
     blank: Vec<PathBuf>,
-    /// There is no other log directory, and none failed.
+    /// Whether these are all log directories, and none has failed.
     is_all: bool,
     handover: Handover,
 }
 
-/// Settles the copies in `dirs`; `is_all`: there are no other log directories.
+/// Resolves the copies in `dirs`. `is_all` means that there are no other log directories.
 pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool, handover: Handover) -> Settled {
     let mut found = Found { is_all, handover, ..Found::default() };
     let mut settled = Settled::default();
@@ -88,7 +88,7 @@ pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool, handover: H
     }
     settled.had_copies = true;
     for dir in dirs {
-        // A rename that only the kernel knows of must not be built upon.
+        // Sync first, so that no decision depends on a rename that is not durable.
         if let Err(error) = io.sync_dir(dir.as_path()).await {
             found.is_all = false;
             settled.failed.push((dir.to_path_buf(), IoFailure::new("sync", dir.as_path(), error)));
@@ -101,7 +101,7 @@ pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool, handover: H
             Err(failure) => found.fail(&mut settled, &path, failure),
         }
     }
-    // Of two whole copies the later one counts.
+    // Of two complete copies, the newer one wins.
     copies.sort_by_key(|copy| std::cmp::Reverse(copy.age()));
     for copy in copies {
         match found.settle(io, &copy, &mut settled).await {
@@ -119,14 +119,14 @@ impl Copy {
             Arrival::Whole(arrived) => (Some(arrived.id.topic), arrived.name.to_string()),
             _ => {
                 let live = PartitionDirectory::live(&parsed.topic, parsed.partition);
-                // Of a copy that is not whole nothing is needed.
+                // Ignore read errors, because nothing of an incomplete copy is needed.
                 (topic_of(io, &path).await.unwrap_or(None), live.directory_name())
             }
         };
         Ok(Copy { path, index: parsed.partition, topic, name, arrival })
     }
 
-    /// How many moves lie behind it, and up to where it has the log.
+    /// The sort key: the copy's number of moves, and its end offset.
     fn age(&self) -> (u32, i64) {
         match &self.arrival {
             Arrival::Whole(arrived) => (arrived.moves, arrived.synced.offset),
@@ -160,7 +160,7 @@ impl Found {
         Ok(())
     }
 
-    /// The log directory of `path` is not used, so that nothing is made anew that may be in it.
+    /// Takes the log directory of `path` offline, so that no partition that may be in it is created again.
     fn fail(&mut self, settled: &mut Settled, path: &Path, failure: IoFailure) {
         self.is_all = false;
         settled.failed.push((path.parent().unwrap_or(Path::new(".")).to_path_buf(), failure));
@@ -185,7 +185,7 @@ impl Found {
             };
             match self.handover == Handover::KRaft && has_records()? {
                 true => keep_as_stray(io, &copy.path).await?,
-                // Its topic was deleted.
+                // The copy's topic was deleted.
                 false => purge(io, &copy.path).await,
             }
             return Ok(None);
@@ -228,16 +228,15 @@ impl Found {
         Ok(None)
     }
 
-    /// Whether the partition has a live directory: one of the same name may belong
-    /// to a topic that was deleted.
+    /// Whether the partition has a live directory. One with the same name may belong to a deleted topic.
     async fn is_live(&mut self, io: &Io, copy: &Copy) -> bool {
-        // A partition that says no topic id may have that of the topic's name.
+        // A partition without a stored topic id may have the id that is derived from its topic's name.
         let own = PartitionDirectory::parse(&copy.name).map(|live| topic_id::of_name(&live.topic));
         for path in self.live.get(&copy.name).into_iter().flatten() {
             match topic_of(io, path).await {
                 Ok(topic) if copy.topic.is_some() && topic.or(own) == copy.topic => return true,
                 Ok(_) => (),
-                // Its log directory is left out for that.
+                // This error will take that log directory offline.
                 Err(_) => self.is_all = false,
             }
         }

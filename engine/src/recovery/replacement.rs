@@ -1,5 +1,5 @@
-//! What a crash left of a compaction: a replacement of segments that was decided on is finished, anything
-//! before that is dropped. The same for a directory of Kafka's, whose cleaner names its files alike.
+//! Recovers from a crash during compaction: completes a segment swap that has passed its commit point, and
+//! rolls back any other. This also works for Kafka's directories, whose cleaner uses the same file names.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::io::DirEntry;
 use crate::log::{LogSeed, SegmentScan};
 
 impl Directory {
-    /// Settles a partition's files and lists them anew.
+    /// Completes or rolls back a partition's segment swaps, and lists its files again.
     pub(super) async fn settle_replacements(
         &self,
         path: &Path,
@@ -26,7 +26,7 @@ impl Directory {
             return Ok(files);
         }
         let of = |stage| staged.iter().filter(move |(file, _)| file.stage == stage);
-        // One that is not whole says that what it belongs to was not decided on.
+        // A `.cleaned` file shows that its swap had not reached the commit point.
         let undecided = of(FileStage::Cleaned).map(|(file, _)| file.base_offset).min().unwrap_or(i64::MAX);
         for (file, bytes) in of(FileStage::Swap).filter(|(file, _)| file.kind == SegmentFileKind::Log) {
             if file.base_offset < undecided {
@@ -40,7 +40,8 @@ impl Directory {
         list(&self.io, path)
     }
 
-    /// The order is that of `Log::replace_segments`, so that a crash in here is one there.
+    /// Completes a swap in the same order as `Log::replace_segments`, so that a crash here is recoverable in
+    /// the same way.
     async fn finish_replacement(
         &self,
         path: &Path,
@@ -82,7 +83,7 @@ impl Directory {
         self.rename(&log, &live).await
     }
 
-    /// Offset after the last batch of a new segment; None when it is not whole.
+    /// The offset after the last batch of a compacted segment. None if the segment is incomplete or corrupt.
     async fn end_of_replacement(
         &self,
         log: &Path,

@@ -1,8 +1,9 @@
-//! What `thalweg recover` does to the log directories of a stopped broker: shows both sides of each partition that recovery could
-//! not decide, and keeps the side that the operator chooses.
+//! The implementation of `thalweg recover`, for the log directories of a stopped broker. It shows both sides,
+//! directory and journal, of each partition that recovery could not reconcile, and keeps the side that the
+//! operator chooses.
 //!
-//! Invariants: no record is deleted; the other side is renamed. After a crash between two steps, a start leaves the partition offline,
-//! and the operation can be repeated. The caller holds the directories' locks.
+//! Invariants: no record is deleted; the other side is renamed. After a crash between two steps, recovery
+//! leaves the partition offline, and the operation can be repeated. The caller holds the directories' locks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,11 +33,11 @@ use crate::reactor::Io;
 use crate::sidecar::{ACCEPT_LOSS_NAME, Rewound};
 use crate::small_file::{read_file, write_file, write_synced};
 
-/// What needs a decision in some log directories, or has had one.
+/// The pending and resolved conflicts in a broker's log directories.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// Log directories that do not start, each with the journal files that it lacks.
+    /// The log directories that cannot be recovered, each with its missing journal files.
     pub incomplete: Vec<(PathBuf, Vec<String>)>,
     pub disputes: Vec<Dispute>,
 }
@@ -46,16 +47,16 @@ pub struct Inspection {
 #[non_exhaustive]
 pub struct Dispute {
     pub id: PartitionId,
-    /// None if its directory is missing, and no checkpoint has had it.
+    /// The partition's name. None if its directory is missing and no checkpoint has listed it.
     pub name: Option<TopicPartition>,
     pub directory: Option<(PathBuf, Records)>,
-    /// Those that the partition waits for come first, then the newest.
+    /// The partition's held files: the pending ones before those that are set aside, and otherwise newest first.
     pub held: Vec<HeldSide>,
     /// Why recovery has taken the partition offline as corrupt.
     pub corruption: Option<String>,
 }
 
-/// The valid records of one side.
+/// A summary of the valid records in a directory or a held file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Records {
@@ -70,13 +71,13 @@ pub struct Records {
 #[non_exhaustive]
 pub struct HeldSide {
     pub path: PathBuf,
-    /// The partition goes on without it.
+    /// Whether the file is set aside, so that the partition is served without it.
     pub is_aside: bool,
-    /// Or why the file cannot be read.
+    /// The file's records, or why it cannot be read.
     pub records: Result<Records, String>,
-    /// Why a start does not apply it. None: it does.
+    /// Why recovery does not apply the file. None if it does.
     pub obstacle: Option<String>,
-    /// The offset up to which [`keep_journal`] keeps the directory's records. None: it keeps none of them.
+    /// The offset up to which [`keep_journal`] keeps the directory's records. None if it keeps none.
     pub common_end: Option<i64>,
     held: Held,
     /// The end of the common records, and the offset at which the log has to end for the held batches to follow.
@@ -84,7 +85,7 @@ pub struct HeldSide {
     follows: Option<i64>,
 }
 
-/// One change of the files.
+/// One change that was made to the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
@@ -93,7 +94,7 @@ pub enum Change {
 }
 
 impl Dispute {
-    /// Whether a start leaves the partition offline.
+    /// Whether recovery leaves the partition offline.
     pub fn is_offline(&self) -> bool {
         self.corruption.is_some() || self.held.iter().any(|held| !held.is_aside && held.obstacle.is_some())
     }
@@ -120,7 +121,7 @@ impl Records {
     }
 }
 
-/// Looks at all log directories of one broker. It changes nothing.
+/// Inspects all log directories of one broker. It changes nothing.
 ///
 /// # Errors
 /// If a directory or a segment cannot be read.
@@ -172,7 +173,7 @@ async fn records_of(segments: &Segments) -> Result<Records, IoFailure> {
     Ok(records)
 }
 
-/// Also returns the partition's name, if a file has it.
+/// Describes a partition's held files. Also returns the partition's name, if one of them has it.
 async fn held_sides(
     io: &Io,
     mut files: Vec<Held>,
@@ -234,14 +235,15 @@ impl HeldSide {
 /// Lets the log directory start without its missing journal files.
 ///
 /// # Errors
-/// If the note for the next start cannot be written.
+/// If the marker file for the next recovery cannot be written.
 pub async fn accept_journal_loss(io: &Io, dir: &Path) -> Result<Vec<Change>, IoFailure> {
     let mut changes = Changes { io, done: Vec::new() };
     changes.create_note(dir, ACCEPT_LOSS_NAME).await?;
     Ok(changes.done)
 }
 
-/// Lets the partition start from its directory, or empty if that is missing. Held files that do not fit are set aside.
+/// Resolves a conflict in favour of the directory, or of an empty log if that is missing. Held files that do
+/// not match are set aside.
 ///
 /// # Errors
 /// The step that failed.
@@ -255,11 +257,12 @@ pub async fn keep_directory(io: &Io, dispute: &Dispute) -> Result<Vec<Change>, I
     Ok(changes.done)
 }
 
-/// Lets the partition start from its first held file. The directory keeps the records that precede those, if it has the right ones,
-/// and its other files get the suffix `.aside`. Otherwise it becomes a stray log, and the new log starts at the first held record.
+/// Resolves a conflict in favour of the first held file. If the directory has the records that precede the
+/// held ones, it keeps those, and its other files get the suffix `.aside`. Otherwise it becomes a stray log,
+/// and the new log starts at the first held record.
 ///
 /// # Errors
-/// If no held file has records, they cannot be served as things are, or a step fails.
+/// If no held file has records, they cannot be served in the current state, or a step fails.
 pub async fn keep_journal(
     io: &Io,
     dispute: &Dispute,
@@ -271,7 +274,7 @@ pub async fn keep_journal(
     };
     check_journal_can_be_kept(io, dispute, side, (log_dir, name))?;
     let mut changes = Changes { io, done: Vec::new() };
-    // First, so that the partition is offline until all steps are done.
+    // Make the file pending first, so that the partition stays offline until all steps are done.
     changes.set_aside(side, false).await?;
     changes.note_rewound(dispute).await?;
     for other in &dispute.held[1..] {
@@ -313,7 +316,7 @@ fn check_journal_can_be_kept(
     Err(StartError::Unsupported(format!("cannot keep the journal's side of {name}: {obstacle}")))
 }
 
-/// Makes changes, each durable before the next.
+/// Applies and records file changes. Each is durable before the next.
 struct Changes<'a> {
     io: &'a Io,
     done: Vec<Change>,
@@ -353,7 +356,7 @@ impl Changes<'_> {
         self.rename(&directory.join(REFUSED_MARK), directory.join(format!("{REFUSED_MARK}.aside"))).await
     }
 
-    /// An empty log that starts at `offset`.
+    /// Creates an empty log that starts at `offset`.
     async fn create_log(
         &mut self,
         log_dir: &Path,
@@ -373,8 +376,8 @@ impl Changes<'_> {
         sync(self.io, log_dir).await
     }
 
-    /// Ends the log at `end`. Its segment is copied and not truncated, so that the other side stays whole. The next start rebuilds
-    /// its indexes.
+    /// Cuts the log back to `end`. Its segment is copied and not truncated, so that the original stays
+    /// intact. Its indexes are rebuilt after the next startup.
     async fn keep_prefix(
         &mut self,
         directory: &Path,
@@ -392,7 +395,7 @@ impl Changes<'_> {
         names.retain(|name| {
             name == epoch_checkpoint::FILE_NAME || SegmentFile::parse(name).is_some_and(is_later)
         });
-        // The last one first, so that what remains is always a prefix.
+        // Rename the last segment first, so that the remaining files are always a prefix of the log.
         names.sort_by(|one, other| other.cmp(one));
         for name in names {
             self.rename(

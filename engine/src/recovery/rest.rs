@@ -11,7 +11,7 @@ use crate::io::DirEntry;
 use crate::journal::rest::{RestId, RestReader};
 use crate::log::Log;
 
-/// Those of a generation, in the order in which they are to be replayed.
+/// The spill files of a generation, in replay order.
 pub(super) fn rests_of(entries: &[DirEntry], generation: u64) -> Vec<RestId> {
     let mut rests: Vec<_> = entries.iter().filter_map(|entry| RestId::parse(&entry.name)).collect();
     rests.retain(|rest| rest.generation == generation);
@@ -20,9 +20,9 @@ pub(super) fn rests_of(entries: &[DirEntry], generation: u64) -> Vec<RestId> {
 }
 
 impl Directory {
-    /// Replays what follows on what the logs have. Before the journals, which go on where it ends; and after
-    /// them (`is_last`) what is still missing then. A file that begins later than its log ends is newer than
-    /// the checkpoint, which then needs the journals alone.
+    /// Replays the spill files that continue their logs. It runs before the journal replay, and again after
+    /// it (`is_last`) for what is still missing. A file that begins after its log's end is newer than the
+    /// checkpoint, for which the journals are then sufficient.
     pub(super) async fn replay_rests(
         &mut self,
         is_last: bool,
@@ -59,7 +59,7 @@ impl Directory {
         Ok(())
     }
 
-    /// `Err` within: why the log does not have all of it.
+    /// Replays one spill file. The inner error says why the log did not get all of its records.
     async fn replay_rest(
         &mut self,
         rest: RestId,

@@ -10,8 +10,8 @@ use crate::log::purge;
 use crate::reactor::Io;
 use crate::volume::is_reserve_file;
 
-/// Deletes the reserve files. What a stop left of removed partitions goes once the server runs, little by little; where the
-/// disk is too full for this start it goes now, and leaves `entries`.
+/// Deletes the reserve files. The directories of removed partitions are normally deleted gradually once the
+/// broker runs. If the disk is too full for recovery, they are deleted now and removed from `entries`.
 pub(super) async fn make_room(io: &Io, dir: &Path, entries: &mut Vec<DirEntry>) {
     for reserve_file in entries.iter().filter(|entry| is_reserve_file(&entry.name)) {
         let _ = io.unlink(dir.join(&reserve_file.name)).await;

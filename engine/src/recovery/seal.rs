@@ -1,4 +1,4 @@
-//! Making what recovery accepted durable, and opening the next generation with it.
+//! Makes the recovered state durable, and opens the next generation with it.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::small_file::replace_file;
 use crate::volume::VolumeSeed;
 
 impl Directory {
-    /// Writes and syncs everything that was replayed. A log that cannot be written is left out.
+    /// Flushes and syncs everything that was replayed. A log that cannot be written is taken offline.
     pub async fn settle(&mut self) -> Result<(), StartError> {
         let unwritten = Rc::new(RefCell::new(Vec::new()));
         let served = |id: &PartitionId| !self.refused.contains_key(id);
@@ -49,16 +49,16 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether its files may be tidied up: those of a partition that is refused or cannot be written stay as they are.
+    /// Whether a partition's files may be cleaned up. Those of a corrupt or unwritable partition stay unchanged.
     pub(super) fn may_change(&self, id: PartitionId) -> bool {
         !self.refused.contains_key(&id) && !self.left_out.contains_key(&id)
     }
 
-    /// What the next base says of the log is what this start found, and a file has the rest: so the
-    /// next start finds the same.
+    /// Takes a log offline whose segments cannot be written. The new base checkpoint records its state before
+    /// the replay and a spill file has the rest, so the next recovery gets the same result.
     ///
     /// # Errors
-    /// The failure, when it is not this log's alone, or what was found cannot be found again.
+    /// `failure`, if it affects more than this log or the next recovery could not reproduce the state.
     async fn leave_out(&mut self, log: &Rc<Log>, failure: IoFailure) -> Result<(), IoFailure> {
         if failure.is_no_space() && !log.is_on_other_disk() || self.distrusted() {
             return Err(failure);
@@ -74,15 +74,17 @@ impl Directory {
             "Partition {} is offline until a restart can write its segments: {failure}",
             log.name()
         );
-        // An earlier start may have come as far as this and no further.
+        // Keep the new spill file: an interrupted recovery may have left one with the same name, which is
+        // listed as stale.
         self.stale_names.retain(|name| !left_out.file.ends_with(name));
         self.left_out.insert(log.id(), left_out);
         Ok(())
     }
 
-    /// Segment files that are not part of the log: deleted ones, and unsynced ones whose content
-    /// was replayed into others. A later start could not tell them from the log's own, so they go
-    /// before the new base is written. One that begins behind the log's end is neither: it is kept under another name.
+    /// Removes the segment files that are not part of the log: deleted ones, and unsynced ones whose content
+    /// was replayed into others. A later recovery could not distinguish them from live segments, so this
+    /// precedes the new base checkpoint. A segment that begins after the log's end is neither, and is renamed
+    /// instead.
     async fn remove_leftovers(&self, id: PartitionId, log: &Log) -> Result<(), StartError> {
         let kept: Vec<i64> = log.to_seed().segments.iter().map(|segment| segment.base_offset).collect();
         let found = self.found.get(&id).into_iter().flatten();
@@ -108,7 +110,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Writes the base checkpoint of the next generation, clears away what it replaces, and hands over.
+    /// Writes the base checkpoint of the next generation, deletes the files that it supersedes, and returns
+    /// the recovered state.
     pub async fn seal(
         self,
         leader_epoch: i32,
@@ -139,7 +142,7 @@ impl Directory {
         let path = self.path.join(checkpoint::BASE_NAME);
         replace_file(&self.io, &path, Bytes::from(encoder.finish(base.needed))).await?;
         self.remove_applied_files().await?;
-        // Not before: until the base is durable, the others' batches are proven by the journals alone.
+        // Rename the journals only now: until the base checkpoint is durable, the other partitions need them.
         if keep_old {
             self.keep_evidence().await?;
         } else {
@@ -166,12 +169,13 @@ impl Directory {
         let seen = self.anchors.borrow().get(&log.id()).copied();
         let seen =
             seen.filter(|(segment, anchor)| *segment == synced.segment && anchor.position < synced.position);
-        // One that is left out still has its leftovers.
+        // A log that could not be written still has its leftover segments, so it gets the default identity.
         let own = if self.may_change(log.id()) { log.identity(synced) } else { LogIdentity::default() };
         LogIdentity { anchor: own.anchor.or(seen.map(|(_, anchor)| anchor)), ..own }
     }
 
-    /// A KRaft broker has its guard already. A full disk must not prevent the start, because deleting topics frees it.
+    /// Creates the guard that keeps Kafka from starting, which a KRaft broker has already. A full disk must
+    /// not prevent startup, because deleting topics frees space.
     async fn guard(&self) -> Result<(), IoFailure> {
         if self.handover != Handover::Plain {
             return Ok(());
@@ -198,7 +202,8 @@ impl Directory {
         Ok(())
     }
 
-    /// A refused partition's bytes may be in the journals only: they are kept under another name.
+    /// Renames the journals and spill files to keep them, because they may have the only copy of a corrupt
+    /// partition's records.
     async fn keep_evidence(&self) -> Result<(), StartError> {
         let journals = self.journal_files.iter().map(|file| {
             let name = file.file_name();
@@ -264,7 +269,7 @@ impl Directory {
     }
 }
 
-/// The journal files that a shard of this many may write again, and those that nobody will.
+/// Splits the journal files into those that one of `shards` shards can reuse, and the rest.
 fn reusable(files: &[JournalFileId], shards: u16) -> (Vec<JournalFileId>, Vec<JournalFileId>) {
     files.iter().partition(|file| file.shard.0 < shards)
 }

@@ -1,4 +1,4 @@
-//! The journal's side of each partition: which batches it would replay. It reads only the commits' entry tables.
+//! Surveys which batches the journal would replay for each partition. It reads only the commits' entry tables.
 //!
 //! The survey takes 16 bytes of memory for each needed batch, until the partitions have been compared with their directories.
 
@@ -17,22 +17,23 @@ use crate::journal::rest::RestReader;
 use crate::journal::scan::{FoundCommit, Scan};
 use crate::journal::{JournalFileId, Lane};
 
-/// The batches that a journal or a held file has of one partition.
+/// The batches of one partition in a journal or a held file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Batches {
-    /// Base offset and CRC of each; sorted once all are known.
+    /// Each batch's base offset and CRC; sorted once all are added.
     sorted: Vec<(i64, u32)>,
     pub first: Option<FirstBatch>,
-    /// The offset after the last one.
+    /// The offset after the last batch.
     pub end: i64,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FirstBatch {
     pub base_offset: i64,
-    /// Where the log has to end for it to follow.
+    /// The log end offset that this batch continues: its base offset minus any gap.
     pub follows: i64,
-    /// The lane and sequence of its commit, while a crash may explain that what precedes it is missing.
+    /// The lane and sequence of the batch's commit, if that is not proven durable. A crash may then explain
+    /// missing earlier batches.
     pub unattested: Option<(Lane, u64)>,
 }
 
@@ -41,7 +42,7 @@ impl Batches {
         self.sorted.is_empty()
     }
 
-    /// Whether all that precedes the first one was durable.
+    /// Whether everything before the first batch is proven to have been durable.
     pub fn is_attested(&self) -> bool {
         self.first.is_some_and(|first| first.unattested.is_none())
     }
@@ -54,7 +55,8 @@ impl Batches {
         }
     }
 
-    /// Adds what a spill file or a held file has from offset `floor` on. After an error, it has the batches before the damage.
+    /// Adds the batches of a spill file or held file from offset `floor` on. After an error, those before the
+    /// corruption are kept.
     pub async fn add_file(&mut self, reader: &mut RestReader, floor: i64) -> Result<(), ReadError> {
         let read = async {
             while let Some(part) = reader.next().await? {
@@ -83,13 +85,13 @@ impl Batches {
         self.sorted.binary_search(&(base_offset, crc)).is_ok()
     }
 
-    /// Whether one of them starts at an offset of this batch.
+    /// Whether any of these batches starts within the offsets of `header`.
     pub fn overlaps(&self, header: &BatchHeader) -> bool {
         let at = self.sorted.partition_point(|(base_offset, _)| *base_offset < header.base_offset);
         self.sorted.get(at).is_some_and(|(base_offset, _)| *base_offset <= header.last_offset)
     }
 
-    /// The first offset at which the two have different batches.
+    /// The first offset at which `self` and `other` have different batches.
     pub fn diverges_from(&self, other: &Batches) -> Option<i64> {
         let covered = other.first?.base_offset..other.end;
         let differs = |(base_offset, crc): &&(i64, u32)| {
@@ -99,12 +101,12 @@ impl Batches {
     }
 }
 
-/// Which journal entries of a partition count.
+/// The bounds below which a partition's journal entries are obsolete.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Floor {
-    /// The checkpoint has what lies below.
+    /// The checkpoint covers the records below this offset.
     pub offset: i64,
-    /// By lane: earlier commits are of records that were truncated, or of a log that was removed.
+    /// Per lane, a commit sequence: earlier commits hold truncated records, or those of a removed log.
     pub sequences: [u64; 2],
 }
 
@@ -114,22 +116,22 @@ impl Floor {
     }
 }
 
-/// One shard's lane.
+/// The scan of one lane of one shard's journal.
 pub(super) struct ScannedJournal {
     pub shard: ShardId,
     pub lane: Lane,
     pub scan: Scan,
 }
 
-/// See the module.
+/// The scanned journals of a log directory, and each partition's batches in them.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// Durable journals first: a topic that changed to `os` has its earlier batches there.
+    /// The journals, durable lanes first: a topic that changed to `os` has its earlier batches there.
     pub journals: Vec<ScannedJournal>,
     pub batches: HashMap<PartitionId, Batches>,
     /// A partition that is not listed has no floor.
     pub floors: Rc<HashMap<PartitionId, Floor>>,
-    /// Of any sound commit.
+    /// The newest generation of any valid commit.
     newest_generation: u64,
 }
 
@@ -145,7 +147,7 @@ impl Directory {
         Ok(())
     }
 
-    /// The lowest sequence that recovery reads of a journal.
+    /// The commit sequence at which the replay of a journal starts.
     pub(super) fn needed(&self, shard: ShardId, lane: Lane) -> u64 {
         self.checkpoints.needed.get(&shard).map_or(1, |needed| needed[lane.index()])
     }
@@ -185,7 +187,7 @@ impl Directory {
             if lane == Lane::Durable {
                 self.warn_if_journal_is_outdated(shard, &scan);
             }
-            // All journals stay in memory until they are replayed.
+            // Drop the unneeded commits, because all scans stay in memory until the replay.
             scan.commits.retain(|found| found.damage.is_some() || found.header.id.sequence >= needed);
             scan.commits.shrink_to_fit();
             survey.journals.push(ScannedJournal { shard, lane, scan });
@@ -204,7 +206,7 @@ impl Directory {
         Ok(survey)
     }
 
-    /// A damaged one is reported by its replay.
+    /// Adds the spill files' batches to the survey. Corruption is reported later, by the replay.
     async fn survey_spill_files(&mut self) -> Result<(), IoFailure> {
         for rest in self.rests() {
             let floor = self.survey.floors.get(&rest.partition).map_or(0, |floor| floor.offset);
@@ -231,7 +233,8 @@ impl Directory {
         }
     }
 
-    /// Returns whether that changes which commits are needed.
+    /// Distrusts the checkpoints that the journals show to be outdated. Returns whether that changes which
+    /// commits are needed.
     fn distrust_outdated_checkpoints(&mut self) -> bool {
         let report = |what: String| {
             tracing::warn!(
@@ -247,7 +250,7 @@ impl Directory {
             self.checkpoints.distrust_all();
             return true;
         }
-        // Only with sidecar files is a hole known not to be a missing journal file.
+        // Only sidecar files can prove that a gap in the commits is not a missing journal file.
         let may_be_outdated = |journal: &&ScannedJournal| {
             let is_start_known = self.checkpoints.needed.contains_key(&journal.shard) || !self.distrusted();
             journal.lane == Lane::Durable && is_start_known && self.checkpoints.has_sidecars
@@ -265,7 +268,8 @@ impl Directory {
     }
 }
 
-/// Whether commits from `needed` on were overwritten, which only a later checkpoint allows. Damage leaves remains instead.
+/// Whether commits from `needed` on were overwritten, which only a later checkpoint allows. Corruption would
+/// leave partial commits instead.
 fn has_reused_a_needed_file(scan: &Scan, needed: u64) -> bool {
     let sound = scan.commits.iter().filter(|found| found.damage.is_none());
     let (attested, mut last_in_file) = (scan.attested(), HashMap::new());

@@ -20,15 +20,16 @@ use crate::reactor::Io;
 use crate::sidecar::Expected;
 use crate::small_file::read_file;
 
-/// Of journals and spill files that Kafka has overtaken, and that may hold records which no segment has.
+/// The suffix of journal and spill files that a run of Kafka has made obsolete, and that may hold records
+/// which no segment has.
 pub(super) const STALE_SUFFIX: &str = ".stale";
 
-/// A broker removes these until its clean shutdown. They name partitions without topic ids, so after a crash Kafka would apply
-/// them to a topic that was recreated since.
+/// Kafka's offset checkpoint files, which Thalweg deletes at startup and writes at a clean shutdown. They
+/// have no topic ids, so after a crash Kafka would apply them to a topic that was recreated since.
 pub(super) const KAFKAS_CHECKPOINTS: [&str; 4] =
     [RECOVERY_POINT_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, CLEANER_FILE_NAME];
 
-/// Returns whether the directory may have other entries now.
+/// Takes the directory over. Returns whether its entries may have changed.
 pub(super) async fn take_over(
     io: &Io,
     dir: &Path,
@@ -67,7 +68,7 @@ async fn discard_if_stale(
     let was_clean = Checkpoints::read(io, dir, entries).await?.clean;
     // The operator has removed the guard after a crash. Every start of Kafka creates this checkpoint.
     let was_forced = has(entries, KRAFT_MARK_NAME) && has(entries, RECOVERY_POINT_FILE_NAME);
-    // Kafka has written its own marker, or removed ours.
+    // Kafka has written its own marker, or removed Thalweg's.
     if marker.is_some() || was_clean || was_forced {
         report(dir, was_clean);
         discard(io, dir, entries, was_clean).await?;
@@ -91,8 +92,8 @@ fn report(dir: &Path, was_clean: bool) {
     }
 }
 
-/// The base checkpoint goes last, so that a start after a crash in between decides the same. Running checkpoints count for nothing
-/// without it.
+/// Discards Thalweg's journals and checkpoints. The base checkpoint is deleted last, so that a recovery after
+/// a crash in between decides the same. Running checkpoints are ignored without it.
 async fn discard(io: &Io, dir: &Path, entries: &[DirEntry], was_clean: bool) -> Result<(), IoFailure> {
     for entry in entries.iter().filter(|entry| Expected::parse(&entry.name).is_some()) {
         handover::unlink(io, &dir.join(&entry.name)).await?;

@@ -31,26 +31,27 @@ use crate::partition_mark::{is_unmarked, mark_with_id, topic_of, unmark};
 use crate::reactor::Io;
 use crate::sidecar::Tombstone;
 
-/// See the module. Each directory is asked for once.
+/// The topic id of each partition directory. Recovery takes each entry once.
 #[derive(Default)]
 pub(super) struct TopicIds(RefCell<HashMap<PathBuf, Result<TopicId, StartError>>>);
 
-/// Of a partition's directory.
+/// The topic id of a partition's directory.
 #[derive(Clone, Copy)]
 struct TopicId {
-    /// What the directory says.
+    /// The id in the directory's `partition.metadata`, if any.
     stored: Option<Uuid>,
-    /// What counts.
+    /// The effective id.
     id: Uuid,
 }
 
 impl TopicIds {
-    /// Looks into all partitions of `dirs`. What cannot be read fails when it is asked for.
+    /// Reads the topic ids of all partitions in `dirs`. A read error is kept, and returned when that
+    /// directory's id is taken.
     pub async fn read(io: &Io, dirs: &[&PathBuf], handover: Handover) -> TopicIds {
         let mut topics: HashMap<String, Vec<(PathBuf, i32, Option<Uuid>)>> = HashMap::new();
         let mut found = HashMap::new();
         for dir in dirs {
-            // One that cannot be listed is left out when it is read.
+            // Ignore a listing error here. It takes the log directory offline when that is recovered.
             for entry in list(io, dir).unwrap_or_default().into_iter().filter(|entry| entry.is_dir) {
                 let Some(parsed) = PartitionDirectory::parse(&entry.name) else { continue };
                 if !matches!(parsed.stage, DirectoryStage::Live) || is_left_alone(&entry.name, handover) {
@@ -65,7 +66,8 @@ impl TopicIds {
                 }
             }
         }
-        // Without a segment, they may be an unfinished creation of the next topic with that name.
+        // Directories without ids or segments may be an unfinished creation of a new topic with that name, so
+        // they have not lost an id.
         let has_lost_id = |partitions: &[(PathBuf, i32, Option<Uuid>)]| {
             partitions.iter().all(|it| it.2.is_none()) && partitions.iter().any(|it| has_segments(io, &it.0))
         };
@@ -101,8 +103,8 @@ impl TopicIds {
         found
     }
 
-    /// Refuses two directories of one partition, also under different names. One with neither a topic id nor a segment is an
-    /// unfinished creation, and does not count.
+    /// Fails if a partition has two directories, even under different names. One with neither a topic id nor
+    /// a segment is an unfinished creation, and does not count.
     pub fn check_no_duplicates(&self, io: &Io) -> Result<(), StartError> {
         let is_partition = |path: &&PathBuf| {
             matches!(self.0.borrow().get(*path), Some(Ok(TopicId { stored: Some(_), .. })))
@@ -135,8 +137,8 @@ fn has_segments(io: &Io, directory: &Path) -> bool {
     list(io, directory).is_ok_and(|files| !segments_on_disk(&files).is_empty())
 }
 
-/// The ids that the checkpoints have for the topics of the directories that have `lost` their `partition.metadata`. The journals and
-/// the topic's configuration still know them by that id.
+/// The ids that the checkpoints have for the topics of the directories that have `lost` their
+/// `partition.metadata`. The journals and the topic's configuration still use that id.
 ///
 /// A Kafka without topic ids may have recreated a topic, unless the log directory is guarded. So the records have to confirm the id.
 async fn checkpointed_ids(
@@ -161,7 +163,7 @@ async fn checkpointed_ids(
     ids
 }
 
-/// Whether the directory has the last batch that the checkpoint knows, or is as empty as the checkpoint says.
+/// Whether the directory has the checkpoint's anchor batch, or is empty and the checkpoint agrees.
 async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
     let on_disk = segments_on_disk(&list(io, directory).unwrap_or_default());
     let Some(segment) = on_disk.iter().find(|it| it.base_offset == stored.synced.segment) else {
@@ -176,7 +178,7 @@ async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
     matches!(scan.next_header(anchor.base_offset).await, Ok(Some(header)) if header.crc == anchor.crc)
 }
 
-/// The id of all partitions of a topic, of which some say one; None if they are of several topics.
+/// The common id of a topic's partitions, only some of which may store one. None if they belong to different topics.
 fn agreed(topic: &str, partitions: impl Iterator<Item = (i32, Option<Uuid>)>) -> Option<Uuid> {
     let own = topic_id::of_name(topic);
     let (mut indices, mut is_twice) = (BTreeSet::new(), false);
@@ -192,9 +194,10 @@ fn agreed(topic: &str, partitions: impl Iterator<Item = (i32, Option<Uuid>)>) ->
     match (&shared[..], &single[..]) {
         ([], []) => Some(own),
         ([(id, _)], []) | ([], [(id, _)]) => Some(*id),
-        // Two directories of one partition are not of one topic.
+        // Two directories for one partition cannot belong to the same topic.
         _ if is_twice => None,
-        // By chance one that was made up may look like a drawn one, but no topic has one for each partition.
+        // An id from Thalweg's first version may look like a random UUID by chance, but no real topic has one
+        // id per partition.
         ([], single) if single.iter().any(is_made_up) => Some(own),
         ([(id, _)], single) if single.iter().all(is_made_up) => Some(*id),
         _ => None,
@@ -202,8 +205,9 @@ fn agreed(topic: &str, partitions: impl Iterator<Item = (i32, Option<Uuid>)>) ->
 }
 
 impl Directory {
-    /// The topic that a partition's directory belongs to, which the directory says from now on if Kafka's would.
-    /// None: it is no partition, or an unfinished creation, which is cleared away.
+    /// The topic id of a partition's directory. It also writes or deletes `partition.metadata` to match what
+    /// Kafka expects.
+    /// None if the directory is no partition, or an unfinished creation, which is deleted.
     pub(super) async fn topic_id(
         &self,
         path: &Path,
@@ -227,7 +231,7 @@ impl Directory {
         }
         let is_of_name = id == topic_id::of_name(&parsed.topic);
         match stored {
-            // Without a segment nothing else would say that it is a partition.
+            // Without a segment, keep the file, because nothing else would identify the directory as a partition.
             Some(_) if is_of_name && has_segment && self.handover == Handover::Plain => {
                 unmark(&self.io, path).await?;
             }
@@ -255,23 +259,23 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_without_an_id_has_that_of_its_name() {
+    fn a_topic_without_an_id_gets_one_derived_from_its_name() {
         let own = topic_id::of_name("t");
         assert_eq!((of(&[]), of(&[own, own])), (Some(own), Some(own)));
         assert_eq!(agreed("t", [(0, None), (1, None)].into_iter()), Some(own));
     }
 
     #[test]
-    fn partitions_without_an_id_have_that_of_the_others() {
+    fn partitions_without_an_id_inherit_the_id_of_their_topic() {
         let own = topic_id::of_name("t");
         assert_eq!(agreed("t", [(0, None), (1, Some(DRAWN)), (2, None)].into_iter()), Some(DRAWN));
         assert_eq!(of(&[DRAWN, DRAWN, own]), Some(DRAWN));
-        // A topic of one partition was served under it.
+        // A topic with one partition was served under such an id, so it keeps it.
         assert_eq!(of(&MADE_UP[..1]), Some(MADE_UP[0]));
     }
 
     #[test]
-    fn ids_that_were_made_up_for_each_partition_are_taken_back() {
+    fn per_partition_ids_of_the_first_version_are_discarded() {
         let own = topic_id::of_name("t");
         assert_eq!(of(&MADE_UP), Some(own));
         assert_eq!(of(&[MADE_UP[0], DRAWN]), Some(own), "one may look like a drawn one");
@@ -279,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_two_topics_stay_apart() {
+    fn partitions_of_two_topics_with_one_name_get_no_common_id() {
         assert_eq!(of(&[DRAWN, ANOTHER]), None);
         assert_eq!(of(&[DRAWN, DRAWN, ANOTHER, MADE_UP[0]]), None);
         let twice = MADE_UP.map(|id| (0, Some(id)));

@@ -1,8 +1,8 @@
-//! Writing what is replayed to segments, many logs at a time and while the journals are still being read.
+//! Flushes replayed data to segments, for many logs concurrently and while the journals are still being read.
 //!
-//! Every log fills chunks of one size, such that an open one of each takes half of the memory that recovery
-//! may have; a full one is written in the background and let go. Where the smallest chunks of so many logs do
-//! not fit, everything is written as soon as the bound is reached.
+//! All logs use one chunk size, chosen so that one open chunk per log takes half of recovery's memory. A full
+//! chunk is flushed in the background and evicted. If even the smallest chunks do not fit, everything is
+//! flushed whenever the limit is reached.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -13,15 +13,15 @@ use crate::error::IoFailure;
 use crate::log::{Log, TailCache};
 use crate::reactor::{Io, Task};
 
-/// A log that cannot be written stays in memory, untried, until all of it is known: a disk may take long to
-/// say no. A full disk under the journal ends the recovery.
+/// Ignores a flush error, unless the journal's disk is full, which ends the recovery. The log stays in memory
+/// and is not retried until the replay is complete, because a failing disk may be slow to return errors.
 fn unless_full(log: &Log, written: Result<(), IoFailure>) -> Result<(), IoFailure> {
     written.or_else(
         |failure| if failure.is_no_space() && !log.is_on_other_disk() { Err(failure) } else { Ok(()) },
     )
 }
 
-/// Work on single logs, oldest first.
+/// The running flush tasks of single logs, oldest first.
 pub(super) struct Writeback {
     io: Io,
     tails: Rc<TailCache>,
@@ -33,11 +33,10 @@ impl Writeback {
         Writeback { io: io.clone(), tails, running: VecDeque::new() }
     }
 
-    /// Has the full chunks of a log written, without waiting for it: the memory of what is
-    /// to be written bounds that.
+    /// Starts to flush a log's sealed chunks without waiting. The memory limit bounds the number of such tasks.
     ///
     /// # Errors
-    /// What earlier work failed with.
+    /// If an earlier task has failed.
     pub async fn write_full_chunks(&mut self, log: Rc<Log>) -> Result<(), IoFailure> {
         while self.running.front().is_some_and(Task::is_finished) {
             self.finish_oldest().await?;
@@ -50,10 +49,10 @@ impl Writeback {
         Ok(())
     }
 
-    /// Starts work on a log, once one of those that run is done if they are many.
+    /// Starts a task for one log, after waiting for the oldest if too many are running.
     ///
     /// # Errors
-    /// What earlier work failed with.
+    /// If an earlier task has failed.
     pub async fn start(
         &mut self,
         work: impl Future<Output = Result<(), IoFailure>> + 'static,
@@ -65,7 +64,7 @@ impl Writeback {
         Ok(())
     }
 
-    /// Waits for all that was started.
+    /// Waits for all tasks.
     ///
     /// # Errors
     /// The first failure.
@@ -74,7 +73,7 @@ impl Writeback {
         Ok(())
     }
 
-    /// Brings the memory of the logs' tails below its bound.
+    /// Flushes until the memory of the logs' tails is below its limit.
     ///
     /// # Errors
     /// The first failed write.

@@ -1,8 +1,8 @@
-//! The background work for logs that do not wait for the disk (`os` and `memory`).
+//! The background work for logs with `durability=os` or `memory`.
 //!
-//! Their journal is small and lies in the kernel's memory, as does what their segments were given last. The kernel has both
-//! when the process ends. So the journal is free again as soon as segments have what is in it, without a sync or a
-//! checkpoint; those follow beside it, and bound what a power loss takes.
+//! Their journal is small and stays in the page cache, as do their latest segment writes. Both survive a
+//! process crash. So journal space is freed as soon as its data is written to segments, without a sync or a
+//! checkpoint. Those follow in the background, and bound the data that a power loss can lose.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -37,8 +37,8 @@ impl Storage {
         }
     }
 
-    /// Has segments take what the oldest file of the cached journal holds, and frees it. Logs that it does not hold gather more for
-    /// a write of their own. Says whether there may be more to do at once.
+    /// Flushes the logs that have data in the cached journal's oldest file, and frees that file. Other logs
+    /// keep accumulating data for larger writes. Returns whether to run again immediately.
     async fn free_some(&self, volume: &Rc<Volume>) -> bool {
         let Some(journal) = volume.cached_journal().filter(|journal| journal.failure().is_none()) else {
             return false;
@@ -57,16 +57,18 @@ impl Storage {
         let written = loop {
             match self.io.timeout(CACHED_RELEASE_EVERY, writing.as_mut()).await {
                 Ok(written) => break written,
-                // From the back, since they are written in order: thousands of logs need no look while the last one waits.
+                // Search from the back: the logs are flushed in order, so this avoids checking thousands
+                // while the last one is pending.
                 Err(_) if holding.iter().rev().any(|log| holds_file(log)) => (),
-                // Appends may wait for the first file that is free, and a slow disk takes seconds for all.
+                // Release files early: appends may be waiting for the first free one, and a slow disk takes
+                // seconds for the whole flush.
                 Err(_) => journal.release(self.first_needed(volume, journal), began),
             }
         };
         self.spare_journal(volume, &failed_of(written)).await;
         let needed = self.first_needed(volume, journal);
         journal.release(needed, began);
-        // Some logs have more to lose than a start would find, until a checkpoint says where to look.
+        // Some logs need their journal entries until a checkpoint tells recovery to scan their segments.
         if !self.some_logs(volume, |log| log.with_state(|state| state.awaits_checkpoint())).is_empty() {
             if volume.try_checkpointed().await.is_err() {
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
@@ -74,7 +76,8 @@ impl Storage {
             return true;
         }
         if needed <= last {
-            // A log that cannot be written, or is being written: others go on in what there is.
+            // A log whose flush is failing or in progress still needs the file. The others use the remaining
+            // space meanwhile.
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
         true
@@ -88,12 +91,12 @@ impl Storage {
         needed.fold(journal.committed_sequence() + 1, u64::min)
     }
 
-    /// The logs of the volume that are `wanted`, in order.
+    /// The volume's logs that match `wanted`, ordered by id.
     pub(super) fn some_logs(&self, volume: &Rc<Volume>, wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
         self.logs_where(|log| wanted(log) && Rc::ptr_eq(&log.volume(), volume))
     }
 
-    /// Bounds what a power loss takes, and how much a start has to look through.
+    /// Syncs the cached lane's logs periodically, which bounds both the loss at a power failure and the recovery scan.
     async fn sync_cached_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.closed.get() {
             self.io.sleep(Duration::from_millis(CHECKPOINT_EVERY_MS)).await;
@@ -125,7 +128,7 @@ async fn sync_cached(log: Rc<Log>) -> Result<(), IoFailure> {
     Ok(())
 }
 
-/// Those of which the work failed.
+/// The logs whose work failed, with their errors.
 fn failed_of<T>(done: Vec<(Rc<Log>, Result<T, IoFailure>)>) -> Vec<(Rc<Log>, IoFailure)> {
     done.into_iter().filter_map(|(log, outcome)| Some((log, outcome.err()?))).collect()
 }

@@ -1,4 +1,4 @@
-//! Compacting a shard's logs in the background: one at a time, the dirtiest first.
+//! Compacts a shard's logs in the background: one at a time, the dirtiest first.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -10,10 +10,10 @@ use crate::id::PartitionId;
 use crate::log::Log;
 use crate::reactor::sync::Latch;
 
-/// The cleaner's options, until others take their place or the shard closes.
+/// The cleaner's options, valid until they are changed or the shard shuts down.
 pub(super) struct CleanerTerm {
     pub options: CleanerOptions,
-    /// Ends a pass and a rest.
+    /// Set when the options become invalid. It interrupts the current pass or backoff.
     pub over: Latch,
 }
 
@@ -24,9 +24,9 @@ impl CleanerTerm {
 }
 
 impl Storage {
-    /// Gives the cleaner other options while it runs. A pass under way is given up and begins anew under
-    /// them, and what could not be cleaned before has its turn again. Whether there is a cleaner (`enabled`)
-    /// is decided by [`maintain`](Self::maintain) and not here.
+    /// Reconfigures the running cleaner. A pass in progress is aborted and restarted, and uncleanable logs
+    /// are tried again. Only [`maintain`](Self::maintain) reads `enabled`, so this cannot start or stop the
+    /// cleaner.
     pub fn set_cleaner_options(&self, options: CleanerOptions) {
         if self.closing.get() || self.cleaner.borrow().options == options {
             return;
@@ -41,9 +41,9 @@ impl Storage {
         }
     }
 
-    /// Cleans the dirtiest log that is worth it, again and again, and rests when there is none.
+    /// Repeatedly compacts the dirtiest log that is due, and backs off when there is none.
     async fn clean_during(&self, term: &CleanerTerm) {
-        // Found to be beyond cleaning, said once; and failed for now, while the others have their turn.
+        // The uncleanable logs, which are reported once, and those that failed and are skipped until the next backoff.
         let (mut given_up, mut resting) = (HashSet::new(), HashSet::new());
         while !term.over.is_set() {
             let left_out = |id: PartitionId| given_up.contains(&id) || resting.contains(&id);
@@ -80,8 +80,10 @@ impl Storage {
         dirtiest
     }
 
+    /// Runs one compaction pass over a log.
+    ///
     /// # Errors
-    /// Said in the log, unless the pass was only interrupted.
+    /// If the pass fails. The error is logged, unless the pass was only interrupted.
     async fn clean(&self, log: &Rc<Log>, range: &Range, term: &CleanerTerm) -> Result<(), CleanError> {
         let _one = self.cleaning.acquire(1).await;
         if log.relocation().is_some() {

@@ -1,4 +1,4 @@
-//! Creating a partition: which log directory it goes to, and its durable directory there.
+//! Creates a partition: chooses its log directory, and durably creates its directory there.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -17,7 +17,8 @@ use crate::volume::Volume;
 
 const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 
-/// Counts a new partition for its volume while its name is checked: all partitions of a topic are created at once.
+/// Counts a new partition against its volume while its name is checked, because all partitions of a topic are
+/// placed concurrently.
 struct Reservation(Rc<Volume>);
 
 impl Reservation {
@@ -34,11 +35,12 @@ impl Drop for Reservation {
 }
 
 impl Storage {
-    /// Creates a partition, durable when it returns. One that exists is given `options`, as by
-    /// [`set_options`](Self::set_options), and returned.
+    /// Durably creates a partition. If it exists, it gets `options`, as by
+    /// [`set_options`](Self::set_options), and is returned.
     ///
     /// # Errors
-    /// When no directory works, its directory cannot be made, or there is one that is not this partition's.
+    /// If no log directory is online, the partition's directory cannot be created, or its name belongs to
+    /// another topic.
     pub async fn create(
         self: &Rc<Self>,
         name: &TopicPartition,
@@ -47,7 +49,7 @@ impl Storage {
     ) -> Result<Rc<Log>, StorageError> {
         if let Some(log) = self.log(id) {
             if log.name() != name {
-                // A directory that somebody renamed.
+                // The partition's directory was renamed externally.
                 return Err(StorageError::NameTaken(log.directory()));
             }
             if let Err(error) = self.set_options(id, options).await {
@@ -71,7 +73,7 @@ impl Storage {
             let _counted = Reservation::new(&volume);
             self.check_free(&directory, id).await?;
         }
-        // Another call for it may have begun meanwhile, elsewhere, and even ended.
+        // A concurrent call for this partition may have started meanwhile, on another volume, or even finished.
         if let Some(log) = self.log(id) {
             return Ok(log);
         }
@@ -93,15 +95,16 @@ impl Storage {
         self.log(id).ok_or(StorageError::NoDirectory)
     }
 
-    /// Whether a partition without a log here may have one behind a symbolic link that this start could not follow.
+    /// Checks that a partition without a log is not hidden behind a symbolic link that was broken at startup.
     ///
     /// # Errors
-    /// What is wrong with that link.
+    /// The error of following that link.
     pub fn check_links(&self, name: &TopicPartition) -> Result<(), IoFailure> {
         self.volumes.first().map_or(Ok(()), |volume| volume.offline_links().check(name))
     }
 
-    /// Whether [`check_links`](Self::check_links) fails for any partition of this broker: the logs that it has are not all.
+    /// Whether [`check_links`](Self::check_links) fails for any partition of this broker, so that its list of
+    /// logs is incomplete.
     pub fn has_broken_links(&self) -> bool {
         self.volumes.first().is_some_and(|volume| volume.offline_links().has_live_partition())
     }
@@ -111,8 +114,9 @@ impl Storage {
         self.cordoned.replace(dirs.to_vec());
     }
 
-    /// The working directory with the fewest partitions of this shard, among those with room; the metadata
-    /// log is always in the first. A full disk has some for what consumers need to work it off.
+    /// Chooses the online log directory with the fewest partitions of this shard, among those with free
+    /// space. The metadata log always goes to the first. A full disk still has its reserve, for the
+    /// partitions that consumers need to drain it.
     fn place(&self, id: PartitionId) -> Result<Rc<Volume>, StorageError> {
         if id.topic == METADATA_TOPIC_ID {
             return self.volumes.first().cloned().ok_or(StorageError::NoDirectory);
@@ -143,17 +147,18 @@ impl Storage {
         })
     }
 
-    /// Index of the volume that wins a tie. Shards begin at evenly spaced directories, so that their odd partitions do not all
-    /// go to the first.
+    /// The index of the volume that wins a tie. Shards start at evenly spaced directories, so that their
+    /// leftover partitions do not all go to the first.
     fn first_choice(&self) -> usize {
         let (shard, shards, dirs) = (usize::from(self.shard.0), usize::from(self.shards), self.volumes.len());
         if shards >= dirs { shard % dirs.max(1) } else { shard * dirs / shards.max(1) }
     }
 
-    /// A directory of the partition's name may be another topic's, which is not served: its data is not ours to
-    /// add to.
+    /// Checks that an existing directory with the partition's name does not belong to another topic id, whose
+    /// data must not be appended to.
     async fn check_free(&self, directory: &Path, id: PartitionId) -> Result<(), StorageError> {
-        // As a rule there is none. A worker finds out: who looks waits for those that make others beside it.
+        // Usually the directory does not exist. Check on a worker thread, because the lookup blocks while
+        // sibling directories are being created.
         let found = self.io.open(directory, OpenMode::Buffered).await;
         if found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
             return Ok(());

@@ -9,7 +9,8 @@ use crate::bounds::{CHECKPOINT_SYNCS_MAX, CLOSING_RETRY_MS};
 use crate::volume::Volume;
 
 impl Storage {
-    /// A task for each directory, so that a disk that hangs keeps only its own entries in memory.
+    /// Writes index entries to files on request. Each log directory has its own task, so that a hung disk
+    /// blocks only its own entries.
     pub(super) async fn spill_indexes_when_asked(self: Rc<Self>, volume: Rc<Volume>) {
         while !self.closing.get() {
             volume.index_spill_wanted.notified().await;
@@ -19,7 +20,7 @@ impl Storage {
         }
     }
 
-    /// Writes out the logs with the most entries first. False: a write has failed.
+    /// Writes index entries to files, starting with the logs that have the most. Returns false if a write failed.
     async fn spill_indexes(&self, volume: &Rc<Volume>) -> bool {
         let mut logs = self.some_logs(volume, |log| log.index_entry_bytes() > 0);
         logs.sort_by_key(|log| Reverse(log.index_entry_bytes()));
@@ -31,7 +32,7 @@ impl Storage {
             let spill = |log: Rc<crate::log::Log>| async move { log.spill_indexes().await };
             for (log, outcome) in self.each(some.to_vec(), CHECKPOINT_SYNCS_MAX, spill).await {
                 let Err(failure) = outcome else { continue };
-                // Of a full disk the volume tells, once for all its logs.
+                // The volume reports a full disk once for all its logs.
                 if std::mem::take(&mut is_written) && !failure.is_no_space() {
                     tracing::warn!("Failed to write the index of {}: {failure}. Retrying", log.name());
                 }

@@ -1,7 +1,6 @@
-//! A shard's partitions, and the background work on them: writing full chunks,
-//! checkpoints, retention, trimming.
+//! A shard's partitions, and the background work on them: flushes, checkpoints, retention and cache eviction.
 //!
-//! Owned by one shard; other shards reach it by message.
+//! One shard owns a `Storage`; other shards reach it through cross-shard calls.
 
 mod cached;
 mod compaction;
@@ -42,7 +41,7 @@ use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments
 
 use compaction::CleanerTerm;
 
-/// What a shard's storage starts from.
+/// The recovered state and settings from which a shard's storage is opened.
 #[derive(Clone, Debug)]
 pub struct StorageSeed {
     pub shard: ShardId,
@@ -51,27 +50,28 @@ pub struct StorageSeed {
     pub volumes: Vec<VolumeSeed>,
     /// This shard's partitions.
     pub logs: Vec<LogSeed>,
-    /// Those of them that are to be moved, and to which log directory.
+    /// The interrupted moves: each partition and its target log directory.
     pub relocations: Vec<(PartitionId, PathBuf)>,
     /// Directories of removed partitions, for this shard to delete.
     pub removed: Vec<PathBuf>,
     pub journal_bytes_max: u64,
-    /// Acknowledged with `os` or `memory`, and in the kernel's memory alone, bytes.
+    /// The maximum bytes that are acknowledged with `os` or `memory` and exist only in the page cache.
     pub write_behind_bytes: u64,
-    /// Batches from which on a log with `disk` leaves the journal.
+    /// The bytes in flight from which a log with `durability=disk` bypasses the journal.
     pub direct_bytes_min: u64,
     pub shared_syncs: SharedSyncs,
-    /// Other brokers may have copies of the logs.
+    /// Whether the broker is a cluster member, so that its logs may be replicated.
     pub in_cluster: bool,
     pub cache_bytes: usize,
-    /// Bytes that a shard reads from segments for consumers in a second while it takes appends. None: as many as it can.
+    /// A shard's limit on consumers' reads from segments while it receives appends, in bytes per second. None
+    /// means no limit.
     pub cold_read_rate: Option<u64>,
     pub options: Arc<LogOptions>,
     pub retention_check_interval: Duration,
     pub cleaner: CleanerOptions,
 }
 
-/// See the module.
+/// The logs of one shard, with their volumes, caches and background tasks.
 pub struct Storage {
     io: Io,
     shard: ShardId,
@@ -82,40 +82,40 @@ pub struct Storage {
     cold: Rc<ColdCache>,
     logs: RefCell<ByPartition<Rc<Log>>>,
     tails: Rc<TailCache>,
-    /// Partitions whose creation has begun, and their directories: there may be a part of them there, which a
-    /// start would find beside another.
+    /// The partitions whose creation has begun, and their directories. A retry must use the same one, or
+    /// recovery could find the partition twice.
     begun: RefCell<HashMap<PartitionId, (Rc<Volume>, PathBuf)>>,
     /// Log directories that get a new partition only if no other one works.
     cordoned: RefCell<Vec<PathBuf>>,
     removals: RefCell<removal::Removals>,
     sidecars: RefCell<sidecars::Sidecars>,
-    /// One log is cleaned at a time.
+    /// Allows one compaction at a time.
     cleaning: Semaphore,
-    /// One log is moved to another directory at a time.
+    /// Allows one move between log directories at a time.
     relocating: Semaphore,
-    /// Moves that the last stop or crash interrupted, until `maintain`.
+    /// The moves that the last shutdown or crash interrupted. `maintain` resumes them.
     interrupted: RefCell<Vec<(PartitionId, PathBuf)>>,
-    /// Directories that a removal left at the last stop, until `maintain`.
+    /// The directories of removed partitions that were left at the last shutdown. `maintain` deletes them.
     removed: RefCell<Vec<PathBuf>>,
     retention_check_interval: Duration,
     cleaner: RefCell<Rc<CleanerTerm>>,
-    /// A move waits for [`Relocation::approve`](crate::relocation::Relocation::approve) before its copy takes over.
+    /// Whether a move waits for [`Relocation::approve`](crate::relocation::Relocation::approve) before its cutover.
     moves_need_approval: Cell<bool>,
     /// See [`placement_version`](Self::placement_version).
     placement_version: Cell<u64>,
     broker_epoch: Cell<Option<i64>>,
     closing: Cell<bool>,
-    /// `shutdown` went through.
+    /// Whether `shutdown` has succeeded.
     clean: Cell<bool>,
 }
 
 impl Storage {
-    /// Opens what recovery left for this shard and starts the tasks that write segments and checkpoints.
+    /// Opens this shard's recovered logs, and starts the tasks that write segments and checkpoints.
     /// Nothing is removed before [`maintain`](Self::maintain).
     ///
     /// # Errors
-    /// When no directory's journal can be opened. A directory that fails, now or later,
-    /// takes only its partitions.
+    /// If no log directory's journal can be opened. A directory that fails, now or later, takes only its own
+    /// partitions offline.
     pub async fn open(io: &Io, seed: StorageSeed) -> Result<Rc<Storage>, IoFailure> {
         let volumes = open_volumes(io, &seed).await?;
         let cold =
@@ -166,7 +166,7 @@ impl Storage {
     }
 
     fn adopt(&self, mut seed: LogSeed, options: &Arc<LogOptions>) {
-        // Until the partition's leader says more, consumers see no more than they were last allowed to.
+        // Start from the last known high watermark, until replication advances it.
         let last_told = seed.told.unwrap_or(seed.log_start);
         seed.told = self.in_cluster.then_some(last_told);
         let volume = self.volumes.iter().find(|volume| seed.directory.parent() == Some(volume.dir()));
@@ -208,7 +208,8 @@ impl Storage {
         self.logs_where(|_| true)
     }
 
-    /// Sorts by the map's keys: reading the id from each log would miss the cache in every comparison.
+    /// The matching logs, sorted by the map's keys: reading the id from each log would miss the CPU cache in
+    /// every comparison.
     fn logs_where(&self, is_wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
         let logs = self.logs.borrow();
         let mut wanted = Vec::from_iter(
@@ -222,7 +223,7 @@ impl Storage {
         self.leader_epoch
     }
 
-    /// How many connections the process can have beside the files that all shards need.
+    /// How many connections fit the open file limit, after the files that all shards need.
     pub fn connections_max(&self) -> usize {
         let open_files_max = self.io.driver().open_files_max();
         let sharers = usize::from(self.shards) * self.volumes.len();
@@ -230,17 +231,17 @@ impl Storage {
         open_files_max.saturating_sub(files).max(open_files_max / OTHER_FILES_SHARE)
     }
 
-    /// What newest records, reading ahead and indexes hold in memory, bytes.
+    /// The memory used by tails, the cold cache and indexes, in bytes.
     pub fn cache_bytes(&self) -> usize {
         self.tails.memory_bytes() + self.cold.memory_bytes()
     }
 
-    /// How often a reader that is behind found its bytes in memory, and how often it had to wait for the disk.
+    /// The cold cache's hits and misses.
     pub fn cache_hits_and_misses(&self) -> (u64, u64) {
         self.cold.hits_and_misses()
     }
 
-    /// What was read from segments and validated for those readers.
+    /// The totals of this shard's reads from segments.
     pub fn cold_totals(&self) -> ColdTotals {
         self.cold.totals()
     }
@@ -250,21 +251,23 @@ impl Storage {
         &self.volumes
     }
 
-    /// Gives a partition other options while it runs. When it returns they are in force: every
-    /// acknowledgement still to come promises what `durability` says. A partition that is not here has none.
+    /// Changes a partition's options at run time. When it returns they are applied: every later
+    /// acknowledgement has the guarantee of `durability`. It does nothing if this shard does not have the
+    /// partition.
     ///
     /// # Errors
-    /// When what was appended before cannot be made as durable as asked for; the options are set all the
-    /// same, and appends are refused with the same error until it can.
+    /// If earlier appends cannot be made as durable as the options require. The options are set anyway, and
+    /// appends fail with the same error until they can.
     pub async fn set_options(&self, id: PartitionId, options: Arc<LogOptions>) -> Result<(), AppendError> {
         let Some(log) = self.log(id) else { return Ok(()) };
         log.set_options(options);
         log.settle_options().await
     }
 
-    /// Starts retention and compaction, and takes up moves and removals that were interrupted. A standalone broker calls it only
-    /// once every partition has its own options (see [`set_options`](Self::set_options)): under those that it was opened with,
-    /// they may remove what it is to keep. In a cluster each log is left alone until it has been given options.
+    /// Starts retention and compaction, and resumes interrupted moves and removals. A standalone broker calls
+    /// it only once every partition has its topic's options (see [`set_options`](Self::set_options)), because
+    /// the defaults might delete records that the topic keeps. In a cluster, each log is skipped until it has
+    /// been given options.
     pub fn maintain(self: &Rc<Self>) {
         for volume in &self.volumes {
             self.io.spawn("retention", Rc::clone(self).retain_periodically(Rc::clone(volume))).detach();
@@ -276,7 +279,7 @@ impl Storage {
         let (volumes, removed) = (self.volumes.clone(), self.removed.take());
         let removal = async move {
             for directory in removed {
-                // Of a log directory that is offline, the next start removes it.
+                // If the log directory is offline, the next startup deletes the directory.
                 if let Some(volume) = volumes.iter().find(|volume| directory.parent() == Some(volume.dir())) {
                     purge_slowly(&volume.discarder, &directory).await;
                 }
@@ -301,7 +304,7 @@ impl Storage {
 
     async fn checkpoint_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         let mut failing_since = None;
-        // Until the end of a stop: it may have to wait for journal space, too.
+        // Keep running until a shutdown is complete, because it may have to wait for journal space too.
         while !volume.closed.get() {
             if !self.closing.get() {
                 volume.allocate_reserve_file().await;
@@ -313,7 +316,7 @@ impl Storage {
                 return;
             }
             if is_early && !volume.is_pressed() && !volume.checkpoint_stale.get() {
-                // Asked for by commits during the one that has just ended.
+                // The request came from commits during the checkpoint that has just finished, so it is obsolete.
                 continue;
             }
             let durable = volume.durable_checkpoint();
@@ -327,7 +330,7 @@ impl Storage {
                     volume.dir().display()
                 );
             }
-            // One that is durable without the log that failed is good for all others.
+            // A checkpoint that became durable despite one failed log is a success for all others.
             let is_written = volume.durable_checkpoint() != durable;
             let is_failing = !is_written && !failure.is_shortage();
             let now = self.io.now();
@@ -347,13 +350,11 @@ impl Storage {
         self.some_logs(volume, |_| true)
     }
 
-    /// Brings everything committed into synced segments, makes that fact durable, and
-    /// frees the journal behind it.
+    /// Flushes and syncs the committed data, writes a durable checkpoint, and frees the journal space before it.
     ///
     /// # Errors
-    /// The first failed step; the journal keeps what was not checkpointed. A log that cannot be written
-    /// does not hold up the others: they are checkpointed all the same, unless it is to be the
-    /// checkpoint of a `clean` stop.
+    /// The first failed step; the journal keeps what was not checkpointed. A log that cannot be flushed does
+    /// not block the checkpoint of the others, unless this is the checkpoint of a `clean` shutdown.
     pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
         let _alone = volume.checkpointing.acquire(DEPARTURES_MAX).await;
         let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
@@ -375,10 +376,10 @@ impl Storage {
         }
         self.spare_journal(volume, &failed).await;
         let number = volume.begin_checkpoint();
-        // Not the logs of the beginning: one created since has commits that must not be given up.
+        // List the logs again: one that was created meanwhile has commits that must not be released.
         let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
         if let Some(failure) = volume.failure() {
-            // After a failed sync nothing is known of what it covered: the journal's copy is the one to keep.
+            // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
             return Err(failure);
         }
         let path = volume.dir().join(checkpoint::running_name(self.shard.0));
@@ -395,7 +396,7 @@ impl Storage {
         self.removals.borrow_mut().checkpointed(volume, needed);
         volume.end_checkpoint(number);
         for (place, journal) in volume.journals().enumerate() {
-            // One that was opened meanwhile began at nothing.
+            // A journal that was opened meanwhile started at 0 bytes.
             let began = began.get(place).copied().unwrap_or_default();
             journal.release(needed[journal.lane().index()], began);
         }
@@ -414,8 +415,9 @@ impl Storage {
         failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
     }
 
-    /// Logs that cannot be written must not take the journal's room from the others. A full disk under the journal is no
-    /// reason: it refuses all appends, and has no room for a file either.
+    /// Spills the logs that cannot be flushed if the journal is short of space, so that they do not block the
+    /// others. It skips logs that failed because the journal's own disk is full: that rejects all appends,
+    /// and has no room for a spill file either.
     async fn spare_journal(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
         if !volume.is_short() || volume.failure().is_some() {
             return;
@@ -427,7 +429,7 @@ impl Storage {
         }
     }
 
-    /// Writes and syncs what is committed of these logs. Returns up to where each is synced, and which failed.
+    /// Flushes and syncs the committed data of these logs. Returns their synced positions, and the logs that failed.
     async fn settle(&self, logs: Vec<Rc<Log>>) -> (Vec<(Rc<Log>, LogPosition)>, Vec<(Rc<Log>, IoFailure)>) {
         let (mut reached, mut failed) = (Vec::with_capacity(logs.len()), Vec::new());
         let sound = logs.into_iter().filter(|log| log.corruption().is_none()).collect();
@@ -442,8 +444,9 @@ impl Storage {
         (reached, failed)
     }
 
-    /// Does something with each of these logs, some at a time: it waits mostly for the disk. Every log is seen to its end, also
-    /// after one failed: a write that is given up while the kernel has it may still replace what is written to its page next.
+    /// Runs `work` for each log, at most `running_max` at a time. Every task runs to completion, even if
+    /// another fails: a write that is abandoned while in the kernel could still overwrite a later write to
+    /// its page.
     async fn each<T: 'static, F: Future<Output = T> + 'static>(
         &self,
         logs: Vec<Rc<Log>>,
@@ -466,9 +469,9 @@ impl Storage {
         done
     }
 
-    /// The checkpoint's content, which sequences are needed by it, and up to where it has each log.
-    /// In slices: a batch that is appended meanwhile belongs to a commit after those that were
-    /// complete at the beginning.
+    /// Encodes a checkpoint. Also returns the first journal sequences that it needs, and each log's entry.
+    /// It may yield between logs, because a batch that is appended meanwhile belongs to a commit after those
+    /// that were complete at the start.
     async fn snapshot(
         &self,
         volume: &Rc<Volume>,
@@ -497,7 +500,7 @@ impl Storage {
                     let first = log.first_needed_sequence(lane).unwrap_or(u64::MAX);
                     needed[lane.index()] = needed[lane.index()].min(first);
                 }
-                // Of others the base checkpoint knows all that there is to know.
+                // A corrupt or offline log is skipped, because its entry in the base checkpoint is still current.
                 if log.corruption().is_none() && log.left_out().is_none() {
                     let partition = PartitionCheckpoint::of(log);
                     if !partition.leads {
@@ -521,7 +524,7 @@ impl Storage {
         }
     }
 
-    /// Drops idle chunks, looks at free space, and asks for a checkpoint where a journal fills up.
+    /// Evicts idle chunks, samples the free disk space, and requests a checkpoint where a journal is filling up.
     fn trim(&self) {
         self.tails.trim(|id| self.log(id));
         trim_recycled(self.tails.memory_bytes() == 0);
@@ -541,7 +544,8 @@ impl Storage {
         }
     }
 
-    /// A task for each directory: retention reads files, and a disk that hangs must not let the others fill up.
+    /// Applies retention periodically. Each log directory has its own task, because retention reads files and
+    /// a hung disk must not let the others fill up.
     async fn retain_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         while !self.closing.get() {
             self.io.sleep(self.retention_check_interval).await;
@@ -552,11 +556,11 @@ impl Storage {
         }
     }
 
-    /// Stops cleanly: no more appends, everything into segments of their true size, Kafka's index and
-    /// snapshot files, and a checkpoint that says so. After it nothing is left to recover.
+    /// Shuts down cleanly: rejects appends, flushes and trims all segments, writes Kafka's index and snapshot
+    /// files, and writes a clean checkpoint. The next startup then has nothing to recover.
     ///
     /// # Errors
-    /// What could not be written; the journal has it, and the next start recovers it.
+    /// If data could not be written. The journal keeps it, and the next startup recovers it.
     pub async fn shutdown(&self) -> Result<(), StorageError> {
         self.closing.set(true);
         self.cleaner.borrow().over.set();
@@ -568,7 +572,7 @@ impl Storage {
         let _cleaned = self.cleaning.acquire(1).await;
         let mut failed = None;
         for volume in &self.volumes {
-            // The other directories end in good order all the same.
+            // Close the other log directories cleanly even if this one fails.
             failed = self.close(volume).await.err().or(failed);
         }
         match failed {
@@ -598,19 +602,19 @@ impl Storage {
         Ok(())
     }
 
-    /// The partitions as they were left; None unless `shutdown` went through.
+    /// The final state of the partitions. None unless `shutdown` has succeeded.
     pub fn clean_partitions(&self) -> Option<Vec<CleanPartition>> {
         self.clean.get().then(|| self.logs().iter().map(|log| CleanPartition::of(log)).collect())
     }
 
-    /// The shard's part of the files of a clean shutdown, for [`write_clean_stop`](crate::runtime::write_clean_stop); None unless
-    /// `shutdown` went through.
+    /// The shard's part of the files of a clean shutdown, for
+    /// [`write_clean_stop`](crate::runtime::write_clean_stop). None unless `shutdown` has succeeded.
     pub fn clean_stop(&self) -> Option<CleanStop> {
         self.clean.get().then(|| CleanStop::of(&self.logs(), &self.volumes, self.broker_epoch.get()))
     }
 }
 
-/// The shard's part of every directory whose journal opens; the others are left out.
+/// Opens the shard's volume in each log directory. A directory whose journal cannot be opened is skipped.
 async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, IoFailure> {
     let (mut volumes, mut last) = (Vec::new(), None);
     let limits = VolumeLimits {
@@ -621,7 +625,7 @@ async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, Io
         open_segments: open_segments_max(io, usize::from(seed.shards) * seed.volumes.len()),
     };
     for volume in &seed.volumes {
-        // Shard 0 finds out at the start whether a directory can be written.
+        // Shard 0 always creates its journal file at startup, to test that the directory is writable.
         let is_here = |log: &LogSeed| log.directory.parent() == Some(&volume.dir);
         let is_used = seed.shard.0 == 0 || seed.logs.iter().any(is_here);
         let first_file = if is_used { FirstFile::Now } else { FirstFile::Deferred };
@@ -653,7 +657,7 @@ async fn write_backlog(volume: Rc<Volume>) {
             Ok(Written::AsWanted) => (),
             Ok(Written::GaveWay) => log.enqueue(),
             Err(failure) => {
-                // Of a full disk the volume has told, once for all its logs.
+                // The volume reports a full disk once for all its logs.
                 if !failure.is_no_space() {
                     tracing::error!(
                         "Failed to flush {} to its segments: {failure}. The records stay in the journal. Retrying",

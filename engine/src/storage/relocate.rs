@@ -1,4 +1,4 @@
-//! Moving partitions between the log directories of a shard, in the background and one at a time.
+//! Moves partitions between the log directories of a shard, in the background and one at a time.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -17,12 +17,12 @@ use crate::relocation::{Copy, Relocation, RelocationError};
 use crate::volume::Volume;
 
 impl Storage {
-    /// Has a partition moved to the log directory `dir` while it is written and read. When this returns the
-    /// move has begun, and goes on after a restart; [`Log::relocation`] shows how far it is. The directory
-    /// that the partition is in ends a move.
+    /// Starts to move a partition to the log directory `dir`, while it is written and read. The move resumes
+    /// after a restart, and [`Log::relocation`] shows its progress. Passing the partition's current directory
+    /// cancels a move.
     ///
     /// # Errors
-    /// When either directory or the partition does not work, or the copy's directory cannot be made.
+    /// If the partition or either log directory is offline, or the copy's directory cannot be created.
     pub async fn relocate(self: &Rc<Self>, id: PartitionId, dir: &Path) -> Result<(), StorageError> {
         let log = self.log(id).ok_or(StorageError::NoDirectory)?;
         log.unless_replacing().await;
@@ -64,7 +64,7 @@ impl Storage {
         Ok(())
     }
 
-    /// From now on a copy that has caught up takes over only after [`Relocation::approve`]. A KRaft controller has to know the new
+    /// Makes every cutover wait for [`Relocation::approve`], because a KRaft controller has to know the new
     /// directory first (KIP-858).
     pub fn require_move_approval(&self) {
         self.moves_need_approval.set(true);
@@ -82,7 +82,7 @@ impl Storage {
         self.sync_names(target.dir()).await
     }
 
-    /// A start finds no topic in the copy's directory then, and does not begin the move again.
+    /// Durably cancels a move by deleting the copy's `partition.metadata`, without which recovery does not resume it.
     async fn call_off(&self, relocation: &Relocation) {
         let unlinked = self.io.unlink(relocation.directory.join(partition_metadata::FILE_NAME)).await;
         if let Err(error) = unlinked.and(self.io.sync_dir(relocation.directory.as_path()).await) {
@@ -103,7 +103,7 @@ impl Storage {
         }
     }
 
-    /// Ends all moves; a start takes them up again.
+    /// Stops all moves. The next startup resumes them.
     pub(super) async fn stop_relocations(&self) {
         self.logs().iter().filter_map(|log| log.relocation()).for_each(|relocation| relocation.stop());
         let _last = self.relocating.acquire(1).await;
@@ -118,12 +118,12 @@ impl Storage {
 
     async fn carry(self: Rc<Self>, log: Rc<Log>, relocation: Rc<Relocation>) {
         let _one = self.relocating.acquire(1).await;
-        // A compaction of the log that is under way gives up.
+        // Wait for a compaction in progress. One of this log aborts because of the move.
         drop(self.cleaning.acquire(1).await);
         let (name, dir) = (log.name(), relocation.dir().display());
         match self.copy(&log, &relocation).await {
             Ok(()) => {
-                // Where only the copy needed it. A start would do the same.
+                // Delete the topic id file if only the copy needed it, as recovery would.
                 if log.id().topic == topic_id::of_name(&name.topic)
                     && !log.written_segments().is_empty()
                     && let Err(failure) = unmark(&self.io, &log.directory()).await
@@ -150,7 +150,7 @@ impl Storage {
         self.placement_changed();
     }
 
-    /// Follows the log with a copy until that may take its place.
+    /// Copies the log until the copy has caught up, and then cuts over.
     async fn copy(&self, log: &Rc<Log>, relocation: &Rc<Relocation>) -> Result<(), RelocationError> {
         let head = Checkpoint {
             journal: relocation.target.journal_id(),
@@ -169,7 +169,7 @@ impl Storage {
             copy.follow(log).await?;
             let lag = log.size_bytes().saturating_sub(copy.bytes());
             if lag == lag_before {
-                // What is left waits to be committed.
+                // There was no progress, because the remaining data is not committed yet.
                 self.io.sleep(Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
             }
             tracing::debug!("Moving {}: copied {} bytes, {lag} remaining", log.name(), copy.bytes());
@@ -177,7 +177,7 @@ impl Storage {
                 if relocation.request_approval() {
                     self.placement_changed();
                 }
-                // The copy goes on following the log meanwhile.
+                // Wait only briefly, so that the copy keeps following the log.
                 relocation.wait_for_approval(&self.io, Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
                 lag_before = u64::MAX;
                 continue;
@@ -195,9 +195,9 @@ impl Storage {
         }
     }
 
-    /// Removes a copy. At a stop its directory stays, empty: it says to a start, or to Kafka, that
-    /// the partition is to be moved. Not so if a KRaft controller may know of the new directory: Kafka would replace the log with
-    /// the empty copy.
+    /// Deletes a copy. At shutdown its directory stays, empty, so that the next startup of Thalweg or Kafka
+    /// resumes the move. The exception is if a KRaft controller may know of the new directory: Kafka would
+    /// then replace the log with the empty copy.
     async fn discard(&self, relocation: &Relocation) {
         if !self.closing.get() || self.moves_need_approval.get() && !relocation.is_unannounced() {
             purge(&self.io, &relocation.directory).await;
@@ -205,13 +205,13 @@ impl Storage {
         }
         let entries = self.io.list_dir(&relocation.directory).await.unwrap_or_default();
         for entry in entries.iter().filter(|entry| entry.name != partition_metadata::FILE_NAME) {
-            // What stays is removed at the start.
+            // Ignore errors, because the next startup deletes what is left.
             let _ = self.io.unlink(relocation.directory.join(&entry.name)).await;
         }
     }
 }
 
-/// The log is not on that way any more; it may be on another.
+/// Clears the log's move, unless another one has replaced it.
 fn end(log: &Log, relocation: &Rc<Relocation>) {
     if log.relocation().is_some_and(|current| Rc::ptr_eq(&current, relocation)) {
         log.set_relocation(None);

@@ -1,7 +1,8 @@
-//! Removing a partition, and what has to happen before one with the same id is created again, as when a replica is reassigned
-//! away and back.
+//! Removes a partition, and prepares for one with the same id to be created again, as when a replica is
+//! reassigned away and back.
 //!
-//! Checkpoints and journals know a partition by its id, so a start would take what they have of the removed log for the new one's.
+//! Checkpoints and journals identify a partition by its id, so recovery would apply the removed log's entries
+//! to the new one.
 //! A checkpoint therefore declares the log empty before its new directory is created.
 
 use std::collections::{HashMap, HashSet};
@@ -16,14 +17,15 @@ use crate::id::{PartitionId, TopicPartition};
 use crate::log::{Log, Traffic, purge};
 use crate::volume::Volume;
 
-/// What may be on disk of removed logs.
+/// Tracks the removed logs that may still have traces on disk.
 #[derive(Default)]
 pub(super) struct Removals {
-    /// Closed, but their directories could not be renamed.
+    /// The logs that are closed, but whose directories could not be renamed.
     failed: HashMap<PartitionId, Rc<Log>>,
-    /// The base checkpoints have these until the next start.
+    /// The partitions that existed at startup. The base checkpoints list them until the next startup.
     pub at_start: HashSet<PartitionId>,
-    /// By log directory: removed logs that its journals or running checkpoint may have, each with the first sequences that do not.
+    /// Per log directory: the removed logs that may still be in its journals or running checkpoint, each with
+    /// the first commit sequences after its removal.
     recent: HashMap<PathBuf, HashMap<PartitionId, [u64; 2]>>,
     /// Logs that are being created again, and their log directories.
     declared: HashMap<PartitionId, (PathBuf, PartitionCheckpoint)>,
@@ -32,14 +34,14 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// A checkpoint of `volume` is durable, by which a start reads its journals from the sequences `needed` on.
+    /// Records a durable checkpoint of `volume`, from which recovery replays the journals at the sequences `needed`.
     pub fn checkpointed(&mut self, volume: &Volume, needed: [u64; 2]) {
         if let Some(recent) = self.recent.get_mut(volume.dir()) {
             recent.retain(|_, next| needed[0] < next[0] || needed[1] < next[1]);
         }
     }
 
-    /// What a checkpoint of `volume` has beside its open logs.
+    /// The entries for logs that are declared empty, which a checkpoint of `volume` has in addition to its open logs.
     pub fn declared_on(&self, volume: &Volume) -> Vec<PartitionCheckpoint> {
         let here = self.declared.values().filter(|(dir, _)| dir == volume.dir());
         let mut here: Vec<_> = here.map(|(_, empty)| empty.clone()).collect();
@@ -47,7 +49,7 @@ impl Removals {
         here
     }
 
-    /// The log is open, and checkpoints have it as it is.
+    /// Ends the declaration once the new log is open, because checkpoints then record its real state.
     pub fn created(&mut self, log: &Log) {
         if let Some((_, empty)) = self.declared.remove(&log.id()) {
             log.ignore_commits_below(empty.cut_below);
@@ -56,13 +58,13 @@ impl Removals {
 }
 
 impl Storage {
-    /// Removes a partition; when it returns no start finds it again. Its files go in the background.
+    /// Durably removes a partition. Its files are deleted in the background.
     ///
     /// # Errors
-    /// When its directory cannot be renamed. The log is closed all the same, and the next call tries again.
+    /// If its directory cannot be renamed. The log is closed in any case, and the next call retries.
     pub async fn remove(&self, id: PartitionId) -> Result<(), StorageError> {
-        // A checkpoint without the log gives up its commits. Until the directory's new name is durable, a power loss may
-        // bring the old one back, which would lack them.
+        // Block checkpoints, because one without the log would release its commits. Until the rename is
+        // durable, a power loss may bring the directory back, and it would then lack those records.
         let _departure = loop {
             let Some(log) = self.log(id) else { break None };
             let volume = log.volume();
@@ -105,7 +107,8 @@ impl Storage {
         std::mem::take(&mut self.removals.borrow_mut().traffic)
     }
 
-    /// Closes a log that nobody appends to or moves, and renames its directory to `TOPIC-N.ID-stray`, where it keeps all its records.
+    /// Closes a log that is neither appended to nor being moved, and renames its directory to
+    /// `TOPIC-N.ID-stray` with all its records.
     /// Returns that path, or None if there is no such log.
     ///
     /// # Errors
@@ -135,7 +138,7 @@ impl Storage {
         self.removals.borrow().failed.values().map(|log| (log.name().clone(), log.id())).collect()
     }
 
-    /// Returns when no start would give a new log on `volume` anything of an earlier one with this id.
+    /// Returns once recovery can no longer apply an earlier log's entries with this id to a new log on `volume`.
     pub(super) async fn forget_removed(
         &self,
         volume: &Volume,
@@ -154,7 +157,8 @@ impl Storage {
                 PartitionCheckpoint { told, cut_below, ..PartitionCheckpoint::empty(id, name.clone()) };
             removals.declared.insert(id, (volume.dir().to_path_buf(), empty));
         }
-        // A commit that was queued by then still takes batches, and must not take the new log's.
+        // Wait for the commits that are already queued. They still accept batches, and recovery would ignore
+        // the new log's batches in them.
         loop {
             volume.try_checkpointed().await?;
             if volume

@@ -1,4 +1,4 @@
-//! What a running broker does with the [sidecar files](crate::sidecar) of its partitions.
+//! Handles the [sidecar files](crate::sidecar) of a shard's partitions at run time.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -21,6 +21,8 @@ pub(super) struct Sidecars {
 }
 
 impl Storage {
+    /// Loads the list of this shard's sidecar files in a log directory.
+    ///
     /// # Errors
     /// If the directory cannot be listed: a held file in it would go unnoticed.
     pub(super) async fn find_sidecars(&self, volume: &Rc<Volume>) -> Result<(), IoFailure> {
@@ -40,24 +42,24 @@ impl Storage {
         Ok(())
     }
 
-    /// Whether the log lacks records that this broker has acknowledged, as after a restore of an older copy. Other replicas may have
-    /// them, so this one must not lead on the strength of its place in the ISR.
+    /// Whether the log lacks records that this broker has acknowledged, as after a restore of an older copy.
+    /// Other replicas may have them, so being in the ISR does not qualify this one as leader.
     pub fn is_rewound(&self, id: PartitionId) -> bool {
         self.sidecars.borrow().rewound.contains_key(&id)
     }
 
-    /// Ends [`is_rewound`](Self::is_rewound): the replica has left the ISR, or no other has more records.
+    /// Clears [`is_rewound`](Self::is_rewound), once the replica has left the ISR or no other replica has more records.
     pub async fn accept_rewound(&self, id: PartitionId) {
         let dirs = self.sidecars.borrow_mut().rewound.remove(&id);
         for dir in dirs.into_iter().flatten() {
-            // If the file stays, the next start is cautious once more.
+            // Ignore errors: if the file stays, the next startup only treats the log as rewound again.
             let _ = unlink(&self.io, &dir.join(Rewound(id).file_name())).await;
             let _ = sync(&self.io, &dir).await;
         }
     }
 
-    /// Lets [`create`](Self::create) make an empty log although the journal had records of the missing one. For a replica that gets
-    /// them from another broker. The held files stay.
+    /// Lets [`create`](Self::create) make an empty log although the journal had records of the missing one.
+    /// This is for a replica that fetches them from another broker. The held files are renamed and kept.
     ///
     /// # Errors
     /// If a file cannot be renamed.
@@ -78,7 +80,7 @@ impl Storage {
         self.sidecars.borrow().held.get(&id)?.iter().find(|(_, held)| !held.is_aside).cloned()
     }
 
-    /// A new log would hide the held records, and give their offsets to others.
+    /// Fails if the partition has a held file, because a new log would hide those records and reuse their offsets.
     pub(super) fn check_nothing_is_held(
         &self,
         name: &TopicPartition,
@@ -95,7 +97,7 @@ impl Storage {
         Err(Corruption::of_file(dir.join(held.file_name()), what))
     }
 
-    /// The partition is deleted.
+    /// Deletes the sidecar files of a deleted partition.
     pub(super) async fn remove_sidecars(&self, id: PartitionId) -> Result<(), IoFailure> {
         self.accept_rewound(id).await;
         let files = self.sidecars.borrow().held.get(&id).cloned();

@@ -1,4 +1,4 @@
-//! Thalweg's checkpoints of a log directory, and what they say about the last shutdown.
+//! Reads Thalweg's checkpoints of a log directory, and determines the kind of the last shutdown.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -9,18 +9,18 @@ use crate::checkpoint::{self, BASE_NAME, Checkpoint, PartitionCheckpoint};
 use crate::id::{PartitionId, ShardId, TopicPartition};
 use crate::log::{Anchor, LogIdentity};
 
-/// How the last broker on a directory ended.
+/// How the last broker that used a directory was shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
-    /// Thalweg, cleanly: the checkpoints describe every log to its end.
+    /// Thalweg shut down cleanly, so the checkpoints describe every log to its end.
     Clean,
-    /// Thalweg, otherwise: the logs continue in the journals.
+    /// Thalweg did not shut down cleanly, so the logs continue in the journals.
     Crash,
     /// No checkpoint of Thalweg applies, as in a backup or after Kafka has run.
     Foreign { is_clean: bool },
 }
 
-/// What other files say about the last broker.
+/// The evidence of the last shutdown in files other than the checkpoints.
 #[derive(Clone, Copy)]
 pub(super) struct Traces {
     pub has_clean_marker: bool,
@@ -29,7 +29,7 @@ pub(super) struct Traces {
 
 pub(super) struct Checkpoints {
     pub shutdown: Shutdown,
-    /// Without its partitions.
+    /// The base checkpoint, without its partitions.
     pub base: Option<Checkpoint>,
     /// The running checkpoints of the base's generation, without their partitions.
     pub running: HashMap<ShardId, Checkpoint>,
@@ -80,7 +80,7 @@ impl Checkpoints {
         let shutdown = match &base {
             _ if traces.kafka_has_run => Shutdown::Foreign { is_clean: traces.has_clean_marker },
             Some(_) if is_clean => Shutdown::Clean,
-            // The marker tells what a damaged or removed checkpoint would have.
+            // The marker proves a clean shutdown even if the checkpoint is corrupt or missing.
             _ if traces.has_clean_marker => Shutdown::Foreign { is_clean: true },
             None if !is_damaged => Shutdown::Foreign { is_clean: false },
             _ => Shutdown::Crash,
@@ -99,7 +99,7 @@ impl Checkpoints {
     }
 }
 
-/// None after reporting why it is unusable.
+/// Reads a checkpoint file. If it is unusable, reports why and returns None.
 pub(super) fn read(path: &Path, report: &mut Report<'_>) -> Option<(Checkpoint, Option<Vec<LogIdentity>>)> {
     let bytes = report.read(path, source::read(path))?;
     checkpoint::decode_with_identities(&bytes)

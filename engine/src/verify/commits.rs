@@ -17,14 +17,14 @@ use crate::journal::scan::OpenedCommit;
 pub(super) struct Commit {
     pub header: CommitHeader,
     pub position: u64,
-    /// With the payload's place in the commit.
+    /// The commit's entries, each with the byte range of its payload.
     pub entries: Vec<(EntryHeader, Range<usize>)>,
 }
 
 /// A payload that does not match its entry.
 pub(super) struct PayloadFault {
     pub why: String,
-    /// One flipped bit explains it, which an interrupted write does not cause.
+    /// Whether a single flipped bit explains the mismatch, which rules out a torn write.
     pub is_bit_flip: bool,
 }
 
@@ -57,8 +57,9 @@ impl Commit {
     }
 }
 
-/// Whether flipping one bit of `bytes` gives them this CRC-32C. The difference of the CRCs depends only on the bit's distance from
-/// the end. The last bytes do not count: a torn sector may hold no more than those.
+/// Whether flipping one bit of `bytes` gives them this CRC-32C. The difference of the CRCs depends only on
+/// the bit's distance from the end. The last four bytes are excluded, because a torn sector may hold only
+/// those.
 fn is_bit_flip(bytes: &[u8], crc: u32) -> bool {
     const POLYNOMIAL: u32 = 0x82f6_3b78;
     const IGNORED_BITS: usize = 32;
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_flipped_bit_is_told_from_a_torn_write() {
+    fn a_flipped_bit_is_distinguished_from_a_torn_write() {
         let bytes: Vec<u8> = (1..=200).collect();
         let crc = crc32c(&bytes);
         for bit in 0..8 * 196 {

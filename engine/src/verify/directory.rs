@@ -1,4 +1,4 @@
-//! One log directory: its lock, its identity and its partitions.
+//! Verifies one log directory: its lock, its identity and its partitions.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -32,12 +32,12 @@ pub(super) struct LogDir {
     pub names: BTreeSet<String>,
     pub checkpoints: Checkpoints,
     pub offsets: Offsets,
-    /// With the names of their directories.
+    /// The partitions, each with the name of its directory.
     partitions: Vec<(TopicPartition, String)>,
 }
 
 impl LogDir {
-    /// None after reporting why it cannot be verified.
+    /// Opens a log directory. If it cannot be verified, reports why and returns None.
     pub fn open(path: &Path, report: &mut Report<'_>) -> Option<LogDir> {
         let names = report.read(path, source::list(path))?;
         let partitions: Vec<_> =
@@ -60,7 +60,7 @@ impl LogDir {
         Some(LogDir { path: path.to_owned(), names, checkpoints, offsets, partitions })
     }
 
-    /// `all`: the broker's log directories, with this one.
+    /// Verifies this log directory. `all` has all of the broker's log directories, including this one.
     pub fn verify(&self, all: &[LogDir], report: &mut Report<'_>) {
         if !self.checkpoints.is_clean() {
             report.file(
@@ -86,7 +86,8 @@ impl LogDir {
         self.partitions.iter().any(|(own, _)| own == name)
     }
 
-    /// The partitions that the broker has deleted or moved since its start, each with the first sequence after that, by lane.
+    /// The partitions that the broker has deleted or moved since its startup, each with the first commit
+    /// sequence after that, per lane.
     pub fn removed(&self) -> HashMap<PartitionId, [u64; 2]> {
         let generation = self.checkpoints.base.as_ref().map(|base| base.generation);
         let mut tombstones: Vec<_> = self
@@ -135,7 +136,7 @@ impl LogDir {
     }
 }
 
-/// The partition that a start would find under this name. A link to nothing counts, and is reported when it is read.
+/// The partition that recovery would find under this name. A dangling link counts, and is reported when it is read.
 fn partition_in(dir: &Path, name: &str) -> Option<TopicPartition> {
     let (parsed, path) = (PartitionDirectory::parse(name)?, dir.join(name));
     let is_served = match parsed.stage {
@@ -157,7 +158,7 @@ fn traces(dir: &Path, names: &BTreeSet<String>, report: &mut Report<'_>) -> Trac
         .map_err(|fault| report.file(Severity::Damaged, &dir.join(meta_properties::FILE_NAME), fault))
         .ok()
         .flatten();
-    // Under ZooKeeper, Kafka dates the file at each start, and Thalweg removes the date.
+    // Under ZooKeeper, Kafka writes a date comment into the file at each startup, and Thalweg removes it.
     let is_dated = decoded.is_some_and(|it| it.version == MetaVersion::ZooKeeper)
         && meta.is_some_and(|it| meta_properties::is_dated(&it));
     let is_kafkas_marker =
@@ -171,7 +172,8 @@ fn traces(dir: &Path, names: &BTreeSet<String>, report: &mut Report<'_>) -> Trac
     }
 }
 
-/// Only tests the lock: holding it would keep a broker from starting.
+/// Checks that no broker holds the directory's lock. It does not take the lock, which would keep a broker
+/// from starting.
 fn is_stopped(dir: &Path, report: &mut Report<'_>) -> bool {
     let path = dir.join(LOCK_NAME);
     let is_locked = source::open(&path).and_then(|file| {

@@ -9,7 +9,7 @@ use crate::log::EpochHistory;
 
 pub(super) struct Epochs {
     history: EpochHistory,
-    /// The file that has the list.
+    /// The name of the file that the epoch list comes from.
     source: String,
     previous: i32,
     /// Consecutive batches that contradict the list.
@@ -23,7 +23,7 @@ struct Mismatch {
     expected: i32,
 }
 
-/// After so many, the list is wrong rather than the batches.
+/// The most mismatches to report. With more, the list is probably wrong and not the batches.
 const MISMATCHES_MAX: usize = 16;
 
 impl Epochs {
@@ -39,7 +39,8 @@ impl Epochs {
             return;
         }
         if found == expected {
-            // The count of epochs has restarted here, and the list has dropped what that contradicts.
+            // A lower epoch that matches the list means that the epoch counter was reset here. The list has
+            // dropped the earlier entries, so the earlier mismatches are no errors.
             let is_flipped = self
                 .mismatches
                 .last()

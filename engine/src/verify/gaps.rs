@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use super::report::{Report, Severity};
 
-/// What the checkpoints say of a log.
+/// Whether a log is known to be compacted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compaction {
     Yes,
@@ -20,9 +20,9 @@ pub(super) struct Gap {
     /// The segment that has the next batch.
     pub segment: PathBuf,
     pub offsets: Range<i64>,
-    /// It reaches to the base offset of a segment, as when the one before is missing.
+    /// Whether the gap ends at a segment's base offset, as it does if the previous segment is missing.
     pub is_between_segments: bool,
-    /// Compaction cannot have caused it.
+    /// Whether compaction is ruled out as the cause.
     pub is_certain: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Gaps {
     undecided: Vec<Gap>,
 }
 
-/// A log with more segments missing than this is reported in part.
+/// The most gaps between segments that are reported for one log.
 const UNDECIDED_MAX: usize = 1024;
 
 impl Gaps {
@@ -74,7 +74,8 @@ impl Gaps {
     }
 }
 
-/// A follower begins a segment after a gap that none can span. No lost segment had that many records.
+/// Whether a gap is too wide for a lost segment. A follower starts a new segment after a compaction gap that
+/// none can span.
 pub(super) fn is_wide(gap: &Range<i64>) -> bool {
     gap.end.saturating_sub(gap.start) > 1 << 30
 }

@@ -1,7 +1,7 @@
-//! Compares a segment's offset index and time index with its batches, as those go by.
+//! Compares a segment's offset index and time index with its batches, in one streaming pass.
 //!
-//! Which batches have entries is up to the writer. A Kafka follower indexes a whole fetch response at once: with the position of its
-//! first batch, and the last offset of its last one.
+//! The writer chooses which batches get entries. A Kafka follower indexes a whole fetch response at once,
+//! with the position of its first batch and the last offset of its last batch.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ impl<const BYTES: usize> Entries<BYTES> {
         Fault::Wrong(format!("the entry at byte {} {what}", self.position))
     }
 
-    /// After the last batch.
+    /// Checks that only zeros follow the entries. Call it after the last batch.
     fn finish(&mut self) -> Result<(), Fault> {
         if self.peek()?.is_some() {
             return Err(self.fault("lies beyond the end of the segment".to_owned()));
@@ -52,7 +52,7 @@ impl<const BYTES: usize> Entries<BYTES> {
 
 pub(super) enum Fault {
     Wrong(String),
-    /// It has lost its content, which a broker notices.
+    /// The file has lost its content, which a broker detects.
     Empty,
     Io(io::Error),
 }
@@ -66,7 +66,7 @@ impl From<io::Error> for Fault {
 enum Kind {
     Offset {
         entries: Entries<{ index::ENTRY_BYTES }>,
-        /// A batch begins at the position of the next entry.
+        /// Whether a batch has been seen at the position of the next entry.
         is_placed: bool,
     },
     Time {
@@ -76,7 +76,7 @@ enum Kind {
     },
 }
 
-/// One index file. Only its first fault counts.
+/// The check of one index file. Only its first fault is reported.
 pub(super) struct Index {
     pub path: PathBuf,
     base_offset: i64,
@@ -110,7 +110,7 @@ impl Index {
         }
     }
 
-    /// Retention takes the age of a closed segment from the last entry of its time index.
+    /// Finishes the check. A closed segment's time index must end with its greatest timestamp, which retention uses.
     pub fn finish(self, is_closed: bool) -> Result<(), Fault> {
         match self.state? {
             Kind::Offset { mut entries, .. } => entries.finish(),

@@ -1,6 +1,7 @@
-//! Verifies a log directory's journals, spill files and held files, and notes which offsets they hold.
+//! Verifies a log directory's journals, spill files and held files, and records which offsets they hold.
 //!
-//! As in recovery, only damage to an attested commit is certainly corruption. Later commits, and those of the cached lane, can be torn.
+//! As in recovery, damage is certainly corruption only in an attested commit, which a later one proves to
+//! have been durable. Later commits, and those of the cached lane, can be torn.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -25,7 +26,7 @@ use crate::sidecar::{Expected, HeldId};
 /// The offsets of one partition in journals and spill files.
 #[derive(Clone, Default)]
 pub(super) struct Journaled {
-    /// With whether the first batch is known to have been durable.
+    /// The offset ranges, each with whether its first batch is proven to have been durable.
     ranges: Vec<(Range<i64>, bool)>,
 }
 
@@ -39,14 +40,14 @@ impl Journaled {
         }
     }
 
-    /// Where a replay takes a log that ends at `end`.
+    /// The log end offset after a replay onto a log that ends at `end`.
     pub fn reach(&self, end: i64) -> i64 {
         self.ranges
             .iter()
             .fold(end, |end, (range, _)| if range.start <= end { end.max(range.end) } else { end })
     }
 
-    /// The first durable batch that a log which ends at `end` cannot take.
+    /// The offset of the first durable batch that leaves a gap after a log that ends at `end`.
     pub fn attested_after(&self, end: i64) -> Option<i64> {
         self.ranges
             .iter()
@@ -62,7 +63,7 @@ pub(super) struct Journals<'a> {
     journaled: HashMap<PartitionId, Journaled>,
 }
 
-/// Where a commit lies: the index of its file, and its position.
+/// A commit's header, the index of its file, and its position.
 type Found = (CommitHeader, usize, u64);
 
 impl<'a> Journals<'a> {
@@ -142,7 +143,7 @@ impl<'a> Journals<'a> {
         if !checkpoints.is_damaged {
             check_chain(&commits, needed, attested, files, report);
         }
-        // Reuse has overwritten parts of older commits.
+        // Skip the commits that recovery does not need, because file reuse has partly overwritten them.
         commits.retain(|(header, ..)| header.id.sequence >= needed);
         for run in commits.chunk_by(|(_, one, _), (_, next, _)| one == next) {
             let path = &files[run[0].1];
@@ -165,7 +166,7 @@ impl<'a> Journals<'a> {
         }
     }
 
-    /// Checks the header page, and looks for commits on every other page.
+    /// Checks the header page, and looks for commits on all following pages.
     fn scan(
         &self,
         path: &Path,
@@ -207,7 +208,7 @@ impl<'a> Journals<'a> {
         Ok(())
     }
 
-    /// `lane` is None in a spill file.
+    /// Checks the payloads of a commit. `lane` is None in a spill file.
     fn payloads(
         &mut self,
         source: &mut Source,
@@ -219,7 +220,7 @@ impl<'a> Journals<'a> {
     ) -> io::Result<()> {
         for placed @ (entry, range) in &commit.entries {
             let stored = self.stored.get(&entry.partition);
-            // Truncation and removal make a partition's earlier entries void.
+            // A truncation or removal makes a partition's earlier entries obsolete.
             let floors = stored.map(|it| &it.cut_below).into_iter().chain(self.removed.get(&entry.partition));
             if floors
                 .zip(lane.into_iter().cycle())
@@ -243,7 +244,7 @@ impl<'a> Journals<'a> {
                 report.file(Severity::Repairable, path, format!("{what}. The segments have it already"));
             } else if is_attested || fault.is_bit_flip {
                 report.records(Severity::Damaged, path, offsets, what);
-                // It is reported here, and not again as a gap.
+                // Count the batch as present, so that it is not reported again as a gap.
                 self.journaled.entry(entry.partition).or_default().add(entry, false);
             } else {
                 report.records(
@@ -257,7 +258,7 @@ impl<'a> Journals<'a> {
         Ok(())
     }
 
-    /// `offsets`: those that the file has, as far as they are known.
+    /// Verifies the commits of a spill file or held file. `offsets` are its expected start and, if known, its end.
     fn chain(
         &mut self,
         mut chain: Chain,
@@ -286,7 +287,7 @@ impl<'a> Journals<'a> {
         Ok(())
     }
 
-    /// `is_present`: whether any log directory has the partition.
+    /// Verifies a held file. `is_present` says whether any log directory has the partition.
     fn held_file(
         &self,
         id: HeldId,
@@ -296,7 +297,7 @@ impl<'a> Journals<'a> {
         let path = self.dir.path.join(id.file_name());
         let Some((head, chain)) = open_held(&path, report)? else { return Ok(()) };
         let Some(stored) = head.partitions.first() else { return Ok(()) };
-        // Its batches do not continue the log that the partition has now.
+        // Track its batches separately, because they do not continue the partition's current log.
         let mut held = Journals {
             dir: self.dir,
             stored: HashMap::new(),
@@ -326,7 +327,7 @@ impl<'a> Journals<'a> {
         Ok(())
     }
 
-    /// A start lists the journal files that it uses in the names of empty files.
+    /// Reports missing journal files. A broker lists the files that it uses in the names of empty marker files.
     fn check_missing(&self, report: &mut Report<'_>) {
         let generation = self.dir.checkpoints.base.as_ref().map_or(0, |base| base.generation);
         let expected = self
@@ -342,7 +343,7 @@ impl<'a> Journals<'a> {
     }
 }
 
-/// The commits from `needed` to `attested` must all exist, each with the checksum of the one before.
+/// Checks that the commits from `needed` to `attested` all exist, each with the checksum of the previous one.
 fn check_chain(commits: &[Found], needed: u64, attested: u64, files: &[PathBuf], report: &mut Report<'_>) {
     let (mut expected, mut previous_crc) = (needed, None);
     for (header, file, position) in commits.iter().filter(|(header, ..)| header.id.sequence >= needed) {

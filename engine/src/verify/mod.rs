@@ -1,11 +1,13 @@
-//! Checks the log directories of a stopped broker, or a backup: every checksum, and what the files say about each other.
+//! Verifies the log directories of a stopped broker, or a backup: every checksum, and the consistency between
+//! the files.
 //!
 //! Invariants: files are only opened for reading, with blocking calls and without a reactor, so a read-only directory works. Segments,
 //! their offset and time indexes and journals are streamed. Memory holds the checkpoints, one journal batch, and one partition's
 //! aborted transactions, as a broker's does.
 //!
-//! What a crash can leave is [`Severity::Repairable`], and everything else is damage. The border in each log is its synced position.
-//! Deliberately absent: records are not decompressed, since the batch CRC covers them.
+//! What a crash can leave is [`Severity::Repairable`], and everything else is damage. In each log, a crash
+//! can affect only the data after the synced position. Records are not decompressed, since the batch CRC
+//! covers them.
 
 mod checkpoints;
 mod commits;

@@ -16,7 +16,7 @@ const DELETE: &str = "No record is damaged. Delete the file";
 pub(super) struct Offsets {
     dir: PathBuf,
     files: BTreeMap<&'static str, BTreeMap<TopicPartition, i64>>,
-    /// A clean shutdown wrote them. Otherwise they are from an earlier moment.
+    /// Whether a clean shutdown wrote the files. Otherwise they may be out of date.
     are_final: bool,
 }
 
@@ -56,7 +56,7 @@ impl Offsets {
         self.get(LOG_START_FILE_NAME, name)
     }
 
-    /// None without the cleaner's checkpoint.
+    /// Whether the cleaner's checkpoint lists the partition. None if that file is missing.
     pub fn is_compacted(&self, name: &TopicPartition) -> Option<bool> {
         self.files.get(CLEANER_FILE_NAME).map(|entries| entries.contains_key(name))
     }

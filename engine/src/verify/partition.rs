@@ -1,4 +1,4 @@
-//! Verifies one partition directory against what the log directory's checkpoints and journals say of it.
+//! Verifies one partition directory against the log directory's checkpoints and journals.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use crate::relocation::ARRIVAL_NAME;
 
 const REFUSED_MARK: &str = "thalweg.refused";
 
-/// The brokers compact these whatever their settings.
+/// The internal topics, which are always compacted.
 const COMPACTED_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 pub(super) struct Partition<'a> {
@@ -36,7 +36,7 @@ pub(super) struct Partition<'a> {
     names: BTreeSet<String>,
     files: BTreeSet<SegmentFile>,
     topic_id: Option<Uuid>,
-    /// Its entry in Thalweg's checkpoints, if those apply.
+    /// The partition's entry in Thalweg's checkpoints, if those apply.
     stored: Option<PartitionCheckpoint>,
 }
 
@@ -89,7 +89,7 @@ impl<'a> Partition<'a> {
             .contains(ARRIVAL_NAME)
             .then(|| checkpoints::read(&self.path.join(ARRIVAL_NAME), report));
         let arrival = arrival.flatten().and_then(|(arrival, _)| arrival.partitions.into_iter().next());
-        // The one from an earlier stay in this directory has fewer moves.
+        // If the partition was moved away and back, the newer entry is the one with more moves.
         arrival
             .filter(|_| self.dir.checkpoints.shutdown == Shutdown::Crash)
             .into_iter()
@@ -153,7 +153,7 @@ impl<'a> Partition<'a> {
         }
     }
 
-    /// Returns the log end offset.
+    /// Finishes the checks of the log's batches, and returns the log end offset.
     fn finish(&self, walk: Walk<'_, '_>, last_segment: &Path) -> i64 {
         let Walk { expected, report, mut transactions, epochs, gaps, mut end, is_lost, .. } = walk;
         epochs.finish(report);
@@ -203,7 +203,7 @@ impl<'a> Partition<'a> {
                 )
             }
         };
-        // Without a checkpoint, closed segments count as synced, as in a start.
+        // Without a checkpoint, closed segments count as synced, as in recovery.
         let last = self
             .files
             .iter()
@@ -211,7 +211,7 @@ impl<'a> Partition<'a> {
             .map_or(0, |file| file.base_offset);
         let unknown = if self.dir.checkpoints.shutdown == Shutdown::Crash { 0 } else { last };
         let unsynced_from = if self.is_clean() { i64::MAX } else { end.map_or(unknown, |(end, _)| end) };
-        // One that has just arrived may have an entry from an earlier stay.
+        // A partition that has just been moved here may have an outdated entry from before it was moved away.
         let stored = self.stored.as_ref().filter(|_| !self.names.contains(ARRIVAL_NAME));
         let anchor = stored.and_then(|stored| *self.dir.checkpoints.anchors.get(&stored.id)?);
         Expected { log_start, unsynced_from, end, anchor, orphans, ..Expected::default() }
@@ -238,7 +238,8 @@ impl<'a> Partition<'a> {
         }
     }
 
-    /// The segments that a start would serve: it completes an interrupted compaction, and drops what lies below the log start.
+    /// The segments that recovery would serve, after completing an interrupted compaction and dropping those
+    /// below the log start offset.
     fn segments(&self, log_start: i64, report: &mut Report<'_>) -> Vec<(i64, PathBuf)> {
         let logs = |stage| {
             self.files.iter().filter(move |file| file.kind == SegmentFileKind::Log && file.stage == stage)
@@ -266,7 +267,8 @@ impl<'a> Partition<'a> {
         segments.split_off(first)
     }
 
-    /// After a crash, retention may have deleted more than the checkpoint knows.
+    /// Reports missing segments at the start of the log. After a crash it reports nothing, because retention
+    /// may have deleted more than the checkpoint records.
     fn check_start(&self, first: i64, report: &mut Report<'_>) {
         if let Some(stored) =
             self.stored.as_ref().filter(|stored| stored.log_start < first && self.is_clean())
@@ -348,7 +350,7 @@ impl<'a> Partition<'a> {
             let history = EpochHistory::from_starts(listed.into_iter().filter(|_| self.is_clean()));
             return Epochs::new(history, epoch_checkpoint::FILE_NAME);
         };
-        // A clean shutdown writes both, if the active segment has a file.
+        // A clean shutdown writes both the checkpoint and the epoch file, if the active segment has a file.
         let is_current = self.is_clean()
             && self.has(stored.synced.segment, SegmentFileKind::Log)
             && stored.synced.position > 0;
@@ -362,7 +364,7 @@ impl<'a> Partition<'a> {
         Epochs::new(stored.epochs.clone(), BASE_NAME)
     }
 
-    /// Producer snapshots, and the snapshots of Kafka's metadata log.
+    /// Verifies the producer snapshots, and the snapshots of Kafka's metadata log.
     fn check_snapshots(&self, report: &mut Report<'_>) {
         let is_snapshot = |file: &&SegmentFile| {
             file.kind == SegmentFileKind::ProducerSnapshot && file.stage == FileStage::Live
@@ -381,7 +383,8 @@ impl<'a> Partition<'a> {
     }
 }
 
-/// Not even a clean shutdown syncs a snapshot or an epoch file, so a power loss can tear one at any time.
+/// Reports a malformed snapshot or epoch file. Not even a clean shutdown syncs these, so a power loss can
+/// tear one at any time.
 fn report_derived(path: &Path, bytes: &[u8], fault: &Malformed, report: &mut Report<'_>) {
     if bytes.len().is_multiple_of(SECTOR_BYTES) || bytes.chunks(SECTOR_BYTES).any(is_zero) {
         report.file(
@@ -394,7 +397,7 @@ fn report_derived(path: &Path, bytes: &[u8], fault: &Malformed, report: &mut Rep
     }
 }
 
-/// Checks the CRCs of a file of batches that is no segment.
+/// Checks the CRCs in a file of batches that is not a segment.
 pub(super) fn check_batches(path: &Path, report: &mut Report<'_>) {
     let read = SegmentReader::open(path, 0..i64::from(i32::MAX)).and_then(|mut reader| {
         while let Some(piece) = reader.next()? {

@@ -1,4 +1,4 @@
-//! What a verification finds, and its totals.
+//! The findings of a verification, and their totals.
 
 use std::fmt;
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Severity {
-    /// A start repairs or ignores it: the remains of a crash, or a missing derived file.
+    /// Recovery repairs or ignores the problem, such as the remains of a crash or a missing derived file.
     Repairable,
     /// The check could not be made.
     Unverified,
@@ -71,7 +71,7 @@ impl<'a> Report<'a> {
         self.add(Finding { severity, path: path.to_owned(), offsets: None, what: what.to_string() });
     }
 
-    /// A finding about the offsets from `start` up to `end`, exclusive, if that is known.
+    /// Reports a finding about the offsets from `start` up to `end`, exclusive, if that is known.
     pub fn records(
         &mut self,
         severity: Severity,
@@ -84,7 +84,7 @@ impl<'a> Report<'a> {
         self.add(Finding { severity, path: path.to_owned(), offsets, what: what.to_string() });
     }
 
-    /// The value, or None after reporting the error. A failing medium and a link to nothing are damage.
+    /// Returns the value, or reports the error and returns None. EIO and a dangling link count as damage.
     pub fn read<T>(&mut self, path: &Path, result: io::Result<T>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),

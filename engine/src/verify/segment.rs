@@ -19,9 +19,9 @@ pub(super) struct Batch {
     pub transaction: Option<i64>,
     pub marker: Option<TransactionMarker>,
     pub is_control: bool,
-    /// It has fewer records than offsets, which only compaction causes.
+    /// Whether the batch has fewer records than offsets, which only compaction causes.
     pub is_compacted: bool,
-    /// Its first record has no key, which compaction would have removed.
+    /// Whether the first record has no key, which shows that the batch was not compacted.
     pub is_keyless: bool,
 }
 
@@ -31,7 +31,7 @@ impl Batch {
     }
 }
 
-/// Bytes that are no valid batch. They reach to the next valid one, or to the end of the file.
+/// A range of invalid bytes, up to the next valid batch or the end of the file.
 #[derive(Debug)]
 pub(super) struct Invalid {
     pub bytes: Range<u64>,
@@ -43,7 +43,7 @@ pub(super) struct Invalid {
 pub(super) enum Piece {
     Batch(Batch),
     Invalid(Invalid),
-    /// Nothing but zeros from this byte on.
+    /// The file has only zeros from this position on.
     Zeros(u64),
 }
 
@@ -114,7 +114,7 @@ impl SegmentReader {
         if header.format != MAGIC {
             return Ok(batch);
         }
-        // A view of the batch's beginning, which has the whole of a marker and, but for a long value, of the first record.
+        // Parse only the batch's first bytes. They hold a whole marker, or the first record apart from a long value.
         let mut front = [0; FRONT_BYTES];
         let len = header.total_bytes.min(FRONT_BYTES);
         front[..len].copy_from_slice(self.source.bytes(position, len)?);
@@ -135,7 +135,8 @@ impl SegmentReader {
 
     /// The position and base offset of the first valid batch after the invalid one at `start`.
     fn find_next(&mut self, start: u64) -> io::Result<Option<(u64, i64)>> {
-        // The length is probably intact. Trying it first also skips batches that are the value of a record.
+        // The length field is probably intact. Trying it first also skips batches that are embedded in a
+        // record's value.
         if let Ok(header) = BatchHeader::decode(self.source.bytes(start, HEADER_BYTES)?) {
             let after = start + header.total_bytes as u64;
             if let Some(offset) = self.candidate_at(after)? {
@@ -143,7 +144,7 @@ impl SegmentReader {
             }
         }
         let mut position = start + 1;
-        // A batch has a length, so it cannot begin deep in a run of zeros.
+        // A batch has a non-zero length field, so it cannot begin deep in a run of zeros.
         while let Some(non_zero) = self.source.next_non_zero(position)? {
             position = position.max(non_zero.saturating_sub(MAGIC_AT as u64));
             let offsets = self.offsets.clone();
@@ -171,7 +172,7 @@ impl SegmentReader {
         Ok(self.header_at(position)?.ok().map(|header| header.base_offset))
     }
 
-    /// The search after invalid bytes skips batches below `offset`.
+    /// Makes the search after invalid bytes skip batches below `offset`.
     pub fn advance_to(&mut self, offset: i64) {
         self.offsets.start = offset;
     }

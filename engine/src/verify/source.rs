@@ -65,7 +65,7 @@ impl Source {
         Ok(None)
     }
 
-    /// Whether the bytes from `start` to `end` have a sector that a write did not reach.
+    /// Whether the bytes from `start` to `end` include a sector of zeros, as a torn write leaves.
     pub fn has_unwritten_sector(&mut self, mut start: u64, end: u64) -> io::Result<bool> {
         while start < end {
             let next = (start + 1).next_multiple_of(SECTOR_BYTES as u64).min(end);
@@ -82,12 +82,12 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(SECTOR_BYTES).all(|sector| sector == &[0; SECTOR_BYTES][..sector.len()])
 }
 
-/// Opening a named pipe would block.
+/// Opens a regular file. Anything else is rejected, because opening a named pipe would block.
 pub(super) fn open(path: &Path) -> io::Result<File> {
     if fs::metadata(path)?.is_file() { File::open(path) } else { Err(io::Error::other("not a regular file")) }
 }
 
-/// A whole file of a kind that a broker also reads at once.
+/// Reads a whole file. Use it only for files that a broker also reads whole.
 pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open(path)?.take(CHECKPOINT_BYTES_MAX).read_to_end(&mut bytes)?;

@@ -13,7 +13,7 @@ use crate::checkpoint::{self, Checkpoint};
 use crate::io::PAGE_BYTES;
 use crate::journal::scan::in_words;
 
-/// Reads the consecutive commits of such a file.
+/// Reads the consecutive commits of a spill file or held file.
 pub(super) struct Chain {
     pub source: Source,
     journal: Uuid,
@@ -27,7 +27,8 @@ impl Chain {
         Chain { source, journal, position, sequence: 1, previous_crc: 0 }
     }
 
-    /// None at the empty commit that ends the file. The inner error says why there is no commit at `position`.
+    /// The next commit, or None at the empty commit that ends the file. The inner error says why there is no
+    /// commit at `position`.
     pub fn next(&mut self) -> io::Result<Result<Option<Commit>, String>> {
         let commit = match commit_at(&mut self.source, self.position, self.journal)? {
             Ok(commit) => commit,

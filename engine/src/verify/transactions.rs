@@ -1,6 +1,7 @@
 //! Compares a partition's transaction indexes with the transactions in its batches.
 //!
-//! The indexes count as one, because a replay may roll segments elsewhere than before. An entry without a marker is left from compaction.
+//! All indexes of the partition are treated as one, because a replay may roll segments at other offsets. An
+//! entry without a marker is a leftover of compaction.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -14,16 +15,16 @@ use crate::format::transaction_index::{self, AbortedTransaction};
 pub(super) struct Transactions {
     directory: PathBuf,
     log_start: i64,
-    /// By the offset of the marker: entries that no batch has matched yet, with the base offset of their file.
+    /// The entries that no batch has matched yet, by marker offset, each with the base offset of its file.
     entries: BTreeMap<i64, (AbortedTransaction, i64)>,
-    /// Markers whose entries are in a checkpoint instead.
+    /// The offsets of the abort markers whose entries are in a checkpoint instead of an index.
     checkpointed: BTreeSet<i64>,
     files: BTreeSet<i64>,
-    /// Only the first fault of a file is reported.
+    /// The files with a reported fault. Only the first fault of each is reported.
     reported: BTreeSet<i64>,
-    /// First offsets by producer.
+    /// The first offset of each producer's open transaction.
     open: HashMap<i64, i64>,
-    /// Every record from this offset on has been seen.
+    /// The offset from which every record has been seen.
     complete_from: i64,
     end: i64,
 }
@@ -43,7 +44,7 @@ impl Transactions {
         }
     }
 
-    /// Reads an index. `severity` is what a malformed one means.
+    /// Reads a transaction index. A malformed one is reported with `severity`.
     pub fn load(&mut self, base_offset: i64, severity: Severity, report: &mut Report<'_>) {
         let path = self.path(base_offset);
         self.files.insert(base_offset);
@@ -57,12 +58,13 @@ impl Transactions {
         }
     }
 
-    /// Invalid bytes may have held any marker.
+    /// Discards the open transactions after invalid bytes, which may have held their markers.
     pub fn forget_open(&mut self) {
         self.open.clear();
     }
 
-    /// Takes the next batch of the segment at `segment`. Indexes need not have a batch that is not synced.
+    /// Checks the next batch of the segment with base offset `segment`. A batch that is not synced need not
+    /// be in an index.
     pub fn push(&mut self, batch: &Batch, segment: i64, is_synced: bool, report: &mut Report<'_>) {
         let offset = batch.header.base_offset;
         if batch.is_compacted {
@@ -105,7 +107,8 @@ impl Transactions {
         }
     }
 
-    /// `first`: where the transaction that `batch` ends was first seen.
+    /// Why `entry` does not match `batch`, if so. `first` is the first offset seen of the transaction that
+    /// `batch` ends.
     fn mismatch(&self, entry: &AbortedTransaction, batch: &Batch, first: Option<i64>) -> Option<String> {
         // Compaction can empty a marker.
         if batch.is_control && batch.is_compacted {
@@ -123,7 +126,8 @@ impl Transactions {
                 entry.first_offset
             ));
         }
-        // A reader stops at an entry whose last stable offset is beyond its range, and would miss that transaction.
+        // A lookup stops at an entry whose last stable offset is beyond its range, so it would miss a
+        // transaction that is still open.
         let unstable = self
             .open
             .values()
@@ -135,7 +139,7 @@ impl Transactions {
         ))
     }
 
-    /// After the last batch of a log that is synced to its end.
+    /// Reports entries beyond the log end. Call it after the last batch of a fully synced log.
     pub fn finish(&mut self, end: i64, report: &mut Report<'_>) {
         for (offset, (_, file)) in self.entries.split_off(&end) {
             self.fault(

@@ -1,6 +1,6 @@
 //! Reads a log's segments in order, and passes their batches to the checks of indexes, transactions, epochs and gaps.
 //!
-//! Invariant: each damaged place is reported once. What follows from it, such as index entries without a batch, is not.
+//! Invariant: each corruption is reported once. Its consequences, such as index entries without a batch, are not.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::log::Anchor;
 pub(super) struct Segment {
     pub path: PathBuf,
     pub base_offset: i64,
-    /// The base offset of the next one.
+    /// The base offset of the next segment.
     pub next_offset: Option<i64>,
     pub indexes: Vec<Index>,
 }
@@ -29,9 +29,9 @@ pub(super) struct Segment {
 #[derive(Default)]
 pub(super) struct Expected {
     pub log_start: i64,
-    /// A crash can have damaged only this offset and later ones. `i64::MAX` after a clean shutdown.
+    /// The first offset that a crash can have damaged. `i64::MAX` after a clean shutdown.
     pub unsynced_from: i64,
-    /// The log reaches at least this offset, according to this file.
+    /// The minimum log end offset, and the name of the file that records it.
     pub end: Option<(i64, &'static str)>,
     /// A batch that the log had at its last checkpoint.
     pub anchor: Option<Anchor>,
@@ -48,11 +48,11 @@ pub(super) struct Walk<'a, 'r> {
     pub gaps: Gaps,
     /// The offset after the last batch.
     pub end: i64,
-    /// Damage hides where the next batch should begin.
+    /// Whether corruption has made the offset of the next batch unknown.
     pub is_lost: bool,
-    /// A start truncates the log at `end`, so the rest is not read.
+    /// Whether recovery would truncate the log at `end`, so that the rest is not read.
     pub is_torn: bool,
-    /// The last batch has a record without a key.
+    /// Whether the last batch has a record without a key.
     pub is_keyless: bool,
 }
 
@@ -80,7 +80,7 @@ impl Walk<'_, '_> {
                         "the file is empty, and the broker rebuilds it",
                     );
                 }
-                // A start after a crash does not use the indexes of segments that were still written.
+                // After a crash, recovery does not use the indexes of segments that were still being written.
                 _ => (),
             }
         }
@@ -117,11 +117,11 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// `following`: the base offset of the next batch in the file.
+    /// Checks one batch. `following` is the base offset of the next batch in the file.
     fn batch(&mut self, mut batch: Batch, following: Option<i64>, segment: &mut Segment) {
         let (base_offset, span) = (batch.header.base_offset, batch.end() - batch.header.base_offset);
         let limit = following.or(segment.next_offset).or(self.expected.end.map(|(end, _)| end));
-        // The batch does not fit where it says, but does directly after the one before it.
+        // The batch does not fit at its base offset, but would fit directly after the previous batch.
         let overshoots = base_offset > self.end
             && limit.is_some_and(|limit| (self.end.saturating_add(span)..batch.end()).contains(&limit));
         let is_end_known = following.is_some()
@@ -167,11 +167,12 @@ impl Walk<'_, '_> {
         (self.end, self.is_lost, self.is_keyless) = (batch.end(), false, batch.is_keyless);
     }
 
-    /// The log continues at `offset`.
+    /// Advances to `offset`, and reports any gap or overlap before it.
     fn skip_to(&mut self, offset: i64, segment: &Path, is_between_segments: bool) {
         let offsets = self.end.max(self.expected.log_start)..offset;
         if self.end >= self.expected.unsynced_from {
-            // An interrupted start leaves such segments, and so does a power loss. A follower of a compacted log has gaps anywhere.
+            // An interrupted recovery or a power loss can leave such segments. A gap counts only after a
+            // keyless batch, because a follower of a compacted log has gaps anywhere.
             if offset < self.end || offset > self.end && self.is_keyless {
                 return self.tear(segment, 0, "the segment does not continue the log");
             }
@@ -215,7 +216,7 @@ impl Walk<'_, '_> {
         self.lose(segment);
     }
 
-    /// Preallocation, unless records should be there.
+    /// Handles trailing zeros, which are preallocated space unless records are expected there.
     fn zeros(&mut self, from: u64, segment: &mut Segment) {
         let end = segment.next_offset.or(self.expected.end.map(|(end, _)| end));
         if self.end < self.expected.unsynced_from

@@ -1,4 +1,4 @@
-//! Records about who may do what.
+//! The ACL records.
 
 use super::flexible::{Reader, Tags, put_string};
 use super::{Body, EncodeError};
@@ -6,16 +6,16 @@ use crate::format::Malformed;
 use std::ops::RangeInclusive;
 use uuid::Uuid;
 
-/// Somebody may do something, or may not, from here on (api key 18). The numbers are those of Kafka's protocol.
+/// Adds an ACL (api key 18). The numeric codes are those of Kafka's protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessControlEntryRecord {
     pub id: Uuid,
     pub resource_type: i8,
     pub resource_name: String,
     pub pattern_type: i8,
-    /// `User:alice`
+    /// The principal, such as `User:alice`.
     pub principal: String,
-    /// An address, or `*`.
+    /// The client's address, or `*` for any.
     pub host: String,
     pub operation: i8,
     pub permission_type: i8,
@@ -55,7 +55,7 @@ impl Body for AccessControlEntryRecord {
     }
 }
 
-/// An [`AccessControlEntryRecord`] does not count any more (api key 19).
+/// Removes the ACL of an [`AccessControlEntryRecord`] (api key 19).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoveAccessControlEntryRecord {
     pub id: Uuid,

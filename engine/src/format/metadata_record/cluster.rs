@@ -9,7 +9,7 @@ use uuid::Uuid;
 /// A configuration key of a topic, broker or user is set, or unset (api key 4).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigRecord {
-    /// 2 is a topic, 4 a broker. Users are ours alone: Kafka keeps theirs in ZooKeeper.
+    /// 2 is a topic, 4 a broker. The type for users is specific to Thalweg; Kafka keeps their settings in ZooKeeper.
     pub resource_type: i8,
     /// The topic's name; the broker's id, or empty for the default of all brokers.
     pub resource_name: String,
@@ -51,11 +51,11 @@ impl Body for ConfigRecord {
 }
 
 /// The finalized level of a feature, for example `metadata.version` (api key 12), as Kafka writes it from 3.3
-/// on: before, the same version number stood for another layout, which is refused.
+/// on. Earlier releases used the same version number for another layout, which is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeatureLevelRecord {
     pub name: String,
-    /// 0: not supported.
+    /// The level; 0 means that the feature is not supported.
     pub feature_level: i16,
 }
 
@@ -83,7 +83,7 @@ impl Body for FeatureLevelRecord {
 pub struct ProducerIdsRecord {
     pub broker_id: i32,
     pub broker_epoch: i64,
-    /// First id of the next block: all below are taken.
+    /// The first id of the next block. All lower ids are allocated.
     pub next_producer_id: i64,
 }
 
@@ -114,7 +114,7 @@ impl Body for ProducerIdsRecord {
 pub struct RegisterBrokerRecord {
     pub broker_id: i32,
     pub is_migrating_zk_broker: bool,
-    /// Drawn anew by every start of the broker.
+    /// A random id that changes with every start of the broker.
     pub incarnation_id: Uuid,
     pub broker_epoch: i64,
     pub end_points: Vec<BrokerEndpoint>,
@@ -126,11 +126,11 @@ pub struct RegisterBrokerRecord {
     pub log_dirs: Vec<Uuid>,
 }
 
-/// A broker does not belong to the cluster any more (api key 1).
+/// Removes a broker from the cluster (api key 1).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnregisterBrokerRecord {
     pub broker_id: i32,
-    /// Of the registration that ends.
+    /// The epoch of the registration that ends.
     pub broker_epoch: i64,
 }
 
@@ -155,7 +155,7 @@ impl Body for UnregisterBrokerRecord {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerEndpoint {
-    /// Of the listener.
+    /// The listener's name.
     pub name: String,
     pub host: String,
     pub port: u16,
@@ -172,7 +172,7 @@ pub struct BrokerFeature {
 
 impl BrokerEndpoint {
     pub const PLAINTEXT: i16 = 0;
-    /// Two empty strings, port, protocol, tags.
+    /// The smallest encoding: two empty strings, port, protocol and tags.
     const BYTES_MIN: usize = 7;
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -197,7 +197,7 @@ impl BrokerEndpoint {
 }
 
 impl BrokerFeature {
-    /// An empty string, two levels, tags.
+    /// The smallest encoding: an empty string, two levels and tags.
     const BYTES_MIN: usize = 6;
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {

@@ -4,10 +4,10 @@ use super::{EncodeError, FORMAT};
 use crate::format::Malformed;
 use uuid::Uuid;
 
-/// Kafka refuses longer strings in records.
+/// Kafka rejects longer strings in records.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Reads fields one after the other; every read fails rather than pass the end.
+/// Reads fields in sequence. A read past the end fails.
 #[derive(Debug, Clone)]
 pub(super) struct Reader<'a> {
     bytes: &'a [u8],
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
         Err(self.expected("a varint of at most 5 bytes", "another byte"))
     }
 
-    /// A length or count, stored plus one; `None` where 0 is stored.
+    /// Reads a compact length, which is stored plus one. `None` for a stored 0, which means null.
     fn length(&mut self) -> Result<Option<usize>, Malformed> {
         let stored = self.uvarint()?;
         let length = stored.checked_sub(1).map(usize::try_from).transpose();
@@ -110,8 +110,8 @@ impl<'a> Reader<'a> {
         self.optional_string()?.ok_or_else(|| self.expected("a string", "null"))
     }
 
-    /// Elements by `element`, each of which takes at least `element_bytes_min` bytes: a count beyond that is
-    /// refused before memory is reserved for it.
+    /// Reads a nullable array with `element`. Each element takes at least `element_bytes_min` bytes, so a
+    /// count that cannot fit is rejected before memory is allocated.
     pub(super) fn optional_vec<T>(
         &mut self,
         element_bytes_min: usize,
@@ -149,8 +149,8 @@ impl<'a> Reader<'a> {
         self.optional_vec(16, Self::uuid)
     }
 
-    /// The tagged fields at the end of a structure. `known` reads the ones it knows, and
-    /// says so; others are skipped.
+    /// Reads the tagged fields at the end of a structure. `known` reads a field and returns true if it knows
+    /// the tag; other fields are skipped.
     pub(super) fn tags(
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<bool, Malformed>,
@@ -183,7 +183,7 @@ pub(super) fn put_uvarint(mut value: u32, out: &mut Vec<u8>) {
     out.push(value.to_le_bytes()[0]);
 }
 
-/// A length or count of something, stored plus one.
+/// Writes a compact length, which is stored plus one.
 fn put_length(length: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let stored = u32::try_from(length).ok().and_then(|length| length.checked_add(1));
     put_uvarint(stored.ok_or(EncodeError::TooLong { length })?, out);

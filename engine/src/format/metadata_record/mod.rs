@@ -1,11 +1,12 @@
 //! KRaft metadata records: the values of the records in `__cluster_metadata-0`.
 //!
 //! A value is three unsigned varints (frame version 1, the record's api key, its version) and a body in
-//! flexible encoding. The bodies are those of Kafka 3.2 to 4.1; each record names what later versions added.
-//! Known here are the records that a controller of one broker needs; the others are told apart from broken
-//! ones by [`DecodeError::Unknown`], so that a reader of another controller's log decides which it may skip.
+//! flexible encoding. The bodies are those of Kafka 3.2 to 4.1; each record's documentation names what later
+//! versions added. This module supports the records that a standalone broker's controller needs. Others give
+//! [`DecodeError::Unknown`] instead of a malformed error, so that a reader of another controller's log can
+//! decide which to skip.
 //!
-//! Owned by the metadata source. What records mean when replayed is not decided here.
+//! It only encodes and decodes. The meaning of records in a replay is defined elsewhere.
 
 mod access;
 mod cluster;
@@ -30,43 +31,43 @@ use std::ops::RangeInclusive;
 const FORMAT: &str = "metadata record";
 const FRAME_VERSION: u32 = 1;
 
-/// Why a value is no record that we know.
+/// Why a value cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// A sound frame around a record, or a version of one, that is not known here.
+    /// The frame is valid, but the record type or its version is not supported.
     #[error("unknown metadata record: api key {api_key}, version {version}")]
     Unknown { api_key: u32, version: u32 },
 }
 
-/// Why a record cannot be written as asked.
+/// Why a record cannot be encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     #[error("{record} has no version {version}")]
     NoSuchVersion { record: &'static str, version: u32 },
-    /// A field is set that the version cannot carry.
+    /// A field is set that the version cannot encode.
     #[error("{record} has fields that version {version} cannot encode; it needs version {needed}")]
     VersionTooLow { record: &'static str, version: u32, needed: u32 },
-    /// Kafka bounds strings to 32,767 bytes.
+    /// Kafka limits strings to 32,767 bytes.
     #[error("a string or array of length {length} is too long for a metadata record")]
     TooLong { length: usize },
 }
 
-/// A body: what one api key stands for.
+/// The body of one record type.
 trait Body: Sized {
     const NAME: &'static str;
     const API_KEY: u32;
     const VERSIONS: RangeInclusive<u32>;
 
-    /// The lowest version that carries all that is set.
+    /// The lowest version that can encode all fields that are set.
     fn version_needed(&self) -> u32 {
         *Self::VERSIONS.start()
     }
 
     fn read(from: &mut Reader<'_>, version: u32) -> Result<Self, Malformed>;
 
-    /// `version` is one that exists and carries all that is set.
+    /// Encodes the body. `version` must exist and support all fields that are set.
     fn write(&self, version: u32, out: &mut Vec<u8>) -> Result<(), EncodeError>;
 }
 
@@ -79,7 +80,7 @@ macro_rules! records {
         }
 
         impl MetadataRecord {
-            /// The record in a record value. The whole value must be consumed.
+            /// Decodes a record value, which must have no trailing bytes.
             pub fn decode(value: &[u8]) -> Result<Self, DecodeError> {
                 let mut from = Reader::new(value);
                 let (api_key, version) = read_frame(&mut from)?;
@@ -95,7 +96,7 @@ macro_rules! records {
                 }
             }
 
-            /// The lowest version that carries all that is set: what the oldest Kafka can read.
+            /// The lowest version that can encode all fields that are set, which the oldest Kafka releases can read.
             pub fn version_needed(&self) -> u32 {
                 match self {
                     $(Self::$variant(body) => body.version_needed(),)*
@@ -107,7 +108,7 @@ macro_rules! records {
                 self.encode_as(self.version_needed(), out)
             }
 
-            /// Appends the record's value in `version` to `out`. On an error `out` is as before.
+            /// Appends the record's value in `version` to `out`. After an error, `out` is unchanged.
             pub fn encode_as(&self, version: u32, out: &mut Vec<u8>) -> Result<(), EncodeError> {
                 match self {
                     $(Self::$variant(body) => write_framed(body, version, out),)*
@@ -140,7 +141,7 @@ records! {
     RemoveDelegationToken(RemoveDelegationTokenRecord),
 }
 
-/// Api key and version.
+/// Reads the frame, and returns the api key and the version.
 fn read_frame(from: &mut Reader<'_>) -> Result<(u32, u32), Malformed> {
     let start = from.at();
     let frame_version = from.uvarint()?;

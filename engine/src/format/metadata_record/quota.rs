@@ -1,23 +1,23 @@
-//! The record about what clients may use.
+//! The client quota record.
 
 use super::flexible::{Reader, Tags, put_optional_string, put_string, put_vec};
 use super::{Body, EncodeError};
 use crate::format::Malformed;
 use std::ops::RangeInclusive;
 
-/// A quota of clients is set, or removed (api key 14).
+/// Sets or removes a client quota (api key 14).
 #[derive(Debug, Clone)]
 pub struct ClientQuotaRecord {
-    /// All of them together say whom it is for.
+    /// The components of the entity that the quota applies to.
     pub entity: Vec<QuotaEntity>,
-    /// `producer_byte_rate` and the like.
+    /// The quota's name, such as `producer_byte_rate`.
     pub key: String,
-    /// Means nothing where the quota is removed.
+    /// The quota's value. It is ignored if `remove` is set.
     pub value: f64,
     pub remove: bool,
 }
 
-/// By the bits of the value, so that one that is not a number is the same as itself.
+/// Compares the value by its bits, so that NaN equals itself.
 impl PartialEq for ClientQuotaRecord {
     fn eq(&self, other: &Self) -> bool {
         let fields = |record: &Self| (record.value.to_bits(), record.remove);
@@ -31,12 +31,12 @@ impl Eq for ClientQuotaRecord {}
 pub struct QuotaEntity {
     /// `user`, `client-id` or `ip`.
     pub entity_type: String,
-    /// `None`: all that have no quota of their own.
+    /// The entity's name. `None` is the default for all entities without a quota of their own.
     pub entity_name: Option<String>,
 }
 
 impl QuotaEntity {
-    /// A string, a null, tags.
+    /// The smallest encoding: an empty string, a null and tags.
     const BYTES_MIN: usize = 3;
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {

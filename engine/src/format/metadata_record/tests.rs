@@ -1,4 +1,4 @@
-//! Against the values that real KRaft brokers wrote into `__cluster_metadata-0`.
+//! Tests against the values that real KRaft brokers wrote into `__cluster_metadata-0`.
 
 use super::*;
 use proptest::option::of;
@@ -38,7 +38,7 @@ fn every_value_that_kafka_wrote_round_trips_in_its_version() {
 }
 
 #[test]
-fn the_fields_of_a_3_2_0_topic() {
+fn decodes_the_records_of_a_kafka_3_2_0_topic() {
     let topic_id = Uuid::from_u128(0xc4ba_fbe6_1645_4b6f_9da9_4afe_ac31_fb9f);
     assert_eq!(decoded("3.2.0", 2), [TopicRecord { name: "orders".into(), topic_id }.into()]);
     let partition = PartitionRecord {
@@ -75,7 +75,7 @@ fn the_fields_of_a_3_2_0_topic() {
 }
 
 #[test]
-fn the_fields_that_later_kafkas_added() {
+fn decodes_the_fields_that_later_kafka_versions_added() {
     let levels = decoded("4.1.0", 12);
     let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27 };
     assert!(levels.contains(&level.into()));
@@ -87,7 +87,7 @@ fn the_fields_that_later_kafkas_added() {
 }
 
 #[test]
-fn the_leader_goes_with_a_shutdown_and_comes_back() {
+fn decodes_the_leader_changes_of_a_broker_restart() {
     let changes = decoded("3.2.0", 5);
     let leaders = changes.iter().map(|change| match change {
         MetadataRecord::PartitionChange(change) => change.leader,
@@ -99,9 +99,9 @@ fn the_leader_goes_with_a_shutdown_and_comes_back() {
     assert_eq!(change.eligible_leader_replicas, Some(vec![0]));
 }
 
-/// No log of the fixtures has one. The bytes follow from the schema of Kafka 3.2 to 4.1.
+/// The fixtures have no such record. The expected bytes follow from the schema of Kafka 3.2 to 4.1.
 #[test]
-fn a_broker_that_is_unregistered() {
+fn an_unregister_broker_record_matches_the_schema() {
     let record = MetadataRecord::from(UnregisterBrokerRecord { broker_id: 7, broker_epoch: 258 });
     let mut value = Vec::new();
     record.encode(&mut value).unwrap();
@@ -109,9 +109,9 @@ fn a_broker_that_is_unregistered() {
     assert_eq!(MetadataRecord::decode(&value), Ok(record));
 }
 
-/// No log of the fixtures has one. The bytes follow from the schema of Kafka 3.2 to 4.1.
+/// The fixtures have no such record. The expected bytes follow from the schema of Kafka 3.2 to 4.1.
 #[test]
-fn a_quota_that_is_set() {
+fn a_client_quota_record_matches_the_schema() {
     let entity = |kind: &str, name: Option<&str>| QuotaEntity {
         entity_type: kind.to_owned(),
         entity_name: name.map(str::to_owned),
@@ -130,9 +130,9 @@ fn a_quota_that_is_set() {
     assert_eq!(MetadataRecord::decode(&value), Ok(record));
 }
 
-/// Neither has a log of the fixtures: the bytes follow from the schema of Kafka 3.2.
+/// The fixtures have no such records. The expected bytes follow from the schema of Kafka 3.2.
 #[test]
-fn who_may_do_what() {
+fn acl_records_match_the_schema() {
     let id = Uuid::from_u128(0x0102_0304);
     let entry = AccessControlEntryRecord {
         id,
@@ -155,9 +155,9 @@ fn who_may_do_what() {
     assert_eq!(MetadataRecord::decode(&removal), Ok(record));
 }
 
-/// Neither has a log of the fixtures: the bytes follow from the schema of Kafka 4.1.
+/// The fixtures have no such records. The expected bytes follow from the schema of Kafka 4.1.
 #[test]
-fn who_has_a_token() {
+fn delegation_token_records_match_the_schema() {
     let token = DelegationTokenRecord {
         owner: "User:a".into(),
         requester: "User:b".into(),
@@ -180,7 +180,7 @@ fn who_has_a_token() {
 }
 
 #[test]
-fn refuses_what_a_version_cannot_carry() {
+fn fields_that_a_version_cannot_encode_are_rejected() {
     let mut change = PartitionChangeRecord::of(Uuid::nil(), 0);
     change.directories = Some(vec![]);
     let (mut out, change) = (vec![7], MetadataRecord::from(change));
@@ -194,7 +194,7 @@ fn refuses_what_a_version_cannot_carry() {
 }
 
 #[test]
-fn tells_unknown_records_from_broken_ones() {
+fn unknown_records_are_distinguished_from_malformed_ones() {
     assert_eq!(MetadataRecord::decode(&[1, 20, 0, 0]), Err(DecodeError::Unknown { api_key: 20, version: 0 }));
     assert_eq!(MetadataRecord::decode(&[1, 2, 1]), Err(DecodeError::Unknown { api_key: 2, version: 1 }));
     let broken = |value: &[u8]| MetadataRecord::decode(value).unwrap_err().to_string();
@@ -209,7 +209,7 @@ fn tells_unknown_records_from_broken_ones() {
 }
 
 #[test]
-fn a_count_beyond_the_bytes_reserves_nothing() {
+fn an_oversized_array_count_is_rejected_before_allocation() {
     let mut value = vec![1, 3, 0];
     value.extend_from_slice(&[0; 20]);
     value.extend_from_slice(&[0xff, 0xff, 0xff, 0xff, 0x0f]);
@@ -301,7 +301,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_survived(key in 0u8..30, version in 0u8..4, body: Vec<u8>) {
+    fn arbitrary_bytes_do_not_panic(key in 0u8..30, version in 0u8..4, body: Vec<u8>) {
         let _ = MetadataRecord::decode(&body);
         let value = [&[1, key, version], &body[..]].concat();
         if let Ok(record) = MetadataRecord::decode(&value) {

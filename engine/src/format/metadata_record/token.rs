@@ -1,15 +1,16 @@
-//! Records about delegation tokens (KIP-48). What proves that somebody has one is not in there.
+//! The delegation token records (KIP-48). They do not contain the token's HMAC.
 
 use super::flexible::{Reader, Tags, put_string, put_vec};
 use super::{Body, EncodeError};
 use crate::format::Malformed;
 use std::ops::RangeInclusive;
 
-/// A token, or another state of it (api key 10). Principals are `User:alice`, times by the wall clock in ms.
+/// Creates or updates a token (api key 10). Principals look like `User:alice`, and timestamps are in
+/// milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationTokenRecord {
     pub owner: String,
-    /// Who has asked for it.
+    /// The principal that requested the token.
     pub requester: String,
     pub renewers: Vec<String>,
     pub issue_timestamp: i64,
@@ -50,7 +51,7 @@ impl Body for DelegationTokenRecord {
     }
 }
 
-/// A token is gone (api key 26).
+/// Removes a token (api key 26).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoveDelegationTokenRecord {
     pub token_id: String,

@@ -6,7 +6,7 @@ use crate::format::Malformed;
 use std::ops::RangeInclusive;
 use uuid::Uuid;
 
-/// A topic exists from here on (api key 2).
+/// Creates a topic (api key 2).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicRecord {
     pub name: String,
@@ -32,7 +32,7 @@ impl Body for TopicRecord {
     }
 }
 
-/// A topic and all its partitions are gone (api key 9).
+/// Deletes a topic and all its partitions (api key 9).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoveTopicRecord {
     pub topic_id: Uuid,
@@ -62,28 +62,28 @@ impl Body for RemoveTopicRecord {
 pub struct PartitionRecord {
     pub partition_id: i32,
     pub topic_id: Uuid,
-    /// In order of preference.
+    /// The replicas, in order of leader preference.
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
     pub removing_replicas: Vec<i32>,
     pub adding_replicas: Vec<i32>,
-    /// -1 without a leader.
+    /// The leader's broker id; -1 if there is none.
     pub leader: i32,
     /// 1 while the partition recovers from an unclean election, else 0.
     pub leader_recovery_state: i8,
     pub leader_epoch: i32,
-    /// Rises with every change of the partition.
+    /// The partition epoch, which increases with every change of the partition.
     pub partition_epoch: i32,
     /// The log directory of each replica, in the order of `replicas` (KIP-858). Empty before version 1.
     pub directories: Vec<Uuid>,
-    /// KIP-966. `None` before version 2.
+    /// The eligible leader replicas (KIP-966). `None` before version 2.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// KIP-966. `None` before version 2.
+    /// The last known eligible leader replicas (KIP-966). `None` before version 2.
     pub last_known_elr: Option<Vec<i32>>,
 }
 
 impl PartitionRecord {
-    /// Among `directories`: one that has failed (`DirectoryId.LOST`).
+    /// The value in `directories` for a log directory that has failed (`DirectoryId.LOST`).
     pub const LOST: Uuid = Uuid::from_u128(2);
 }
 
@@ -152,15 +152,15 @@ impl Body for PartitionRecord {
     }
 }
 
-/// What changed of a partition (api key 5): `None` where nothing did. A change of the leader raises the
-/// leader epoch by one, and so does naming the same leader again; every change raises the partition epoch.
-/// Versions as of [`PartitionRecord`].
+/// A change of a partition (api key 5). Unchanged fields are `None`. Setting the leader bumps the leader
+/// epoch, even if it is the same leader; every change bumps the partition epoch. The versions are those of
+/// [`PartitionRecord`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionChangeRecord {
     pub partition_id: i32,
     pub topic_id: Uuid,
     pub isr: Option<Vec<i32>>,
-    /// `Some(-1)`: there is no leader any more.
+    /// The new leader. `Some(-1)` means that the partition has none.
     pub leader: Option<i32>,
     pub replicas: Option<Vec<i32>>,
     pub removing_replicas: Option<Vec<i32>>,
@@ -190,7 +190,7 @@ impl PartitionChangeRecord {
     }
 }
 
-/// How the stored fields say "no change".
+/// The stored values that mean "no change".
 const LEADER_UNCHANGED: i32 = -2;
 const RECOVERY_STATE_UNCHANGED: i8 = -1;
 
