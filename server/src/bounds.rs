@@ -8,11 +8,12 @@ use std::time::Duration;
 pub(crate) use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 pub(crate) use thalweg_net::bounds::{LOG_REPEAT_INTERVAL, RECEIVE_BYTES_MIN};
 
-/// Largest receive buffer of a connection that is between requests, bytes: it holds a request with a batch of 16 KiB, as producers
-/// are shipped.
+/// The largest receive buffer that a connection keeps between requests, in bytes. It fits a request with one
+/// batch of 16 KiB, the producers' default `batch.size`.
 pub(crate) const RECEIVE_BYTES_BETWEEN_MAX: usize = 20 << 10;
 
-/// A buffer for the rest of a request has room for so many like it, as clients have them in flight.
+/// A receive buffer has room for up to this many requests of the current size, which is how many a client
+/// usually has in flight.
 pub(crate) const RECEIVE_TOGETHER_REQUESTS: usize = 5;
 
 /// The longest time that a response waits to be coalesced with those of requests that arrived with it.
@@ -24,19 +25,19 @@ pub(crate) const RECEIVE_GROWTH: usize = 4;
 /// Bytes copied per step when a large receive buffer grows. The task yields between steps.
 pub(crate) const RECEIVE_MOVE_BYTES: usize = 256 << 10;
 
-/// Bytes of complete requests queued on a connection, above which it is not read.
+/// The bytes of complete requests queued on a connection, above which the broker stops reading from it.
 pub(crate) const WAITING_BYTES_MAX: usize = 64 << 10;
 
-/// Requests of one connection that run at the same time.
+/// The most requests of one connection that run concurrently.
 pub(crate) const OVERLAPPING_REQUESTS_MAX: usize = 64;
 
-/// Bytes of requests of one connection that run at the same time; a single larger one runs alone.
+/// The most bytes of concurrently running requests per connection. A single larger request runs alone.
 pub(crate) const OVERLAPPING_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of responses that a connection has not sent; beyond, it starts no request.
+/// The unsent response bytes of a connection, above which it starts no new request.
 pub(crate) const UNSENT_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of requests that a shard's connections hold together; beyond, large requests are not received.
+/// The request memory of all connections of a shard, in bytes. Above it, large requests are not received.
 pub(crate) const SHARD_REQUEST_BYTES: usize = 64 << 20;
 
 /// A request that holds more than this much memory is large.
@@ -46,40 +47,40 @@ pub(crate) const LARGE_REQUEST_BYTES: usize = 64 << 10;
 /// this long.
 pub(crate) const STALLED_REQUEST_MAX: Duration = Duration::from_secs(10);
 
-/// While the shard's response memory is exhausted, a client that reads fewer bytes than this in that time is
-/// disconnected.
+/// While the shard's response memory is exhausted, a client is disconnected if it reads fewer bytes than this
+/// in [`STALLED_REQUEST_MAX`].
 pub(crate) const TAKEN_BYTES_MIN: usize = 64 << 10;
 
-/// Body of a request that goes through `kafka-protocol`, bytes. Decoded it takes about 15 times as much.
+/// The largest request body that is decoded with `kafka-protocol`, in bytes. Decoded, it takes about 15 times as much.
 pub(crate) const COLD_REQUEST_BYTES_MAX: usize = 2 << 20;
 
-/// Elements of all arrays of such a request together.
+/// The most array elements in one request that is decoded with `kafka-protocol`.
 pub(crate) const REQUEST_ELEMENTS_MAX: usize = 100_000;
 
-/// Bytes of the names in a request, each counted once for every element below it: handlers hash, compare and copy a topic's name
-/// for each of its partitions. The longest list below the longest legal name fits.
+/// The most bytes of names in a request, where each name counts once for every element nested under it:
+/// handlers hash, compare and copy a topic's name for each of its partitions. The longest list under the
+/// longest legal name fits.
 pub(crate) const REPEATED_NAME_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(REQUEST_ELEMENTS_MAX * USUAL_NAME_BYTES_MAX < REPEATED_NAME_BYTES_MAX);
 
 pub(crate) use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 
-/// Filters of one DeleteAcls that have a name and the pattern type MATCH: each is compared with every ACL.
+/// The most filters with a name and the pattern type MATCH in one DeleteAcls request. Each is compared with every ACL.
 pub(crate) const ACL_MATCH_FILTERS_MAX: usize = 100;
 
-/// Compiled size of the pattern in ListTransactions, bytes: matching takes time in proportion to it.
+/// The largest compiled size of a ListTransactions pattern, in bytes. Matching time is proportional to it.
 pub(crate) const PATTERN_BYTES_MAX: usize = 32 << 10;
 
-/// Bytes of transactional ids that are matched against it in one turn of the shard.
+/// The bytes of transactional ids that ListTransactions matches against its pattern before it yields.
 pub(crate) const MATCHED_BYTES_PER_TURN: usize = 16 << 10;
 
-/// Partitions of one Produce response that name their rejected records; the others have only the error.
+/// The most partitions in one Produce response that list their rejected records. The others have only the error code.
 pub(crate) const PARTITIONS_WITH_RECORD_ERRORS_MAX: usize = 100;
 
-/// Partitions of one Produce request, and its topics.
+/// The most partitions, and the most topics, in one Produce request.
 pub(crate) const PRODUCE_PARTITIONS_MAX: usize = 100_000;
 
-/// Record bytes of one Fetch response, whatever the client allows (a first batch larger
-/// than this still goes whole).
+/// The most record bytes in one Fetch response, whatever the client allows. A larger first batch is still sent whole.
 pub(crate) const FETCH_RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Unsent response bytes of a shard above which Fetch responses get smaller.
@@ -89,29 +90,31 @@ pub(crate) const SHARD_UNSENT_BYTES: usize = 64 << 20;
 /// may be larger than its share.
 pub(crate) const SHARD_UNSENT_BYTES_MAX: usize = 2 * SHARD_UNSENT_BYTES;
 
-/// Smallest bound of a Fetch response under memory pressure, record bytes.
+/// The record bytes that a Fetch response may still have under memory pressure.
 pub(crate) const FETCH_RESPONSE_BYTES_MIN: usize = 64 << 10;
 
-/// Reads whose records are converted at the same time for old clients: each may decompress to
+/// The most concurrent down-conversions for old clients. Each may decompress to
 /// `thalweg_engine::bounds::UNPACKED_BYTES_MAX`.
 pub(crate) const CONVERSIONS_DOWN_MAX: usize = 2;
 
 /// Bytes of records that are converted before the shard's other tasks run.
 pub(crate) const CONVERTED_BYTES_PER_TURN: usize = 256 << 10;
 
-/// Connections of addresses above their quota that are held before they are closed; those beyond are closed at once.
+/// The most connections over their IP quota that are held for the throttle time before they are closed.
+/// Further ones are closed at once.
 pub(crate) const CONNECTIONS_HELD_MAX: usize = 1000;
 
-/// Clients whose use of a quota of one kind is kept apart; those beyond share one.
+/// The most clients whose usage is tracked separately per quota type. Further clients share one meter.
 pub(crate) const METERS_MAX: usize = 100_000;
 
-/// Partitions of one incremental fetch session; a request for more gets no session (Kafka: sessionless).
+/// The most partitions in one incremental fetch session. A larger request is served without a session.
 pub(crate) const FETCH_SESSION_PARTITIONS_MAX: usize = 10_000;
 
-/// What a partition takes in a fetch session, bytes. One with a long topic name counts several times.
+/// The memory that a partition takes in a fetch session, in bytes. One with a long topic name counts several times.
 pub(crate) const FETCH_SESSION_PARTITION_BYTES: usize = 256;
 
-/// Partitions of all fetch sessions of a shard that has the memory for them; beyond, new ones are refused.
+/// The most partitions in all fetch sessions of a shard, if it has the memory for them. Above it, new
+/// sessions are refused.
 pub(crate) const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 
 /// How long a shutdown waits for running requests and unsent responses.
@@ -120,20 +123,20 @@ pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// Pause between two attempts to apply stored listener settings that have failed.
 pub(crate) const LISTENER_RETRY_EVERY: Duration = Duration::from_secs(5);
 
-/// Pause of an acceptor that is at `max.connections`, or whose accept failed (too many open files).
+/// The backoff of an acceptor that is at `max.connections`, or whose accept failed (too many open files).
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Requests in a row for partitions of one other shard after which a connection moves there.
+/// A connection moves to another shard after this many consecutive requests for only that shard's partitions.
 pub(crate) const AFFINITY_REQUESTS_MIN: u32 = 64;
 
 /// Record bytes up to which a request is cheaper on the owning shard than split across two cores. It fits a default 16
 /// KiB producer batch.
 pub(crate) const AFFINITY_BYTES_MAX: usize = 20 << 10;
 
-/// Addresses that a count of connections is kept for, before those without connections are forgotten.
+/// The size of the per-address connection tables at which addresses without connections are evicted.
 pub(crate) const ADDRESSES_KEPT_MAX: usize = 4096;
 
-/// Bytes of a client id or an address that reach a log line.
+/// The most bytes of a client id or an address in a log line.
 pub(crate) const LOGGED_BYTES_MAX: usize = 120;
 
 const _: () = assert!(RECEIVE_BYTES_MIN <= RECEIVE_BYTES_BETWEEN_MAX);
@@ -145,25 +148,25 @@ const _: () = assert!(COLD_REQUEST_BYTES_MAX < SHARD_REQUEST_BYTES);
 const _: () = assert!(AUTO_CREATIONS_MAX <= PARTITIONS_PER_CREATION_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MIN <= FETCH_RESPONSE_BYTES_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);
-// A response has one large batch at most: two could wait for each other.
+// A response must hold at most one large batch, or two responses could deadlock waiting for each other's memory.
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine::bounds::LARGE_BATCH_BYTES);
 
-/// Topics that one Metadata request creates; a client that asks for more asks again.
+/// The most topics that one Metadata request auto-creates. A client that needs more retries.
 pub(crate) const AUTO_CREATIONS_MAX: usize = 1000;
 
-/// Partitions of one request that a shard reads, or looks into, at the same time.
+/// The most partitions of one request that a shard reads or searches concurrently.
 pub(crate) const LOOKUPS_MAX: usize = 64;
 
-/// Transactions or groups of one request that are served at the same time.
+/// The most transactions or groups of one request that are served concurrently.
 pub(crate) const ENTRIES_AT_ONCE: usize = 256;
 
-/// Broker ids in the lists of replicas of such a request, for each partition that it may have.
+/// The broker ids that the replica lists of a controller request may hold, per partition that the request may have.
 pub(crate) const BROKER_IDS_PER_PARTITION: usize = 16;
 
-/// Broker ids in one of those lists.
+/// The most broker ids in one replica list of a controller request.
 pub(crate) const REPLICAS_MAX: usize = 1000;
 
-/// Brokers and their listeners in such a request, and the bytes of their hosts, names and racks.
+/// The most brokers and listeners in a controller request, and the most bytes of their hosts, names and racks.
 pub(crate) const CLUSTER_ADDRESSES_MAX: usize = 50_000;
 pub(crate) const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
 
@@ -176,41 +179,43 @@ pub(crate) const SAMPLE_FRESH: Duration = Duration::from_secs(1);
 /// How long a shard may take to deliver a sample.
 pub(crate) const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How often a shard asks other brokers for end offsets and reassignments while somebody reads them.
+/// How often a shard polls other brokers for end offsets and reassignments while the metrics are being scraped.
 pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long another broker may take to respond to such a request.
+/// The timeout of a request to another broker for end offsets or reassignments.
 pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a response is used if no newer one comes. That bridges a leader change.
+/// How long polled end offsets and reassignments are used if no newer response arrives. That bridges a leader change.
 pub(crate) const SURVEY_AGE_MAX: Duration = Duration::from_secs(20);
 
-// One broker that does not respond must not outdate the responses of the others.
+// One unresponsive broker must not make the responses of the others expire.
 const _: () = assert!(SURVEY_INTERVAL.as_secs() + 2 * SURVEY_TIMEOUT.as_secs() < SURVEY_AGE_MAX.as_secs());
 
-/// The requests stop this long after the last scrape. Prometheus needs a scrape at least every five minutes.
+/// Polling of other brokers stops this long after the last scrape. Prometheus needs a scrape at least every
+/// five minutes.
 pub(crate) const SURVEY_IDLE_AFTER: Duration = Duration::from_secs(6 * 60);
 
-/// Partitions in one such request, and committed offsets that a shard processes before it yields.
+/// The most partitions in one request for end offsets, and the committed offsets that a shard processes
+/// before it yields.
 pub(crate) const SURVEY_PARTITIONS_PER_TURN: usize = 2000;
 
-/// Partitions that each list of the status page names.
+/// The most partitions in each list of the status page.
 pub(crate) const STATUS_PARTITIONS_MAX: usize = 100;
 
-/// Connections to `metrics.listener`; one more ends the oldest.
+/// The most connections to `metrics.listener`. A further connection closes the oldest.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 8;
 
 /// How long an HTTP client may take to send its request, and again to read the response.
 pub(crate) const HTTP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes of a request there.
+/// The largest HTTP request to `metrics.listener`, in bytes.
 pub(crate) const HTTP_HEAD_BYTES_MAX: usize = 8 << 10;
 
-/// Stack of a thread that serves one of them.
+/// The stack size of a thread that serves an HTTP connection.
 pub(crate) const HTTP_STACK_BYTES: usize = 512 << 10;
 
-/// Bytes of a text about a member that its client chooses: with what is added to it, it must fit
-/// into an int16 of a record.
+/// The most bytes of a client-supplied string about a group member. With the suffix that the broker adds, it
+/// must fit into a record's string with an int16 length.
 pub(crate) const CLIENT_TEXT_BYTES_MAX: usize = 16 << 10;
 
 const _: () = assert!(CLIENT_TEXT_BYTES_MAX + 64 <= thalweg_protocol::coordinator::STRING_BYTES_MAX);
@@ -235,27 +240,30 @@ pub(crate) const TLS_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Bytes of a SCRAM credential's salt. Kafka's clients send about 26.
 pub(crate) const SCRAM_SALT_BYTES_MAX: usize = 1 << 10;
 
-/// Messages that a client may send before it has authenticated. The longest login takes five: ApiVersions twice, SaslHandshake, and two of SCRAM.
+/// The most messages that a client may send before it has authenticated. The longest login takes five:
+/// ApiVersions twice, SaslHandshake, and two of SCRAM.
 pub(crate) const LOGIN_MESSAGES_MAX: u32 = 10;
 
-/// How long it may take to authenticate: Kafka's clients give up by then (`socket.connection.setup.timeout.max.ms`).
+/// How long a client may take to authenticate. Kafka's clients give up by then
+/// (`socket.connection.setup.timeout.max.ms`).
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of messages that such clients hold together on a shard; beyond, only small ones are received.
+/// The request memory of all unauthenticated clients of a shard, in bytes. Above it, only small messages are received.
 pub(crate) const SHARD_LOGIN_BYTES: usize = 8 << 20;
 
-/// Time that a shard spends on SASL messages before they pause, and the least that one message counts for.
+/// The time that a shard spends on SASL messages before it pauses them, and the minimum time that one message
+/// is charged.
 pub(crate) const LOGIN_SLICE: Duration = Duration::from_micros(200);
 pub(crate) const LOGIN_STEP_COST_MIN: Duration = Duration::from_micros(20);
 
-/// The pause is this multiple of the time spent, up to a limit: a thread that was preempted measures too much.
+/// The pause is this multiple of the time spent. It is capped, because a preempted thread measures too much time.
 pub(crate) const LOGIN_PAUSE_FACTOR: u32 = 3;
 pub(crate) const LOGIN_PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// Different failed logins that are logged within [`LOG_REPEAT_INTERVAL`].
+/// The most distinct login failures that are logged within [`LOG_REPEAT_INTERVAL`].
 pub(crate) const LOGIN_FAILURES_LOGGED_MAX: usize = 20;
 
-/// Bytes of a log line's message; the rest is left out.
+/// The most bytes of a log message. The rest is truncated.
 pub(crate) const LOG_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// Iterations that a SCRAM credential may have (Kafka's bounds).
@@ -273,7 +281,7 @@ pub(crate) const BACKUP_PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long retention and compaction wait for a backup tool that has stopped responding.
 pub(crate) const BACKUP_TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Logs that a shard pins or cuts for a backup before it yields.
+/// The logs that a shard pins or captures for a backup before it yields.
 pub(crate) const BACKUP_LOGS_PER_TURN: usize = 64;
 
 /// Logs that a shard flushes for a backup at the same time.

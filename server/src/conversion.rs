@@ -31,10 +31,10 @@ impl Default for Conversions {
     }
 }
 
-/// Why a produced message set is not taken.
+/// Why a produced message set is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConversionError {
-    /// The bytes changed on their way.
+    /// The message set was corrupted in transit.
     #[error("{0}")]
     Corrupt(MessageError),
     #[error("compression codec {id} is not supported in message formats v0 and v1")]
@@ -59,8 +59,8 @@ fn invalid(what: impl Into<String>) -> ConversionError {
 }
 
 impl Conversions {
-    /// Makes one batch of each message set; what is of format 2 already stays as it is. The caller appends them
-    /// before it waits for anything else.
+    /// Converts each message set to one batch; a v2 batch stays as it is. The caller must append the batches
+    /// before it awaits anything else.
     pub(crate) async fn up(&self, io: &Io, produced: Vec<Bytes>) -> Vec<Result<Bytes, ConversionError>> {
         let _permit = self.up.acquire(1).await;
         let mut batches = Vec::with_capacity(produced.len());
@@ -93,11 +93,11 @@ impl Conversions {
     }
 }
 
-/// The records of whole batches from `first_offset` on as a message set: at least one message, and as many as
-/// begin within `bytes_max`. Markers of transactions have no old form and are left out.
+/// Converts the records of whole batches, from `first_offset` on, to a message set: at least one message, and
+/// as many as begin within `bytes_max`. Transaction markers do not exist in the old formats and are omitted.
 ///
 /// # Errors
-/// What is wrong with the batches, in words.
+/// A description of the problem if the batches are corrupt.
 pub(crate) async fn down(
     io: &Io,
     batches: &[Bytes],
@@ -123,7 +123,7 @@ pub(crate) async fn down(
     Ok(set)
 }
 
-/// The message that stored records begin with, if its format is at most `format`.
+/// The first message of the stored `records`, if its format is at most `format`.
 fn message_within(records: &[u8], format: i8) -> Option<&[u8]> {
     let mut messages = Messages::new(records);
     let message = messages.next().filter(|_| is_old(records))?.ok()?;
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_up_comes_down_again() {
+    fn up_conversion_and_down_conversion_round_trip() {
         for format in [0, 1] {
             let plain = set(&[0, 1, 2].map(|offset| message(format, offset, Codec::None, b"value")));
             for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4] {
@@ -251,7 +251,8 @@ mod tests {
                 } else {
                     let inner = plain.clone();
                     let packed = run(async move |io| {
-                        // A batch's body is compressed as a set's is.
+                        // A batch's body is compressed in the same way as a message set, so the batch
+                        // compressor can be reused.
                         let mut shell = BatchBuilder::new().record(0, None, None).build();
                         shell.truncate(thalweg_protocol::batch::HEADER_BYTES);
                         shell.extend_from_slice(&inner);
@@ -270,9 +271,9 @@ mod tests {
         }
     }
 
-    /// As Kafka: only what the client cannot read is converted, of a compressed set too.
+    /// As in Kafka, only messages that the client cannot read are converted. That holds for compressed sets too.
     #[test]
-    fn stored_messages_are_sent_as_they_are_to_whoever_reads_them() {
+    fn stored_messages_are_sent_unchanged_to_a_client_that_supports_their_format() {
         let stored =
             Bytes::from(set(&[0, 1].map(|format| message(format, 7 + i64::from(format), Codec::None, b"v"))));
         assert_eq!(down(vec![stored.clone()], 1, 0, 1 << 20), stored);
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_gets_from_its_offset_what_it_has_room_for() {
+    fn down_conversion_starts_at_the_fetch_offset_and_respects_the_size_limit() {
         for codec in [Codec::None, Codec::Zstd] {
             let offsets = |first_offset, bytes_max| {
                 let set = down(vec![batch(codec)], 1, first_offset, bytes_max);
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_set_is_refused() {
+    fn an_invalid_message_set_is_rejected() {
         let mut damaged = set(&[message(1, 0, Codec::None, b"value")]);
         *damaged.last_mut().unwrap() ^= 1;
         assert!(matches!(up(damaged), Err(ConversionError::Corrupt(_))));

@@ -12,21 +12,21 @@ use thalweg_metadata::quota::Kind;
 
 use crate::statistics::{RequestKind, Statistics};
 
-/// Kafka's error codes are below; the first place is for -1, and for what is not.
+/// The number of error counters. Code N has slot N + 1, and slot 0 counts both -1 and codes out of range.
 const ERROR_CODES: usize = 200;
 
 /// The keys of all supported APIs are below this.
 const API_KEYS: usize = 96;
 
-/// See the module. On cache lines of its own: other shards write theirs all the time.
+/// The request counters of one shard. They have their own cache lines, because other shards write theirs all the time.
 #[repr(align(128))]
 pub(crate) struct Counters {
     /// Bytes received from clients, and bytes sent to them.
     pub received_bytes: Counter,
     pub sent_bytes: Counter,
-    /// By API key.
+    /// The request counters, indexed by API key.
     requests: Box<[Requests]>,
-    /// Partitions that a Produce or a Fetch was refused for.
+    /// The partition errors of Produce and Fetch requests, by error code.
     pub refused_produces: Refusals,
     pub refused_fetches: Refusals,
     /// Throttle time imposed on clients, by kind of quota.
@@ -36,9 +36,9 @@ pub(crate) struct Counters {
 /// The requests of one API.
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// How long they took, from their start until the response was ready.
+    /// The latency from the start of a request until its response is ready.
     pub answered: Histogram,
-    /// Those that ended their connection.
+    /// The requests that closed their connection.
     pub closed: Counter,
 }
 
@@ -65,7 +65,7 @@ impl Counters {
     }
 }
 
-/// How often there was which error.
+/// A counter for each error code.
 pub(crate) struct Refusals(Box<[Counter]>);
 
 impl Default for Refusals {
@@ -80,7 +80,7 @@ impl Refusals {
         self.0[place.unwrap_or(0)].add(1);
     }
 
-    /// Those that there were, each with its number.
+    /// The errors that have occurred, each with its count.
     pub(crate) fn counted(&self) -> impl Iterator<Item = (ResponseError, u64)> {
         let counted = (-1..).zip(&self.0).filter(|(_, counter)| counter.get() > 0);
         counted.filter_map(|(code, counter): (i16, &Counter)| Some((code.err()?, counter.get())))
@@ -99,17 +99,17 @@ impl Stopwatch {
         Stopwatch { io: io.clone(), counters: Arc::clone(counters), statistics }
     }
 
-    /// The moment at which a request begins.
+    /// The timestamp for the start of a request.
     pub(crate) fn begin(&self) -> Monotonic {
         self.io.recent()
     }
 
-    /// The moment at which it ends.
+    /// The timestamp for the end of a request.
     pub(crate) fn now(&self) -> Monotonic {
         self.io.now()
     }
 
-    /// Its response is ready, or it ends its connection.
+    /// Records a request that has its response or has closed its connection.
     pub(crate) fn end(&self, api_key: i16, took: Duration, now: Monotonic, has_response: bool) {
         let Some(requests) = self.counters.requests(api_key) else { return };
         if let Some(statistics) = &self.statistics {
@@ -129,7 +129,7 @@ mod tests {
     use crate::api::APIS;
 
     #[test]
-    fn every_api_has_its_counters_and_every_error_its_place() {
+    fn every_api_and_every_error_code_has_a_counter() {
         let counters = Counters::default();
         assert!(APIS.iter().all(|api| counters.requests(api.key).is_some()));
         let refused = &counters.refused_produces;

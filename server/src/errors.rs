@@ -16,7 +16,7 @@ use thalweg_coordinator::transaction::TransactionError;
 /// The code of "no error".
 pub(crate) const NONE: i16 = 0;
 
-/// Why a produced batch is malformed.
+/// The error code for a malformed produced batch.
 pub(crate) fn of_reject(reject: &Reject) -> ResponseError {
     match reject {
         Reject::Length { .. } | Reject::UnknownMagic { .. } | Reject::Crc { .. } => {
@@ -37,10 +37,10 @@ pub(crate) fn of_reject(reject: &Reject) -> ResponseError {
     }
 }
 
-/// What Kafka says with NOT_CONTROLLER, where it says anything.
+/// Kafka's message for NOT_CONTROLLER, in the responses that have one.
 pub(crate) const NOT_CONTROLLER: &str = "This is not the correct controller for this cluster.";
 
-/// Why a well-formed batch was not acknowledged.
+/// The error code for a well-formed batch whose append failed.
 pub(crate) fn of_append(error: &AppendError) -> ResponseError {
     match error {
         AppendError::Rejected(rejection) => of_rejection(rejection),
@@ -68,7 +68,7 @@ fn of_rejection(rejection: &Rejection) -> ResponseError {
     }
 }
 
-/// Why a read returned nothing.
+/// The error code for a failed read.
 pub(crate) fn of_read(error: &ReadError) -> ResponseError {
     match error {
         ReadError::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
@@ -78,7 +78,7 @@ pub(crate) fn of_read(error: &ReadError) -> ResponseError {
     }
 }
 
-/// Why a consumer group does not do what it is asked.
+/// The error code for an error of the group coordinator.
 pub(crate) fn of_group(error: GroupError) -> ResponseError {
     match error {
         GroupError::InvalidGroupId => ResponseError::InvalidGroupId,
@@ -109,7 +109,8 @@ pub(crate) fn of_group(error: GroupError) -> ResponseError {
     }
 }
 
-/// The error code and the error message of a group response. A message may quote the client, so it is cut to fit a string.
+/// The error code and the error message of a group response. A message may quote the client, so it is
+/// truncated to fit a protocol string.
 pub(crate) fn of_refusal(Refusal { error, message }: Refusal) -> (i16, Option<StrBytes>) {
     let fitted = |mut message: String| {
         message.truncate(message.floor_char_boundary(thalweg_protocol::coordinator::STRING_BYTES_MAX));
@@ -118,7 +119,7 @@ pub(crate) fn of_refusal(Refusal { error, message }: Refusal) -> (i16, Option<St
     (of_group(error).code(), message.map(fitted))
 }
 
-/// Why a transaction does not go on as it is asked.
+/// The error code for an error of the transaction coordinator.
 pub(crate) fn of_transaction(error: TransactionError) -> ResponseError {
     match error {
         TransactionError::InvalidId => ResponseError::InvalidRequest,
@@ -135,7 +136,8 @@ pub(crate) fn of_transaction(error: TransactionError) -> ResponseError {
     }
 }
 
-/// Why the transaction coordinator refuses a TxnOffsetCommit. `knows_abortable`: the request's version has TRANSACTION_ABORTABLE.
+/// The error code for a TxnOffsetCommit that fails verification. `knows_abortable` is true if the request's
+/// version has TRANSACTION_ABORTABLE.
 pub(crate) fn of_verification(error: TransactionError, knows_abortable: bool) -> ResponseError {
     match error {
         TransactionError::Fenced => ResponseError::InvalidProducerEpoch,
@@ -144,8 +146,8 @@ pub(crate) fn of_verification(error: TransactionError, knows_abortable: bool) ->
     }
 }
 
-/// The same for Produce, whose clients do not retry a coordinator's errors. Those of transaction version 2 (`raises_epoch`) do
-/// retry CONCURRENT_TRANSACTIONS.
+/// The error code for a Produce that fails verification. Its clients do not retry coordinator errors, except
+/// that those of transaction version 2 (`raises_epoch`) retry CONCURRENT_TRANSACTIONS.
 pub(crate) fn in_produce(
     error: TransactionError,
     knows_abortable: bool,
@@ -160,7 +162,7 @@ pub(crate) fn in_produce(
     }
 }
 
-/// The code of a response about a transaction. Clients that do not know PRODUCER_FENCED are told INVALID_PRODUCER_EPOCH.
+/// The error code of a transaction response. Clients that do not support PRODUCER_FENCED get INVALID_PRODUCER_EPOCH.
 pub(crate) fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> i16 {
     match error {
         Some(TransactionError::Fenced) if !knows_fenced => ResponseError::InvalidProducerEpoch.code(),
@@ -168,7 +170,7 @@ pub(crate) fn transaction_code(error: Option<TransactionError>, knows_fenced: bo
     }
 }
 
-/// The code of a response: 0 where there is no error.
+/// The error code of a group response; 0 if there is no error.
 pub(crate) fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(NONE, |error| of_group(error).code())
 }

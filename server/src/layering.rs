@@ -9,12 +9,12 @@ use regex_lite::Regex;
 
 /// A source file of a library, without comments, string literals and test code.
 struct Source {
-    /// Empty for the crate's root.
+    /// The module path. Empty for the crate root.
     module: Vec<String>,
     code: String,
 }
 
-/// The top-level modules that each one uses.
+/// For each top-level module, the top-level modules that it uses.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
 fn regex(pattern: &str) -> Regex {

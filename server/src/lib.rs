@@ -1,4 +1,4 @@
-//! Kafka's protocol on the Thalweg engine: `server.properties` in, a broker out.
+//! The Thalweg broker: Kafka's protocol on the Thalweg engine, configured by `server.properties`.
 //!
 //! ```text
 //! broker (startup, shutdown) -> listener, metrics -> connection -> dispatch -> api (one file per request)

@@ -20,7 +20,7 @@ const SERVER: &str = "thalweg_server";
 const OUTSIDE_SERVER: [&str; 4] =
     ["thalweg_engine", "thalweg_properties", "thalweg_protocol", "thalweg_security"];
 
-/// Kafka's levels in the order in which its message names them, and what each is here.
+/// Kafka's levels in the order of its error message, each with the equivalent filter.
 const LEVELS: &[(&str, LevelFilter)] = &[
     ("TRACE", LevelFilter::TRACE),
     ("ERROR", LevelFilter::ERROR),
@@ -30,7 +30,7 @@ const LEVELS: &[(&str, LevelFilter)] = &[
     ("WARN", LevelFilter::WARN),
 ];
 
-/// Why a level was not set. The texts are Kafka's.
+/// Why a level was not set. The messages are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoggerError {
     #[error("Logger {0} does not exist!")]
@@ -44,10 +44,10 @@ pub(crate) enum LoggerError {
     Root,
 }
 
-/// Puts another filter in place of the one that decides what is written.
+/// Replaces the active log filter.
 type Reload = Box<dyn Fn(Targets) + Send + Sync>;
 
-/// The levels that were set, by logger, and the way to the filter.
+/// The levels that were set, by logger, and the function that replaces the filter.
 struct Loggers {
     set: Mutex<BTreeMap<&'static str, &'static str>>,
     reload: OnceLock<Reload>,
@@ -55,7 +55,7 @@ struct Loggers {
 
 static LOGGERS: Loggers = Loggers { set: Mutex::new(BTreeMap::new()), reload: OnceLock::new() };
 
-/// Once, when lines begin to be written.
+/// Registers the function that replaces the filter. It is called once, when logging starts.
 pub(crate) fn attach(reload: Reload) {
     drop(LOGGERS.reload.set(reload));
 }
@@ -66,7 +66,7 @@ pub(crate) fn levels() -> Vec<(&'static str, &'static str)> {
     all().map(|logger| (logger, level_of(&set, logger))).collect()
 }
 
-/// Sets the level of a logger; None gives it the root's again.
+/// Sets the level of a logger; None resets it to the root's level.
 ///
 /// # Errors
 /// [`LoggerError`].
@@ -83,7 +83,7 @@ pub(crate) fn set(logger: &str, level: Option<&str>) -> Result<(), LoggerError> 
     Ok(())
 }
 
-/// Whether [`set`] would take it; the names as they are known here.
+/// Validates a change for [`set`], and returns the canonical names of the logger and the level.
 ///
 /// # Errors
 /// [`LoggerError`].
@@ -110,7 +110,7 @@ fn level_of(set: &BTreeMap<&'static str, &'static str>, logger: &str) -> &'stati
     set.get(logger).or_else(|| set.get(ROOT)).copied().unwrap_or("INFO")
 }
 
-/// The filter that the levels add up to.
+/// Builds the log filter from the levels.
 fn filter(set: &BTreeMap<&'static str, &'static str>) -> Targets {
     let here = |level: &str| {
         LEVELS.iter().find(|(name, _)| *name == level).map_or(LevelFilter::INFO, |(_, here)| *here)
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_those_of_kafka() {
+    fn errors_match_kafka() {
         let said = |logger, level| check(logger, level).unwrap_err().to_string();
         assert_eq!(said("nope.x", Some("DEBUG")), "Logger nope.x does not exist!");
         assert_eq!(said(ROOT, None), "Removing the log level of the root logger is not allowed");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_without_a_level_has_the_roots() {
+    fn a_crate_without_a_level_inherits_the_root_level() {
         let set = BTreeMap::from([(ROOT, "WARN"), ("thalweg_engine", "FATAL")]);
         assert_eq!(level_of(&set, "thalweg_server"), "WARN");
         assert_eq!(filter(&set).to_string(), "thalweg_engine=error,warn");

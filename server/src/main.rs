@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use thalweg_control_planes::CONTROL_PLANES;
 
-/// The system's allocator gives large buffers back after every request, and each then costs a page fault
-/// every 4 KiB. Without huge pages (`no_thp`): the first touch of one clears 2 MiB while the shard waits, 20
-/// ms where a hypervisor has to find them.
+/// The system allocator returns large buffers to the kernel after every request, and each new one then costs
+/// a page fault per 4 KiB. Transparent huge pages are disabled (`no_thp`), because the first touch of one
+/// clears 2 MiB while the shard waits, which takes 20 ms if a hypervisor has to back the memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -11,7 +11,7 @@ use thalweg_engine::reactor::sync::Notify;
 
 use crate::bounds::{SHARD_UNSENT_BYTES, SHARD_UNSENT_BYTES_MAX};
 
-/// The account of one shard.
+/// The response memory account of one shard.
 #[derive(Default)]
 pub(crate) struct ResponseMemory {
     unsent_bytes: Cell<usize>,
@@ -25,7 +25,7 @@ impl ResponseMemory {
         self.unsent_bytes.get() + self.reserved_bytes.get()
     }
 
-    /// What may be used before responses get smaller, bytes.
+    /// The bytes that may still be used before responses get smaller.
     pub(crate) fn room(&self) -> usize {
         SHARD_UNSENT_BYTES.saturating_sub(self.used_bytes())
     }
@@ -46,7 +46,7 @@ impl ResponseMemory {
         }
     }
 
-    /// Counts a response that is being built.
+    /// Reserves memory for a response that is being built.
     pub(crate) fn reserve(self: &Rc<Self>, bytes: usize) -> Reservation {
         let mut reservation = Reservation { memory: Rc::clone(self), bytes: 0 };
         reservation.resize(bytes);
@@ -62,14 +62,14 @@ impl ResponseMemory {
     }
 }
 
-/// A response that is being built; given back when dropped.
+/// The memory reserved for a response that is being built. It is released on drop.
 pub(crate) struct Reservation {
     memory: Rc<ResponseMemory>,
     bytes: usize,
 }
 
 impl Reservation {
-    /// What it really is.
+    /// Adjusts the reservation to the response's actual size.
     pub(crate) fn resize(&mut self, bytes: usize) {
         self.memory.change(&self.memory.reserved_bytes, self.bytes, bytes);
         self.bytes = bytes;
@@ -82,14 +82,14 @@ impl Drop for Reservation {
     }
 }
 
-/// One connection's share; given back when dropped.
+/// One connection's unsent response bytes, which are released on drop.
 pub(crate) struct Unsent {
     memory: Rc<ResponseMemory>,
     bytes: usize,
 }
 
 impl Unsent {
-    /// `memory`: the account of the connection's shard.
+    /// Creates an empty share of `memory`, the account of the connection's shard.
     pub(crate) fn new(memory: &Rc<ResponseMemory>) -> Unsent {
         Unsent { memory: Rc::clone(memory), bytes: 0 }
     }
@@ -102,7 +102,7 @@ impl Unsent {
         self.reset_to(self.bytes + bytes);
     }
 
-    /// `bytes` were taken by the client.
+    /// Releases `bytes` that have been sent to the client.
     pub(crate) fn subtract(&mut self, bytes: usize) {
         self.reset_to(self.bytes.saturating_sub(bytes));
     }
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn responses_shrink_then_wait_until_clients_take_theirs() {
+    fn responses_shrink_then_wait_until_clients_read_theirs() {
         let memory = Rc::<ResponseMemory>::default();
         let (mut deaf, mut other) = (Unsent::new(&memory), Unsent::new(&memory));
         assert_eq!(memory.room(), SHARD_UNSENT_BYTES);

@@ -4,7 +4,7 @@
 
 use thalweg_lifecycle::Selector;
 
-/// The control planes, in the order in which they are offered a broker.
+/// The control planes, in the order in which selection tries them.
 pub const CONTROL_PLANES: &[Selector] = &[
     thalweg_kraft::SELECTOR,
     thalweg_kraft::DIRECTORY_GUARD,

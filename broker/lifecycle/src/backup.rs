@@ -1,4 +1,5 @@
-//! What `thalweg backup` and `thalweg restore` share with the broker: the files by which they meet, and the description of a cut.
+//! What `thalweg backup` and `thalweg restore` share with the broker: file names, and the description of a
+//! consistent cut (a point-in-time view of all partitions).
 //!
 //! ```text
 //! tool: listens at SOCKET_NAME in a log directory      broker: connects, pins the segments, takes the cut, flushes
@@ -6,9 +7,9 @@
 //! tool: opens the segment files, sends one byte   ->
 //!                                                 <-   one byte, if the segments are still pinned; then it releases them
 //! ```
-//!
-//! The tool listens, so only somebody who may write to a log directory can start a backup, and no socket is in the way of a copy of
-//! the directory at other times. A tool that dies closes the socket, which releases the segments.
+//! The tool is the listening side, so only a user with write access to a log directory can start a backup,
+//! and at other times the directory has no socket that would break a copy. If the tool dies, its socket
+//! closes and the broker releases the segments.
 
 use std::path::{Path, PathBuf};
 
@@ -23,13 +24,13 @@ pub const SOCKET_NAME: &str = "thalweg.backup.socket";
 /// The file that lists the content of a backup.
 pub const MANIFEST_NAME: &str = "thalweg.backup";
 
-/// An empty file in the backup of a cluster member.
+/// An empty file that marks a backup as that of a cluster member.
 pub const MEMBER_MARK_NAME: &str = "thalweg.backup.member";
 
 /// A directory that exists while a backup or a restore writes to a log directory. It has no `-`, so Kafka refuses to start too.
 pub const INCOMPLETE_NAME: &str = "thalweg.incomplete";
 
-/// All partitions of a broker at one moment.
+/// A consistent cut: the state of all partitions of a broker at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
     /// The broker is a member of a cluster, which has the metadata and the other partitions.
@@ -38,7 +39,7 @@ pub struct Cut {
     #[serde(default)]
     pub has_metadata: bool,
     pub partitions: Vec<PartitionCut>,
-    /// What the cut lacks, and why: partitions and log directories that are offline.
+    /// The offline partitions and log directories that the cut lacks, each with the reason.
     pub offline: Vec<String>,
 }
 
@@ -47,7 +48,7 @@ pub struct Cut {
 pub struct PartitionCut {
     pub topic: String,
     pub partition: i32,
-    /// In Kafka's notation.
+    /// The topic id in Kafka's notation.
     pub topic_id: String,
     pub log_start: i64,
     pub log_end: i64,
@@ -78,12 +79,12 @@ impl PartitionCut {
         }
     }
 
-    /// An element of [`aborted`](Self::aborted).
+    /// Converts a transaction to an element of [`aborted`](Self::aborted).
     pub fn aborted_entry(aborted: &AbortedTransaction) -> [i64; 4] {
         [aborted.producer_id, aborted.first_offset, aborted.last_offset, aborted.last_stable_offset]
     }
 
-    /// The name of its directory.
+    /// The name of the partition's directory.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use thalweg_engine::error::StartError;
 
-/// Why the broker cannot start or go on. Nobody recovers from it, so it is only a message for the operator.
+/// Why the broker cannot start or continue. The error is unrecoverable, so it is only a message for the operator.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct FatalError {

@@ -1,4 +1,4 @@
-//! What a selected control plane offers to the server, in the order in which a start uses it.
+//! The interface of a selected control plane to the server, in the order in which startup uses it.
 
 use std::any::Any;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::host::Host;
 use crate::identity::Identity;
 use crate::stop::StopRequest;
 
-/// What all shards of a broker share with its control plane.
+/// The state that all shards of a broker share with its control plane.
 pub struct BrokerContext {
     /// The settings of `server.properties`. The metadata image has the dynamic ones.
     pub config: Arc<BrokerConfig>,
@@ -38,15 +38,16 @@ pub trait ControlPlaneFactory: Send + Sync {
         RoleSource::Requests
     }
 
-    /// With which kind of Kafka broker the log directories may be exchanged.
+    /// The kind of Kafka broker with which the log directories may be exchanged.
     fn handover(&self) -> Handover {
         Handover::Plain
     }
 
-    /// Whether dynamic listener settings may be stored for this broker, which could replace those of the file that fail. Blocks.
+    /// Whether this broker may have stored dynamic listener settings, which could override invalid ones in
+    /// `server.properties`. This call blocks.
     ///
     /// # Errors
-    /// If the start cannot go on.
+    /// If startup cannot continue.
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError>;
 
     /// The checks before recovery. They block and write nothing, so a start that fails here has changed nothing.
@@ -66,10 +67,10 @@ pub trait ControlPlaneFactory: Send + Sync {
 
 /// One shard's control plane, as the server drives it. Tests downcast it.
 pub trait Lifecycle: ControlPlane + Any {
-    /// Introduces the shard's replica manager, which is built second because it calls the control plane.
+    /// Attaches the shard's replica manager, which is built second because it calls the control plane.
     fn attach(&self, _replicas: &Rc<ReplicaManager>) {}
 
-    /// Loads the metadata, starts the broker through `host`, and serves until the stop request or a fatal error. The server then
-    /// closes connections and storage. On the controller shard, once.
+    /// Loads the metadata, starts the broker through `host`, and serves until the stop request or a fatal
+    /// error. The server then closes connections and storage. Called once, on the controller shard.
     fn run(&self, host: Rc<dyn Host>) -> Pending<'_, Result<(), FatalError>>;
 }

@@ -1,4 +1,4 @@
-//! What the server offers to its control plane. On the controller shard.
+//! The interface of the server to its control plane. Every method is called on the controller shard.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -10,21 +10,22 @@ use crate::error::FatalError;
 
 /// The server, as its control plane sees it.
 pub trait Host {
-    /// Starts retention, compaction, the coordinators and the ISR checks on every shard. Once, when the broker's dynamic settings
-    /// are in the image.
+    /// Starts retention, compaction, the coordinators and the ISR checks on every shard. Called once, when
+    /// the broker's dynamic settings are in the image.
     fn start_services(&self) -> Pending<'_, ()>;
 
-    /// Opens the listeners, and returns the addresses that they advertise. Once.
+    /// Opens the listeners, and returns the addresses that they advertise. Called once.
     fn open_listeners(&self) -> Pending<'_, Result<Vec<AdvertisedListener>, FatalError>>;
 
-    /// Logs the `started` line and reports the broker as serving. `partitions` describes what it has found.
+    /// Logs the `started` line and reports the broker as serving. `partitions` describes the partitions found
+    /// at startup.
     fn started(&self, partitions: &str);
 
     /// Logs that the shutdown begins, and reports the broker as no longer serving.
     fn stopping(&self, reason: &str);
 
-    /// Holds the requests of clients, but not those of a controller, until [`admit_clients`](Self::admit_clients). Before the
-    /// listeners open.
+    /// Holds the requests of clients, but not those of a controller, until
+    /// [`admit_clients`](Self::admit_clients). Call it before the listeners open.
     fn hold_clients(&self) -> Pending<'_, ()>;
 
     fn admit_clients(&self) -> Pending<'_, ()>;
@@ -36,7 +37,7 @@ pub trait Host {
     /// whether there are any.
     fn read_providers(&self, settings: DynamicConfig) -> Pending<'_, bool>;
 
-    /// The image has other dynamic settings of this broker, which may concern its listeners.
+    /// Reports that this broker's dynamic settings have changed in the image, which may affect its listeners.
     fn broker_settings_changed(&self);
 
     /// Removes the committed offsets of deleted topics. Resolves when the removal is stored.

@@ -17,22 +17,23 @@ use uuid::Uuid;
 
 use crate::error::FatalError;
 
-/// What the directories and the configuration say together.
+/// The broker's identity, combined from the log directories and the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub broker_id: i32,
     pub cluster_id: String,
     /// Which ids were generated. A cluster replaces those with its own.
     pub is_new: NewIdentity,
-    /// The environment variable that demands this cluster id, if one does. A cluster with another id is not joined then.
+    /// The environment variable that sets this cluster id, if any. The broker then refuses to join a cluster
+    /// with another id.
     pub cluster_id_variable: Option<&'static str>,
-    /// Directories that do not have the file yet, and what it will hold.
+    /// Directories without `meta.properties`, each with the content to write.
     pub missing: Vec<(PathBuf, MetaProperties)>,
-    /// The other directories, and what their file holds.
+    /// Directories with `meta.properties`, each with its content.
     pub stored: Vec<(PathBuf, MetaProperties)>,
-    /// The directories that it was read from.
+    /// The directories that the identity was read from.
     pub dirs: Vec<PathBuf>,
-    /// When Kafka last started with one of them, by the wall clock, ms; None if it never did.
+    /// When Kafka last started on one of the directories, in wall-clock ms. None if it never did.
     pub foreign_start_ms: Option<i64>,
 }
 
@@ -56,7 +57,7 @@ impl Identity {
     /// This identity with the cluster id of an environment variable.
     ///
     /// # Errors
-    /// If the directories have another.
+    /// If the directories have a different cluster id.
     pub fn with_cluster_id(self, wanted: ClusterIdVariable) -> Result<Identity, IdentityError> {
         let ClusterIdVariable { variable, id } = wanted;
         if !self.is_new.cluster_id && self.cluster_id != id {
@@ -79,7 +80,7 @@ impl Identity {
         Ok(())
     }
 
-    /// Directories without `meta.properties` beside others that have it: new ones, or disks that are not mounted.
+    /// Directories that lack `meta.properties` although others have it: new directories, or disks that are not mounted.
     pub fn unidentified_dirs(&self) -> Vec<PathBuf> {
         if self.missing.len() == self.dirs.len() {
             return Vec::new();
@@ -112,8 +113,8 @@ pub enum IdentityError {
     Cluster { variable: &'static str, configured: String, stored: String },
 }
 
-/// Reads the files of `dirs`, those of the `log.dirs` that can be used. A directory
-/// that does not exist has none.
+/// Reads `meta.properties` in each of `dirs`, the usable `log.dirs`. A directory that does not exist counts
+/// as one without the file.
 ///
 /// # Errors
 /// [`IdentityError`]; nothing has been changed.
@@ -121,8 +122,8 @@ pub fn read(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<Identity, Identit
     read_with(config, dirs, read_file)
 }
 
-/// As [`read`], from another disk than this machine's: `read_file` returns the file at a path if there is one, and when
-/// Kafka wrote it if it did.
+/// Like [`read`], with a custom file reader. `read_file` returns the file at a path if it exists, and its
+/// modification time if Kafka wrote it.
 ///
 /// # Errors
 /// [`IdentityError`].
@@ -151,7 +152,7 @@ pub fn read_with(
     }
     let stored = known.map(|(_, properties)| properties);
     let known_id = stored.as_ref().and_then(|properties| properties.node_id).or(config.broker_id);
-    // Above those that can be configured, so that the two never meet.
+    // A generated broker id is above the range of configurable ids, so the two never collide.
     let broker_id = known_id.unwrap_or(config.reserved_broker_id_max.saturating_add(1));
     let cluster_id = stored.as_ref().and_then(|properties| properties.cluster_id.clone());
     let is_new = NewIdentity { broker_id: known_id.is_none(), cluster_id: cluster_id.is_none() };
@@ -176,7 +177,7 @@ pub fn read_with(
     })
 }
 
-/// Like Kafka's, it never begins with a dash, which a command line would take for an option.
+/// As in Kafka, the id never begins with a dash, which a command line would parse as an option.
 fn random_cluster_id() -> String {
     loop {
         if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {
@@ -185,7 +186,7 @@ fn random_cluster_id() -> String {
     }
 }
 
-/// Whether the directory's file, if there is one, can be read.
+/// Checks that the directory's `meta.properties` is readable, if it exists.
 ///
 /// # Errors
 /// [`IdentityError::Read`].
@@ -199,7 +200,7 @@ pub fn check_readable(dir: &Path) -> Result<(), IdentityError> {
     }
 }
 
-/// The file, and when it was written if that was Kafka.
+/// Reads `meta.properties`, and returns its modification time too if Kafka wrote it.
 fn read_file(path: &Path) -> Result<Option<(MetaProperties, Option<i64>)>, IdentityError> {
     let failed = |source| IdentityError::Read { path: path.to_owned(), source };
     let bytes = match std::fs::read(path) {
@@ -280,7 +281,7 @@ mod tests {
     const OURS: &str = "#\nbroker.id=3\nversion=0\ncluster.id=a4Ge7KMDR5CQgJP3Lxs6Rw\n";
 
     #[test]
-    fn the_first_start_makes_an_identity_up() {
+    fn the_first_start_generates_an_identity() {
         let identity = Dirs::new(&[]).read(&[]).unwrap();
         assert_eq!((identity.broker_id, identity.cluster_id.len()), (1001, 22));
         assert_eq!(identity.missing.len(), 2);
@@ -288,7 +289,7 @@ mod tests {
         assert_eq!(Dirs::new(&[]).read(&[("broker.id", "4")]).unwrap().broker_id, 4);
     }
 
-    /// One random id in 64 begins with one.
+    /// One random id in 64 begins with a dash.
     #[test]
     fn a_generated_cluster_id_never_begins_with_a_dash() {
         let config = resolve(std::iter::empty().collect(), 1).unwrap().0;
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_start_keeps_it_and_completes_a_new_directory() {
+    fn a_restart_keeps_the_identity_and_writes_it_to_a_new_directory() {
         let identity = Dirs::new(&[("b", OURS)]).read(&[("broker.id", "3")]).unwrap();
         assert_eq!((identity.broker_id, identity.cluster_id.as_str()), (3, "a4Ge7KMDR5CQgJP3Lxs6Rw"));
         assert_eq!(identity.missing.len(), 1);
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_names_a_new_cluster_but_cannot_rename_one() {
+    fn an_environment_variable_sets_a_new_cluster_id_but_cannot_change_a_stored_one() {
         let wanted = |id: &str| ClusterIdVariable { variable: "CLUSTER_ID", id: id.to_owned() };
         let new = Dirs::new(&[]).read(&[]).unwrap().with_cluster_id(wanted("mine")).unwrap();
         assert_eq!((new.cluster_id.as_str(), new.missing[1].1.cluster_id.as_deref()), ("mine", Some("mine")));
@@ -323,9 +324,9 @@ mod tests {
         assert!(message.contains("set CLUSTER_ID=a4Ge7KMDR5CQgJP3Lxs6Rw"), "{message}");
     }
 
-    /// What Kafka made of the directories since cannot be told from a crash of ours otherwise.
+    /// Without this timestamp, Kafka's changes to the directories would look like the results of a Thalweg crash.
     #[test]
-    fn a_start_of_kafka_leaves_a_trace() {
+    fn a_kafka_start_is_detected_from_meta_properties() {
         assert_eq!(Dirs::new(&[("a", OURS)]).read(&[]).unwrap().foreign_start_ms, None);
         let dated = OURS.replace("#\n", "#\n#Sun Dec 20 10:14:27 UTC 2026\n");
         let dirs = Dirs::new(&[("a", OURS), ("b", &dated)]);

@@ -13,7 +13,7 @@ pub async fn describe_logs<S: Sharded>(service: &Rc<S>) -> String {
     describe(&topics.await.concat())
 }
 
-/// `logs`: the topic of each log.
+/// `logs` holds the topic name of each log.
 fn describe(logs: &[String]) -> String {
     format!("{} topics with {} partitions on this broker", BTreeSet::from_iter(logs).len(), logs.len())
 }

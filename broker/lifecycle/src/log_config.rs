@@ -9,8 +9,8 @@ use thalweg_runtime::{Shard, Sharded, on_all_shards};
 
 use crate::bounds::TOPICS_PER_TURN;
 
-/// Gives the logs of `topics` the options of their topics, every shard's log cleaner its own, and every shard the
-/// cordoned log directories.
+/// On every shard, applies the current topic settings to the logs of `topics`, and sets the log cleaner's
+/// options and the cordoned log directories.
 pub async fn reconfigure_logs<S: Sharded>(
     service: &Rc<S>,
     metadata: &Arc<Metadata>,

@@ -1,12 +1,14 @@
-//! Tells a log directory from its copies. A restarted broker may end the session of its predecessor only if that process is certainly
-//! dead. That holds if it ran in this very directory since this machine booted, because the new process holds the directory's lock.
+//! Distinguishes a log directory from its copies. A restarted broker may end the session of its previous
+//! process only if that process is certainly dead. That is so if it ran in this same directory since the
+//! machine booted, because the new process holds the directory's lock.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// The directory that a file was written in. No copy has the same, not even a snapshot of the disk on another machine.
+/// Identifies the directory that a file was written in. Every copy has a different origin, even a disk
+/// snapshot on another machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     boot_id: String,
@@ -15,7 +17,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// None if the system does not tell. It blocks.
+    /// Returns None if the operating system does not provide the information. This call blocks.
     pub fn of(dir: &Path) -> Option<Origin> {
         let dir = std::fs::metadata(dir).ok()?;
         let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;

@@ -9,7 +9,7 @@ use crate::error::FatalError;
 /// Runs `check` on a reactor of its own, which has probed no directory.
 ///
 /// # Errors
-/// That of `check`, or the driver is not available.
+/// If `check` fails or the I/O driver is not available.
 pub fn with_reactor<T>(
     driver: DriverChoice,
     check: impl AsyncFnOnce(&Io) -> Result<T, FatalError>,

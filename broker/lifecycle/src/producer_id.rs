@@ -10,11 +10,11 @@ use thalweg_engine::reactor::sync::Semaphore;
 
 use crate::bounds::{PRODUCER_ID_LEASE_MAX, PRODUCER_ID_LEASE_SHARE};
 
-/// See the module.
+/// The producer ids that one shard may issue without calling the controller shard.
 pub struct ProducerIdLease {
     ids: RefCell<Range<i64>>,
     issued: Cell<i64>,
-    /// One renewal at a time.
+    /// Serializes renewals of the lease.
     lock: Semaphore,
 }
 
@@ -25,10 +25,11 @@ impl Default for ProducerIdLease {
 }
 
 impl ProducerIdLease {
-    /// An unused id. If the lease has none, `renew` is asked for up to so many, and returns at least one.
+    /// Returns an unused id. If the lease is exhausted, it calls `renew` with a maximum count, and `renew`
+    /// must return at least one id.
     ///
     /// # Errors
-    /// Those of `renew`.
+    /// If `renew` fails.
     pub async fn next_id<E>(&self, renew: impl AsyncFn(i64) -> Result<Range<i64>, E>) -> Result<i64, E> {
         let _lock = self.lock.acquire(1).await;
         loop {
@@ -44,7 +45,8 @@ impl ProducerIdLease {
     }
 }
 
-/// Takes up to `count` ids from the front of a block, which is its next id and its end. None if it is used up.
+/// Takes up to `count` ids from the front of `block`, a pair of next id and end. Returns None if the block is
+/// exhausted.
 pub fn take_producer_ids(block: &Cell<(i64, i64)>, count: i64) -> Option<Range<i64>> {
     let (next, end) = block.get();
     let taken = next..end.min(next.saturating_add(count));
@@ -79,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_get_distinct_ids_and_rarely_ask_for_them() {
+    fn shards_get_distinct_ids_and_rarely_renew_their_leases() {
         let controller = Controller { block: Cell::new((0, 100_000)), ..Controller::default() };
         let shards: [ProducerIdLease; 2] = Default::default();
         let ids: Vec<i64> = (0..20_000).map(|n| controller.id_for(&shards[n % 2]).unwrap()).collect();
@@ -89,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn no_id_lies_beyond_the_block_and_a_failed_renewal_is_tried_again() {
+    fn ids_stay_within_the_block_and_a_failed_renewal_is_retried() {
         let controller = Controller { block: Cell::new((0, 777)), ..Controller::default() };
         let lease = ProducerIdLease::default();
         assert!(std::iter::from_fn(|| controller.id_for(&lease)).eq(0..777));

@@ -13,25 +13,26 @@ use crate::stop::StopRequest;
 /// The value of `cluster.mode` that leaves the choice to the selectors.
 pub const AUTO_MODE: &str = "auto";
 
-/// All that the server knows of a control plane before it is selected.
+/// The server's only interface to a control plane before one is selected.
 #[derive(Clone, Copy)]
 pub struct Selector {
     /// The values of `cluster.mode` that name this control plane.
     pub modes: &'static [&'static str],
-    /// Its own settings. It reads them with [`BrokerConfig::value`].
+    /// The control plane's own configuration keys. It reads them with [`BrokerConfig::value`].
     pub keys: &'static [Key],
-    /// Whether a configuration is meant for this control plane. Then it is the only candidate, and otherwise it is none.
-    /// With None, it is a candidate for every configuration that nobody claims.
+    /// Whether a configuration is meant for this control plane. If so, this is the only candidate; if not, it
+    /// is not a candidate. With None, it is a candidate for every configuration that no selector claims.
     pub claims: Option<fn(&BrokerConfig) -> bool>,
-    /// Refuses a configuration. Every candidate is asked, whichever is selected later.
+    /// Validates the configuration. It runs for every candidate, whichever is selected later.
     pub check: fn(&BrokerConfig) -> Result<(), ConfigError>,
     /// Decides whether this control plane is the one for the configuration and the log directories. It may block.
     pub select: fn(SelectionInput<'_>) -> Result<Selection, FatalError>,
-    /// Refuses, with a message for its user, what `kafka-storage.sh format` would write. Every candidate is asked.
+    /// Validates an item that `kafka-storage.sh format` would write; the error is a message for the user. It
+    /// runs for every candidate.
     pub check_format: fn(&BrokerConfig, FormatItem) -> Result<(), &'static str>,
 }
 
-/// What `kafka-storage.sh format` writes into a log directory.
+/// An item that `kafka-storage.sh format` writes into a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FormatItem {
     /// The cluster id in `meta.properties`.
@@ -40,12 +41,12 @@ pub enum FormatItem {
     InitialUsers,
 }
 
-/// What a [`Selector`] decides by.
+/// The input of a [`Selector`]'s decision.
 #[derive(Clone, Copy)]
 pub struct SelectionInput<'a> {
     pub config: &'a BrokerConfig,
     pub identity: &'a Identity,
-    /// Ends a wait early. The selection is not used then.
+    /// Interrupts a selector that is waiting. Its result is then discarded.
     pub stop: &'a StopRequest,
     /// Why the previous selector has declined; empty for the first.
     pub declined: &'a str,
@@ -54,7 +55,7 @@ pub struct SelectionInput<'a> {
 /// The decision of a [`Selector`].
 pub enum Selection {
     Selected(Box<dyn ControlPlaneFactory>),
-    /// With the reason, for the log.
+    /// The selector declines. The reason is logged.
     Declined(String),
 }
 
@@ -91,7 +92,7 @@ fn checked(selectors: &[Selector], config: BrokerConfig) -> Result<BrokerConfig,
 }
 
 fn check_mode(candidates: &[&Selector], mode: &str) -> Result<(), InvalidValue> {
-    // The last resort first.
+    // List the fallback control plane first.
     let named = candidates.iter().rev().flat_map(|selector| selector.modes.iter().copied());
     let modes: Vec<&str> = [AUTO_MODE].into_iter().chain(named).collect();
     if modes.contains(&mode) {
@@ -101,8 +102,8 @@ fn check_mode(candidates: &[&Selector], mode: &str) -> Result<(), InvalidValue> 
     Err(InvalidValue { key: "cluster.mode".to_owned(), value: mode.to_owned(), allowed })
 }
 
-/// Asks the candidates whether `item` may be written for `config`, which comes from [`configure`]. Unlike [`select`], it needs no
-/// log directory and never blocks.
+/// Checks with every candidate that `item` may be written for `config`, which comes from [`configure`].
+/// Unlike [`select`], it needs no log directory and never blocks.
 ///
 /// # Errors
 /// The first candidate's refusal.

@@ -10,13 +10,13 @@ pub struct StopRequest(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// What asked for it.
+    /// The cause of the shutdown.
     reason: Option<&'static str>,
     waiting: Option<Waker>,
 }
 
 impl StopRequest {
-    /// Asks for the stop. The first reason counts.
+    /// Requests the shutdown. Only the first reason is kept.
     pub fn request(&self, reason: &'static str) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.reason.get_or_insert(reason);
@@ -31,7 +31,7 @@ impl StopRequest {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).reason.is_some()
     }
 
-    /// What `work` returns, or None if the stop is requested before it has ended.
+    /// Returns the output of `work`, or None if the shutdown is requested first.
     pub async fn unless_requested<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let (mut work, mut stop) = (std::pin::pin!(work), std::pin::pin!(self.requested()));
         poll_fn(|cx| match work.as_mut().poll(cx) {
@@ -41,7 +41,7 @@ impl StopRequest {
         .await
     }
 
-    /// Waits for it; one task at a time. Returns what asked for it.
+    /// Waits for the shutdown request and returns its reason. Only one task may wait at a time.
     pub async fn requested(&self) -> &'static str {
         poll_fn(|cx| {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);

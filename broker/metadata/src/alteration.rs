@@ -24,7 +24,7 @@ pub enum ConfigResource {
     Topic(String),
     /// This broker.
     Broker,
-    /// Every broker's default.
+    /// The cluster-wide default for all brokers.
     Cluster,
     /// A group, which need not exist.
     Group(String),
@@ -37,12 +37,12 @@ pub enum EditKind {
     Delete,
     /// Adds to a list.
     Append,
-    /// Takes out of a list.
+    /// Removes from a list.
     Subtract,
 }
 
 impl EditKind {
-    /// Its number in IncrementalAlterConfigs.
+    /// The operation's code in IncrementalAlterConfigs.
     pub fn code(self) -> i8 {
         match self {
             EditKind::Set => 0,
@@ -71,11 +71,11 @@ pub struct ConfigEdit {
 pub struct Alteration {
     pub resource: ConfigResource,
     pub edits: Vec<ConfigEdit>,
-    /// Whether what is not among the edits is unset (AlterConfigs), or stays (IncrementalAlterConfigs).
+    /// Whether keys without an edit are unset (AlterConfigs) or kept (IncrementalAlterConfigs).
     pub replaces: bool,
 }
 
-/// Why a configuration was not changed: for the client.
+/// Why a configuration change failed, as reported to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterationError {
     #[error("Error due to duplicate config keys")]
@@ -97,7 +97,7 @@ pub enum AlterationError {
     Value(ErrorMessage),
     #[error("Invalid config value for resource ConfigResource(type=TOPIC, name='{topic}'): {why}")]
     TopicValue { topic: String, why: String },
-    /// From a controller that is another process, or from the way to it.
+    /// An error from a remote controller, or from forwarding the request to it.
     #[error("{1}")]
     Controller(ResponseError, String),
     #[error(transparent)]
@@ -105,7 +105,7 @@ pub enum AlterationError {
 }
 
 impl AlterationError {
-    /// Kafka's code and message.
+    /// Kafka's error code and message.
     pub fn worded(self, dialect: Dialect) -> (ResponseError, String) {
         let (code, text) = (self.code(), self.to_string());
         match self {
@@ -126,7 +126,7 @@ impl AlterationError {
         }
     }
 
-    /// Kafka's code.
+    /// Kafka's error code.
     pub fn code(&self) -> ResponseError {
         match self {
             AlterationError::NoTopic(_) => ResponseError::UnknownTopicOrPartition,
@@ -138,7 +138,7 @@ impl AlterationError {
     }
 }
 
-/// The message of Kafka 4 for a topic or a group.
+/// Kafka 4's error message for APPEND or SUBTRACT on a topic or group key that is not a list.
 fn not_a_list(verb: &str, key: &str) -> String {
     format!("Can't {} to key {key} because its type is not LIST.", verb.to_uppercase())
 }
@@ -179,7 +179,7 @@ pub fn plan(alteration: &Alteration, image: &MetadataImage) -> Result<Vec<Metada
 /// The resource's dynamic settings after `alteration`. `newer` holds the changes since `image`.
 ///
 /// # Errors
-/// As [`plan`].
+/// The same as for [`plan`].
 pub fn settings_after(
     alteration: &Alteration,
     image: &MetadataImage,
@@ -202,7 +202,7 @@ pub fn settings_after(
     })
 }
 
-/// Makes the edits of `alteration` on `stored`, if they are for brokers, without validating a value.
+/// Applies the edits of a broker or cluster `alteration` to `stored`, without validating the values.
 pub fn edit_stored(stored: &mut DynamicConfig, alteration: &Alteration) {
     let settings = match alteration.resource {
         ConfigResource::Topic(_) | ConfigResource::Group(_) => return,
@@ -358,7 +358,7 @@ fn edited_list(key: &Key, set: Option<&String>, value: &str, kind: EditKind) -> 
         let mut there: HashSet<&str> = items.iter().copied().collect();
         items.extend(value.split(',').filter(|item| there.insert(item)));
     } else {
-        // Of an item that is in the list twice, one goes for each time that it is named.
+        // If an item is in the list more than once, each mention in the request removes one occurrence.
         let mut named: HashMap<&str, usize> = HashMap::new();
         value.split(',').for_each(|item| *named.entry(item).or_default() += 1);
         items.retain(|item| match named.get_mut(item) {
@@ -372,7 +372,7 @@ fn edited_list(key: &Key, set: Option<&String>, value: &str, kind: EditKind) -> 
     items.join(",")
 }
 
-/// What changes from `before` to `after`.
+/// The records that change the settings from `before` to `after`.
 fn records(
     resource_type: i8,
     resource: &str,
@@ -426,7 +426,7 @@ mod tests {
         ConfigResource::Topic("t".to_owned())
     }
 
-    /// What is set for the topic afterwards, and how many records say so.
+    /// The topic's settings after the edits, and the number of records that the edits produce.
     fn altered(before: &[(&str, &str)], edits: Vec<ConfigEdit>) -> (Vec<(String, String)>, usize) {
         let (image, records) = after(&on(topic(), edits), &image(before));
         (image.topic("t").unwrap().config.overrides.clone().into_iter().collect(), records)
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn edits_change_what_they_name_and_nothing_else() {
+    fn incremental_edits_change_only_their_keys() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let before = &[("retention.ms", "5"), ("segment.bytes", "2000000")];
         let set = vec![edit("retention.ms", EditKind::Set, "6")];
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_unsets_what_it_does_not_name() {
+    fn alter_configs_unsets_the_keys_that_it_omits() {
         let edits = vec![edit("retention.bytes", EditKind::Set, "9")];
         let all = Alteration { replaces: true, ..on(topic(), edits) };
         let (image, records) = after(&all, &image(&[("retention.ms", "5")]));
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_stays_until_it_is_named_or_replaced() {
+    fn an_ignored_setting_stays_until_it_is_edited_or_replaced() {
         let stored = [("gone", "1"), ("retention.ms", "x")];
         let image =
             image(&[]).after(&stored.map(|(name, value)| setting(ConfigRecord::TOPIC, "t", name, value)));
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_setting_without_effect_hinders_no_other_and_goes_when_it_is_named() {
+    fn an_ignored_broker_setting_blocks_no_other_edit_and_can_be_deleted() {
         let image = image(&[]).after(&[setting(ConfigRecord::BROKER, "7", "log.segment.bytes", "x")]);
         let after = |name: &str, value: &str| {
             let edits = vec![edit(name, EditKind::Set, value)];
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_grow_and_shrink_from_what_is_in_force() {
+    fn append_and_subtract_start_from_the_effective_value() {
         let policy = |before: &[(&str, &str)], kind, value: &str| {
             altered(before, vec![edit("cleanup.policy", kind, value)]).0[0].1.clone()
         };
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_those_of_kafka() {
+    fn errors_match_kafka() {
         use ResponseError::{InvalidConfig, InvalidRequest, UnknownTopicOrPartition};
         let set = |name: &str, value: &str| vec![edit(name, EditKind::Set, value)];
         let said = |code, text: &str| (code, text.to_owned());
@@ -557,10 +557,10 @@ mod tests {
         assert_eq!(refusal(ConfigResource::Broker, set("my.key", &long)).0, InvalidConfig);
     }
 
-    /// Each piece was short enough, and the list was not: its record could not be written, and the whole
-    /// request failed as if the disk had.
+    /// Each appended value is within the size limit, but the resulting list does not fit into a record. That
+    /// must fail this resource with INVALID_CONFIG, and not the whole request with a storage error.
     #[test]
-    fn a_list_that_has_grown_too_long_is_refused_alone() {
+    fn an_append_that_makes_a_list_too_long_fails_with_invalid_config() {
         let pieces =
             |from: u32| (from..from + 3000).map(|id| format!("{id}:7")).collect::<Vec<_>>().join(",");
         let key = "leader.replication.throttled.replicas";
@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_settings_are_kept_under_its_id_and_the_clusters_under_none() {
+    fn broker_settings_are_stored_under_the_broker_id_and_cluster_defaults_under_an_empty_name() {
         let planned = |resource| {
             let edits = vec![edit("log.retention.ms", EditKind::Set, "5")];
             plan(&on(resource, edits), &image(&[])).unwrap()

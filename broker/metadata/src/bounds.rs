@@ -1,11 +1,11 @@
-//! The limits of the metadata, whatever is configured.
+//! The limits of the metadata. None of them is configurable.
 
-/// Partitions that one CreateTopics creates, over all its topics (KRaft has the same bound):
-/// their records are one batch.
+/// The most partitions that one CreateTopics request may create over all its topics, because their records
+/// form one batch. KRaft has the same limit.
 pub const PARTITIONS_PER_CREATION_MAX: usize = 10_000;
 
-/// Bytes of the name or value of a setting: a string in a metadata record, as in all
-/// of Kafka's older encodings.
+/// The maximum size of a setting's name or value, in bytes. It is the limit of a string in a metadata record,
+/// and in all of Kafka's older encodings.
 pub const CONFIG_TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Dynamic settings of one broker, or of the cluster's default. Unknown keys are stored too.
@@ -25,5 +25,6 @@ pub(crate) const TOKEN_RENEWERS_MAX: usize = 100;
 /// Groups with settings of their own.
 pub(crate) const CONFIGURED_GROUPS_MAX: usize = 10_000;
 
-/// Bytes of the id of such a group, and of each of its values. The longest useful value is a topic's name.
+/// The maximum size in bytes of a configured group's id, and of each of its values. The longest useful value
+/// is a topic name.
 pub(crate) const GROUP_CONFIG_TEXT_BYTES_MAX: usize = 255;

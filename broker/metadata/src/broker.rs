@@ -54,20 +54,20 @@ impl BrokerInfo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
     pub id: i32,
-    /// Of this registration: each later one has a higher epoch (KIP-380).
+    /// The broker epoch. Each later registration has a higher one (KIP-380).
     pub epoch: i64,
     /// The advertised addresses, by listener name.
     pub endpoints: BTreeMap<String, Endpoint>,
     pub rack: Option<String>,
     /// A fenced broker leads no partition and is hidden from clients.
     pub is_fenced: bool,
-    /// Names the process that has registered. Nil without KRaft controllers.
+    /// Identifies the process that registered. Nil without KRaft controllers.
     pub incarnation_id: Uuid,
-    /// It is in a controlled shutdown, and may not join an ISR (KIP-841).
+    /// The broker is in a controlled shutdown, and may not join an ISR (KIP-841).
     pub is_stopping: bool,
-    /// The ids of its online log directories (KIP-858). Empty if it has named none.
+    /// The ids of the broker's online log directories (KIP-858). Empty if it has reported none.
     pub directories: Vec<Uuid>,
-    /// Those of them that take no new partitions (KIP-1066), once it has reported any list.
+    /// The log directories that accept no new partitions (KIP-1066). None until the broker has reported a list.
     pub cordoned_directories: Option<Vec<Uuid>>,
 }
 

@@ -1,4 +1,4 @@
-//! What CreateTopics, CreatePartitions and DeleteTopics are validated against.
+//! The cluster state that CreateTopics, CreatePartitions and DeleteTopics are validated against.
 //!
 //! The rules are in [`creation`](crate::creation), [`expansion`](crate::expansion) and `deletion`, once for all control planes.
 //! A standalone broker passes its image, and a cluster's controller its own state.
@@ -22,12 +22,12 @@ pub trait Catalog {
     fn name_of(&self, id: Uuid) -> Option<String>;
 }
 
-/// What validation needs to know of a topic.
+/// The properties of a topic that validation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicSummary {
     pub id: Uuid,
     pub partitions: usize,
-    /// Of its first partition.
+    /// The replication factor of the topic's first partition.
     pub replication_factor: usize,
     pub is_reassigning: bool,
     pub is_deleting: bool,
@@ -51,7 +51,7 @@ impl ReplicaLayout {
     }
 }
 
-/// Kafka's message for a manual assignment with a broker that takes no new partitions, if it has one.
+/// Fails with Kafka's message if a manual assignment includes a broker whose log directories are all cordoned.
 pub(crate) fn check_cordons(assignments: &[Vec<i32>], catalog: &impl Catalog) -> Result<(), String> {
     assignments.iter().flatten().find(|id| catalog.is_cordoned(**id)).map_or(Ok(()), |id| {
         Err(format!(
@@ -86,7 +86,8 @@ pub fn check_replicas(replicas: &[i32], factor: usize, is_known: impl Fn(i32) ->
     }
 }
 
-/// Kafka's message for a replication factor that the live brokers cannot hold, if they cannot. That of Kafka 4 begins with `prefix`.
+/// Fails with Kafka's message if there are too few live brokers for the replication factor. Kafka 4's message
+/// begins with `prefix`.
 pub(crate) fn check_replication_factor(
     replicas: usize,
     catalog: &impl Catalog,

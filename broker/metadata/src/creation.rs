@@ -46,16 +46,16 @@ pub struct NewTopic {
     pub config: Arc<TopicConfig>,
 }
 
-/// A topic that was created, or would be.
+/// A topic that was created or, with `validate_only`, would be created.
 #[derive(Debug, Clone)]
 pub struct Creation {
-    /// Nil if it was only validated.
+    /// The topic id. Nil if the request was only validated.
     pub id: Uuid,
     pub partitions: usize,
     pub config: Arc<TopicConfig>,
 }
 
-/// Why a topic was not created: for the client.
+/// Why a topic was not created, as reported to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CreationFault {
     Exists,
@@ -69,9 +69,9 @@ pub enum CreationFault {
     Storage,
     Closing,
     Throttled,
-    /// The controller has been asked and has not responded yet.
+    /// The request was sent to the controller, which has not responded yet.
     InProgress,
-    /// Any other error of a controller that is another process, or of the way to it.
+    /// Any other error from a remote controller, or from forwarding the request to it.
     Controller(ResponseError),
 }
 
@@ -92,7 +92,7 @@ impl CreationError {
         CreationError::new(CreationFault::Exists, format!("Topic '{topic}' already exists."))
     }
 
-    /// Kafka's code.
+    /// Kafka's error code.
     pub fn code(&self) -> ResponseError {
         match self.fault {
             CreationFault::Exists => ResponseError::TopicAlreadyExists,
@@ -150,25 +150,26 @@ impl MetricNames {
         }
     }
 
-    /// The topics that `name` would share its metrics' name with.
+    /// The topics whose metric names would collide with those of `name`.
     fn colliding(&self, name: &str) -> &[String] {
         MetricNames::metric(name).and_then(|metric| self.0.get(&metric)).map_or(&[], Vec::as_slice)
     }
 
-    /// None for a name that no other one can collide with.
+    /// The topic's name in metrics. None if no other name can collide with it.
     fn metric(topic: &str) -> Option<String> {
         topic.contains(['.', '_']).then(|| topic.replace('.', "_"))
     }
 }
 
-/// The partitions that one request has asked for. It bounds the work and the memory that the request takes.
+/// Counts the partitions of one request, to bound the work and the memory that the request takes.
 #[derive(Default)]
 pub struct PartitionBudget {
     spent: usize,
 }
 
 impl PartitionBudget {
-    /// Call it before [`validate`]. As in KRaft, a topic counts even if it then turns out to be invalid.
+    /// Charges a topic's partitions to the budget. Call it before [`validate`]. As in KRaft, a topic counts
+    /// even if it turns out to be invalid.
     ///
     /// # Errors
     /// If the request would exceed [`PARTITIONS_PER_CREATION_MAX`].
@@ -216,10 +217,10 @@ pub fn validate(
     Ok(NewTopic { layout, overrides, config })
 }
 
-/// The records with which a standalone broker makes the topic under `id`.
+/// The records that create the topic with this `id` on a standalone broker.
 ///
 /// # Errors
-/// As [`validate`].
+/// The same as for [`validate`].
 pub fn plan(
     spec: &TopicSpec,
     id: Uuid,
@@ -237,7 +238,7 @@ pub fn plan(
     Ok(records(&spec.name, id, &topic.config, topic.layout.partitions(), image.broker.id))
 }
 
-/// How many partitions `spec` asks for; 0 where it makes no sense.
+/// The number of partitions that `spec` requests; 0 if the number is invalid.
 fn partitions_asked(spec: &TopicSpec, config: &BrokerConfig) -> usize {
     let asked = if spec.partitions == -1 { config.partitions_default } else { spec.partitions };
     match spec.assignments.is_empty() {
@@ -349,7 +350,7 @@ fn given(
     Ok(ReplicaLayout::Given(partitions.into_values().collect()))
 }
 
-/// The records that make a topic, in the order in which a controller writes them.
+/// The records that create a topic, in the order in which a controller writes them.
 pub fn records(
     name: &str,
     id: Uuid,
@@ -394,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_collide_where_their_metrics_would() {
+    fn topic_names_collide_if_their_metric_names_do() {
         let specs = ["a.b", "plain"].map(|name| TopicSpec::with_defaults(name.to_owned()));
         let names = MetricNames::of(&MetadataImage::sample(7, &[]).with_topics(&specs));
         assert_eq!(names.colliding("a_b"), ["a.b"]);

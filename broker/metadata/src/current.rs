@@ -31,25 +31,25 @@ impl Metadata {
         self.image.load()
     }
 
-    /// Differs after every change of the client quotas, and is 0 while there are none.
+    /// A number that changes with every change of the client quotas, and is 0 while there are none.
     pub fn quotas_version(&self) -> u64 {
         let version = self.quotas.load(Ordering::Acquire);
         if version.is_multiple_of(2) { 0 } else { version }
     }
 
-    /// The current image, to keep.
+    /// The current image, as a reference that may be held for a long time.
     pub fn snapshot(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }
 
-    /// Sets the ids that the cluster has given this broker. At the start, before any change.
+    /// Sets the ids that the cluster has assigned to this broker. Call it at startup, before any change.
     pub fn identify(&self, broker_id: i32, cluster_id: &str) {
         let mut image = (*self.snapshot()).clone();
         (image.broker.id, image.broker.cluster_id) = (broker_id, cluster_id.to_owned());
         self.publish(image);
     }
 
-    /// Registers this broker with its advertised listeners. Only while no change is in progress.
+    /// Registers this broker with its advertised listeners. Call it only while no change is in progress.
     pub fn advertise(&self, listeners: &[AdvertisedListener]) {
         let named = |at: &AdvertisedListener| {
             (at.listener.clone(), Endpoint { host: at.host.clone(), port: at.port })
@@ -60,8 +60,9 @@ impl Metadata {
         assert!(applied.is_ok(), "a registration cannot be inconsistent: {applied:?}");
     }
 
-    /// Replays `records` that another broker has decided, publishes the new image, and returns the delta. On the controller
-    /// shard, and only while no change of this broker's own is in progress, since that would overwrite it.
+    /// Replays `records` from the controller, publishes the new image, and returns the delta. Call it on the
+    /// controller shard, and only while no local change is in progress, since that change would overwrite the
+    /// image.
     ///
     /// # Errors
     /// If a record is inconsistent with the image or the records before it. Nothing has changed then.
@@ -69,7 +70,7 @@ impl Metadata {
         let mut builder = ImageBuilder::new((*self.snapshot()).clone());
         builder.apply_all(records)?;
         let (mut image, change) = builder.finish();
-        // The controller also decides which logs are removed, so no start looks for them.
+        // The controller also decides which logs are removed, so startup need not track these deletions.
         change.removed.keys().for_each(|topic| image.pending_deletions.remove(*topic));
         self.publish(image);
         Ok(change)
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_another_broker_says_shows_at_once_and_whole_or_not_at_all() {
+    fn records_from_the_controller_are_applied_immediately_and_atomically() {
         let metadata = Metadata::new(MetadataImage::sample_cluster());
         let topic_id = metadata.image().topic("t").unwrap().id;
         let removal = || MetadataRecord::from(RemoveTopicRecord { topic_id });

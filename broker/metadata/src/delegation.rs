@@ -39,7 +39,7 @@ pub enum TokenError {
 /// A token and its SCRAM credentials.
 pub struct DelegationToken {
     pub record: DelegationTokenRecord,
-    /// By SCRAM mechanism. Computed at the first login, because that takes milliseconds.
+    /// The credential for each SCRAM mechanism. It is computed at the first login, because that takes milliseconds.
     credentials: [OnceLock<Credential>; 2],
 }
 
@@ -65,7 +65,7 @@ impl DelegationToken {
         const ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(4095);
         self.credentials[usize::from(mechanism == Mechanism::ScramSha512)].get_or_init(|| {
             let id = &self.record.token_id;
-            // Unpredictable, and different for each token.
+            // The salt is unpredictable, and different for each token.
             let salt = token_hmac(secret, &format!("salt of {id}"))[..16].to_vec();
             let password = STANDARD.encode(token_hmac(secret, id));
             let salted = salted_password(mechanism, password.as_bytes(), &salt, ITERATIONS);
@@ -134,7 +134,7 @@ pub struct TokenRequest {
     pub lifetime_ms: i64,
 }
 
-/// A new token. `random` makes its id.
+/// Creates a token, whose id is derived from `random`.
 pub fn create(
     wanted: TokenRequest,
     config: &DelegationConfig,
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_lasts_as_long_as_is_asked_for_and_allowed() {
+    fn a_token_has_the_requested_lifetime_up_to_the_maximum() {
         let times = |lifetime_ms| {
             let token = made(lifetime_ms);
             (token.expiration_timestamp - NOW_MS, token.max_timestamp - NOW_MS)
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn owner_and_renewers_decide_for_how_long() {
+    fn only_the_owner_and_renewers_change_the_expiry() {
         let mut tokens = Tokens::default();
         let token = made(-1);
         tokens.set(&token);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_are_seen_that_are_asked_for_and_may_be() {
+    fn a_token_is_shown_only_if_it_matches_the_filter_and_is_authorized() {
         let token = DelegationToken::from(made(-1));
         let [al, cy] = ["User:al", "User:cy"].map(|owner| HashSet::from([owner.to_owned()]));
         assert!(token.is_shown("User:bo", None, || false) && token.is_shown("User:bo", Some(&al), || false));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_requested_a_token_for_another_owner_sees_it() {
+    fn the_requester_sees_a_token_of_another_owner() {
         let token =
             DelegationToken::from(DelegationTokenRecord { requester: "User:cy".to_owned(), ..made(-1) });
         assert!(token.is_shown("User:cy", None, || false) && !token.is_for("User:cy"));

@@ -27,7 +27,7 @@ pub enum DeletionError {
 }
 
 impl DeletionError {
-    /// Kafka's code.
+    /// Kafka's error code.
     pub fn code(&self) -> ResponseError {
         match self {
             DeletionError::UnknownName => ResponseError::UnknownTopicOrPartition,
@@ -37,7 +37,8 @@ impl DeletionError {
     }
 }
 
-/// Name and id of each topic. One that is being deleted is unknown, also if an earlier entry of the request names it.
+/// Resolves each topic to its name and id. A topic that is being deleted, also by an earlier entry of the
+/// request, counts as unknown.
 pub fn validate(topics: &[TopicRef], catalog: &impl Catalog) -> Vec<Result<(String, Uuid), DeletionError>> {
     let mut named = HashSet::new();
     let resolve = |topic: &TopicRef| {

@@ -1,4 +1,4 @@
-//! What differs between two images.
+//! The difference between two metadata images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct MetadataDelta {
     pub created: BTreeSet<Uuid>,
     /// Deleted topics, in their last state.
     pub removed: BTreeMap<Uuid, Arc<Topic>>,
-    /// Partitions of the other topics.
+    /// The changed partitions of topics that were neither created nor deleted.
     pub partitions: BTreeMap<PartitionId, PartitionDelta>,
     /// Topics whose effective configuration has changed.
     pub configured: BTreeSet<Uuid>,
@@ -26,14 +26,14 @@ pub struct MetadataDelta {
     pub registered: BTreeSet<i32>,
     /// Brokers that are gone.
     pub unregistered: BTreeSet<i32>,
-    /// Whether producer ids were handed out.
+    /// Whether producer ids were allocated.
     pub has_producer_ids: bool,
     /// Whether KRaft controllers have changed the level of a feature.
     pub has_features: bool,
 }
 
 impl MetadataDelta {
-    /// Compares two whole images. What `after` lacks is removed.
+    /// Compares two whole images. Anything missing from `after` counts as removed.
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> MetadataDelta {
         let removed = before.topics().filter(|topic| after.topic_by_id(topic.id).is_none());
         let registered = after.brokers.iter().filter(|(id, broker)| before.brokers.get(id) != Some(broker));
@@ -73,19 +73,19 @@ impl MetadataDelta {
     }
 }
 
-/// What has changed in a partition.
+/// The parts of a partition's state that have changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PartitionDelta {
-    /// All of it.
+    /// The partition is new.
     pub is_added: bool,
-    /// Its leader, or only the leader's epoch.
+    /// The leader or the leader epoch has changed.
     pub has_leader: bool,
     pub has_isr: bool,
-    /// Its replicas, or which of them come, go or have failed.
+    /// The replica list, or the adding, removing or failed replicas have changed.
     pub has_replicas: bool,
-    /// The log directories that its replicas are assigned to.
+    /// The replicas' log directory assignments have changed.
     pub has_directories: bool,
-    /// Its partition epoch, which a leader needs for its next change of the ISR.
+    /// The partition epoch has changed. A leader needs it for its next ISR change.
     pub has_epoch: bool,
 }
 

@@ -20,11 +20,11 @@ impl Dialect {
     }
 }
 
-/// One message in both dialects. It is displayed, and so logged, in that of Kafka 3.
+/// One error message in both dialects. `Display`, and so the log, uses the Kafka 3 wording.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ErrorMessage {
     kafka3: String,
-    /// None if it is the same.
+    /// The Kafka 4 wording. None if it equals that of Kafka 3.
     kafka4: Option<String>,
 }
 

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
-/// What precedes the topic id.
+/// The part of the key before the topic id.
 pub const PREFIX: &str = "thalweg.topic.durability.";
 
 /// The key of a topic. The id is spelled as `kafka-topics.sh --describe` prints it.

@@ -3,27 +3,28 @@
 use kafka_protocol::error::ResponseError;
 use uuid::Uuid;
 
-/// Why nothing was changed.
+/// Why a metadata change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The metadata log cannot take the change.
+    /// The change cannot be written to the metadata log.
     #[error("the metadata log cannot be written: {0}")]
     Storage(String),
     #[error("the server is shutting down")]
     Closing,
-    /// The change is for the controller to make, and that is another process.
+    /// Only the controller can make the change, and this broker is not the controller.
     #[error("This is not the correct controller for this cluster.")]
     NotController,
     /// The client has exceeded its controller mutation quota.
     #[error("The throttling quota has been exceeded.")]
     Throttled,
-    /// Storing it would make the metadata log impossible to replay.
+    /// Storing the change would make the metadata log impossible to replay.
     #[error("the change is inconsistent with the current metadata: {0}")]
     Contradiction(#[from] Contradiction),
 }
 
 impl ChangeError {
-    /// Kafka's code. KAFKA_STORAGE_ERROR is only about partitions: a controller that cannot store a change lets it time out.
+    /// Kafka's error code. KAFKA_STORAGE_ERROR applies only to partitions: if a controller cannot store a
+    /// change, the request times out.
     pub fn code(&self) -> ResponseError {
         match self {
             ChangeError::Storage(_) => ResponseError::RequestTimedOut,
@@ -74,7 +75,7 @@ pub enum ForwardError {
 }
 
 impl ForwardError {
-    /// Kafka's code.
+    /// Kafka's error code.
     pub fn code(&self) -> ResponseError {
         match self {
             ForwardError::TimedOut(_) | ForwardError::Busy | ForwardError::Closing => {

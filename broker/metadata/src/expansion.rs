@@ -25,7 +25,7 @@ pub struct Expansion {
     pub assignments: Option<Vec<Vec<i32>>>,
 }
 
-/// Why a topic got no partitions: for the client.
+/// Why CreatePartitions failed for a topic, as reported to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExpansionError {
     #[error("The topic '{0}' does not exist.")]
@@ -78,7 +78,7 @@ impl ExpansionError {
         })
     }
 
-    /// Kafka's code.
+    /// Kafka's error code.
     pub fn code(&self) -> ResponseError {
         match self {
             ExpansionError::NoTopic(_) => ResponseError::UnknownTopicOrPartition,
@@ -94,8 +94,8 @@ impl ExpansionError {
     }
 }
 
-/// Validates one topic of a CreatePartitions request, and returns where the new partitions go. `room` is how many the request
-/// may still ask for.
+/// Validates one topic of a CreatePartitions request, and returns the placement of the new partitions. `room`
+/// is the number of partitions that the request may still add.
 ///
 /// # Errors
 /// The error that Kafka returns.
@@ -137,10 +137,10 @@ pub fn validate(
     if more > room { Err(ExpansionError::TooMany) } else { Ok(layout) }
 }
 
-/// A standalone broker's topic as it is, and the records of its new partitions.
+/// Returns the current topic and the records of its new partitions, on a standalone broker.
 ///
 /// # Errors
-/// As [`validate`].
+/// The same as for [`validate`].
 pub fn plan(
     expansion: &Expansion,
     image: &MetadataImage,
@@ -175,7 +175,7 @@ fn check_assignments(
     checked.map_err(|kafka4| ErrorMessage::new(kafka3_message(assignments, new, replicas, is_live), kafka4))
 }
 
-/// What Kafka 3.2.0 says about assignments that are invalid.
+/// Kafka 3.2.0's error message for invalid assignments.
 fn kafka3_message(
     assignments: &[Vec<i32>],
     new: Range<usize>,

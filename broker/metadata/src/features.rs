@@ -20,17 +20,17 @@ pub struct Features {
     pub share_groups: bool,
 }
 
-/// A feature as KIP-584 names it.
+/// A feature and its levels, as defined by KIP-584.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeatureLevel {
     pub name: &'static str,
     pub supported_max: i16,
-    /// 0 while it is off.
+    /// The finalized level; 0 while the feature is disabled.
     pub finalized: i16,
 }
 
 impl Features {
-    /// What this version can do.
+    /// All features that this version supports.
     pub const ALL: Features = Features { consumer_groups: true, share_groups: true };
 
     pub fn levels(self) -> [FeatureLevel; 2] {
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn each_feature_is_on_unless_its_setting_switches_it_off() {
+    fn each_feature_is_enabled_unless_its_setting_disables_it() {
         let with = |file: &[(&str, &str)]| levels(&MetadataImage::sample(1, file));
         assert_eq!(with(&[]), [1, 2]);
         assert_eq!(with(&[("group.coordinator.rebalance.protocols", "classic")]), [0, 2]);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_switches_both_off_and_each_change_raises_the_epoch() {
+    fn the_cluster_can_disable_both_features_and_each_change_bumps_the_epoch() {
         let metadata = Metadata::new(MetadataImage::sample(1, &[("group.share.enable", "false")]));
         let after = |allows| {
             metadata.allow_features(allows);

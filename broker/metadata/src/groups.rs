@@ -9,7 +9,7 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 /// The resource type of a group, in requests and in a [`ConfigRecord`].
 pub const GROUP_RESOURCE: i8 = 32;
 
-/// By group id. Copying it costs nothing.
+/// Group settings by group id. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Groups(Arc<BTreeMap<Arc<str>, Arc<GroupOverrides>>>);
 

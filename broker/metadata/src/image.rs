@@ -30,10 +30,10 @@ pub(crate) use quorum_state::{QuorumState, SettingsByName};
 pub struct Topic {
     pub name: String,
     pub id: Uuid,
-    /// By partition index.
+    /// The partitions, in index order.
     pub partitions: Vec<Partition>,
     pub config: Arc<TopicConfig>,
-    /// When it was created, by the wall clock, ms; or when a snapshot of the metadata was taken since.
+    /// The creation time in wall-clock ms, or the time of a later metadata snapshot.
     pub created_ms: i64,
 }
 
@@ -53,7 +53,7 @@ impl Topic {
         self.partitions.get(slot).map(|_| PartitionId { topic: self.id, index })
     }
 
-    /// Every partition's id, by index.
+    /// The ids of all partitions, in index order.
     pub fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + '_ {
         (0..).zip(&self.partitions).map(|(index, _)| PartitionId { topic: self.id, index })
     }
@@ -70,25 +70,26 @@ impl Topic {
     }
 }
 
-/// See the module.
+/// An immutable snapshot of the brokers, topics, settings, ACLs and quotas.
 #[derive(Debug, Clone)]
 pub struct MetadataImage {
     /// This broker.
     pub broker: BrokerInfo,
     pub(crate) brokers: BTreeMap<i32, Arc<Broker>>,
     pub(crate) controller: Option<i32>,
-    /// The effective configuration: `server.properties` with the dynamic settings over it.
+    /// The effective configuration: `server.properties`, overridden by the dynamic settings.
     pub config: Arc<BrokerConfig>,
     /// The configuration of `server.properties` only.
     pub(crate) file: Arc<BrokerConfig>,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,
     ids: HashMap<Uuid, Arc<Topic>>,
-    /// Every producer id below this may have been handed out.
+    /// Every producer id below this may have been allocated.
     pub next_producer_id: i64,
     pub(crate) placements: Placements,
     pub pending_deletions: PendingDeletions,
     pub(crate) groups: Groups,
-    /// Whether every broker that could coordinate groups can read the records of the newer kinds.
+    /// Whether every broker that could coordinate groups can read the records of consumer groups (KIP-848)
+    /// and share groups.
     pub(crate) allows_features: bool,
     pub(crate) features_epoch: i64,
     pub(crate) users: Users,
@@ -144,7 +145,7 @@ impl MetadataImage {
         self.ids.get(&id)
     }
 
-    /// The partition of that name, if it exists.
+    /// The id of the partition with this topic name and index, if it exists.
     pub fn partition(&self, topic: &str, index: i32) -> Option<PartitionId> {
         self.topic(topic)?.partition(index)
     }
@@ -176,8 +177,9 @@ impl MetadataImage {
         }
     }
 
-    /// Rises with each change of the [`features`](Self::features) while this broker runs. Under KRaft controllers it is an
-    /// offset of the metadata log at which the levels held, so clients can compare it between brokers.
+    /// The finalized features epoch, which increases with each change of the [`features`](Self::features)
+    /// while this broker runs. Under KRaft controllers it is a metadata log offset at which the levels
+    /// applied, so clients can compare it between brokers.
     pub fn features_epoch(&self) -> i64 {
         self.features_epoch
     }
@@ -187,12 +189,12 @@ impl MetadataImage {
         self.config.groups.settings(self.group_overrides(group).unwrap_or(&GroupOverrides::default()))
     }
 
-    /// What was set for a group, if anything.
+    /// A group's parsed dynamic settings, if it has any.
     pub fn group_overrides(&self, group: &str) -> Option<&GroupOverrides> {
         self.groups.get(group)
     }
 
-    /// The same, as it was written.
+    /// A group's dynamic settings as the stored strings.
     pub fn stored_group_settings(&self, group: &str) -> BTreeMap<String, String> {
         self.groups.get(group).map(|own| own.stored().clone()).unwrap_or_default()
     }
@@ -227,12 +229,12 @@ impl MetadataImage {
         &self.tokens
     }
 
-    /// All registered brokers by id; this one too, once it listens.
+    /// All registered brokers by id, including this one once its listeners are open.
     pub fn brokers(&self) -> &BTreeMap<i32, Arc<Broker>> {
         &self.brokers
     }
 
-    /// The broker that changes the metadata, as far as it is known.
+    /// The id of the controller, if it is known.
     pub fn controller(&self) -> Option<i32> {
         self.controller
     }
@@ -242,18 +244,19 @@ impl MetadataImage {
         self.brokers.get(&id).map(|broker| &**broker).filter(|broker| !broker.is_fenced)
     }
 
-    /// Where a client that came in on `listener` of this broker finds broker `id`: at the address of its
-    /// listener of the same name. None if it is not live, or has no such listener.
+    /// The address of broker `id` for a client that is connected to `listener`: that of its listener of the
+    /// same name. None if the broker is not live, or has no such listener.
     pub fn endpoint_on(&self, id: i32, listener: &str) -> Option<&Endpoint> {
         self.live_broker(id)?.endpoints.get(listener)
     }
 
-    /// The same for a listener of the file, by its index: the inter-broker listener, whose name never changes.
+    /// Like [`endpoint_on`](Self::endpoint_on), by the listener's index in `server.properties`. It is for the
+    /// inter-broker listener, whose name never changes.
     pub fn endpoint(&self, id: i32, listener: usize) -> Option<&Endpoint> {
         self.endpoint_on(id, &self.file.listeners.get(listener)?.name)
     }
 
-    /// The live brokers that a client that came in on `listener` can find, and where.
+    /// The live brokers that have a listener named `listener`, each with its address.
     pub fn nodes(&self, listener: &str) -> impl Iterator<Item = (&Broker, &Endpoint)> {
         let brokers = self.brokers.values();
         brokers.filter_map(move |broker| Some((&**broker, self.endpoint_on(broker.id, listener)?)))

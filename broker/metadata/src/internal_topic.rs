@@ -41,7 +41,7 @@ impl InternalTopic {
         }
     }
 
-    /// The number of partitions that it is created with.
+    /// The number of partitions that the topic is created with.
     pub fn partitions(self, config: &BrokerConfig) -> i32 {
         match self {
             InternalTopic::Offsets => config.groups.topic_partitions,
@@ -50,7 +50,8 @@ impl InternalTopic {
         }
     }
 
-    /// The settings that it is created with: durable, and safe from retention, whatever the broker's defaults are.
+    /// The settings that the topic is created with: durable and exempt from retention, whatever the broker's
+    /// defaults are.
     pub fn settings(self, config: &BrokerConfig) -> Vec<(&'static str, String)> {
         let (policy, compression, segment_bytes) = match self {
             InternalTopic::Offsets => ("compact", "producer", config.groups.topic_segment_bytes),
@@ -72,11 +73,13 @@ impl InternalTopic {
     }
 }
 
-/// The options of the logs of `topic`, given those that its settings result in. A coordinator's records are acknowledged only on
-/// stable storage, whatever the settings say. They may also use the reserve of a full disk, so that consumers can go on.
+/// Adjusts the `configured` log options of `topic`. A coordinator's records are acknowledged only on stable
+/// storage, whatever the settings say. They may also use the reserved space of a full disk, so that consumers
+/// can continue.
 ///
-/// Only the share coordinator knows which records of its topic still count: an update has the same key as the snapshot that it
-/// builds on. So neither compaction nor retention ever applies there.
+/// Only the share coordinator can determine which records of its topic are still needed: an update has the
+/// same key as the snapshot that it builds on. So neither compaction nor retention ever applies to that
+/// topic.
 pub fn log_options(topic: &str, configured: &Arc<LogOptions>) -> Arc<LogOptions> {
     let Some(topic) = InternalTopic::named(topic) else { return Arc::clone(configured) };
     let mut options =

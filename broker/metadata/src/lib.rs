@@ -1,4 +1,4 @@
-//! What topics exist, where their partitions are, who this broker is, and what clients may do.
+//! The cluster metadata: topics, partition placement, this broker's identity, ACLs and quotas.
 //!
 //! ```text
 //! admin request -> validation (creation, expansion, deletion, alteration) -> ControlPlane

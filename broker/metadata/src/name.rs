@@ -4,7 +4,7 @@ use thalweg_engine::format::names::{self, IllegalTopicName};
 
 use crate::dialect::ErrorMessage;
 
-/// The name that this server keeps its metadata under; no client may create it.
+/// The name of the metadata log's topic. No client may create it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The directory of a standalone broker's metadata log, and of a KRaft node's.
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_are_those_of_kafka() {
+    fn error_messages_match_kafka() {
         let why = |name: &str| check_topic_name(name).unwrap_err().to_string();
         assert_eq!(why(""), "Topic name is illegal, it can't be empty");
         assert_eq!(why(".."), "Topic name cannot be \".\" or \"..\"");

@@ -17,7 +17,7 @@ const RECOVERING: i8 = 1;
 /// One partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// The broker that leads it; -1 while there is none: LEADER_NOT_AVAILABLE.
+    /// The leader's broker id; -1 while there is none (LEADER_NOT_AVAILABLE).
     pub leader: i32,
     /// Increases with every election; -1 if unknown.
     pub leader_epoch: i32,
@@ -28,18 +28,18 @@ pub struct Partition {
     pub placement: Arc<Placement>,
 }
 
-/// The brokers that have a partition.
+/// The brokers that host a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Placement {
-    /// In order of preference. During a reassignment, both the new and the old replicas.
+    /// The replicas in order of preference. During a reassignment, both the new and the old ones.
     pub replicas: Vec<i32>,
-    /// Those that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
-    /// Those that a reassignment brings.
+    /// The replicas that a reassignment is adding.
     pub adding: Vec<i32>,
-    /// Those that leave when it ends.
+    /// The replicas that are removed when the reassignment completes.
     pub removing: Vec<i32>,
-    /// Those whose log directory has failed.
+    /// The replicas whose log directory has failed.
     pub lost: Vec<i32>,
     /// The eligible leader replicas: out of sync, but with every committed record (KIP-966).
     pub elr: Vec<i32>,
@@ -77,7 +77,7 @@ impl Placement {
         }
     }
 
-    /// Whether the same brokers have the partition, and the same of them come, go or have failed.
+    /// Whether both have the same replicas, including the adding, removing and failed ones.
     pub(crate) fn has_same_replicas(&self, other: &Placement) -> bool {
         (&self.replicas, &self.adding, &self.removing, &self.lost)
             == (&other.replicas, &other.adding, &other.removing, &other.lost)
@@ -122,13 +122,14 @@ impl Partition {
     }
 }
 
-/// `directories` has that of each replica, or nothing.
+/// The replicas whose directory is lost. `directories` has one entry per replica, or is empty.
 fn lost(replicas: &[i32], directories: &[Uuid]) -> Vec<i32> {
     let is_lost = |(_, directory): &(&i32, &Uuid)| **directory == directory::LOST;
     replicas.iter().zip(directories).filter(is_lost).map(|(id, _)| *id).collect()
 }
 
-/// The directories, or none if they say nothing. A snapshot may spell out what the log has left out.
+/// Normalizes a list of only `MIGRATING` ids to an empty one. A snapshot may include such a list where the
+/// log omits it.
 fn named(directories: Vec<Uuid>) -> Vec<Uuid> {
     if directories.iter().all(|id| *id == directory::MIGRATING) { Vec::new() } else { directories }
 }

@@ -1,8 +1,9 @@
 //! Deleted topics whose logs may still exist, because of a crash, a full disk or an offline directory.
 //!
-//! A topic's removal is durable before its logs are deleted, so a start may find some and finishes the deletion. It deletes only
-//! what this broker has deleted: once all logs of a topic are gone, a marker record says so. Logs that appear under that id
-//! later come from a backup, or from a Kafka that still has the topic, and are kept.
+//! A topic's removal is durable before its logs are deleted, so startup may find some of the logs and
+//! finishes the deletion. It removes only logs of topics that this broker has deleted: once all logs of a
+//! topic are gone, a marker record says so. Logs that appear under that id later come from a backup, or from
+//! a Kafka that still has the topic, and are kept.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +11,19 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, Remo
 use thalweg_engine::format::topic_id;
 use uuid::Uuid;
 
-/// A resource type that Kafka does not have, so that nothing takes the marker for a setting.
+/// A resource type that Kafka does not have, so that the marker is never mistaken for a setting.
 const NOTE: i8 = 0;
 const NAME: &str = "logs";
 const GONE: &str = "gone";
 
-/// Deleted topics of which logs may be left.
+/// Deleted topics that may still have logs on disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PendingDeletions(BTreeMap<Uuid, Deleted>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Deleted {
     name: String,
-    /// When, by the wall clock, ms.
+    /// The deletion time, in wall-clock ms.
     at_ms: i64,
 }
 
@@ -47,7 +48,7 @@ impl PendingDeletions {
         self.0.keys().copied()
     }
 
-    /// Records that replay to this.
+    /// The records that reproduce this state when replayed.
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> + '_ {
         self.0.iter().flat_map(|(id, deleted)| {
             let topic = TopicRecord { name: deleted.name.clone(), topic_id: *id };

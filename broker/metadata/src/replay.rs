@@ -1,10 +1,11 @@
 //! Replays metadata records onto an image. This is the only place that interprets them.
 //!
-//! The start, this broker's own changes and those of other brokers all come through here, so they cannot disagree. A record that
-//! is inconsistent with earlier ones is an error. No I/O.
+//! Startup, this broker's own changes and those of other brokers all use this code, so they cannot disagree.
+//! A record that is inconsistent with earlier ones is an error. No I/O.
 //!
-//! Configurations are resolved late, because that is the most expensive step: a topic's when a record of another topic comes,
-//! and what all topics inherit from the broker at the end, or [in batches](ImageBuilder::resolve).
+//! Configurations are resolved lazily, because that is the most expensive step. A topic's is resolved when a
+//! record of another topic arrives. The defaults that all topics inherit from the broker are resolved at the
+//! end, or [in batches](ImageBuilder::resolve).
 
 mod quorum;
 mod settings;
@@ -28,9 +29,9 @@ use crate::partition::Partition;
 pub struct ImageBuilder {
     image: MetadataImage,
     change: MetadataDelta,
-    /// When the records that are applied next were written, by the wall clock, ms.
+    /// The timestamp of the records that are applied next, in wall-clock ms.
     pub now_ms: i64,
-    /// Their offset in the log of the KRaft controllers.
+    /// The offset of those records in the KRaft metadata log.
     pub offset: i64,
     /// The topic of the last record. It is taken out of the image, so that only its first change copies its partitions.
     open: Option<OpenTopic>,
@@ -44,7 +45,7 @@ pub struct ImageBuilder {
 
 struct OpenTopic {
     topic: Topic,
-    /// All of its settings, if any has changed.
+    /// All settings of the topic, if any has changed.
     settings: Option<BTreeMap<String, String>>,
 }
 
@@ -62,10 +63,10 @@ impl ImageBuilder {
         }
     }
 
-    /// Applies `records` in their order.
+    /// Applies `records` in order.
     ///
     /// # Errors
-    /// The first that contradicts what was before it. Those before it are applied.
+    /// At the first record that contradicts the image. The records before it stay applied.
     pub fn apply_all<'a>(
         &mut self,
         records: impl IntoIterator<Item = &'a MetadataRecord>,
@@ -73,8 +74,10 @@ impl ImageBuilder {
         records.into_iter().try_for_each(|record| self.apply(record))
     }
 
+    /// Applies one record.
+    ///
     /// # Errors
-    /// As [`apply_all`](Self::apply_all).
+    /// If the record contradicts the image.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), Contradiction> {
         match record {
             MetadataRecord::Topic(topic) => self.create(&topic.name, topic.topic_id),
@@ -119,16 +122,16 @@ impl ImageBuilder {
         }
     }
 
-    /// Applies `records`, which are about topic `id`, and returns the topic as it is then.
+    /// Applies `records`, which belong to topic `id`, and returns the resulting topic.
     ///
     /// # Errors
-    /// As [`apply_all`](Self::apply_all).
+    /// The same as for [`apply_all`](Self::apply_all).
     pub fn topic_after(&mut self, id: Uuid, records: &[MetadataRecord]) -> Result<Arc<Topic>, Contradiction> {
         self.apply_all(records)?;
         self.image().topic_by_id(id).cloned().ok_or(Contradiction::NoTopic { id })
     }
 
-    /// The image after the records so far. Topics may still have what they inherited from the broker before.
+    /// The image after the records so far. Topics may still have outdated inherited broker defaults.
     pub fn image(&mut self) -> &MetadataImage {
         self.close();
         &self.image
@@ -264,7 +267,7 @@ impl ImageBuilder {
         }
     }
 
-    /// The topic `id`, to be changed.
+    /// Opens topic `id` for modification.
     fn open(&mut self, id: Uuid) -> Result<&mut OpenTopic, Contradiction> {
         let open = match self.open.take() {
             Some(open) if open.topic.id == id => open,

@@ -5,7 +5,7 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, Prod
 use crate::image::MetadataImage;
 use crate::{acl, creation};
 
-/// Records that replay to what `image` shows.
+/// The records that reproduce `image` when replayed.
 pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let id = image.broker.id;
     let ids = ProducerIdsRecord { broker_id: id, broker_epoch: 0, next_producer_id: image.next_producer_id };
@@ -25,7 +25,7 @@ pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let topics = image.topics().flat_map(|topic| {
         creation::records(&topic.name, topic.id, &topic.config, topic.partitions.len(), id)
     });
-    // A topic may have the name of a deleted one, so that comes first.
+    // A topic may reuse the name of a deleted one, so the pending deletions come first.
     let head = std::iter::once(MetadataRecord::from(ids)).chain(settings);
     let clients =
         image.users.records().chain(image.quotas.records()).chain(acl::record::records(&image.acls));
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_replays_to_what_it_was_taken_of() {
+    fn replaying_a_snapshot_reproduces_the_image() {
         let configs = vec![("segment.bytes".to_owned(), Some("1048576".to_owned()))];
         let spec = TopicSpec { partitions: 3, configs, ..TopicSpec::with_defaults("t".to_owned()) };
         let ids = ProducerIdsRecord { broker_id: 7, broker_epoch: 0, next_producer_id: 3000 };
@@ -77,7 +77,7 @@ mod tests {
             expiration_timestamp: 2,
             token_id: id.to_owned(),
         };
-        // Some of it means nothing in this version.
+        // This version ignores some of these settings.
         let image = MetadataImage::sample(7, &[]).with_topics(&[spec]).after(&[
             setting(ConfigRecord::BROKER, "7", "log.retention.ms", "5"),
             setting(ConfigRecord::BROKER, "", "log.segment.bytes", "x"),

@@ -12,15 +12,16 @@ use crate::replay::ImageBuilder;
 use crate::{BrokerInfo, Endpoint, MetadataImage, TopicSpec};
 
 impl MetadataImage {
-    /// Of broker `id` with these settings in its file.
+    /// An image of broker `id` with these static settings.
     pub fn sample(id: i32, settings: &[(&str, &str)]) -> MetadataImage {
         let broker = BrokerInfo { id, cluster_id: "c".into(), rack: None };
         let config = thalweg_config::resolve(settings.iter().copied().collect(), 1).unwrap().0;
         MetadataImage::new(broker, Arc::new(config))
     }
 
-    /// Of broker 1, with the listeners A and B; broker 2 has only A, and broker 3 is gone. Topic `t` has a partition
-    /// led by each of them and one by nobody, in epoch 4, with replicas on 1, 2 and 3.
+    /// An image of broker 1, which has the listeners A and B. Broker 2 has only A, and broker 3 is down.
+    /// Topic `t` has one partition led by each broker and one without a leader, all in epoch 4 and with
+    /// replicas on 1, 2 and 3.
     pub fn sample_cluster() -> MetadataImage {
         let settings = [
             ("listeners", "A://127.0.0.1:9092,B://127.0.0.1:9093"),
@@ -49,7 +50,7 @@ impl MetadataImage {
         MetadataImage::sample(1, &settings).after(&head.into_iter().chain(partitions).collect::<Vec<_>>())
     }
 
-    /// With these topics, whose ids count from 500.
+    /// Adds these topics, with ids that count up from 500.
     pub fn with_topics(mut self, specs: &[TopicSpec]) -> MetadataImage {
         for (spec, id) in specs.iter().zip(500..) {
             let records = plan(spec, Uuid::from_u128(id), &self, &MetricNames::of(&self)).unwrap();
@@ -58,7 +59,7 @@ impl MetadataImage {
         self
     }
 
-    /// With these settings of `group`, which are not validated.
+    /// Adds these settings of `group`, without validating them.
     pub fn with_group_settings(self, group: &str, settings: &[(&str, &str)]) -> MetadataImage {
         let record =
             |(name, value): &(&str, &str)| crate::groups::record(group, name, Some((*value).to_owned()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 
-/// By user. Copying it costs nothing.
+/// Credentials by user name. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Users(Arc<BTreeMap<String, BTreeMap<String, String>>>);
 

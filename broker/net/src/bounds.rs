@@ -7,7 +7,7 @@ use thalweg_config::bounds::REPLICA_FETCH_BYTES_MAX;
 /// The initial receive buffer of a connection, which is also what an idle connection keeps.
 pub const RECEIVE_BYTES_MIN: usize = 4 << 10;
 
-/// The most that the other side may send during a TLS handshake.
+/// The most bytes that the peer may send during a TLS handshake.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
 /// Bytes that are decrypted in one step. A TLS record holds at most 16 KiB.
@@ -31,7 +31,7 @@ const _: () = assert!((REPLICA_FETCH_BYTES_MAX as usize) < PEER_FRAME_BYTES_MAX)
 /// The largest receive buffer that a connection to another broker keeps between responses.
 pub(crate) const PEER_BUFFER_BYTES_MAX: usize = 16 << 20;
 
-/// That buffer is freed after a response that is this many times smaller.
+/// The receive buffer is freed after a response that is smaller than it by this factor.
 pub(crate) const PEER_BUFFER_SHRINK_RATIO: usize = 256;
 
 /// Concurrent requests of one pool to one broker. Each takes a connection.

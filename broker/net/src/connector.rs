@@ -28,11 +28,11 @@ pub enum ConnectorError {
     Thread(#[from] io::Error),
 }
 
-/// The kind of node that a connector reaches, as messages name it.
+/// The kind of node that a connector connects to, for error messages.
 #[derive(Clone, Copy)]
 pub(crate) struct Target {
     pub name: &'static str,
-    /// The setting with the SASL mechanism.
+    /// The name of the setting that selects the SASL mechanism.
     pub mechanism_key: &'static str,
 }
 
@@ -62,10 +62,11 @@ enum SaslCredentials {
 }
 
 impl Connector {
-    /// From the settings of the inter-broker listener. The token of `previous` is kept if it has the same settings.
+    /// Builds a connector from the settings of the inter-broker listener. It reuses the token of `previous`
+    /// if the token settings are unchanged.
     ///
     /// # Errors
-    /// What is missing, with the setting.
+    /// If a required setting is missing. The error names the setting.
     pub fn new(config: &BrokerConfig, previous: Option<&Connector>) -> Result<Connector, ConnectorError> {
         let listener = &config.listeners[config.inter_broker_listener];
         let what = "connections to other brokers".to_owned();
@@ -91,10 +92,10 @@ impl Connector {
         Ok(Connector { listener: listener.name.clone(), target: BROKER, security })
     }
 
-    /// For connections to KRaft controllers. It reads the key stores.
+    /// Builds the connector for KRaft controllers, and reads its key stores.
     ///
     /// # Errors
-    /// If they cannot be used.
+    /// If the key stores cannot be used.
     pub fn to_controllers(listener: ControllerListener) -> Result<Connector, ConnectorError> {
         let ControllerListener { name, tls, credentials, token_renewal } = listener;
         let what = "connections to controllers".to_owned();
@@ -110,7 +111,7 @@ impl Connector {
         Ok(Connector { listener: name, target: CONTROLLER, security })
     }
 
-    /// For a listener without TLS and SASL.
+    /// A connector for a listener without TLS and SASL.
     pub fn plain(listener: &str) -> Connector {
         Connector {
             listener: listener.to_owned(),
@@ -119,17 +120,17 @@ impl Connector {
         }
     }
 
-    /// One that opens no connection before it has [adopted](Self::adopt) settings.
+    /// A connector that opens no connection until it has [adopted](Self::adopt) settings.
     pub fn pending(listener: &str) -> Connector {
         Connector { listener: listener.to_owned(), target: BROKER, security: ArcSwapOption::empty() }
     }
 
-    /// Opens new connections as `other` does.
+    /// Uses the security settings of `other` for new connections.
     pub fn adopt(&self, other: &Connector) {
         self.security.store(other.security.load_full());
     }
 
-    /// Whether it still lacks its settings, and so opens no connection.
+    /// Whether the connector still lacks its settings, and so opens no connection.
     pub fn is_pending(&self) -> bool {
         self.security.load().is_none()
     }
@@ -144,12 +145,12 @@ impl Connector {
         self.security.load().as_ref().is_some_and(|security| security.tls.is_some())
     }
 
-    /// The name of the listener that it connects to.
+    /// The name of the listener that this connector connects to.
     pub fn listener(&self) -> &str {
         &self.listener
     }
 
-    /// A login and its first frame; None if the listener has no SASL.
+    /// Starts a SASL login, and returns it with its first frame. None if the listener has no SASL.
     ///
     /// # Errors
     /// A [`Refusal`] while there is no token to log in with.
@@ -172,7 +173,7 @@ impl Connector {
     /// Performs the TLS handshake, if there is one, with the broker at `host`. Its certificate must match `host`.
     ///
     /// # Errors
-    /// The socket's, or a [`Refusal`].
+    /// A socket error, or a [`Refusal`].
     pub async fn open(&self, socket: Socket, host: &str) -> io::Result<Transport> {
         match &self.security()?.tls {
             None => Ok(Transport::Plain(socket)),

@@ -5,8 +5,9 @@
 //! Acceptor (a listener's TLS) -> Transport
 //! ```
 //!
-//! Invariants: whatever blocks or computes for long (DNS, handshakes, SCRAM) runs outside the shard threads; no secret appears in a
-//! log line or an error; this crate does not know the cluster's metadata, so callers say where a broker is.
+//! Invariants: work that blocks or computes for long (DNS, handshakes, SCRAM) runs outside the shard threads;
+//! no secret appears in a log line or an error; this crate has no access to the cluster's metadata, so
+//! callers supply broker addresses.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

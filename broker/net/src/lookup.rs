@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use thalweg_runtime::run_blocking;
 
-/// The addresses of `host`, which may be an IP address; at least one, IPv4 first as Java prefers it.
+/// Resolves `host`, which may be an IP address, to at least one address. IPv4 addresses come first, as in Java.
 ///
 /// # Errors
-/// As getaddrinfo(3).
+/// If getaddrinfo(3) fails.
 pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, port)]);

@@ -18,7 +18,8 @@ use crate::connector::Connector;
 use crate::endpoint::Endpoint;
 use crate::peer::Peer;
 
-/// What a pool needs to open connections. It is consulted for each new connection, because brokers move.
+/// Supplies what a pool needs to open connections. It is consulted for each new connection, because broker
+/// addresses change.
 pub trait BrokerDirectory {
     fn io(&self) -> &Io;
 
@@ -86,7 +87,7 @@ impl PeerPool {
                     connections.idle.borrow_mut().push(peer);
                     return Ok(response);
                 }
-                // The other side has closed it since, or has restarted.
+                // The peer closed the connection while it was idle, or has restarted.
                 Err(error) if was_idle && error.kind() != io::ErrorKind::TimedOut => {
                     connections.latest.set(None)
                 }
@@ -101,7 +102,7 @@ impl PeerPool {
     /// Like [`request`](Self::request), but never sends twice. It uses a connection of its own, since an idle one may be broken.
     ///
     /// # Errors
-    /// Also if the connection breaks.
+    /// The same as for [`request`](Self::request), and also if the connection breaks.
     pub async fn request_once<A: Decodable>(
         &self,
         directory: &impl BrokerDirectory,
@@ -116,7 +117,7 @@ impl PeerPool {
     /// The highest version of an API that `broker` supports; -1 if it supports none.
     ///
     /// # Errors
-    /// As [`ask`](Self::request).
+    /// The same as for [`request`](Self::request).
     pub async fn latest_version(
         &self,
         directory: &impl BrokerDirectory,

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_any_more_is_left_out() {
+    fn work_whose_caller_was_dropped_is_skipped() {
         let worker = BlockingWorker::new("test");
         let (open, gate) = channel::<()>();
         let was_done = Arc::new(AtomicBool::new(false));

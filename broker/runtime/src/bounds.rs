@@ -11,16 +11,17 @@ pub const LONG_NAMES_BYTES_MAX: usize = 16 << 20;
 /// How many ACLs, quota entities and users with credentials clients may create, of each kind.
 pub const METADATA_ENTRIES_MAX: usize = 1_000_000;
 
-/// The [budget](crate::budget) assumes at least this much memory: what is available at a start may be little by chance.
+/// The [budget](crate::budget) assumes at least this much memory, because the memory available at startup may
+/// be low by chance.
 pub const ASSUMED_MEMORY_BYTES_MIN: usize = 512 << 20;
 
 /// Memory that the broker needs for each partition in a request of the controller, bytes.
 pub const CONTROLLER_PARTITION_BYTES: usize = 2 << 10;
 
-/// The memory divided by this is the default of `coordinator.memory.bytes`.
+/// The default of `coordinator.memory.bytes` is the broker's memory divided by this.
 pub const COORDINATOR_MEMORY_SHARE: usize = 4;
 
-/// The memory divided by this is for the fetch sessions of all shards.
+/// The fetch sessions of all shards may use the broker's memory divided by this.
 pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
 
 /// The minimum time between two log lines of the same kind.

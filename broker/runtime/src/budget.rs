@@ -1,8 +1,9 @@
-//! How much memory the state that clients create may take, over all shards. It follows the memory that the broker has at its start.
+//! The memory budget for state that clients create, across all shards. It is derived from the memory
+//! available at startup.
 //!
-//! Each kind of state has an account of its own, so that one cannot starve another. An account only refuses growth: what is stored is
-//! always loaded and charged, also beyond the limit. Sizes are estimates. Shards share one atomic number per account, and touch it only
-//! when a size changes.
+//! Each kind of state has an account of its own, so that one cannot starve another. An account only refuses
+//! growth: stored state is always loaded and charged, even beyond the limit. Sizes are estimates. Shards
+//! share one atomic counter per account, and update it only when a size changes.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use crate::bounds::{
 };
 use crate::occupancy;
 
-/// See the module.
+/// The memory accounts and limits of one broker.
 pub struct MemoryBudget {
     pub members: Arc<Account>,
-    /// Includes the groups themselves.
+    /// The account for committed offsets, and for the groups themselves.
     pub offsets: Arc<Account>,
     pub transactional_ids: Arc<Account>,
     /// The partitions and pending offsets of open transactions.
@@ -31,7 +32,7 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// For a broker with `memory_bytes`. `coordinator_bytes` is `coordinator.memory.bytes`, if that is set.
+    /// The budget of a broker with `memory_bytes`. `coordinator_bytes` is `coordinator.memory.bytes`, if that is set.
     pub fn new(memory_bytes: u64, coordinator_bytes: Option<usize>) -> MemoryBudget {
         let memory_bytes = usize::try_from(memory_bytes).unwrap_or(usize::MAX).max(ASSUMED_MEMORY_BYTES_MIN);
         let eighth = coordinator_bytes.unwrap_or(memory_bytes / COORDINATOR_MEMORY_SHARE) / 8;
@@ -46,14 +47,15 @@ impl MemoryBudget {
     }
 }
 
-/// What requests memory. It determines how much of an account may be filled.
+/// The kind of entity that requests memory. It determines how much of an account may be filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claimant {
-    /// A new group or transactional id with a [long name](occupancy): half, so that long names cannot crowd out short ones.
+    /// A new group or transactional id with a [long name](occupancy). It may fill half of the account, so
+    /// that long names cannot crowd out short ones.
     LongName,
-    /// Three quarters.
+    /// A new group or transactional id. It may fill three quarters of the account.
     New,
-    /// One that already has something in the account: all of it.
+    /// A group or transactional id that is already charged to the account. It may fill the whole account.
     Established,
 }
 
@@ -64,7 +66,7 @@ impl Claimant {
     }
 }
 
-/// The bytes of one kind of state.
+/// The used bytes and the limit of one kind of state.
 pub struct Account {
     name: &'static str,
     limit: usize,
@@ -115,7 +117,7 @@ impl Account {
     }
 }
 
-/// One holder's part of an account. It is given back when this is dropped.
+/// One holder's share of an account, which is released on drop.
 pub struct Charge {
     account: Arc<Account>,
     bytes: Cell<usize>,
@@ -135,7 +137,7 @@ impl Charge {
         self.set((self.get() + after).saturating_sub(before));
     }
 
-    /// Never fails: ask the account first.
+    /// Sets the charged size. It never fails, so check [`Account::admits`] first.
     pub fn set(&self, bytes: usize) {
         let before = self.bytes.replace(bytes);
         if bytes > before {
@@ -157,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_budget_follows_the_memory_unless_it_is_set() {
+    fn the_budget_is_derived_from_the_memory_unless_configured() {
         let members = |memory, set| MemoryBudget::new(memory, set).members.limit;
         assert_eq!(
             [0, 512 << 20, 8 << 30].map(|memory| members(memory, None)),

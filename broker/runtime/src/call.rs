@@ -27,8 +27,8 @@ pub async fn call_on<S: Sharded, R: Send + 'static, Fut: Future<Output = R> + 's
     service.call_service(target, work).await
 }
 
-/// Like [`call_on`], for work that may wait for a disk: such calls leave a part of the credits to the quick ones.
-/// `None`: the target has shut down.
+/// Like [`call_on`], for work that may wait for a disk. Such calls cannot take all mesh credits, so quick
+/// calls still get through. Returns `None` if the target has shut down.
 pub async fn long_call_on<
     S: Sharded,
     Q: Send + 'static,
@@ -115,13 +115,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_keep_places_and_order() {
+    fn grouping_by_shard_keeps_indexes_and_order() {
         let requests = vec![(ShardId(2), 'a'), (ShardId(0), 'b'), (ShardId(2), 'c')];
         let groups = by_shard(requests);
         assert_eq!(groups, [(ShardId(0), vec![1], vec!['b']), (ShardId(2), vec![0, 2], vec!['a', 'c'])]);
     }
 
-    /// Each request allocated a group for every shard of the broker.
+    /// A request must not allocate a group for every shard of the broker.
     #[test]
     fn grouping_allocates_only_for_the_shards_involved() {
         assert!(by_shard([(ShardId(1023), ()), (ShardId(0), ())]).capacity() <= 4);

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use crate::bounds::JOIN_POLLS_ALL_MAX;
 
-/// Resolves when either does.
+/// Resolves when either future does.
 pub async fn first_of(one: impl Future<Output = ()>, other: impl Future<Output = ()>) {
     let (mut one, mut other) = (std::pin::pin!(one), std::pin::pin!(other));
     std::future::poll_fn(|cx| {
@@ -16,8 +16,8 @@ pub async fn first_of(one: impl Future<Output = ()>, other: impl Future<Output =
     .await;
 }
 
-/// Runs all futures at the same time; outputs in their order. They are first polled in order, and each wake
-/// polls all that are not ready: for as many as one client may reasonably have in one request.
+/// Runs all futures concurrently, and returns their outputs in order. They are first polled in order, and
+/// each wake polls all pending ones, so use it only for as many futures as one request reasonably has.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut running: Vec<Pin<Box<F>>> = futures.into_iter().map(Box::pin).collect();
     let mut outputs: Vec<Option<F::Output>> = running.iter().map(|_| None).collect();
@@ -38,8 +38,7 @@ pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     outputs.into_iter().flatten().collect()
 }
 
-/// Like [`join_all`], in batches of `at_once`. For futures that may be many, of which each
-/// holds something while it waits.
+/// Like [`join_all`], in batches of `at_once`. Use it for many futures that each hold a resource while they wait.
 pub async fn join_in_batches<F: Future>(futures: impl Iterator<Item = F>, at_once: usize) -> Vec<F::Output> {
     let mut futures = futures.fuse();
     let mut outputs = Vec::with_capacity(futures.size_hint().0);
@@ -84,7 +83,7 @@ pub async fn join_independent<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
 /// The futures of a [`join_independent`] that are to be polled.
 struct Woken {
     indexes: Vec<usize>,
-    /// Taken by the first wake after a poll.
+    /// The parent task's waker. The first wake after a poll takes it.
     task: Option<Waker>,
 }
 
@@ -136,7 +135,7 @@ mod tests {
         }
     }
 
-    /// Each reply to a request for 64 shards polled all calls that were left: 2,144 polls.
+    /// Polling all pending calls for each reply would take 2,144 polls for a request to 64 shards.
     #[test]
     fn futures_that_end_one_by_one_are_polled_twice_each() {
         const SHARDS: usize = 64;

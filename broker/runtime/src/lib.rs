@@ -1,4 +1,4 @@
-//! What every part of the broker runs on: shards, per-shard services, cross-shard calls and blocking tasks.
+//! The foundation of the broker: shards, per-shard services, cross-shard calls and blocking tasks.
 //!
 //! A service is a struct of which each shard has one instance. It dereferences to its [`Shard`] and is registered with it
 //! ([`Shard::register`]). A cross-shard call runs a closure on another shard and hands it that shard's instance of the same service.
@@ -11,8 +11,8 @@
 //! | [`scatter`] | one item per partition, each on its owning shard |
 //! | [`on_all_shards`] | the same work on every shard |
 //!
-//! Invariants: a service never leaves its thread; a shard holds its services weakly, so whoever builds them keeps them alive; this
-//! crate knows nothing of Kafka's protocol or of any particular service.
+//! Invariants: a service never leaves its thread; a shard holds its services weakly, so the code that builds
+//! them must keep them alive; this crate is independent of Kafka's protocol and of any particular service.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -1,16 +1,17 @@
 //! Bounds in bytes for tables that are keyed by text from clients.
 //!
-//! A table bounds the number of its entries, and that bounds the bytes of usual names. Longer ones, of up to 32 KiB, share a budget:
-//! whoever exhausts it keeps out other long names only. Entries that are stored already are always loaded.
+//! A table bounds the number of its entries, which bounds the bytes of names of usual length. Longer names,
+//! of up to 32 KiB, share a budget: exhausting it blocks only other long names. Entries that are already
+//! stored are always loaded.
 
 use crate::bounds::{LONG_NAMES_BYTES_MAX, METADATA_ENTRIES_MAX, USUAL_NAME_BYTES_MAX};
 
-/// What a name of so many bytes takes of the budget.
+/// The bytes that a name of this length takes from the budget for long names.
 pub fn long_bytes(name_bytes: usize) -> usize {
     if name_bytes > USUAL_NAME_BYTES_MAX { name_bytes } else { 0 }
 }
 
-/// Whether such a name fits into a table whose long names take `used` bytes.
+/// Whether a name of `name_bytes` fits into a table whose long names take `used` bytes.
 pub fn fits(used: usize, name_bytes: usize) -> bool {
     long_bytes(name_bytes) == 0 || used + name_bytes <= LONG_NAMES_BYTES_MAX
 }
@@ -22,10 +23,10 @@ pub struct Occupancy {
 }
 
 impl Occupancy {
-    /// What a client is told when there is no room.
+    /// The error message for a client when the table is full.
     pub const FULL: &str = "The limit of 1000000 entries, or of 16 MiB of names longer than 255 bytes, is reached. Delete some first.";
 
-    /// Of entries whose texts have these sizes.
+    /// The occupancy of a table whose entries have these sizes.
     pub fn of(sizes: impl Iterator<Item = usize>) -> Occupancy {
         let (entries, long_bytes) =
             sizes.fold((0, 0), |(entries, long), bytes| (entries + 1, long + long_bytes(bytes)));

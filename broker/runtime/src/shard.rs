@@ -16,7 +16,7 @@ use thalweg_engine::storage::Storage;
 
 use crate::ticket::DetachedCalls;
 
-/// The shard that runs what a broker has only one of: the control plane and the listeners.
+/// The shard that runs the broker's singletons: the control plane and the listeners.
 pub const CONTROLLER_SHARD: ShardId = ShardId(0);
 
 /// A service with one instance per shard. To become one, a struct dereferences to its [`Shard`] and is built through
@@ -25,7 +25,7 @@ pub trait Sharded: Deref<Target = Shard> + 'static {}
 
 impl<S: Deref<Target = Shard> + 'static> Sharded for S {}
 
-/// What all services of one shard thread share.
+/// The state that all services of one shard thread share.
 pub struct Shard {
     pub id: ShardId,
     /// The number of shards of this broker.
@@ -33,7 +33,7 @@ pub struct Shard {
     pub io: Io,
     pub storage: Rc<Storage>,
     mesh: OnceCell<Mesh<Shard>>,
-    /// About a dozen entries: a scan is faster than hashing.
+    /// The registered services. There are about a dozen, so a linear scan is faster than hashing.
     services: RefCell<Vec<(TypeId, Weak<dyn Any>)>>,
     pub(crate) detached_calls: DetachedCalls,
 }

@@ -1,4 +1,5 @@
-//! Test support: runs a simulation over many seeds, prints which ones, and says how to replay the one that fails.
+//! Test support: runs a simulation over many seeds, prints the range of seeds, and prints the command that
+//! replays a failing one.
 //!
 //! The variables are those of the engine's simulations. `THALWEG_FIRST_SEED=N` begins at N instead of 0; `scripts/check` picks
 //! another N each time. `THALWEG_SEEDS=N` runs N seeds, and `THALWEG_SEEDS=20x` twenty times the default. `THALWEG_SEED=N` runs
@@ -8,7 +9,7 @@ use std::io::Write;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-/// Fewer seeds than this differ too much from each other for their mean to say anything.
+/// The minimum number of seeds for a meaningful mean.
 const SAMPLE_MIN: usize = 50;
 
 /// The seeds of one simulation.
@@ -67,8 +68,9 @@ impl Seeds {
     }
 }
 
-/// Asserts that the seeds did enough of `what` to prove something. `counts` has one figure per seed. A small sample, such as a
-/// replayed seed, is not judged; choose `mean_min` far below the usual mean, so that no range of seeds misses it by chance.
+/// Asserts that the seeds exercised `what` often enough. `counts` has one count per seed. A small sample,
+/// such as a replayed seed, is not checked. Choose `mean_min` far below the usual mean, so that no range of
+/// seeds misses it by chance.
 pub fn assert_coverage(what: &str, mean_min: f64, counts: impl ExactSizeIterator<Item = usize>) {
     let seeds = counts.len();
     let mean = counts.sum::<usize>() as f64 / seeds as f64;
@@ -109,12 +111,12 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "proves too little")]
-    fn many_seeds_that_do_nothing_fail() {
+    fn the_coverage_check_fails_for_many_seeds_without_events() {
         assert_coverage("commits", 1.0, [0; SAMPLE_MIN].into_iter());
     }
 
     #[test]
-    fn a_few_seeds_that_do_nothing_pass() {
+    fn the_coverage_check_skips_a_small_sample() {
         assert_coverage("commits", 1.0, [0; SAMPLE_MIN - 1].into_iter());
     }
 }

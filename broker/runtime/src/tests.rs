@@ -14,10 +14,10 @@ use thalweg_engine::storage::Storage;
 
 use crate::{Shard, call_on, detached_call_on, on_all_shards, scatter};
 
-/// Virtual time that anything may take.
+/// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// A different type for each `KIND`.
+/// A test service. Each `KIND` is a distinct type.
 struct Service<const KIND: u8>(Rc<Shard>);
 
 impl<const KIND: u8> Deref for Service<KIND> {

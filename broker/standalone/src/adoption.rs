@@ -1,4 +1,4 @@
-//! Reconciles the metadata with the log directories at the start.
+//! Reconciles the metadata with the log directories at startup.
 //!
 //! Kafka may have used the directories since this broker last did. Its changes can be inferred:
 //!
@@ -36,19 +36,19 @@ pub(crate) struct FoundLog {
     pub leader_epoch: i32,
 }
 
-/// What is known of the log directories beside their logs.
+/// The state of the log directories, apart from their logs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DirectoryState {
-    /// None of them is offline or unmounted.
+    /// No log directory is offline or unmounted.
     pub is_complete: bool,
-    /// When another server last started with them, by the wall clock, ms.
+    /// When Kafka last started on the directories, in wall-clock ms.
     pub foreign_start_ms: Option<i64>,
 }
 
-/// See the module.
+/// The result of reconciling the metadata with the log directories.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// What the metadata lacks.
+    /// The records that bring the metadata up to date.
     pub records: Vec<MetadataRecord>,
     /// Logs of topics that this server deleted.
     pub remains: Vec<FoundLog>,
@@ -56,7 +56,7 @@ pub(crate) struct Findings {
     pub withheld: Vec<FoundLog>,
 }
 
-/// Logs of one name by their topic id.
+/// The logs of one topic name, grouped by topic id.
 type ById<'a> = BTreeMap<Uuid, Vec<&'a FoundLog>>;
 
 /// Compares the logs that were `found` with the metadata.
@@ -124,7 +124,7 @@ pub(crate) fn reconcile(image: &MetadataImage, found: &[FoundLog], directories: 
     findings
 }
 
-/// The names under which there is one topic id, and that id is under no other name.
+/// The topic names that have exactly one topic id, which no other name uses.
 fn adoptable<'a>(image: &MetadataImage, unknown: &BTreeMap<&'a str, ById<'_>>) -> HashMap<&'a str, Uuid> {
     let mut names: HashMap<Uuid, usize> = HashMap::new();
     unknown.values().flat_map(BTreeMap::keys).for_each(|id| *names.entry(*id).or_default() += 1);
@@ -135,8 +135,8 @@ fn adoptable<'a>(image: &MetadataImage, unknown: &BTreeMap<&'a str, ById<'_>>) -
     unknown.iter().filter_map(only).collect()
 }
 
-/// How many partitions a topic has that had `before`. A directory with a number far beyond all others is no
-/// partition of it: `photos-2024` may be anything.
+/// The new partition count of a topic that had `before` partitions. A directory whose index is far beyond all
+/// others, such as `photos-2024`, is not treated as a partition and is added to `withheld`.
 fn count_with(before: usize, logs: &[&FoundLog], withheld: &mut Vec<FoundLog>) -> usize {
     let count_max = before.max(logs.len()) + PARTITIONS_PER_CREATION_MAX;
     let mut count = before;
@@ -193,7 +193,7 @@ pub(crate) fn adopt(name: &str, id: Uuid, count: usize, image: &MetadataImage) -
     creation::records(name, id, &keep, count, image.broker.id)
 }
 
-/// The names of topics that are withheld as a whole, so that nobody creates others of these names.
+/// The names of topics that are withheld as a whole. Clients cannot create topics with these names.
 pub(crate) fn withheld_names(withheld: &[FoundLog]) -> BTreeSet<String> {
     withheld.iter().map(|log| log.topic.clone()).collect()
 }
@@ -205,7 +205,7 @@ mod tests {
     use thalweg_metadata::ImageBuilder;
 
     const ALONE: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: None };
-    /// Kafka started at 50.
+    /// Directories on which Kafka last started at time 50.
     const AFTER_KAFKA: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: Some(50) };
 
     fn nothing() -> MetadataImage {
@@ -218,7 +218,7 @@ mod tests {
         FoundLog { shard: ShardId(0), id, topic: topic.to_owned(), directory, leader_epoch: 5 }
     }
 
-    /// The metadata after a start that found these logs, and what else came of it.
+    /// The image and the findings after a start that found these logs.
     fn start(
         before: &MetadataImage,
         found: &[FoundLog],
@@ -236,7 +236,7 @@ mod tests {
         builder.finish().0
     }
 
-    /// Topics that this server knows since 10, each with its logs.
+    /// An image with the topics of `logs`, created at time 10.
     fn known(logs: &[FoundLog]) -> MetadataImage {
         start(&nothing(), logs, ALONE).0
     }
@@ -265,9 +265,9 @@ mod tests {
         assert_eq!((a.config.log.retention_ms, a.config.log.retention_bytes), (None, None));
     }
 
-    /// They were taken for remains of deleted topics, and deleted.
+    /// Logs that Kafka created must not be mistaken for leftovers of deleted topics and removed.
     #[test]
-    fn what_kafka_created_meanwhile_is_adopted() {
+    fn topics_and_partitions_that_kafka_created_are_adopted() {
         let ours = known(&[log("a", 500, 0)]);
         let found =
             [log("a", 500, 0), log("a", 500, 1), log("new", 600, 0), log("__consumer_offsets", 700, 2)];
@@ -283,29 +283,29 @@ mod tests {
         let ours = known(&[log("a", 500, 0), log("b", 600, 0)]);
         let rest = [log("b", 600, 0)];
         assert_eq!(topics(&start(&ours, &rest, AFTER_KAFKA).0), [("b", 600, 1)]);
-        // Without Kafka it is one whose creation a crash interrupted.
+        // If Kafka has not run, a topic without logs is one whose creation a crash interrupted.
         assert_eq!(topics(&start(&ours, &rest, ALONE).0).len(), 2);
         let later = DirectoryState { foreign_start_ms: Some(9), ..ALONE };
         assert_eq!(topics(&start(&ours, &rest, later).0).len(), 2);
-        // Its logs may be in the directory that is missing.
+        // The topic's logs may be in the missing directory.
         let partly = DirectoryState { is_complete: false, ..AFTER_KAFKA };
         assert_eq!(topics(&start(&ours, &rest, partly).0).len(), 2);
     }
 
     #[test]
-    fn a_topic_that_kafka_deleted_and_created_again_is_the_new_one() {
+    fn a_topic_that_kafka_recreated_replaces_the_old_one() {
         let ours = known(&[log("a", 500, 0), log("a", 500, 1)]);
         let (image, findings) = start(&ours, &[log("a", 501, 0)], AFTER_KAFKA);
         assert_eq!(topics(&image), [("a", 501, 1)]);
         assert!(findings.withheld.is_empty() && image.pending_deletions.ids().next().is_none());
-        // The old one may be in the directory that is missing.
+        // The old topic's logs may be in the missing directory.
         let partly = DirectoryState { is_complete: false, ..AFTER_KAFKA };
         let (image, findings) = start(&ours, &[log("a", 501, 0)], partly);
         assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 2)], vec![log("a", 501, 0)]));
     }
 
     #[test]
-    fn a_deletion_of_ours_is_finished_unless_kafka_had_the_logs_since() {
+    fn an_interrupted_deletion_is_finished_unless_kafka_has_run_since() {
         let ours = deleted(&known(&[log("a", 500, 0), log("b", 600, 0)]), 500, 20);
         let found = [log("a", 500, 0), log("b", 600, 0)];
         let (image, findings) = start(&ours, &found, ALONE);
@@ -318,14 +318,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_topic_that_is_put_back_is_served() {
+    fn a_deleted_topic_whose_logs_are_restored_is_served() {
         let ours = deleted(&known(&[log("a", 500, 0)]), 500, 20);
         let ours = after(&ours, &[pending_deletion::gone(Uuid::from_u128(500))], 21);
         let (image, findings) = start(&ours, &[log("a", 500, 0)], ALONE);
         assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1)], vec![]));
     }
 
-    /// The server did not start.
+    /// The conflict must not prevent startup.
     #[test]
     fn two_topics_under_one_name_are_left_alone_and_the_others_are_served() {
         let mixed = [log("a", 500, 0), log("a", 501, 1)];
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_far_beyond_all_others_is_no_partition() {
+    fn a_directory_with_an_implausible_partition_index_is_not_served() {
         let found = [log("a", 500, 0), log("a", 500, i32::MAX)];
         let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
         assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 1)], found[1..].to_vec()));

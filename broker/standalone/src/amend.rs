@@ -30,7 +30,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         let _lock = self.lock.acquire(1).await;
         let mut builder = self.builder();
         let (mut records, mut room) = (Vec::new(), PARTITIONS_PER_CREATION_MAX);
-        // The topic as it was, and its new partitions.
+        // Returns the topic before the expansion, and its new partitions.
         let mut plan = |expansion: &Expansion| -> Result<(Arc<Topic>, Vec<PartitionId>), ExpansionError> {
             let (topic, new) = expansion::plan(expansion, builder.image(), room)?;
             let topic_after = builder.topic_after(topic.id, &new).map_err(ChangeError::from)?;
@@ -70,7 +70,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     /// Applies records that set credentials or quotas.
     ///
     /// # Errors
-    /// When it could not be made durable; nothing has changed then.
+    /// If the records could not be made durable. Nothing has changed then.
     pub(crate) async fn set_clients(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
         let _lock = self.lock.acquire(1).await;
         let mut builder = self.builder();
@@ -96,7 +96,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
                 records.extend(planned);
                 Ok(())
             }));
-            // Each may have thousands of edits.
+            // Yield between alterations, because each may have thousands of edits.
             self.shards.pause().await;
         }
         if validate_only || records.is_empty() {

@@ -34,10 +34,10 @@ pub(crate) enum BatchFault {
     Contradiction(#[from] Contradiction),
 }
 
-/// The batch of a change.
+/// Encodes a change as one batch.
 ///
 /// # Errors
-/// A record that cannot be written.
+/// If a record cannot be encoded.
 pub(crate) fn encode(records: &[MetadataRecord], timestamp_ms: i64) -> Result<Bytes, ChangeError> {
     let mut batch = BatchBuilder::new();
     let mut value = Vec::new();
@@ -51,12 +51,12 @@ pub(crate) fn encode(records: &[MetadataRecord], timestamp_ms: i64) -> Result<By
 /// The batches of a snapshot, each of about [`METADATA_SNAPSHOT_BATCH_BYTES`] at most.
 ///
 /// # Errors
-/// A record that cannot be written.
+/// If a record cannot be encoded.
 pub(crate) fn encode_snapshot(
     records: &[MetadataRecord],
     timestamp_ms: i64,
 ) -> Result<Vec<Bytes>, ChangeError> {
-    // A batch's key depends on whether there are others, so they are divided first.
+    // Split the records first, because a batch's key depends on whether the snapshot has several batches.
     let mut parts: Vec<Vec<Vec<u8>>> = Vec::new();
     let mut part_bytes = 0;
     for record in records {
@@ -95,13 +95,13 @@ fn encode_record(record: &MetadataRecord, value: &mut Vec<u8>) -> Result<(), Cha
 /// The result of replaying batches.
 pub(crate) struct Replay {
     pub builder: ImageBuilder,
-    /// Records applied.
+    /// The number of records applied.
     pub records: u64,
-    /// It begins with a snapshot.
+    /// Whether the replay began with a snapshot.
     is_from_snapshot: bool,
 }
 
-/// Reads batches in their order.
+/// Replays the batches of the metadata log in order.
 pub(crate) struct Reader {
     /// The empty image that the first record, and the first of each snapshot, is applied to.
     nothing: MetadataImage,
@@ -116,7 +116,7 @@ impl Reader {
         Reader { nothing, replay: Replay { builder, records: 0, is_from_snapshot: false }, partial: None }
     }
 
-    /// Applies one batch. True if it completes a snapshot, so that nothing before counts any more.
+    /// Applies one batch. Returns true if it completes a snapshot, which supersedes all earlier batches.
     pub(crate) fn apply(&mut self, view: &BatchView<'_>) -> Result<bool, BatchFault> {
         // The control records of a KRaft controller (KIP-595).
         if view.is_control() {
@@ -152,12 +152,12 @@ impl Reader {
         Ok(is_complete)
     }
 
-    /// Whether what was read begins with a snapshot, or with the first part of one.
+    /// Whether the batches read so far begin with a snapshot, or with the first part of one.
     pub(crate) fn is_from_snapshot(&self) -> bool {
         self.replay.is_from_snapshot || self.partial.is_some()
     }
 
-    /// The state, without a snapshot that is not complete.
+    /// Returns the replayed state, and discards an incomplete snapshot.
     pub(crate) fn finish(self) -> Replay {
         self.replay
     }
@@ -176,7 +176,7 @@ mod tests {
         names.map(|id| topic(id).into()).collect()
     }
 
-    /// The number of topics after `batches`, and after which of them a snapshot was complete.
+    /// The number of topics after `batches`, and for each batch whether it completed a snapshot.
     fn read(batches: &[Bytes]) -> Result<(usize, Vec<bool>), BatchFault> {
         let mut reader = Reader::new(MetadataImage::sample(1, &[]));
         let mut complete = Vec::new();
@@ -188,11 +188,11 @@ mod tests {
         Ok((reader.finish().builder.finish().0.topics().count(), complete))
     }
 
-    /// Enough for several batches.
+    /// Enough topics for a snapshot of several batches.
     const MANY: u128 = 10_000;
 
     #[test]
-    fn a_small_snapshot_is_one_batch_and_replaces_what_was_before() {
+    fn a_small_snapshot_is_one_batch_and_replaces_the_earlier_state() {
         let snapshot = encode_snapshot(&topics(0..5), 0).unwrap();
         assert_eq!(snapshot.len(), 1);
         let all =
@@ -200,9 +200,9 @@ mod tests {
         assert_eq!(read(&all.concat()).unwrap(), (7, vec![false, true, false]));
     }
 
-    /// A state beyond one batch could not be stored, so the log was never truncated and grew without bound.
+    /// Without multi-batch snapshots, the log of a large state could never be truncated and would grow without bound.
     #[test]
-    fn a_large_snapshot_counts_once_its_last_batch_is_there() {
+    fn a_large_snapshot_takes_effect_with_its_last_batch() {
         let snapshot = encode_snapshot(&topics(0..MANY), 0).unwrap();
         assert!(snapshot.len() > 2);
         assert!(snapshot.iter().all(|batch| batch.len() < 2 * METADATA_SNAPSHOT_BATCH_BYTES));
@@ -211,7 +211,7 @@ mod tests {
         let (count, complete) = read(&[before.clone(), snapshot.clone(), later.clone()].concat()).unwrap();
         assert_eq!(count, 10_002);
         assert_eq!(complete.iter().rposition(|complete| *complete), Some(snapshot.len()));
-        // The server crashed before the last batch, went on, and took another snapshot later.
+        // The broker crashed before the last batch, restarted, and took another snapshot later.
         let part = &snapshot[..snapshot.len() - 1];
         assert_eq!(read(&[&before, part].concat()).unwrap().0, 9);
         assert_eq!(read(&[&before, part, &later].concat()).unwrap().0, 11);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_without_its_beginning_is_a_fault() {
+    fn a_snapshot_part_without_the_first_part_is_an_error() {
         let snapshot = encode_snapshot(&topics(0..MANY), 0).unwrap();
         assert!(matches!(read(&snapshot[1..]), Err(BatchFault::NoFirst)));
         let between = [&snapshot[..1], &[encode(&topics(0..1), 0).unwrap()], &snapshot[1..]].concat();

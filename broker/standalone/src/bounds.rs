@@ -6,14 +6,14 @@ use std::time::Duration;
 /// The interval between attempts to create logs that could not be created with their topics.
 pub(crate) const UNFINISHED_CREATIONS_EVERY: Duration = Duration::from_secs(5);
 
-/// Bytes of a batch of metadata records.
+/// The maximum size of a batch of metadata records, in bytes.
 pub(crate) const METADATA_BATCH_BYTES_MAX: u32 = 16 << 20;
 
-/// Records of one batch of a snapshot of the metadata, bytes; what a batch adds to them is below the
-/// difference to [`METADATA_BATCH_BYTES_MAX`].
+/// The record bytes in one batch of a metadata snapshot. With the batch overhead, that stays below
+/// [`METADATA_BATCH_BYTES_MAX`].
 pub(crate) const METADATA_SNAPSHOT_BATCH_BYTES: usize = 1 << 20;
 
-/// Bytes that one read of the metadata log takes at start.
+/// The size of one read of the metadata log at startup, in bytes.
 pub(crate) const METADATA_READ_BYTES: usize = 4 << 20;
 
 /// The range of a broker's first producer id: far above what Kafka reaches, which counts from 0, and exactly representable for

@@ -13,7 +13,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     /// Adds ACLs atomically. Existing ones are skipped.
     ///
     /// # Errors
-    /// When they could not be made durable.
+    /// If the ACLs could not be made durable.
     pub(crate) async fn create_acls(&self, bindings: Vec<Binding>) -> Result<(), ChangeError> {
         let _lock = self.lock.acquire(1).await;
         let missing = self.metadata.image().acls().missing(bindings);
@@ -25,7 +25,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     /// Removes the ACLs that the filters match, atomically. Returns those of each filter.
     ///
     /// # Errors
-    /// As [`create_acls`](Self::create_acls).
+    /// If the removal could not be made durable.
     pub(crate) async fn delete_acls(&self, filters: Vec<Filter>) -> Result<Vec<Vec<Binding>>, ChangeError> {
         let _lock = self.lock.acquire(1).await;
         let acls = Arc::clone(self.metadata.image().acls());

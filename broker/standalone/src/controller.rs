@@ -1,4 +1,5 @@
-//! The standalone controller. It makes one change at a time, durable before it is visible. On the controller shard.
+//! The standalone controller, which runs on the controller shard. It makes one change at a time, and each is
+//! durable before it is visible.
 //!
 //! ```text
 //! create: validate -> records durable -> logs on their owning shards -> image -> response
@@ -6,9 +7,10 @@
 //! ids:    record of a block durable -> the ids of the block, one by one
 //! ```
 //!
-//! The next image is the replay of a change's records, and of those that make this broker the leader of the partitions that have
-//! a log. So, whatever crashes: a visible topic is durable before its first Produce, a log is unlinked only after its topic's
-//! removal is durable, and no producer id is handed out twice. All I/O is behind [`Source`] and [`Shards`].
+//! The next image is the replay of a change's records, and of those that make this broker the leader of the
+//! partitions that have a log. So, across any crash: a visible topic is durable before its first Produce, a
+//! log is unlinked only after its topic's removal is durable, and no producer id is allocated twice. All I/O
+//! is behind [`Source`] and [`Shards`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,19 +36,19 @@ use crate::bounds::TOPIC_CREATIONS_MAX;
 use crate::election::{self, elect};
 use crate::producer_id::first_block_start;
 
-/// Where changes become durable.
+/// The durable store of metadata changes.
 pub(crate) trait Source {
-    /// All of `records`, or none of them, on stable storage when it returns.
+    /// Appends `records` atomically, and returns when they are on stable storage.
     async fn append(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError>;
     /// Replaces the earlier records by a snapshot of `state` if the log has grown enough. A failure is logged and harmless.
     async fn snapshot_if_due(&self, state: impl FnOnce() -> Vec<MetadataRecord>);
 }
 
-/// The partitions' logs, wherever they are.
+/// The controller's access to the partition logs on all shards.
 pub(crate) trait Shards {
     /// Creates the logs of these partitions, and logs each failure. Returns those that exist, with their leader epochs.
     async fn create(&self, topic: &Topic, partitions: Vec<PartitionId>) -> Vec<(PartitionId, i32)>;
-    /// Gives the logs of `topics` the options of their topics, and the cleaner of every shard its own.
+    /// Applies the current topic settings to the logs of `topics`, and `cleaner` to every shard's log cleaner.
     async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions);
     /// Yields to the other tasks of the controller shard.
     async fn pause(&self);
@@ -61,12 +63,12 @@ pub(crate) trait Shards {
     fn wall_clock_ms(&self) -> i64;
 }
 
-/// See the module.
+/// The standalone controller: validates, stores and publishes metadata changes.
 pub(crate) struct Controller<S, H> {
     pub(crate) source: S,
     pub(crate) shards: H,
     pub(crate) metadata: Arc<Metadata>,
-    /// Held by the change that is being made.
+    /// Serializes changes: the change in progress holds this lock.
     pub(crate) lock: Semaphore,
     /// The unused ids of the durable block: the first, and the one after the last.
     producer_ids: Cell<(i64, i64)>,
@@ -121,7 +123,8 @@ impl<S: Source, H: Shards> Controller<S, H> {
         builder
     }
 
-    /// The topics that `specs` describe, and their records: each is checked as if those before it existed.
+    /// Validates `specs`, and returns the topics and their records. Each topic is validated as if the earlier
+    /// ones existed.
     async fn plan(
         &self,
         specs: &[TopicSpec],
@@ -171,8 +174,9 @@ impl<S: Source, H: Shards> Controller<S, H> {
         planned.into_iter().map(|plan| plan.map(result)).collect()
     }
 
-    /// Creates the logs of `partitions`, which are those from index `first` on that have none, and returns the
-    /// records that say who leads them. What cannot be created now is [`finish`](Self::finish)ed later.
+    /// Creates the logs of `partitions`, which are the partitions from index `first` on that have no log, and
+    /// returns the records that elect their leaders. [`finish`](Self::finish) retries the logs that cannot be
+    /// created now.
     pub(crate) async fn create_logs(
         &self,
         topic: &Topic,
@@ -212,7 +216,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
                 );
             }
         }
-        // Listeners may have been added to the image since it was looked at.
+        // Start from the latest image, because listeners may have been added to it meanwhile.
         let mut builder = self.builder();
         election::apply(&mut builder, &leaders);
         self.metadata.publish(builder.finish().0);
@@ -251,9 +255,9 @@ impl<S: Source, H: Shards> Controller<S, H> {
         }
         self.publish(builder.finish().0).await;
         let left = self.shards.remove(&deleted).await;
-        // Under the lock, so that the first commits for a topic of the same name come afterwards.
+        // Remove the offsets while holding the lock, so that commits for a re-created topic come afterwards.
         self.shards.forget_offsets(&deleted).await;
-        // A log that is missing may be in a directory that will come back.
+        // A missing log may be in an offline directory that comes back later.
         let is_gone =
             |topic: &&Arc<Topic>| !left.contains(&topic.id) && topic.missing_logs(0).next().is_none();
         self.note_gone(deleted.iter().filter(is_gone).map(|topic| topic.id).collect()).await;
@@ -263,7 +267,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         results
     }
 
-    /// Stores that all logs of these deleted topics are gone. Without that, a start looks for them.
+    /// Records that all logs of these deleted topics are gone, so that startup does not look for them.
     async fn note_gone(&self, topics: Vec<Uuid>) {
         if topics.is_empty() {
             return;
@@ -274,7 +278,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         }
     }
 
-    /// Makes a change that needs nothing but its records.
+    /// Stores and publishes a change that consists only of metadata records.
     pub(crate) async fn make(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
         let mut builder = self.builder();
         builder.apply_all(&records)?;
@@ -283,7 +287,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         Ok(())
     }
 
-    /// Between one and `count` producer ids that nobody has had.
+    /// Allocates between one and `count` unused producer ids.
     pub(crate) async fn next_producer_ids(&self, count: i64) -> Result<Range<i64>, ChangeError> {
         if let Some(ids) = take_producer_ids(&self.producer_ids, count) {
             return Ok(ids);

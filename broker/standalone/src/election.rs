@@ -12,7 +12,7 @@ use thalweg_metadata::{Broker, ImageBuilder, Topic};
 
 use crate::adoption::FoundLog;
 
-/// `log`: the leader epoch of the partition's log, if there is one.
+/// The record that sets a partition's leader. `log` is the leader epoch of the partition's log, if the log exists.
 pub(crate) fn elect(id: PartitionId, broker: i32, log: Option<i32>) -> MetadataRecord {
     let partition = partition_record(id.index, id.topic, broker);
     let partition = match log {
@@ -46,7 +46,7 @@ pub(crate) fn elect_all(builder: &mut ImageBuilder, found: &[FoundLog]) {
     }
 }
 
-/// Applies records about what `builder` has.
+/// Applies records that refer only to topics and brokers that `builder` has.
 pub(crate) fn apply(builder: &mut ImageBuilder, records: &[MetadataRecord]) {
     let applied = builder.apply_all(records);
     assert!(applied.is_ok(), "an election refers to a partition that does not exist: {applied:?}");

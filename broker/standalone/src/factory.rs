@@ -20,7 +20,7 @@ use crate::start::MetadataStartError;
 /// The value of `cluster.mode` for this control plane.
 const MODE: &str = "standalone";
 
-/// Never declines, so it comes last among the selectors.
+/// The standalone selector. It never declines, so it comes last among the selectors.
 pub const SELECTOR: Selector = Selector {
     modes: &[MODE, "alone"],
     keys: &[],

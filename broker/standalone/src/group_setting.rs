@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_that_takes_group_settings_for_a_users_keeps_them_in_its_snapshot() {
+    fn an_older_version_keeps_group_settings_in_its_snapshot_as_user_settings() {
         let empty = || MetadataImage::sample(1, &[]);
         let credential = user_record("app", "SCRAM-SHA-256", Some("salt=".to_owned()));
         let image = empty()

@@ -1,4 +1,4 @@
-//! How the controller reaches the logs on all shards.
+//! The controller's access to the logs on all shards.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ pub(crate) struct LogService {
     pub metadata: Arc<Metadata>,
     /// Bounds the logs that are being created or removed.
     log_changes: Rc<Semaphore>,
-    /// Set on the controller shard at the start.
+    /// The server. It is set on the controller shard at startup.
     host: OnceCell<Weak<dyn Host>>,
 }
 
@@ -53,7 +53,7 @@ impl LogService {
         assert!(self.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
     }
 
-    /// None once the broker has shut down.
+    /// The server, or None once the broker has shut down.
     pub(crate) fn host(&self) -> Option<Rc<dyn Host>> {
         self.host.get()?.upgrade()
     }
@@ -63,7 +63,7 @@ impl LogService {
 pub(crate) struct MeshShards(pub Rc<LogService>);
 
 impl MeshShards {
-    /// Runs `work` on the owning shards of `ids` concurrently. The results are in no order.
+    /// Runs `work` on the owning shards of `ids` concurrently. The results are unordered.
     async fn everywhere<R, Fut>(
         &self,
         ids: impl Iterator<Item = PartitionId>,
@@ -85,7 +85,7 @@ impl MeshShards {
         }
         let mut results = Vec::new();
         for call in calls {
-            // A shard has ended only if the broker is shutting down.
+            // A call fails only if its shard has stopped, which means that the broker is shutting down.
             results.extend(call.await.ok());
         }
         results
@@ -128,7 +128,7 @@ impl Shards for MeshShards {
     }
 }
 
-/// Creates logs of this shard, several at a time. Returns those that are there, with their leader epochs.
+/// Creates logs on this shard, several at a time. Returns those that exist afterwards, with their leader epochs.
 async fn create_here(
     shard: Rc<LogService>,
     topic: String,
@@ -159,7 +159,7 @@ async fn create_here(
     created
 }
 
-/// Removes logs of this shard, several at a time. Returns those that could not be.
+/// Removes logs on this shard, several at a time. Returns those that could not be removed.
 async fn remove_here(shard: Rc<LogService>, ids: Vec<PartitionId>) -> Vec<PartitionId> {
     let remove = |id: PartitionId| {
         let (storage, slots) = (Rc::clone(&shard.storage), Rc::clone(&shard.log_changes));

@@ -15,8 +15,10 @@ use crate::batch::{self, Reader};
 pub struct MetadataReader(Reader);
 
 impl MetadataReader {
+    /// Creates a reader with an empty image.
+    ///
     /// # Errors
-    /// Never, unless the default configuration is invalid.
+    /// Only if the default configuration is invalid.
     pub fn new(broker_id: i32) -> Result<MetadataReader, String> {
         let no_settings: [(&str, &str); 0] = [];
         let config = thalweg_config::resolve(no_settings.into_iter().collect(), 1);
@@ -28,7 +30,7 @@ impl MetadataReader {
     /// Applies the next batch, beginning at the log start offset.
     ///
     /// # Errors
-    /// Why it cannot be replayed.
+    /// If the batch cannot be replayed.
     pub fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), String> {
         self.0.apply(batch).map(drop).map_err(|fault| fault.to_string())
     }
@@ -43,15 +45,15 @@ pub struct RestoredTopic<'a> {
     pub name: &'a str,
     pub id: Uuid,
     pub partitions: usize,
-    /// The metadata with its settings. A topic that is not there gets those of an adopted topic.
+    /// The image to take the topic's settings from. A topic that it lacks gets the settings of an adopted topic.
     pub origin: &'a MetadataImage,
 }
 
 impl RestoredTopic<'_> {
-    /// The batch that creates the topic in `image`, instead of any other with its name.
+    /// The batch that creates the topic in `image`, replacing any other topic with its name.
     ///
     /// # Errors
-    /// A record that cannot be encoded.
+    /// If a record cannot be encoded.
     pub fn batch(&self, image: &MetadataImage, now_ms: i64) -> Result<Bytes, String> {
         let mut records = Vec::new();
         if let Some(replaced) = image.topic(self.name) {

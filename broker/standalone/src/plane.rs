@@ -91,7 +91,7 @@ impl Lifecycle for StandalonePlane {
         Box::pin(async move {
             tracing::info!(event = "standalone_mode", "Starting as a standalone broker: {}", self.reason);
             let MetadataStart { topics, partitions, created, removed } = self.load(&host).await?;
-            // Not earlier: a disk that is not mounted must look like one at the next start too.
+            // Write `meta.properties` only after loading, so that the next start still detects an unmounted disk.
             self.context.identity.store(&self.service.io).await?;
             host.start_services().await;
             host.open_listeners().await?;
@@ -143,7 +143,7 @@ impl ControlPlane for StandalonePlane {
         Box::pin(async { IsrOutcome::NotAttempted })
     }
 
-    /// No other broker could take over.
+    /// There is nothing to report, because no other broker could take over.
     fn report_offline_replicas(&self) -> Pending<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
@@ -184,7 +184,7 @@ impl ControlPlane for StandalonePlane {
 
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()> {
         Box::pin(async move {
-            // A change in progress would publish its image without them.
+            // Take the lock, or a change in progress would publish its image without the new listeners.
             let _lock = match self.service.controller.get() {
                 Some(controller) => Some(controller.lock.acquire(1).await),
                 None => None,
@@ -250,7 +250,7 @@ impl Admin for StandalonePlane {
         Box::pin(async { self.submit(async |controller| controller.set_clients(records).await).await? })
     }
 
-    /// The metadata log takes all users in one batch.
+    /// All users are written to the metadata log in one batch.
     fn sets_users_atomically(&self) -> bool {
         true
     }
@@ -296,7 +296,7 @@ impl StandalonePlane {
         call_on(&self.service, CONTROLLER_SHARD, run).await.unwrap_or(Err(ChangeError::Closing))
     }
 
-    /// As [`submit`](Self::submit), for a change with `count` results.
+    /// Like [`submit`](Self::submit), for a change with `count` results.
     async fn submit_each<T: Send + 'static, E: From<ChangeError> + Send + 'static>(
         &self,
         count: usize,

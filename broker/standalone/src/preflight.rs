@@ -1,6 +1,7 @@
-//! Refuses a standalone start for the reasons of [`start`](crate::start), but before recovery has written anything.
+//! Runs the checks of [`start`](crate::start) before recovery has written anything.
 //!
-//! It reads the metadata log as the engine's preview has it. What the preview cannot tell is left to `start`.
+//! It reads the metadata log through the engine's read-only preview. Checks that the preview cannot decide
+//! are left to `start`.
 
 use std::path::{Path, PathBuf};
 
@@ -15,13 +16,13 @@ use crate::election::elect_all;
 use crate::source::{SourceError, replay_preview};
 use crate::start::{MetadataStartError, check_unidentified_dirs, missing_log};
 
-/// The log directories of a start.
+/// The state of the log directories at startup.
 #[derive(Clone, Copy)]
 pub(crate) struct LogDirs<'a> {
     pub usable: &'a [PathBuf],
-    /// Those without `meta.properties`, beside others that have it.
+    /// Directories that lack `meta.properties` although others have it.
     pub unidentified_dirs: &'a [PathBuf],
-    /// When another server last started with them, by the wall clock, ms.
+    /// When Kafka last started on the directories, in wall-clock ms.
     pub foreign_start_ms: Option<i64>,
 }
 

@@ -1,11 +1,12 @@
-//! The producer ids that a standalone broker hands out.
+//! The producer ids that a standalone broker allocates.
 //!
-//! A log remembers its producers, and takes a batch with a known id and sequence for a duplicate. If two brokers hand out the
-//! same id and a log moves from one to the other, a record is acknowledged and not stored. Kafka counts from 0, so this broker
-//! begins at a random id far above that, which also keeps two Thalweg brokers apart.
+//! A log keeps producer state, and treats a batch with a known id and sequence as a duplicate. If two brokers
+//! allocate the same id and a log moves from one to the other, a record is acknowledged but not stored. Kafka
+//! counts from 0, so this broker begins at a random id far above that, which also keeps two Thalweg brokers
+//! apart.
 //!
-//! The metadata log may be a restored copy, which lacks the blocks that were handed out later. So each start skips a random number
-//! of ids.
+//! The metadata log may be a restored copy, which lacks the blocks that were allocated later. So each start
+//! skips a random number of ids.
 
 use std::ops::Range;
 
@@ -29,18 +30,19 @@ pub(crate) fn first_block_start(next: i64, random: [u8; 16]) -> i64 {
 mod tests {
     use super::*;
 
-    /// Ids began at 0, as Kafka's do: the first producer of a Kafka that the log was moved to lost its records.
+    /// If ids began at 0 as Kafka's do, a Kafka broker that the log is moved to would drop its first
+    /// producer's records as duplicates.
     #[test]
-    fn a_server_begins_where_no_other_one_does() {
+    fn producer_ids_begin_at_a_random_high_value() {
         let starts = [0, 1, 2].map(|seed| first_block_start(0, [seed; 16]));
         assert!(starts.iter().all(|start| PRODUCER_ID_STARTS.contains(start)));
         assert!(starts[0] != starts[1] && starts[1] != starts[2]);
         assert_eq!(first_block_start(3000, [1; 16]), starts[1], "after an upgrade");
     }
 
-    /// A broker on a restored metadata log handed out the ids of producers that had started after the backup.
+    /// A broker on a restored metadata log must not reuse the ids of producers that started after the backup.
     #[test]
-    fn two_starts_on_the_same_metadata_hand_out_different_ids() {
+    fn two_starts_on_the_same_metadata_allocate_different_ids() {
         for next in [PRODUCER_ID_STARTS.start, PRODUCER_ID_STARTS.end + 5000] {
             let starts = [7, 8].map(|seed| first_block_start(next, [seed; 16]));
             assert!(starts.iter().all(|start| PRODUCER_ID_SKIPS.contains(&(start - next))));

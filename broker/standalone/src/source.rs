@@ -24,7 +24,7 @@ use crate::batch::{self, Reader, Replay};
 use crate::bounds::{METADATA_BATCH_BYTES_MAX, METADATA_READ_BYTES};
 use crate::controller::Source;
 
-/// See the module. On shard 0.
+/// The metadata log of a standalone broker. It lives on shard 0.
 pub(crate) struct EmbeddedLog {
     log: Rc<Log>,
     io: Io,
@@ -107,7 +107,7 @@ impl EmbeddedLog {
         Ok(reader.finish())
     }
 
-    /// Applies whole batches; returns the offset behind the last.
+    /// Applies whole batches, and returns the offset after the last one.
     fn apply(&self, bytes: &[u8], mut offset: i64, reader: &mut Reader) -> Result<i64, SourceError> {
         let mut walker = BatchHeaderWalker::checked(bytes);
         while let Some(step) = walker.next_view() {
@@ -166,7 +166,7 @@ impl Source for EmbeddedLog {
         if grown_bytes < self.growth_bytes_max {
             return;
         }
-        // Also after a failure: the next attempt comes when it has grown as much again.
+        // Reset the count even after a failure, so that the next attempt waits until the log has grown as much again.
         self.grown_bytes.set(0);
         match self.replace_by(&state()).await {
             Ok(()) => tracing::info!(
@@ -182,7 +182,7 @@ impl Source for EmbeddedLog {
     }
 }
 
-/// As [`EmbeddedLog::replay`], from what the log in `directory` holds before recovery.
+/// Like [`EmbeddedLog::replay`], but reads the log in `directory` before recovery.
 pub(crate) fn replay_preview(
     log: &LogPreview,
     directory: &Path,
@@ -205,7 +205,7 @@ pub(crate) fn replay_preview(
     Ok(reader.finish())
 }
 
-/// Everything is kept, and an acknowledgement always means stable storage.
+/// The options of the metadata log: no retention, and every acknowledgement means stable storage.
 fn options() -> Arc<LogOptions> {
     Arc::new(LogOptions {
         durability: Durability::Disk,

@@ -1,5 +1,6 @@
-//! Loads the metadata at the start: replays the embedded log, adopts what Kafka has changed in the log directories, creates and
-//! removes logs to match, and publishes the first image. On the controller shard, before any listener opens.
+//! Loads the metadata at startup: replays the embedded log, adopts Kafka's changes to the log directories,
+//! creates and removes logs to match, and publishes the first image. It runs on the controller shard, before
+//! any listener opens.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -68,7 +69,7 @@ impl From<MetadataStartError> for FatalError {
     }
 }
 
-/// What was found, for the `started` line.
+/// The counts that the `started` line reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetadataStart {
     pub topics: usize,
@@ -79,14 +80,14 @@ pub struct MetadataStart {
     pub removed: usize,
 }
 
-/// See the module.
+/// Loads the metadata, reconciles it with the log directories, and publishes the first image.
+///
+/// `unidentified_dirs` are usable log directories that lack `meta.properties` although others have it:
+/// missing logs may be on a disk that should be mounted there. `foreign_start_ms` is when Kafka last started
+/// on the directories, in wall-clock ms.
 ///
 /// # Errors
 /// [`MetadataStartError`]; nothing has been removed then.
-///
-/// `unidentified_dirs`: usable log directories without `meta.properties` although others have it. What seems to be
-/// missing may be on a disk that should be mounted there. `foreign_start_ms`: when another server last started with the
-/// directories, by the wall clock.
 pub(crate) async fn start(
     shard: &Rc<LogService>,
     unidentified_dirs: &[PathBuf],
@@ -137,8 +138,8 @@ pub(crate) async fn start(
     for topic in topics {
         summary.partitions += topic.partitions.len();
         let missing: Vec<PartitionId> = topic.missing_logs(0).collect();
-        // A log that is missing may be in a directory that will come back: a second
-        // one would split the partition.
+        // A missing log may be in an offline directory that comes back later. Creating a second log would
+        // split the partition.
         if missing.is_empty() || unusable > 0 {
             continue;
         }
@@ -160,7 +161,7 @@ pub(crate) async fn start(
     Ok((controller.with_unfinished(unfinished), summary))
 }
 
-/// Makes a change that follows from what was found.
+/// Applies and stores the records that reconciliation has produced.
 async fn append(
     shard: &LogService,
     source: &EmbeddedLog,
@@ -172,7 +173,7 @@ async fn append(
     }
     let failed = |error: &dyn std::error::Error| MetadataStartError::Adopt(error.to_string());
     builder.now_ms = shard.io.wall_clock_ms();
-    // Before the append: an inconsistent log could not be replayed.
+    // Apply the records before appending them, because an inconsistent log could not be replayed.
     builder.apply_all(&records).map_err(|error| failed(&error))?;
     source.append(records).await.map_err(|error| failed(&error))
 }
@@ -237,7 +238,7 @@ fn all_shards(shard: &LogService) -> impl Iterator<Item = ShardId> + use<> {
     (0..shard.shards).map(ShardId)
 }
 
-/// The partitions of every shard, without the metadata's own.
+/// The logs of all shards, except the metadata log.
 async fn found_logs(shard: &Rc<LogService>) -> Result<Vec<FoundLog>, MetadataStartError> {
     let mut found = Vec::new();
     for owner in all_shards(shard) {
@@ -258,7 +259,7 @@ async fn found_logs(shard: &Rc<LogService>) -> Result<Vec<FoundLog>, MetadataSta
     Ok(found)
 }
 
-/// How many of the log.dirs did not open or have failed, on the shard that misses most.
+/// The number of log directories that did not open or have failed, as the maximum over all shards.
 async fn unusable_dirs(shard: &Rc<LogService>) -> Result<usize, MetadataStartError> {
     let mut most = 0;
     for owner in all_shards(shard) {
@@ -273,7 +274,7 @@ async fn unusable_dirs(shard: &Rc<LogService>) -> Result<usize, MetadataStartErr
     Ok(most)
 }
 
-/// Removes logs; returns the topics of those that could not be.
+/// Removes logs, and returns the topics of those that could not be removed.
 async fn remove(shard: &Rc<LogService>, remains: Vec<FoundLog>) -> Result<Vec<Uuid>, MetadataStartError> {
     let mut left = Vec::new();
     for log in remains {
@@ -292,7 +293,7 @@ async fn remove(shard: &Rc<LogService>, remains: Vec<FoundLog>) -> Result<Vec<Uu
     Ok(left)
 }
 
-/// Nothing is deleted or compacted in logs that are not served.
+/// Disables retention and compaction for logs that are not served.
 async fn disable_cleanup(shard: &Rc<LogService>, withheld: Vec<FoundLog>) -> Result<(), MetadataStartError> {
     let keep =
         LogOptions { retention_ms: None, retention_bytes: None, compact: false, ..LogOptions::default() };
@@ -304,7 +305,7 @@ async fn disable_cleanup(shard: &Rc<LogService>, withheld: Vec<FoundLog>) -> Res
     set_options(shard, options).await
 }
 
-/// Recovery has opened the logs with the broker's defaults. Gives each the options of its topic.
+/// Gives each log the options of its topic. Recovery has opened the logs with the broker's defaults.
 async fn apply_options(shard: &Rc<LogService>, topics: &[Arc<Topic>]) -> Result<(), MetadataStartError> {
     let mut options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>> = BTreeMap::new();
     for topic in topics {

@@ -98,7 +98,7 @@ impl<'a> Fields<'a> {
         let kind = kind.ok_or_else(|| invalid("resourceType", self.kind))?;
         let pattern =
             PatternKind::of_code(self.pattern).ok_or_else(|| invalid("patternType", self.pattern))?;
-        // Only KRaft controllers store this one. A Kafka broker could not read it from ZooKeeper.
+        // Only KRaft controllers store the two-phase commit operation. A Kafka broker could not read it from ZooKeeper.
         let operation =
             Operation::of_code(self.operation).filter(|known| *known != Operation::TwoPhaseCommit);
         let operation = operation.ok_or_else(|| invalid("operation", self.operation))?;
@@ -117,7 +117,7 @@ impl<'a> Fields<'a> {
                 "expected a string in format principalType:principalName but got {principal}"
             ));
         }
-        // It would match no client, so a DENY would not hold.
+        // A malformed range would match no client, so a DENY would have no effect.
         if host.contains('/') && !thalweg_metadata::acl::is_range(&host) {
             return Err("Invalid CIDR notation: a range of hosts is written as 10.0.0.0/8 or 2001:db8::/32"
                 .to_owned());
@@ -127,15 +127,15 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Whether clients of a version know of ACLs for such a resource.
+/// Whether this API version supports ACLs of this resource type.
 pub(crate) fn is_known(kind: ResourceKind, version: i16) -> bool {
     kind != ResourceKind::User || version >= USERS_FROM
 }
 
-/// For the fuzz target: reads the body of any of the three.
+/// For the fuzz target: parses the body of a DescribeAcls, CreateAcls or DeleteAcls request.
 ///
 /// # Errors
-/// As [`Fields::read`].
+/// The same as for [`Fields::read`].
 pub fn parse(body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
     let fields = Fields::read(&mut Reader::new(body, flexible), version)?;
     let _filter = fields.filter(version);
@@ -163,7 +163,7 @@ mod tests {
     };
 
     #[test]
-    fn what_is_no_acl_is_refused_as_kafka_does() {
+    fn an_invalid_acl_is_rejected_as_in_kafka() {
         assert!(WRITE.binding(1).is_ok());
         let said = |fields: Fields<'_>| fields.binding(2).unwrap_err();
         assert_eq!(
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_find_what_they_name_and_nothing_by_what_there_is_not() {
+    fn a_filter_matches_by_its_fields_and_an_unsupported_value_matches_nothing() {
         let binding = WRITE.binding(2).unwrap();
         let any = Fields {
             kind: 1,
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_by_its_own_word_is_malformed() {
+    fn a_field_with_the_code_unknown_is_malformed() {
         let body = [2, 0, 1, b't', 3, 255, 255, 255, 255, 0, 3];
         assert!(Fields::read(&mut Reader::new(&body, false), 1).is_err());
         let body = [&body[..9], &[1, 3]].concat();

@@ -6,7 +6,7 @@ use thalweg_engine::id::ShardId;
 
 use crate::bounds::{AFFINITY_BYTES_MAX, AFFINITY_REQUESTS_MIN};
 
-/// The requests in a row whose partitions were all on one other shard.
+/// Counts a connection's consecutive requests whose partitions were all on the same other shard.
 #[derive(Default)]
 pub(crate) struct ShardAffinity {
     latest: Cell<Option<(ShardId, u32)>>,
@@ -14,7 +14,7 @@ pub(crate) struct ShardAffinity {
 }
 
 impl ShardAffinity {
-    /// Notes where the partitions of a request live.
+    /// Records the owning shards of a request's partitions.
     pub(crate) fn note(&self, here: ShardId, mut owners: impl Iterator<Item = ShardId>) {
         let Some(owner) = owners.next() else { return };
         let is_remote = owner != here && owners.all(|other| other == owner);
@@ -22,14 +22,14 @@ impl ShardAffinity {
         self.latest.set(is_remote.then(|| (owner, before.saturating_add(1))));
     }
 
-    /// Notes how many bytes of records went with the latest request, either way.
+    /// Records the record bytes of the latest request or its response. A large one resets the count.
     pub(crate) fn carried(&self, bytes: usize) {
         if bytes > AFFINITY_BYTES_MAX {
             self.latest.set(None);
         }
     }
 
-    /// Notes the fetch session that the client uses; 0 for none.
+    /// Records the client's fetch session id; 0 for none.
     pub(crate) fn note_fetch_session(&self, id: i32) {
         self.fetch_session.set(id);
     }
@@ -39,7 +39,7 @@ impl ShardAffinity {
         self.fetch_session.get()
     }
 
-    /// Where the connection would better be.
+    /// The shard to which the connection should move, if any.
     pub(crate) fn destination(&self) -> Option<ShardId> {
         self.latest.get().filter(|(_, count)| *count >= AFFINITY_REQUESTS_MIN).map(|(to, _)| to)
     }
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_asks_one_other_shard_again_and_again_moves() {
+    fn only_a_connection_that_keeps_using_one_other_shard_moves() {
         let affinity = ShardAffinity::default();
         for _ in 1..AFFINITY_REQUESTS_MIN {
             note(&affinity, &[2, 2]);
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_elsewhere_begins_the_count_anew() {
+    fn a_request_for_another_shard_resets_the_count() {
         for other in [&[0][..], &[1], &[2, 1], &[2, 0]] {
             let affinity = ShardAffinity::default();
             (1..AFFINITY_REQUESTS_MIN).for_each(|_| note(&affinity, &[2]));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn who_carries_much_stays() {
+    fn a_connection_with_large_requests_does_not_move() {
         let affinity = ShardAffinity::default();
         (0..AFFINITY_REQUESTS_MIN).for_each(|_| note(&affinity, &[2]));
         affinity.carried(AFFINITY_BYTES_MAX + 1);

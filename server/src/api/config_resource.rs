@@ -12,9 +12,9 @@ use crate::authorizer::{Access, Operation};
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const BROKER_LOGGER: i8 = 8;
-/// KIP-714. Only KRaft controllers store them.
+/// The resource type of client metrics subscriptions (KIP-714). Only KRaft controllers store them.
 pub(super) const CLIENT_METRICS: i8 = 16;
-/// KIP-848.
+/// The resource type of groups (KIP-848).
 pub(super) const GROUP: i8 = thalweg_metadata::GROUP_RESOURCE;
 
 /// The error code and message for a rejected resource.
@@ -23,11 +23,11 @@ pub(super) type Refusal = (ResponseError, String);
 /// The changes of one request that are to be stored.
 pub(super) struct Batch<'a> {
     services: &'a AdminServices,
-    /// As [`Alteration::replaces`].
+    /// The same as [`Alteration::replaces`].
     replaces: bool,
     alterations: Vec<Alteration>,
     subscriptions: Vec<SubscriptionChange>,
-    /// For each change, whether it is a subscription's.
+    /// For each change, whether it is for a client metrics subscription.
     order: Vec<bool>,
 }
 
@@ -55,7 +55,7 @@ impl Batch<'_> {
         Ok(())
     }
 
-    /// Stores the changes, and returns for each why it failed, in the order in which they were added.
+    /// Stores the changes, and returns the error of each, if any, in the order in which they were added.
     pub(super) async fn store(self, request: &Request, validate_only: bool) -> Vec<Option<Refusal>> {
         let caller = request.caller();
         let Batch { services, alterations, subscriptions, order, .. } = self;
@@ -88,10 +88,10 @@ pub(super) fn allowed(access: &Access, operation: Operation, kind: i8, name: &st
     if is_allowed { Ok(()) } else { Err((error, format!("{what} authorization failed."))) }
 }
 
-/// The resource of `kind` and `name` where `broker` is this broker's id.
+/// Resolves a resource type and name. `broker` is this broker's id.
 ///
 /// # Errors
-/// As Kafka 3.2.0 refuses.
+/// The same as in Kafka 3.2.0.
 fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Refusal> {
     match kind {
         TOPIC if name.is_empty() => {
@@ -121,10 +121,10 @@ pub(super) fn each_once<'a>(
     resources.map(|resource| if times[&resource] == 1 { Ok(()) } else { Err(repeated()) }).collect()
 }
 
-/// Whether `name` is this broker.
+/// Checks that `name` is this broker's id.
 ///
 /// # Errors
-/// As Kafka 3.2.0 refuses.
+/// The same as in Kafka 3.2.0.
 pub(super) fn own_id(name: &str, broker: i32) -> Result<(), Refusal> {
     let message = match name.parse::<i32>() {
         Ok(id) if id == broker => return Ok(()),
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_those_of_kafka() {
+    fn errors_match_kafka() {
         let said = |kind, name: &str| resource(kind, name, 7).map_err(|(_, message)| message);
         assert_eq!(said(TOPIC, "t"), Ok(ConfigResource::Topic("t".into())));
         assert_eq!(said(BROKER, "7"), Ok(ConfigResource::Broker));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_appears_twice_is_refused_each_time() {
+    fn every_occurrence_of_a_duplicate_resource_is_rejected() {
         let once = each_once([(TOPIC, "t"), (BROKER, "7"), (TOPIC, "t"), (BROKER_LOGGER, "7")].into_iter());
         assert_eq!(once.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, false, true]);
         let (code, message) = once[2].clone().unwrap_err();

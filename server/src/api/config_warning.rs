@@ -1,9 +1,10 @@
-//! Logs the settings of a successful request that are stored but not applied as they are, as startup does for `server.properties`.
+//! Warns about settings of a successful request that are stored but not applied as given, as startup does for
+//! `server.properties`.
 
 use thalweg_config::{BrokerConfig, group_key, topic_key};
 use thalweg_metadata::{Alteration, ConfigResource, EditKind};
 
-/// The warning for a new topic's setting, if it needs one.
+/// Logs the warning for a new topic's setting, if it needs one.
 pub(super) fn log_of_topic(topic: &str, name: &str, value: &str) {
     if let Some(warning) = topic_key(name).and_then(|key| key.warning(value)) {
         tracing::warn!(topic, event = "config_warning", "{warning}");

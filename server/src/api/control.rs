@@ -7,10 +7,10 @@ use thalweg_protocol::control::Message;
 use super::request::{Frame, Reply, Request, RequestError};
 use super::{InterBrokerServices, control_limits};
 
-/// Size field, correlation id, count of tagged fields.
+/// The bytes of the size field, the correlation id and the count of tagged fields.
 const HEAD_BYTES: usize = 9;
 
-/// The body of `request`.
+/// Decodes the body of `request`.
 ///
 /// # Errors
 /// [`RequestError::Malformed`].
@@ -24,15 +24,15 @@ pub(super) fn decode<M: Message>(
     Ok(M::decode_version(body, request.version)?)
 }
 
-/// The code with which a controller's request is refused.
+/// The error code for a rejected controller request.
 ///
 /// # Errors
-/// [`RequestError::Unavailable`] if the request has to come again.
+/// [`RequestError::Unavailable`] if the controller must retry the request.
 pub(super) fn refusal_code(error: ResponseError) -> Result<i16, RequestError> {
     if error == ResponseError::BrokerNotAvailable { Err(RequestError::Unavailable) } else { Ok(error.code()) }
 }
 
-/// `message` as the response to `request`.
+/// Encodes `message` as the response to `request`.
 ///
 /// # Errors
 /// [`RequestError::Encode`].

@@ -1,7 +1,8 @@
-//! Walks a request between controller and brokers before it is decoded, and refuses one that no cluster of this broker's size sends.
+//! Scans a request between controller and brokers before it is decoded, and rejects one that is too large for
+//! this broker's memory.
 //!
-//! These requests grow with the cluster, so the limits of other requests do not fit them. Decoded and applied, a partition takes many
-//! times the bytes that it has on the wire.
+//! These requests grow with the cluster, so the limits of other requests do not fit them. Decoded and
+//! applied, a partition takes many times the bytes that it has on the wire.
 
 use thalweg_protocol::control::{
     AlterPartitionRequest, LeaderAndIsrRequest, Message, StopReplicaRequest, UpdateMetadataRequest,
@@ -27,7 +28,7 @@ pub(super) enum Excess {
     Fixed { what: &'static str, limit: usize },
 }
 
-/// What is left of one limit.
+/// The remaining amount of one limit.
 struct Allowance {
     left: usize,
     excess: Option<Excess>,
@@ -108,7 +109,7 @@ pub(super) fn check(key: i16, version: i16, body: &[u8], partitions_max: usize) 
 }
 
 impl Walk<'_> {
-    /// The fields before the topics, and the topics. Each has a name, an id of `id_bytes`, and partitions.
+    /// Scans the fields before the topics, and the topics. Each topic has a name, an id of `id_bytes`, and partitions.
     fn topics(&mut self, head_bytes: usize, id_bytes: usize, partition: &[Part]) -> Result<(), Excess> {
         self.skip(head_bytes)?;
         for _ in 0..self.topics.take(self.reader.count()?)? {
@@ -144,7 +145,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Its id, its endpoints with port, host, listener and protocol, and its rack.
+    /// Scans a broker: its id, its endpoints (port, host, listener and protocol), and its rack.
     fn broker(&mut self) -> Result<(), Excess> {
         self.skip(4)?;
         self.addresses(|walk| {
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
     use thalweg_runtime::budget::MemoryBudget;
 
-    /// What a request has too much of.
+    /// The name of the limit that a request exceeds, if any.
     fn excess<M: Message>(request: &M, version: i16, partitions_max: usize) -> Option<&'static str> {
         let mut body = BytesMut::new();
         request.encode_version(&mut body, version).unwrap();
@@ -187,7 +188,8 @@ mod tests {
         })
     }
 
-    /// The same of LeaderAndIsr, UpdateMetadata, both versions of AlterPartition, and StopReplica, which has no replicas.
+    /// The exceeded limits of LeaderAndIsr, UpdateMetadata, both versions of AlterPartition, and StopReplica,
+    /// which has no replicas.
     fn excesses(
         [topics, name_bytes, partitions, replicas]: [usize; 4],
         max: usize,
@@ -222,7 +224,7 @@ mod tests {
         ]
     }
 
-    /// With two listeners each.
+    /// An UpdateMetadata request with `count` brokers of two listeners each.
     fn brokers(count: usize, host_bytes: usize) -> UpdateMetadataRequest {
         let endpoint = UpdateMetadataEndpoint { host: "h".repeat(host_bytes), ..Default::default() };
         let broker = UpdateMetadataBroker { id: 1, endpoints: vec![endpoint; 2], rack: Some("r".to_owned()) };
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_with_the_least_memory_takes_200_000_partitions() {
+    fn a_broker_with_the_minimum_memory_accepts_200_000_partitions() {
         let partitions_max = MemoryBudget::new(0, None).controller_partitions_max;
         assert_eq!(excesses([200, 249, 1000, 5], partitions_max), [None; 5]);
     }

@@ -48,7 +48,7 @@ pub(crate) const API: Api = Api {
 /// Client id of Kafka's own tools, which may write to internal topics.
 const ADMIN_CLIENT_ID: &[u8] = b"__admin_client";
 
-/// Why a partition's records are not appended, as the client is told.
+/// The error for a partition whose records are not appended.
 #[derive(Debug)]
 struct Refusal {
     code: ResponseError,
@@ -100,11 +100,11 @@ struct Append {
     batch: Bytes,
     options: AppendOptions,
     pass: Option<TransactionPass>,
-    /// How many replicas have to be in sync, where all of them are waited for.
+    /// The minimum ISR size, if the request has acks=all.
     in_sync_min: Option<usize>,
 }
 
-/// Why an append failed; crosses shards.
+/// Why an append failed. The owning shard returns it to the connection's shard.
 enum AppendFailure {
     /// This broker does not lead the partition, or its log is not here: its directory has failed.
     NotLed(ResponseError),
@@ -116,7 +116,7 @@ enum AppendFailure {
         bytes: usize,
         max: usize,
     },
-    /// With the log start offset.
+    /// An engine error, with the log start offset.
     Engine(ProduceError, i64),
 }
 
@@ -167,7 +167,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         if let PartitionResult::Refused(refusal) = result {
             services.counters.refused_produces.count(refusal.code);
             has_moved |= leader_hint::accompanies(refusal.code);
-            // A record's error is many times as long as the record.
+            // Limit the per-record errors in a response, because an error is many times as long as its record.
             with_records += usize::from(refusal.records.is_some());
             if with_records > PARTITIONS_WITH_RECORD_ERRORS_MAX {
                 refusal.records = None;
@@ -219,7 +219,7 @@ fn partition_ids(image: &MetadataImage, produce: &ProduceRequest) -> Vec<Option<
     of_topics.collect()
 }
 
-/// Whether the client may write as the transactional id that it names, if it does write in a transaction.
+/// Whether the client is authorized for the request's transactional id. True if no batch is transactional.
 fn may_write_transaction(access: &Access, produce: &ProduceRequest) -> bool {
     let Some(id) = produce.transactional_id().filter(|_| access.is_restricted()) else { return true };
     let mut records = produce.topics().flat_map(|topic| topic.partitions()).filter_map(|one| one.records);
@@ -227,7 +227,7 @@ fn may_write_transaction(access: &Access, produce: &ProduceRequest) -> bool {
     !records.any(is_transactional) || access.allows_transaction(Operation::Write, id)
 }
 
-/// First version whose producers get another epoch with each transaction.
+/// First version whose producers get a new epoch with each transaction.
 const RAISES_EPOCH_FROM: i16 = 12;
 
 /// First version that supports TRANSACTION_ABORTABLE.
@@ -297,10 +297,10 @@ async fn verify(
     results
 }
 
-/// First version that carries record format 2 alone.
+/// First version that allows only message format v2.
 const FORMAT_2_FROM: i16 = 3;
 
-/// The batches of all partitions, in order, those of old formats converted.
+/// The batches of all partitions in request order, with old message formats up-converted.
 async fn convert_up(services: &DataServices, produce: &ProduceRequest) -> Vec<Result<Bytes, Refusal>> {
     let partitions = produce.topics().flat_map(|topic| topic.partitions());
     let records = partitions.map(|partition| partition.records.unwrap_or_default()).collect();
@@ -319,7 +319,7 @@ impl From<ConversionError> for Refusal {
     }
 }
 
-/// One partition of the request, in its order: refused, or waiting for its append.
+/// The state of one partition of the request: rejected, or waiting for its append.
 enum PartitionResult {
     Refused(Refusal),
     Appended(Appended),
@@ -332,8 +332,8 @@ impl PartitionResult {
     }
 }
 
-/// Validates every partition. Returns their states, and the appends of those that wait, in order. `converted`:
-/// the partitions' batches, or nothing where they are as the request has them.
+/// Validates every partition. Returns their states and the pending appends, in order. `converted` has the
+/// up-converted batches, or is empty if the request's batches are used as they are.
 fn plan(
     services: &DataServices,
     request: &Request,
@@ -390,7 +390,7 @@ fn find_topic<'i>(
     found.map(|topic| &**topic).ok_or(unknown)
 }
 
-/// Everything that is checked before the append, in Kafka's order.
+/// Runs all checks that precede the append, in Kafka's order.
 fn check(
     request: &Request,
     produce: &ProduceRequest,
@@ -445,7 +445,7 @@ async fn append(
     let mut awaiting = services.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
     let mut appended_places = Vec::new();
     let outcomes = match appends.pop() {
-        // The common request has one partition.
+        // Fast path: most requests have one partition.
         Some((owner, append)) if appends.is_empty() => {
             vec![long_call_on(services, owner, append, append_one).await]
         }
@@ -488,7 +488,7 @@ async fn append_all(
     join_all(appends.into_iter().map(|append| append_one(Rc::clone(&services), append)).collect()).await
 }
 
-/// Also returns the leader epoch in which the append began.
+/// Appends one batch. It also returns the leader epoch in which the append began.
 async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appended, i32), AppendFailure> {
     let log = services.replicas.leader_log(append.partition).map_err(AppendFailure::NotLed)?;
     if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
@@ -598,7 +598,7 @@ fn build_response(
     Ok(Reply::Frame(Frame::from(frame.freeze())))
 }
 
-/// Room for the response about one partition.
+/// The typical response size per partition, for preallocation.
 const RESPONSE_BYTES_USUAL: usize = 128;
 
 fn encode_partition(index: i32, result: &PartitionResult) -> PartitionProduceResponse<'_> {

@@ -50,15 +50,16 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// What is asked about one partition.
+/// The offset lookup for one partition.
 struct Query {
     partition: PartitionId,
     current_leader_epoch: i32,
     timestamp: i64,
     isolation: Isolation,
-    /// Any replica answers, not only the leader.
+    /// A debugging request, which any replica may serve, not only the leader.
     is_debugging: bool,
-    /// A new leader makes the client wait for its high watermark. Kafka leaves version 0 out of that.
+    /// Whether a new leader withholds offsets until its high watermark has caught up (KIP-207). Kafka exempts
+    /// version 0.
     is_monotonic: bool,
 }
 
@@ -89,13 +90,13 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
 }
 
-/// The oldest version of the codec.
+/// The oldest version that `kafka-protocol` supports.
 const OLDEST: i16 = 1;
 
-/// Reads the body of a version that the codec does not have.
+/// Decodes the body of a version that `kafka-protocol` does not support.
 ///
 /// # Errors
-/// If it ends early.
+/// If the body is truncated.
 pub(crate) fn read_old(body: &[u8]) -> Result<ListOffsetsRequest, WireError> {
     let mut reader = Reader::new(body, false);
     let replica_id = reader.i32()?;
@@ -131,7 +132,8 @@ fn reply_old(request: &Request, response: &ListOffsetsResponse) -> Result<Reply,
 /// Topic names and partition indexes.
 type Partitions = HashSet<(StrBytes, i32)>;
 
-/// Keeps the first entry of each partition, and returns the partitions that had more. They get one error each, as in Kafka.
+/// Keeps the first entry of each partition, and returns the duplicated partitions. They get one error each,
+/// as in Kafka.
 fn remove_repeated(body: &mut ListOffsetsRequest) -> Partitions {
     let (mut seen, mut repeated) = (Partitions::new(), Partitions::new());
     for ListOffsetsTopic { name, partitions } in &mut body.topics {
@@ -147,7 +149,7 @@ fn remove_repeated(body: &mut ListOffsetsRequest) -> Partitions {
     repeated
 }
 
-/// Result of one partition in the request's order; `None` waits for its shard.
+/// The result of one partition, in request order; `None` if its owning shard still has to look it up.
 type Planned = Option<Result<QueryResult, ResponseError>>;
 
 fn plan(
@@ -195,7 +197,7 @@ fn plan(
     (results, queries)
 }
 
-/// Special timestamps came with versions; one that the version does not know is refused.
+/// Rejects a special timestamp that the request's version does not support.
 fn check_timestamp(timestamp: i64, version: i16) -> Result<(), ResponseError> {
     let first = match timestamp {
         0.. | LATEST | EARLIEST => 1,
@@ -245,7 +247,7 @@ async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResu
         }
         EARLIEST | EARLIEST_LOCAL => {
             let offset = log.log_start();
-            // Of an empty log: what is written next will have this one's epoch.
+            // At the log end there is no record yet, so report the epoch that the next one will have.
             let leader_epoch = if offset == log.end() { log.leader_epoch() } else { log.epoch_of(offset) };
             Ok(QueryResult { offset, timestamp: -1, leader_epoch })
         }
@@ -304,7 +306,7 @@ mod tests {
     use super::super::encode_reply;
     use super::*;
 
-    /// A leader epoch in a response below version 4 ended the connection of every client that asked so.
+    /// A leader epoch in a response below version 4 cannot be encoded, and would close the client's connection.
     #[test]
     fn every_version_can_be_encoded() {
         let topic =

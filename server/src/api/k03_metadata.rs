@@ -41,7 +41,7 @@ const TOPIC: &Shape = &[fixed(16).since(10), string()];
 pub(crate) const SHAPE: &Shape =
     &[array(TOPIC), fixed(1).since(4), fixed(1).since(8).until(10), fixed(1).since(8)];
 
-/// "Not asked for", in fields of authorized operations.
+/// The value of an authorized operations field that the client did not request.
 pub(crate) const NO_OPERATIONS: i32 = i32::MIN;
 
 /// First version that names topics by id.
@@ -88,7 +88,7 @@ pub(super) fn controller_id(services: &AdminServices, image: &MetadataImage, lis
     BrokerId(id.unwrap_or(-1))
 }
 
-/// What the client may do to the cluster, for who may see it.
+/// The client's authorized operations on the cluster; none unless it has Describe.
 pub(crate) fn cluster_operations(access: &Access) -> i32 {
     match access.allows_cluster(Operation::Describe) {
         true => access.operations(ResourceKind::Cluster, CLUSTER),
@@ -104,7 +104,7 @@ fn forget_names_beside_ids(requested: &mut MetadataRequest, version: i16) {
     }
 }
 
-/// Keeps the first of each topic, as Kafka does: a response is much longer than a name.
+/// Removes duplicate topics, as Kafka does, because a topic's response is much longer than its name.
 fn forget_repeated(requested: &mut MetadataRequest) {
     let mut seen = HashSet::new();
     if let Some(topics) = &mut requested.topics {
@@ -115,7 +115,7 @@ fn forget_repeated(requested: &mut MetadataRequest) {
 enum Wanted<'a> {
     All,
     Listed(&'a [MetadataRequestTopic]),
-    /// Asks by id, or for no name, in a version without ids.
+    /// The request has a topic id or a null name in a version without topic ids.
     Malformed(&'a [MetadataRequestTopic]),
 }
 
@@ -123,7 +123,7 @@ fn wanted(requested: &MetadataRequest, version: i16) -> Wanted<'_> {
     let by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_nil();
     match requested.topics.as_deref() {
         None => Wanted::All,
-        // Version 0 has no null: all topics are asked for with an empty list.
+        // Version 0 has no null list: an empty list means all topics.
         Some([]) if version == 0 => Wanted::All,
         Some(topics) if version < TOPIC_IDS_FROM && topics.iter().any(by_id) => Wanted::Malformed(topics),
         Some(topics) => Wanted::Listed(topics),
@@ -141,7 +141,7 @@ fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResponseBroker>
     image.nodes(listener).map(reported).collect()
 }
 
-/// Those that the client may know of.
+/// All topics that the client may describe.
 fn all_topics(
     services: &AdminServices,
     access: &Access,
@@ -196,7 +196,8 @@ async fn listed_topics(
     topics.iter().map(result).collect()
 }
 
-/// Creates the named topics that do not exist and may. Returns why some were not.
+/// Auto-creates the requested topics that do not exist, where that is allowed. Returns the errors of those
+/// that were not created.
 async fn create_missing(
     services: &AdminServices,
     access: &Access,
@@ -270,7 +271,7 @@ fn missing(name: &str, refusals: &HashMap<String, ResponseError>) -> ResponseErr
 }
 
 fn refused(topic: &MetadataRequestTopic, error: ResponseError, version: i16) -> MetadataResponseTopic {
-    // Null is a name only in the versions that name topics by id.
+    // The name may be null only in versions with topic ids.
     let nameless = (version < TOPIC_IDS_FROM).then(TopicName::default);
     MetadataResponseTopic::default()
         .with_error_code(error.code())
@@ -332,7 +333,7 @@ fn described_partition(
     }
 }
 
-/// For a list in a response.
+/// Converts broker ids for a list in a response.
 pub(crate) fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
@@ -382,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_asked_for_twice_is_answered_once() {
+    fn a_duplicate_topic_appears_once_in_the_response() {
         let by_id = |id| MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(id));
         let mut requested =
             asking(Some(vec![named("a"), by_id(1), named("b"), named("a"), by_id(1), by_id(2)]));
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_told_of_brokers_that_have_its_listener() {
+    fn only_brokers_with_the_clients_listener_are_listed() {
         let image = MetadataImage::sample_cluster();
         let reported = |listener: usize| -> Vec<_> {
             let brokers = brokers(&image, ["A", "B"][listener]).into_iter();
@@ -402,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_told_with_its_leader_or_with_why_there_is_none() {
+    fn a_partition_has_its_leader_or_an_error() {
         let image = MetadataImage::sample_cluster();
         let partition = |index, listener: usize, version| {
             let partition = image.topic("t").unwrap().state(index).unwrap();

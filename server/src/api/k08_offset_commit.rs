@@ -34,24 +34,24 @@ pub const API: Api = Api {
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
-/// Versions 0 to 2 are answered alike, and the codec begins with 2.
+/// Versions 0 to 2 have the same response format, and `kafka-protocol` supports only 2 and above.
 const ENCODED_FROM: i16 = 2;
 
-/// A request, with its texts as slices of the frame.
+/// A decoded request, whose strings are slices of the frame.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CommitRequest<'a> {
     group: &'a str,
     generation: i32,
     member_id: &'a str,
     instance_id: Option<&'a str>,
-    /// Milliseconds for which the offsets are kept; -1: as the broker keeps them.
+    /// The retention time of the offsets in ms; -1 for the broker's default.
     retention_ms: i64,
     topics: Vec<CommitTopic<'a>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct CommitTopic<'a> {
-    /// Empty in a version that has the id.
+    /// The topic name. Empty in versions with topic ids.
     name: &'a str,
     id: Option<Uuid>,
     partitions: Vec<CommitPartition<'a>>,
@@ -62,16 +62,16 @@ struct CommitPartition<'a> {
     index: i32,
     offset: i64,
     leader_epoch: i32,
-    /// Milliseconds since the epoch; -1: now.
+    /// The commit time in ms since the Unix epoch; -1 for the current time.
     commit_ms: i64,
     metadata: Option<&'a str>,
 }
 
 impl<'a> CommitRequest<'a> {
-    /// Takes a body apart. No count sizes an allocation before its elements are there.
+    /// Decodes a request body. It never allocates by an array count before the elements have been read.
     ///
     /// # Errors
-    /// What is malformed.
+    /// If the body is malformed.
     pub fn decode(body: &'a [u8], version: i16) -> Result<CommitRequest<'a>, RequestError> {
         if body.len() > COLD_REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed(format!(
@@ -158,12 +158,12 @@ pub(super) fn apply_outcome(codes: &mut [Option<i16>], code: i16) {
     }
 }
 
-/// Whether the coordinator has to see the request, even if it has no offset to store.
+/// Whether the request must go to the coordinator, even if it has no offset to store.
 pub(super) fn reaches_coordinator(codes: &[Option<i16>]) -> bool {
     codes.iter().any(|planned| !planned.is_some_and(is_settled))
 }
 
-/// Whether a partition has this code whatever becomes of the commit.
+/// Whether a partition keeps this error code regardless of the commit's outcome.
 fn is_settled(code: i16) -> bool {
     [
         ResponseError::UnknownTopicOrPartition,
@@ -176,7 +176,7 @@ fn is_settled(code: i16) -> bool {
 
 fn slice(request: &Request, text: &str) -> StrBytes {
     let bytes = request.frame.slice_ref(text.as_bytes());
-    // It was a str a moment ago.
+    // This cannot fail, because the bytes come from a `str`.
     StrBytes::from_utf8(bytes).unwrap_or_default()
 }
 
@@ -188,8 +188,8 @@ fn code_of(error: GroupError) -> i16 {
     code.code()
 }
 
-/// The code of each partition, in the request's order, where it is decided already; and
-/// the commits of the others.
+/// Validates the partitions. Returns each one's error code in request order if it is already known, and the
+/// commits of the other partitions.
 fn plan(
     services: &GroupServices,
     access: &Access,
@@ -249,7 +249,7 @@ fn refusal(
     if image.partition(topic, partition.index).is_none() {
         return Some(ResponseError::UnknownTopicOrPartition);
     }
-    // Kafka counts what Java counts as the length of a string.
+    // Kafka measures the metadata in UTF-16 code units, like Java's `String.length()`.
     let too_large = metadata.len() > metadata_max && metadata.encode_utf16().count() > metadata_max;
     (too_large || metadata.len() > STRING_BYTES_MAX).then_some(ResponseError::OffsetMetadataTooLarge)
 }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_is_taken_apart_as_another_codec_put_it_together() {
+    fn every_version_decodes_what_kafka_protocol_encodes() {
         for version in ENCODED_FROM..=API.versions.1 {
             let body = encoded(version);
             let read = CommitRequest::decode(&body, version).unwrap();
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_versions_have_no_member_and_then_a_commit_time() {
+    fn version_0_has_no_member_and_version_1_has_a_commit_time() {
         let v0 = b"\0\x01g\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0\x2a\0\x01n";
         let read = CommitRequest::decode(v0, 0).unwrap();
         assert_eq!(

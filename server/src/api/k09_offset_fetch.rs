@@ -40,29 +40,29 @@ const GROUP: &Shape = &[string(), string().since(9), fixed(4).since(9), array(TO
 pub const SHAPE: &Shape =
     &[string().until(7), array(TOPIC).until(7), array(GROUP).since(8), fixed(1).since(7)];
 
-/// First version that asks for several groups.
+/// First version with several groups per request.
 const BATCHED_FROM: i16 = 8;
 /// First version with an error for the group as a whole.
 const GROUP_ERROR_FROM: i16 = 2;
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
-/// Versions 0 and 1 are alike, and the codec begins with 1.
+/// Versions 0 and 1 have the same format, and `kafka-protocol` supports only 1 and above.
 const ENCODED_FROM: i16 = 1;
 
 /// A partition with its committed offset, if any, or its error.
 type Row = (StrBytes, i32, Result<Option<CommittedOffset>, ResponseError>);
 
-/// What the client may know of a group's offsets.
+/// Filters a group's offsets by the client's topic permissions.
 struct Visibility<'a> {
     access: &'a Access,
-    /// Partitions that it asks for and may not see.
+    /// The requested partitions that the client may not describe.
     denied: Vec<(StrBytes, i32)>,
-    /// Whether it has named what it wants.
+    /// Whether the request lists its partitions, rather than requesting all.
     is_named: bool,
 }
 
 impl Visibility<'_> {
-    /// Leaves in `wanted` what may be asked for.
+    /// Moves the partitions that the client may not describe from `wanted` to `denied`.
     fn of<'a>(access: &'a Access, wanted: &mut Option<Vec<(StrBytes, i32)>>) -> Visibility<'a> {
         let mut denied = Vec::new();
         if let Some(wanted) = wanted.as_mut().filter(|_| access.is_restricted()) {
@@ -105,7 +105,7 @@ async fn several(
     body: OffsetFetchRequest,
     version: i16,
 ) -> OffsetFetchResponse {
-    // One image maps ids to names and back.
+    // Use one image to map topic ids to names and back.
     let ids = (version >= TOPIC_IDS_FROM).then(|| services.metadata.snapshot());
     let (mut requested, mut queries, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
     for mut group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
@@ -154,7 +154,7 @@ fn resolve_names(
     unknown.collect()
 }
 
-/// With `ids`, topics that the image lacks are left out: the response cannot name them.
+/// Groups the rows by topic. With `ids`, topics that the image lacks are omitted, because the response needs their id.
 fn reported_topics(
     rows: Vec<Row>,
     ids: Option<&MetadataImage>,
@@ -195,7 +195,7 @@ async fn single(
     let per_partition = if version < GROUP_ERROR_FROM { code } else { errors::NONE };
     let rows = match rows {
         Ok(rows) => rows,
-        // Without an error of the group, each partition has it.
+        // These versions have no group-level error, so each partition carries it.
         Err(_) if version < GROUP_ERROR_FROM => {
             let all = body.topics.as_deref().map(wanted_single).unwrap_or_default();
             all.into_iter().map(|(topic, index)| (topic, index, Ok(None))).collect()
@@ -215,7 +215,7 @@ async fn single(
     OffsetFetchResponse { topics: topics.collect(), error_code: code, ..Default::default() }
 }
 
-/// What is asked for, each partition once.
+/// The requested partitions, without duplicates.
 fn wanted<'a>(topics: impl Iterator<Item = (&'a StrBytes, &'a [i32])>) -> Vec<(StrBytes, i32)> {
     let mut seen = HashSet::new();
     let partitions =
@@ -245,7 +245,7 @@ fn reported(
     }
 }
 
-/// Partitions of one topic come together, whatever the order of the request.
+/// Groups the partitions by topic, whatever their order in the request.
 fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<OffsetFetchResponsePartitions>)> {
     let mut places: BTreeMap<StrBytes, usize> = BTreeMap::new();
     let mut topics: Vec<(StrBytes, Vec<_>)> = Vec::new();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_gathered_by_topic_in_the_order_of_the_request() {
+    fn partitions_are_grouped_by_topic_in_request_order() {
         let topics = by_topic(fetched());
         let reported: Vec<_> = topics
             .iter()
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_named_twice_is_asked_for_once() {
+    fn a_duplicate_partition_is_fetched_once() {
         let name = StrBytes::from_static_str;
         let topics = [(&name("a"), &[1, 0, 1][..]), (&name("b"), &[1]), (&name("a"), &[0, 2])];
         let wanted: Vec<_> =

@@ -32,7 +32,7 @@ pub(crate) const API: Api = Api {
 
 pub(crate) const SHAPE: &Shape = &[string().until(3), fixed(1).since(1), plain_array(&string()).since(4)];
 
-/// First version that asks for several keys.
+/// First version with several keys per request.
 const SEVERAL_FROM: i16 = 4;
 
 const GROUP: i8 = 0;
@@ -85,7 +85,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     let image = services.metadata.image();
     let find = |key: &str| {
         allowed(key)?;
-        // The hash is that of the usual spelling, in which a partition has no sign or leading zero.
+        // Hash the canonical form of a share key, in which the partition has no sign or leading zero.
         let usual = (key_type == SHARE).then(|| ShareKey::parse(key)).flatten().map(|key| key.to_string());
         coordinator_of(&image, kept_in?, usual.as_deref().unwrap_or(key), &request.client.listener.name)
     };
@@ -119,8 +119,8 @@ fn forget_repeated(body: &mut FindCoordinatorRequest) {
     body.coordinator_keys.retain(|key| seen.insert(key.clone()));
 }
 
-/// The leader of the partition of `topic` that keeps `key`. While it has none that is this broker, which says more when
-/// it is asked for the group.
+/// The leader of the partition of `topic` that stores `key`. While that partition has no leader, this broker
+/// names itself, and returns a more specific error to the client's next request.
 fn coordinator_of(
     image: &MetadataImage,
     topic: &str,
@@ -138,7 +138,7 @@ fn coordinator_of(
     })
 }
 
-/// What a refusal says besides its code.
+/// The error message for an error code.
 fn reason(error: ResponseError) -> StrBytes {
     StrBytes::from_static_str(match error {
         ResponseError::CoordinatorNotAvailable => {
@@ -174,7 +174,7 @@ fn single(found: Result<Node, ResponseError>) -> FindCoordinatorResponse {
             .with_node_id(BrokerId(node.id))
             .with_host(node.host)
             .with_port(node.port)
-            // As Kafka has it.
+            // Kafka sends this message on success.
             .with_error_message(Some(StrBytes::from_static_str("NONE"))),
         Err(error) => FindCoordinatorResponse::default()
             .with_node_id(BrokerId(-1))
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_asked_for_twice_is_answered_once() {
+    fn a_duplicate_key_appears_once_in_the_response() {
         let keys = ["a", "b", "a"].map(StrBytes::from_static_str).to_vec();
         let mut body = FindCoordinatorRequest::default().with_coordinator_keys(keys);
         forget_repeated(&mut body);
@@ -219,7 +219,7 @@ mod tests {
             coordinator_of(&image, "t", key, ["A", "B"][listener]).map(|node| node.id)
         };
         let nobody = Err(ResponseError::CoordinatorNotAvailable);
-        // Their partitions are 0 to 3.
+        // These keys hash to partitions 0 to 3.
         let led = ["d", "a", "b", "c"].map(|key| found(key, 0));
         assert_eq!(led, [Ok(1), Ok(2), nobody, Ok(1)]);
         assert_eq!((found("d", 1), found("a", 1)), (Ok(1), nobody));

@@ -58,7 +58,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     request.reply(&respond(joined, request.version))
 }
 
-/// Whether a text would not fit into the record of the group.
+/// Whether a string of the request would not fit into the group's metadata record.
 fn too_long(body: &JoinGroupRequest) -> bool {
     let too_long = |text: &StrBytes| text.len() > CLIENT_TEXT_BYTES_MAX;
     too_long(&body.protocol_type)
@@ -96,7 +96,7 @@ pub(super) fn client_host(request: &Request) -> StrBytes {
     StrBytes::from_string(format!("/{}", request.client.peer.ip()))
 }
 
-/// The client's id, shortened where it would not fit into the record of the group: it is only shown.
+/// The client id, truncated if it would not fit into the group's metadata record. It is only informational.
 pub(super) fn client_id(request: &Request) -> StrBytes {
     let id = StrBytes::from_utf8(request.client_id.clone()).unwrap_or_default();
     if id.len() <= CLIENT_TEXT_BYTES_MAX {
@@ -123,7 +123,7 @@ fn respond(joined: Joined, version: i16) -> JoinGroupResponse {
     if version >= 9 { response.with_skip_assignment(joined.skip_assignment) } else { response }
 }
 
-/// Null is a name from version 7 on.
+/// The protocol name may be null only from version 7 on.
 fn protocol_name(name: Option<StrBytes>, version: i16) -> Option<StrBytes> {
     if version >= 7 { name } else { Some(name.unwrap_or_default()) }
 }

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_member_has_its_error_at_the_top_and_several_have_their_own() {
+    fn old_versions_have_a_top_level_error_and_batched_ones_an_error_per_member() {
         let members = vec![MemberIdentity::default()];
         let unknown = || Ok(vec![Err(GroupError::UnknownMember)]);
         let code = errors::group_code(Some(GroupError::UnknownMember));

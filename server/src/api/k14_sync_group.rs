@@ -34,7 +34,7 @@ pub const SHAPE: &Shape = &[
     array(ASSIGNMENT),
 ];
 
-/// First version that must say which protocol it speaks.
+/// First version that must include the protocol type and name.
 const PROTOCOL_FROM: i16 = 5;
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {

@@ -1,8 +1,8 @@
-//! ListGroups (key 16), versions 0 to 5: all groups of this broker, by state from version 4 on (KIP-518), by
-//! type in version 5 (KIP-848).
+//! ListGroups (key 16), versions 0 to 5: all groups of this broker. Version 4 adds a state filter (KIP-518),
+//! and version 5 a type filter (KIP-848).
 //!
-//! Filters ignore case. While some are still being read, those that are known are
-//! listed, with COORDINATOR_LOAD_IN_PROGRESS; with COORDINATOR_NOT_AVAILABLE if some cannot be.
+//! Filters ignore case. While some groups are still loading, the loaded ones are listed with
+//! COORDINATOR_LOAD_IN_PROGRESS. If some cannot be loaded, the error is COORDINATOR_NOT_AVAILABLE.
 
 use std::rc::Rc;
 
@@ -51,16 +51,16 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     request.reply(&response)
 }
 
-/// Leaves a filter that lets the same of `values` through and has each once, since every group is compared with it.
+/// Reduces `filter` to an equivalent short list of the known `values`, since every group is compared with it.
 fn shorten(filter: &mut Vec<StrBytes>, values: &[&str]) {
     let named = values
         .iter()
         .filter_map(|value| filter.iter().find(|wanted| wanted.trim().eq_ignore_ascii_case(value)));
-    // One that matches nothing keeps it from becoming empty.
+    // Keep the first entry even if it matches nothing, because an empty filter would match everything.
     *filter = named.chain(filter.first()).cloned().collect();
 }
 
-/// An empty filter lets everything through.
+/// Whether a group matches the request's filters. An empty filter matches everything.
 fn is_wanted(group: &Listed, requested: &ListGroupsRequest) -> bool {
     let passes = |filter: &[StrBytes], value: &str| {
         filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_pass_what_they_name() {
+    fn filters_match_the_listed_states_and_types() {
         let asking = |states: &[&'static str], types: &[&'static str]| {
             let texts =
                 |texts: &[&'static str]| texts.iter().map(|text| StrBytes::from_static_str(text)).collect();

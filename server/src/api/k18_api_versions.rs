@@ -112,13 +112,13 @@ fn finalized_levels(image: &MetadataImage) -> Vec<(String, i16)> {
     }
 }
 
-/// Every API that is offered, with its versions.
+/// Every API that this broker offers, with its versions.
 pub(super) fn api_keys(quorum: Quorum, forwarding: Option<&dyn Forwarding>) -> Vec<ApiVersion> {
     let offered = APIS.iter().filter(|api| api.is_offered(quorum));
     offered.filter_map(|api| Some(advertised(api, api.offered_versions(forwarding)?))).collect()
 }
 
-/// Answers a request of a version that is not known.
+/// Responds to an ApiVersions request of an unsupported version.
 pub(crate) fn fallback(correlation_id: i32) -> HandlerFuture {
     let response = ApiVersionsResponse {
         error_code: ResponseError::UnsupportedVersion.code(),
@@ -132,7 +132,8 @@ fn advertised(api: &Api, (min_version, max_version): (i16, i16)) -> ApiVersion {
     ApiVersion { api_key: api.key, min_version, max_version }
 }
 
-/// KIP-511: `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
+/// Whether the client's software name and version match KIP-511's pattern,
+/// `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
 fn is_software_valid(body: &ApiVersionsRequest) -> bool {
     [&body.client_software_name, &body.client_software_version].into_iter().all(|name| {
         let inner = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn software_names_as_kip_511() {
+    fn software_names_are_validated_as_in_kip_511() {
         for (name, valid) in [("librdkafka", true), ("a", true), ("", false), ("-a", false), ("a b", false)] {
             assert_eq!(is_software_valid(&body(name)), valid, "{name:?}");
         }

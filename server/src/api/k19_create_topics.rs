@@ -37,7 +37,7 @@ const CONFIG: &Shape = &[string(), string()];
 const TOPIC: &Shape = &[string(), fixed(4), fixed(2), array(ASSIGNMENT), array(CONFIG)];
 pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
 
-/// What version 0 lacks at its end: `validate_only`.
+/// The trailing field that version 0 lacks: `validate_only` set to false.
 const NOT_ONLY_VALIDATE: &[u8] = &[0];
 
 pub(crate) fn decode(request: &Request) -> Result<CreateTopicsRequest, RequestError> {
@@ -121,7 +121,7 @@ pub(crate) fn reply(request: &Request, response: &CreateTopicsResponse) -> Resul
 /// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const STRICT_FROM: i16 = 6;
 
-/// The oldest version of the codec.
+/// The oldest version that `kafka-protocol` supports.
 const OLDEST: i16 = 2;
 
 fn spec(topic: &CreatableTopic) -> TopicSpec {
@@ -160,7 +160,7 @@ fn result(
         Err(error) => result
             .with_error_code(error.code().code())
             .with_error_message(Some(StrBytes::from_string(match error.code() {
-                // Clients look for the controller then.
+                // No message is needed: on this error, clients look up the controller and retry.
                 ResponseError::NotController => String::new(),
                 _ => error.message.worded(dialect),
             })))
@@ -182,7 +182,7 @@ fn configs(broker: &BrokerConfig, topic: &TopicConfig, dialect: Dialect) -> Vec<
     describe_topic(broker, topic, |_| dialect == Dialect::Kafka4).into_iter().map(shown).collect()
 }
 
-/// For who may create the topic and not see how it is configured.
+/// Removes the configuration, for a client that may create the topic but not describe its configs.
 fn without_config(result: CreatableTopicResult) -> CreatableTopicResult {
     result
         .with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code())

@@ -89,7 +89,7 @@ fn may_delete(services: &AdminServices, access: &Access, topic: &TopicRef) -> bo
         TopicRef::Name(name) => access.allows_topic(Operation::Delete, name),
         TopicRef::Id(id) => {
             let image = services.metadata.image();
-            // The response tells its name.
+            // Describe is needed too, because the response reveals the topic's name.
             let needed = [Operation::Describe, Operation::Delete];
             image.topic_by_id(*id).is_none_or(|topic| {
                 needed.iter().all(|operation| access.allows_topic(*operation, &topic.name))
@@ -101,7 +101,8 @@ fn may_delete(services: &AdminServices, access: &Access, topic: &TopicRef) -> bo
 /// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const STRICT_FROM: i16 = 5;
 
-/// Those that go with a topic; none if there is no such topic, or another broker deletes it.
+/// The number of partitions that deleting a topic removes; 0 if the topic does not exist or this broker is
+/// not the controller.
 fn partitions(services: &AdminServices, topic: &TopicRef) -> usize {
     let image = services.metadata.image();
     let topic = match topic {
@@ -111,10 +112,10 @@ fn partitions(services: &AdminServices, topic: &TopicRef) -> usize {
     topic.filter(|_| services.control_plane.is_controller()).map_or(0, |topic| topic.partitions.len())
 }
 
-/// The oldest version of the codec.
+/// The oldest version that `kafka-protocol` supports.
 const OLDEST: i16 = 1;
 
-/// What to delete, if the request makes sense.
+/// Validates one entry of the request, and returns the topic to delete.
 fn checked(
     services: &AdminServices,
     topic: &DeleteTopicState,
@@ -159,7 +160,7 @@ fn refused(topic: DeleteTopicState, error: ResponseError, message: String) -> De
 mod tests {
     use super::*;
 
-    /// AdminClient finds the response to a deletion by id by that id, and failed when a refusal had none.
+    /// AdminClient matches the result of a deletion by id on that id, so an error result must include it.
     #[test]
     fn a_refusal_names_the_topic_as_the_request_did() {
         let id = Uuid::from_u128(7);

@@ -39,11 +39,11 @@ const PARTITION: &Shape = &[fixed(4), fixed(8)];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
 pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4)];
 
-/// A log and the first offset that stays.
+/// A partition and its requested log start offset.
 type Query = (PartitionId, i64);
-/// The start of the log afterwards.
+/// The log start offset after the deletion.
 type QueryResult = Result<i64, ResponseError>;
-/// The same on the leader, with its epoch.
+/// The leader's log start offset after the deletion, and its leader epoch.
 type Deleted = Result<(i64, i32), ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
@@ -104,7 +104,7 @@ async fn wait_for_followers(
     }
 }
 
-/// The partition, if its records are a client's to delete.
+/// Resolves the partition, if clients may delete its records.
 fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId, ResponseError> {
     let topic = image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let id = topic.partition(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
@@ -115,7 +115,7 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
     }
 }
 
-/// Moves the logs' starts, and makes that durable once per directory.
+/// Advances the log start offsets, and makes them durable with one sync per log directory.
 async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Deleted> {
     let mut responses = Vec::with_capacity(queries.len());
     let mut touched: Vec<Rc<Volume>> = Vec::new();
@@ -133,7 +133,8 @@ async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Dele
             ReadError::Corrupt(_) => ResponseError::KafkaStorageError,
             error => errors::of_read(&error),
         });
-        // Where a move began to take the log elsewhere since, it took the new start along, durably.
+        // If the log has moved to another directory meanwhile, the move has already stored the new log start
+        // offset durably.
         let volume = log.volume();
         if response.is_ok() && !touched.iter().any(|touched| Rc::ptr_eq(touched, &volume)) {
             touched.push(Rc::clone(&volume));

@@ -46,7 +46,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         return request.reply(&refused(error));
     }
     let response = match requested.transactional_id {
-        // One without the other makes no sense.
+        // The producer id and epoch must be either both set or both -1.
         _ if (requested.producer_id.0 == -1) != (requested.producer_epoch == -1) => {
             refused(ResponseError::InvalidRequest)
         }
@@ -69,14 +69,15 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
             Ok(id) => {
                 InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0)
             }
-            // As in Kafka. Some clients take NOT_CONTROLLER or REQUEST_TIMED_OUT for a fatal error here.
+            // Return a retriable error, as Kafka does. Some clients treat NOT_CONTROLLER or REQUEST_TIMED_OUT
+            // as fatal here.
             Err(_) => refused(ResponseError::CoordinatorLoadInProgress),
         },
     };
     request.reply(&response)
 }
 
-/// Whether the client may write as this transactional id, or without one to anything.
+/// Authorizes the client for this transactional id or, without one, for idempotent writes.
 fn allowed(access: &Access, id: Option<&str>) -> Result<(), ResponseError> {
     let may_write = || {
         access.would_allow(Operation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)

@@ -43,7 +43,7 @@ struct Query {
     leader_epoch: i32,
 }
 
-/// Result of one partition in the request's order; `None` waits for its shard.
+/// The result of one partition, in request order; `None` if its owning shard still has to look it up.
 type Planned = Option<Result<EpochEnd, ResponseError>>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
@@ -61,13 +61,13 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
 }
 
-/// The oldest version of the codec.
+/// The oldest version that `kafka-protocol` supports.
 const OLDEST: i16 = 2;
 
-/// Reads the body of a version that the codec does not have.
+/// Decodes the body of a version that `kafka-protocol` does not support.
 ///
 /// # Errors
-/// If it ends early.
+/// If the body is truncated.
 pub(crate) fn read_old(body: &[u8]) -> Result<OffsetForLeaderEpochRequest, WireError> {
     let topics = oldest::elements(&mut Reader::new(body, false), |reader| {
         let name = TopicName(StrBytes::from_string(reader.string()?.to_owned()));
@@ -107,7 +107,7 @@ fn plan(
 ) -> (Vec<Planned>, Vec<(ShardId, Query)>) {
     let image = services.metadata.image();
     let (mut results, mut queries) = (Vec::new(), Vec::new());
-    // Followers ask too.
+    // Followers send this request too, and have ClusterAction instead of Describe.
     let sees_all = access.would_allow(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER);
     for topic in &body.topics {
         if !sees_all && !access.allows_topic(Operation::Describe, &topic.topic) {

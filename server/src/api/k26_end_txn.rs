@@ -27,7 +27,7 @@ pub(crate) const SHAPE: &Shape = &[string(), fixed(8), fixed(2), fixed(1)];
 
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
-/// First version whose producers get another epoch with each end.
+/// First version whose producers get a new epoch at the end of each transaction.
 const RAISES_EPOCH_FROM: i16 = 5;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {

@@ -1,5 +1,5 @@
-//! WriteTxnMarkers (key 27), versions 0 to 2: ends transactions in single partitions. Coordinators of other brokers send it, and an
-//! administrator who aborts a transaction that hangs.
+//! WriteTxnMarkers (key 27), versions 0 to 2: ends transactions in single partitions. It is sent by the
+//! coordinators of other brokers, and by an administrator who aborts a hanging transaction.
 //!
 //! Version 2 names each marker's transaction version. From transaction version 2 on, a marker must raise the epoch of an open
 //! transaction, so that a late duplicate cannot end the producer's next one (KIP-1228).
@@ -40,7 +40,7 @@ const RAISES_EPOCH_FROM: i8 = 2;
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: WriteTxnMarkersRequest = request.decode(SHAPE)?;
     let access = request.access(&services.authorizer);
-    // Administrators have the first permission, and brokers the second.
+    // Administrators have Alter on the cluster, and brokers have ClusterAction.
     let is_allowed = access.would_allow(Operation::Alter, ResourceKind::Cluster, CLUSTER)
         || access.allows_cluster(Operation::ClusterAction);
     let codes = if is_allowed { write(&services, &requested.markers).await } else { Vec::new() };

@@ -48,7 +48,7 @@ pub(crate) const SHAPE: &Shape = &[
 
 /// First version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
-/// First version that announces nothing before.
+/// First version whose producers send no AddOffsetsToTxn beforehand.
 const RAISES_EPOCH_FROM: i16 = 5;
 /// First version with topic ids, and with the error codes of consumer groups.
 const TOPIC_IDS_FROM: i16 = 6;
@@ -185,9 +185,9 @@ mod tests {
 
     use super::*;
 
-    /// NOT_ENOUGH_REPLICAS, which Produce gets, is fatal for Java's producer here.
+    /// Produce returns NOT_ENOUGH_REPLICAS in these cases, but here that error is fatal for the Java producer.
     #[test]
-    fn a_transaction_coordinator_that_is_away_gives_the_errors_of_a_coordinator() {
+    fn an_unavailable_transaction_coordinator_results_in_coordinator_errors() {
         for (error, version, expected) in [
             (TransactionError::NotAvailable, 3, ResponseError::CoordinatorNotAvailable),
             (TransactionError::NotCoordinator, 3, ResponseError::NotCoordinator),

@@ -53,7 +53,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) }
 }
 
-/// ACLs of one resource follow each other.
+/// Groups ACLs by resource. The ACLs of one resource must be adjacent.
 fn by_resource<'a>(found: impl Iterator<Item = &'a Binding>) -> Vec<DescribeAclsResource> {
     let (mut resources, mut last): (Vec<DescribeAclsResource>, _) = (Vec::new(), None);
     for Binding { resource, entry } in found {
@@ -77,7 +77,7 @@ fn by_resource<'a>(found: impl Iterator<Item = &'a Binding>) -> Vec<DescribeAcls
     resources
 }
 
-/// The first version, which the codec does not have: no types of patterns.
+/// Encodes version 0, which has no pattern types and which `kafka-protocol` does not support.
 fn reply_old(request: &Request, response: &DescribeAclsResponse) -> Result<Reply, RequestError> {
     oldest::reply(request, |body| {
         body.i32(response.throttle_time_ms);

@@ -88,7 +88,7 @@ fn refused(error: ResponseError, message: StrBytes) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult::default().with_error_code(error.code()).with_error_message(Some(message))
 }
 
-/// The first version, which the codec does not have: no types of patterns.
+/// Encodes version 0, which has no pattern types and which `kafka-protocol` does not support.
 fn reply_old(request: &Request, response: &DeleteAclsResponse) -> Result<Reply, RequestError> {
     oldest::reply(request, |body| {
         body.i32(response.throttle_time_ms);

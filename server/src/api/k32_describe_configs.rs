@@ -37,10 +37,10 @@ pub(crate) const API: Api = Api {
 const RESOURCE: &Shape = &[fixed(1), string(), plain_array(&string())];
 pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1).since(1), fixed(1).since(3)];
 
-/// What version 0 lacks at its end: `include_synonyms`.
+/// The trailing field that version 0 lacks: `include_synonyms` set to false.
 const NO_SYNONYMS: &[u8] = &[0];
 
-/// The oldest version of the codec.
+/// The oldest version that `kafka-protocol` supports.
 const OLDEST: i16 = 1;
 
 /// First version with types and documentation.
@@ -72,7 +72,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     }
 }
 
-/// Version 0 knows defaults, and no other sources.
+/// Encodes version 0, which has an `is_default` flag instead of a config source.
 fn reply_in_version_0(request: &Request, response: &DescribeConfigsResponse) -> Result<Reply, RequestError> {
     oldest::reply(request, |body| {
         body.i32(response.throttle_time_ms);
@@ -95,7 +95,7 @@ fn reply_in_version_0(request: &Request, response: &DescribeConfigsResponse) -> 
     })
 }
 
-/// One entry per resource, in the order of their first ones.
+/// Merges duplicate resources, in the order of their first occurrence.
 fn merged(resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConfigsResource> {
     let mut places: HashMap<(i8, String), usize> = HashMap::new();
     let mut merged: Vec<DescribeConfigsResource> = Vec::new();
@@ -113,7 +113,7 @@ fn merged(resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConfigsResourc
     merged
 }
 
-/// A broker is its id, in whatever spelling: each description of it is long.
+/// The key by which duplicates are detected. Broker ids are normalized, because each description of a broker is long.
 fn identity(resource: &DescribeConfigsResource) -> (i8, String) {
     let name = resource.resource_name.as_str();
     let id = match resource.resource_type {
@@ -123,7 +123,7 @@ fn identity(resource: &DescribeConfigsResource) -> (i8, String) {
     (resource.resource_type, id.map_or_else(|| name.to_owned(), |id| id.to_string()))
 }
 
-/// What the client wants to see, and its version can carry.
+/// The optional parts of a description that the client requests and its version supports.
 struct Shown {
     synonyms: bool,
     documentation: bool,
@@ -215,8 +215,8 @@ fn describe(
     }
 }
 
-/// With the topics' durability keys: a tool that reads the settings here may replace them through one of Kafka's brokers, which
-/// removes all that it does not send back.
+/// The cluster-wide defaults, including the topics' durability keys. A tool that reads the settings here may
+/// replace them through a Kafka broker, which removes every key that the tool does not send back.
 fn cluster_defaults(image: &MetadataImage) -> Vec<Described> {
     let keys = image.durability_keys().iter();
     let keys = keys.map(|(topic, value)| Described::cluster_default(durability_key::of(*topic), value));
@@ -240,7 +240,7 @@ fn result(
             let wanted =
                 |key: &Described| names.as_ref().is_none_or(|names| names.contains(key.name.as_str()));
             let configs = keys.into_iter().filter(wanted).map(|key| entry(key, shown)).collect();
-            // Kafka sends an empty one.
+            // Kafka sends an empty error message on success.
             result.with_error_message(Some(StrBytes::from_static_str(""))).with_configs(configs)
         }
         Err((error, message)) => {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resource_is_answered_once_with_all_keys_that_were_asked_for() {
+    fn a_duplicate_resource_is_described_once_with_all_requested_keys() {
         let requested = vec![
             resource("a", Some(&["x"])),
             resource("b", Some(&["x"])),
@@ -294,10 +294,10 @@ mod tests {
         assert_eq!(merged(requested), [resource("a", Some(&["x", "y"])), resource("b", None)]);
     }
 
-    /// `7`, `+7`, `07`, `007`... were a resource each: a request of 100,000 of them was answered with as many
-    /// descriptions of the broker.
+    /// If `7`, `+7`, `07` and `007` counted as different resources, a request with 100,000 spellings would
+    /// get as many descriptions of the broker.
     #[test]
-    fn a_broker_is_answered_once_in_whatever_spelling() {
+    fn a_broker_is_described_once_however_its_id_is_spelled() {
         let broker = |name| resource(name, Some(&["x"])).with_resource_type(BROKER);
         let merged = merged(vec![broker("7"), broker("+7"), broker("007"), broker("8"), broker("")]);
         let names: Vec<_> = merged.iter().map(|resource| resource.resource_name.as_str()).collect();
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn no_keys_are_all_keys() {
+    fn an_empty_key_list_means_all_keys() {
         assert_eq!(merged(vec![resource("a", Some(&[]))]), [resource("a", None)]);
     }
 }

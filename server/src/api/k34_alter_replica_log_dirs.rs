@@ -36,7 +36,7 @@ const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 const DIR: &Shape = &[string(), array(TOPIC)];
 pub(crate) const SHAPE: &Shape = &[array(DIR)];
 
-/// A partition and the directory that it is to be in.
+/// A partition and its target log directory.
 type Query = (PartitionId, PathBuf);
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
@@ -73,7 +73,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     request.reply_as(&response, version, API.is_flexible(request.version))
 }
 
-/// As in Kafka, a wrong path is said before a wrong partition, and a path that is not absolute is wrong.
+/// Validates one move. As in Kafka, an invalid path is reported before an invalid partition, and a relative
+/// path is invalid.
 fn checked(
     services: &DataServices,
     path: &Path,

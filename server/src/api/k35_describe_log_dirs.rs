@@ -33,16 +33,17 @@ pub(crate) const API: Api = Api {
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
 
-/// The partitions that are asked for; None for all.
+/// The requested partitions; None for all.
 type Wanted = Option<Arc<HashMap<String, HashSet<i32>>>>;
 
 /// One shard's part of one directory.
 #[derive(Debug, Default)]
 struct Found {
     failed: bool,
-    /// The free and total bytes of its file system as last measured, since a disk that hangs must not block the shard.
+    /// The last measured free and total bytes of the file system. They are cached, since a hung disk must not
+    /// block the shard.
     space: Option<(u64, u64)>,
-    /// By topic.
+    /// The partitions, each with its topic name.
     partitions: Vec<(String, DescribeLogDirsPartition)>,
 }
 

@@ -127,7 +127,7 @@ impl Authenticator for OnListener<'_> {
     fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(scram::Credential, TokenIdentity)> {
         let config = self.services.config.delegation.as_ref()?;
         let token = self.image.tokens().get(id).filter(|token| !token.is_expired(self.now_ms()))?;
-        // Principals are written with their type.
+        // The stored principal has a type prefix.
         let user = token.record.owner.strip_prefix("User:")?.to_owned();
         let owner = TokenIdentity { user, until_ms: token.record.expiration_timestamp };
         Some((token.credential(&config.secret, mechanism).clone(), owner))
@@ -136,7 +136,7 @@ impl Authenticator for OnListener<'_> {
     fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied> {
         let rules = self.sasl.tokens.as_ref().ok_or(Denied::Credentials("OAUTHBEARER"))?;
         let validated = security::validate_token(message, rules, self.keys, self.now_ms())?;
-        // Now, because the client need not send the message that ends the exchange.
+        // Log the failure now, because the client may never send the message that ends the exchange.
         if let Err(Refusal { user, why, .. }) = &validated {
             log_failure(
                 self.services,

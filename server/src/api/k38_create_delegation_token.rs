@@ -64,13 +64,13 @@ pub(crate) fn refuse(request: &Request, error: ResponseError) -> Result<Reply, R
     request.reply_from_version_1(&response)
 }
 
-/// Versions before 3 do not have it.
+/// Clears the requester's principal, which versions below 3 do not have.
 fn without_requester(response: CreateDelegationTokenResponse) -> CreateDelegationTokenResponse {
     let nobody = StrBytes::default();
     response.with_token_requester_principal_type(nobody.clone()).with_token_requester_principal_name(nobody)
 }
 
-/// The token that is asked for, if the client may have it.
+/// Validates and authorizes the request, and returns the token to create.
 pub(crate) fn check<'a>(
     services: &'a AdminServices,
     request: &Request,

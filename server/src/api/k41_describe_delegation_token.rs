@@ -1,7 +1,7 @@
 //! DescribeDelegationToken (key 41), versions 0 to 3: the tokens that a client may see, with their secrets. Those are its own, those
 //! that it may renew, and those that an ACL lets it describe.
 //!
-//! Version 0 is version 1, byte for byte.
+//! Versions 0 and 1 have the same encoding.
 
 use std::collections::HashSet;
 use std::rc::Rc;

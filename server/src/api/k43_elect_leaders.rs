@@ -42,7 +42,7 @@ fn election(kind: i8) -> Option<Election> {
     }
 }
 
-/// First version with a code for the whole request.
+/// First version with a top-level error code.
 const CODE_FROM: i16 = 1;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
@@ -94,7 +94,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     reply(&services, &request, response)
 }
 
-/// Kafka 4 tells an unknown topic from an unknown partition.
+/// Encodes the response. Kafka 4 distinguishes an unknown topic from an unknown partition.
 fn reply(
     services: &AdminServices,
     request: &Request,
@@ -167,7 +167,7 @@ fn reported(elected: Vec<ElectionResult>) -> ElectLeadersResponse {
     ElectLeadersResponse::default().with_replica_election_results(results)
 }
 
-/// Kafka's message for it.
+/// Kafka's message for an error code.
 fn message(error: ResponseError) -> &'static str {
     match error {
         ResponseError::UnknownTopicOrPartition => "The partition does not exist.",
@@ -187,7 +187,7 @@ fn elect(image: &MetadataImage, topic: &str, index: i32, kind: i8) -> ResponseEr
     }
 }
 
-/// Whether such an election could change nothing.
+/// Whether the partition already has the leader that an election of this `kind` requires.
 fn is_led(partition: &Partition, kind: i8) -> bool {
     let is_preferred = partition.placement.replicas.first() == Some(&partition.leader);
     partition.has_leader() && (is_preferred || kind == UNCLEAN)
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_is_not_the_preferred_one_is_one_all_the_same() {
+    fn an_unclean_election_is_not_needed_if_any_replica_leads() {
         let image = MetadataImage::sample_cluster();
         let elected = |index, kind| elect(&image, "t", index, kind);
         let preferred = [0, 1, 3].map(|index| elected(index, PREFERRED));

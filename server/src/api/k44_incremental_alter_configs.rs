@@ -64,14 +64,14 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&IncrementalAlterConfigsResponse::default().with_responses(responses.collect()))
 }
 
-/// What has become of a resource before the controller is asked.
+/// The state of a resource after local validation, before the changes go to the controller.
 enum Outcome {
     Planned,
     Done,
     Refused(Refusal),
 }
 
-/// Sets the levels of loggers, all of a request's or none.
+/// Sets logger levels. Either all changes of the resource apply, or none.
 fn alter_loggers(requested: &AlterConfigsResource, broker: i32, validate_only: bool) -> Result<(), Refusal> {
     let edits = edits(requested)?;
     thalweg_metadata::check_edits(&edits).map_err(|error| (error.code(), error.to_string()))?;

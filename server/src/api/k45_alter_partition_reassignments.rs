@@ -70,7 +70,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&response)
 }
 
-/// Kafka 4 looks for the partition before it checks the replicas.
+/// Rewords the errors for Kafka 4, which looks up the partition before it validates the replicas.
 fn in_kafka4_dialect(
     (error, message): Refusal,
     image: &MetadataImage,
@@ -161,7 +161,8 @@ fn checked(requested: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusa
     Ok(Some(replicas))
 }
 
-/// Refuses each target with another number of replicas than its partition has, or will have after its running reassignment.
+/// Rejects each target that would change its partition's replication factor. A running reassignment counts
+/// with its target.
 fn keep_replication_factors(
     wanted: &mut [Result<ReassignmentTarget, Refusal>],
     image: &MetadataImage,
@@ -205,7 +206,7 @@ fn stay(
     }
 }
 
-/// Kafka's message for it.
+/// Kafka's error code and message for a rejected reassignment.
 fn reported(refusal: ReassignmentError, ((topic, index), target): &ReassignmentTarget) -> Refusal {
     match refusal {
         ReassignmentError::Unknown => {
@@ -236,7 +237,7 @@ fn reported(refusal: ReassignmentError, ((topic, index), target): &ReassignmentT
     }
 }
 
-/// As Scala prints a list.
+/// Formats the replicas as Scala prints a list.
 fn shown(replicas: &[i32]) -> String {
     format!("ArrayBuffer({})", replicas.iter().map(i32::to_string).collect::<Vec<_>>().join(", "))
 }
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_those_of_kafka() {
+    fn errors_match_kafka() {
         let image = MetadataImage::sample_cluster();
         let there = image.topic("t").unwrap().state(0).unwrap().placement.replicas.clone();
         let said = |ids: &[i32]| refusal(&image, "t", Some(ids));
@@ -283,10 +284,9 @@ mod tests {
         assert_eq!(refusal(&image, "t", None), "No partition reassignment is in progress.");
     }
 
-    /// A list that fills a request was compared with itself, element by element, for
-    /// seconds on the thread of a shard.
+    /// A quadratic duplicate check of a list that fills a request would block the shard for seconds.
     #[test]
-    fn the_longest_list_is_checked_at_once() {
+    fn the_longest_replica_list_is_validated_quickly() {
         let longest = Some((0..100_000).map(BrokerId).collect());
         let cpu_time = || nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
         let started = cpu_time();

@@ -90,7 +90,7 @@ fn reported(index: i32, replicas: &[i32], adding: &[i32], removing: &[i32]) -> O
         .with_removing_replicas(broker_ids(removing))
 }
 
-/// Of the topics that are asked for, or of all.
+/// The ongoing reassignments of the requested topics, or of all topics.
 fn ongoing(
     image: &MetadataImage,
     requested: &ListPartitionReassignmentsRequest,
@@ -106,7 +106,7 @@ fn ongoing(
     named.collect()
 }
 
-/// None if none of these partitions moves.
+/// The topic's ongoing reassignments among `partitions`; None if there are none.
 fn moving(topic: &Topic, partitions: impl IntoIterator<Item = i32>) -> Option<OngoingTopicReassignment> {
     let moving = |index| {
         let placement = &topic.state(index)?.placement;
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_moves_is_listed_if_it_is_asked_for() {
+    fn only_requested_ongoing_reassignments_are_listed() {
         let image = MetadataImage::sample_cluster();
         let change = PartitionChangeRecord::of(image.topic("t").unwrap().id, 1);
         let image = image.after(&[PartitionChangeRecord { adding_replicas: Some(vec![3]), ..change }.into()]);

@@ -26,10 +26,10 @@ pub(crate) const API: Api = Api {
 const COMPONENT: &Shape = &[string(), fixed(1), string()];
 pub(crate) const SHAPE: &Shape = &[array(COMPONENT), fixed(1)];
 
-/// Names that a component of the filter lets through.
+/// The entity names that a filter component matches.
 #[derive(Clone, Copy)]
 enum Wanted<'a> {
-    /// None: the default.
+    /// One name, or with None the default entity.
     Name(Option<&'a str>),
     Any,
 }
@@ -124,7 +124,7 @@ mod tests {
     use thalweg_metadata::quota::Name;
 
     #[test]
-    fn a_filter_finds_what_has_all_that_it_names() {
+    fn a_filter_matches_entities_that_have_all_its_components() {
         let name = |name: &str| Name::Is(name.to_owned());
         let all = [
             Entity::User(name("a")),

@@ -84,7 +84,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
 fn validate(requested: &Requested, dialect: Dialect) -> Result<QuotaChange, String> {
     let parts = requested.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
     let entity = Entity::of(parts).map_err(|error| match (&error, dialect) {
-        // The missing space is Kafka's.
+        // Kafka's message lacks the space too.
         (EntityError::Mixed, Dialect::Kafka4) => {
             "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId"
                 .to_owned()
@@ -99,7 +99,7 @@ fn validate(requested: &Requested, dialect: Dialect) -> Result<QuotaChange, Stri
     Ok(QuotaChange { quotas: quotas.collect::<Result<_, String>>()?, entity })
 }
 
-/// Kafka 4 also says why `value` is no whole number of the key's type.
+/// The error message. Kafka 4 also says why `value` is not an integer of the key's type.
 fn message(error: &InvalidQuota, value: f64, dialect: Dialect) -> String {
     let (InvalidQuota::Fraction(key, kind), Dialect::Kafka4) = (error, dialect) else {
         return error.to_string();

@@ -65,7 +65,7 @@ fn describe(image: &MetadataImage, user: &str, count: usize) -> DescribeUserScra
     })
 }
 
-/// None for a user without credentials.
+/// Describes a user's credentials; None if the user has none.
 fn described(user: &str, settings: &BTreeMap<String, String>) -> Option<DescribeUserScramCredentialsResult> {
     let info = |(name, value): (&String, &String)| {
         let kind = type_of(mechanism_of(name)?);

@@ -39,10 +39,10 @@ const DELETION: &Shape = &[string(), fixed(1)];
 const UPSERTION: &Shape = &[string(), fixed(1), fixed(4), bytes(), bytes()];
 pub(crate) const SHAPE: &Shape = &[array(DELETION), array(UPSERTION)];
 
-/// Why nothing changes for a user.
+/// The error that rejects all changes of a user.
 type Refusal = (ResponseError, &'static str);
 
-/// What becomes of one credential; None deletes it.
+/// The new credential for one mechanism; None deletes it.
 type Change = (Mechanism, Option<Credential>);
 
 type Validated = Result<Change, Refusal>;
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_changes_of_a_user_are_all_made_or_none() {
+    fn the_changes_of_a_user_are_atomic() {
         let (al, bo) = (("al", 1, 4096), ("bo", 1, 4096));
         assert_eq!(refusals(&[], &[al, bo, ("al", 2, 4096)]), [None, None]);
         let unacceptable = [Some(ResponseError::UnacceptableCredential), None];

@@ -1,7 +1,8 @@
 //! DescribeQuorum (key 55), versions 0 to 2: the leader, voters and observers of the metadata quorum (KIP-595).
 //!
-//! A broker under KRaft controllers forwards it. A standalone broker has this API only in the place of a single KRaft node, and
-//! describes its own metadata log: it is the leader and only voter, without a directory id or a controller listener.
+//! A broker under KRaft controllers forwards it. A standalone broker offers this API only if it replaces a
+//! single KRaft node, and describes its own metadata log: it is the leader and only voter, without a
+//! directory id or a controller listener.
 
 use std::rc::Rc;
 
@@ -28,7 +29,7 @@ pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
 
 const NODES_FROM: i16 = 2;
 
-/// That of Kafka's first election. A standalone broker never has another.
+/// The epoch of Kafka's first election. A standalone broker never has another.
 const LEADER_EPOCH: i32 = 1;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
@@ -63,7 +64,7 @@ fn refused(error: ResponseError) -> PartitionData {
     PartitionData::default().with_error_code(error.code())
 }
 
-/// `state` for each partition of the request.
+/// Builds a response with `state` for each partition of the request.
 fn response(requested: DescribeQuorumRequest, state: &PartitionData) -> DescribeQuorumResponse {
     let topics = requested.topics.into_iter().map(|topic| {
         let partitions =

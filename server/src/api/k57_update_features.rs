@@ -28,7 +28,7 @@ pub(crate) const API: Api = Api {
 const UPDATE: &Shape = &[string(), fixed(2), fixed(1)];
 pub(crate) const SHAPE: &Shape = &[fixed(4), array(UPDATE), fixed(1).since(1)];
 
-/// First version without results of their own for the features.
+/// First version without per-feature results.
 const ONE_RESULT_FROM: i16 = 2;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {

@@ -77,7 +77,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
 
 async fn inspect_all(services: Rc<DataServices>, queries: Vec<PartitionId>) -> Vec<QueryResult> {
     let inspect = |id| {
-        // A follower knows them as well, and may be asked (`--broker-id`).
+        // A follower has the producer state too, and may be queried with `--broker-id`.
         let log = services.storage.log(id).map_or_else(|| services.replicas.leader_log(id), Ok)?;
         let with_transaction = |producer: ProducerEntry| {
             let open = log.transaction_of(producer.producer_id);

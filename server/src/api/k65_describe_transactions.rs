@@ -52,7 +52,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     request.reply(&DescribeTransactionsResponse::default().with_transaction_states(states))
 }
 
-/// With the topics that the client may know of.
+/// Describes a transaction, with only the topics that the client may describe.
 fn described(id: TransactionalId, transaction: Transaction, access: &Access) -> TransactionState {
     let mut topics: Vec<TopicData> = Vec::new();
     for (topic, index) in transaction.partitions {

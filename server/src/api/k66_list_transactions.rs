@@ -30,7 +30,7 @@ pub(crate) const API: Api = Api {
 pub(crate) const SHAPE: &Shape =
     &[plain_array(&string()), plain_array(&fixed(8)), fixed(8).since(1), string().since(2)];
 
-/// States of Kafka that are never seen from outside.
+/// Kafka's transient transaction states, which clients never observe.
 const PASSING: &[&str] = &["Dead", "PrepareEpochFence"];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
@@ -79,7 +79,7 @@ fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES_MAX).build()
 }
 
-/// Those whose id matches. Other tasks of the shard run in between.
+/// The transactions whose id matches `pattern`. It yields to the shard's other tasks periodically.
 async fn matching(services: &TransactionServices, listed: Vec<Listed>, pattern: &Regex) -> Vec<Listed> {
     let (mut matching, mut bytes) = (Vec::new(), 0);
     for transaction in listed {

@@ -59,7 +59,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&response.with_next_cursor(page.next))
 }
 
-/// A response that grows until it is full.
+/// One page of the response, which is filled up to the partition limit.
 struct Page<'a> {
     image: &'a MetadataImage,
     access: &'a Access,
@@ -69,7 +69,7 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Adds the partitions of topic `name` from `start` on, as far as there is room. False when it is full.
+    /// Adds the partitions of topic `name` from `start` on, as far as they fit. Returns false when the page is full.
     fn add(&mut self, name: &str, start: usize) -> bool {
         if self.left == 0 {
             self.next = Some(cursor(name, start));

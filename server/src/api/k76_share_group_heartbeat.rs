@@ -28,7 +28,7 @@ pub(crate) const API: Api = Api {
 
 pub(crate) const SHAPE: &Shape = &[string(), string(), fixed(4), string(), plain_array(&string())];
 
-/// In UTF-16 units: the length of a UUID with hyphens.
+/// The longest member id in UTF-16 code units: the length of a UUID with hyphens.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {

@@ -72,7 +72,7 @@ async fn handle(services: Rc<ShareServices>, request: Request) -> Result<Reply, 
     request.reply(&response(&services.metadata.image(), &request, group, results))
 }
 
-/// Checks what concerns the whole request, in Kafka's order. Returns the group and the member.
+/// Runs the request-level checks in Kafka's order. Returns the group and the member.
 pub(super) fn check_member<'a>(
     services: &ShareServices,
     access: &Access,
@@ -133,7 +133,8 @@ pub(super) async fn acknowledge(
     results
 }
 
-/// None if a batch is malformed or out of order, or renews locks without the request saying so.
+/// Parses acknowledgement batches. None if a batch is malformed or out of order, or renews locks in a request
+/// that is not a renewal.
 fn parse(batches: &[Batch<'_>], is_renewal: bool) -> Option<Vec<Acknowledgement>> {
     let mut previous_last = -1;
     let parse = |&(first, last, types): &Batch<'_>| {
@@ -169,7 +170,7 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    /// What to report for a partition with `error`.
+    /// Returns the leader hint for a partition with `error`, and remembers the leader for the response.
     pub(super) fn note(
         &mut self,
         image: &MetadataImage,

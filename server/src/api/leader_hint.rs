@@ -1,6 +1,6 @@
 //! Names a partition's current leader in an error response, so that the client need not refresh its metadata (KIP-951).
 //!
-//! The local replica learns of an election before the metadata image does, so the newer of the two counts.
+//! The local replica learns of an election before the metadata image does, so the newer of the two is used.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ pub(super) fn accompanies(error: ResponseError) -> bool {
 /// A partition and its error.
 type Failure = (PartitionId, ResponseError);
 
-/// Takes an entry for each partition of a response, and returns one: the leader to name, if the client can reach it through
+/// For each partition of a response, returns the leader to name, if the client can reach that leader through
 /// `listener`.
 pub(super) async fn find(
     services: &Rc<DataServices>,
@@ -57,7 +57,7 @@ fn in_image(image: &MetadataImage, id: PartitionId) -> Option<CurrentLeader> {
     Some(CurrentLeader { leader_id: state.leader, leader_epoch: state.leader_epoch })
 }
 
-/// The address of each of `leaders`, once.
+/// The addresses of `leaders`, without duplicates.
 pub(super) fn endpoints<'i>(
     image: &'i MetadataImage,
     listener: &str,

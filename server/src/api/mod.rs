@@ -113,7 +113,7 @@ pub(crate) use services::{
     ShareServices, TransactionServices,
 };
 
-/// What a handler returns: the response, or a reason to close this connection.
+/// A handler's result: the response, or a reason to close the connection.
 pub(crate) type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
 
 /// One API of the protocol: its key, its supported versions and its handler.
@@ -141,7 +141,7 @@ pub(crate) enum Handler {
     Admin(fn(Rc<AdminServices>, Request) -> HandlerFuture),
     Authentication(fn(Rc<AuthenticationServices>, Request) -> HandlerFuture),
     InterBroker(fn(Rc<InterBrokerServices>, Request) -> HandlerFuture),
-    /// None: only a KRaft controller handles it, and dispatch forwards it there.
+    /// No local handler: dispatch forwards the request to the KRaft controller.
     Controller,
 }
 
@@ -256,7 +256,7 @@ mod tests {
 
     const DOCS: &str = include_str!("../../../docs/kafka.md");
 
-    /// A row of the table: API, what Kafka 3.2.0 and 4.4.0 answer, what is answered here.
+    /// A row of the table: the API, the versions of Kafka 3.2.0 and 4.4.0, and Thalweg's versions.
     type Row = (String, [Option<(i16, i16)>; 2], Option<(i16, i16)>);
 
     fn range(text: &str) -> Option<(i16, i16)> {

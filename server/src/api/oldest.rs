@@ -10,10 +10,10 @@ use super::{Reply, Request, RequestError, request};
 /// Bytes of the throttle time that later versions begin with.
 const THROTTLE_BYTES: usize = 4;
 
-/// The response to `request` whose body `write` writes.
+/// Builds the response to `request`, with the body that `write` writes.
 ///
 /// # Errors
-/// [`RequestError::Encode`] if a string or the whole is longer than the format allows.
+/// [`RequestError::Encode`] if a string or the whole response is longer than the format allows.
 pub(super) fn reply(
     request: &Request,
     write: impl FnOnce(&mut Writer<'_>) -> Result<(), EncodeError>,
@@ -23,11 +23,10 @@ pub(super) fn reply(
     request::frame(request.correlation_id, &body)
 }
 
-/// Encodes `message` in `version`, less the throttle time that it begins with: the
-/// version before that had none.
+/// Encodes `message` in `version` without its leading throttle time, which gives the format of the previous version.
 ///
 /// # Errors
-/// As any encoding.
+/// If the message cannot be encoded.
 pub(super) fn reply_without_throttle<M: Encodable>(
     request: &Request,
     message: &M,
@@ -38,10 +37,10 @@ pub(super) fn reply_without_throttle<M: Encodable>(
     request::frame(request.correlation_id, &body[THROTTLE_BYTES.min(body.len())..])
 }
 
-/// Reads an array; null is empty. Its count has been checked against the bytes that are there.
+/// Reads an array; null counts as empty. The count has already been checked against the remaining bytes.
 ///
 /// # Errors
-/// If it ends early.
+/// If the body is truncated.
 pub(super) fn elements<'a, T>(
     reader: &mut Reader<'a>,
     mut element: impl FnMut(&mut Reader<'a>) -> Result<T, WireError>,

@@ -12,14 +12,14 @@ use thalweg_messages::{
 
 use super::{Api, RequestError, find, shape};
 
-/// Parses `body` as a request of API `key` in `version`: its shape first, then its fields. None for an API
-/// that is not parsed so, and for a version that is not answered.
+/// Parses `body` as a request of API `key` in `version`: its shape first, then its fields. Returns None for
+/// an API that is parsed differently, and for an unsupported version.
 pub fn parse(key: i16, version: i16, body: &Bytes) -> Option<Result<(), RequestError>> {
     let api = find(key).filter(|api| api.supports(version))?;
     Some(by_shape(api, version, body)?.and_then(|decode| decode(api, version, body)))
 }
 
-/// What decodes a body whose shape is right.
+/// A function that decodes a body whose shape has been checked.
 type Decode = fn(&Api, i16, &Bytes) -> Result<(), RequestError>;
 
 macro_rules! cold {
@@ -97,8 +97,8 @@ cold! {
     k94_unregister_controller => UnregisterControllerRequest,
 }
 
-/// Below the oldest version that the codec has, bodies are read by hand, or are that
-/// version's with fields left out.
+/// Decodes a body. Versions older than `kafka-protocol` supports are read by hand, or decoded as its oldest
+/// version with the missing fields added.
 fn decode<M: Decodable + kafka_protocol::protocol::Message>(
     api: &Api,
     version: i16,
@@ -125,8 +125,8 @@ mod tests {
     use super::super::APIS;
     use super::*;
 
-    /// Their bodies are parsed by hand in `thalweg-protocol`, or are those of groups, which have fuzz targets
-    /// of their own; or only their shape is looked at.
+    /// APIs that this fuzz target skips: they are parsed by hand in `thalweg-protocol`, or are group APIs
+    /// with their own fuzz targets, or only their shape is checked.
     const NOT_COLD: &[&str] = &[
         "Produce",
         "Fetch",
@@ -151,7 +151,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_other_request_is_here_in_all_its_versions() {
+    fn the_fuzz_target_covers_every_other_api_in_all_versions() {
         for api in APIS.iter().filter(|api| !NOT_COLD.contains(&api.name)) {
             for version in api.versions.0..=api.versions.1 {
                 let nothing = parse(api.key, version, &Bytes::new());

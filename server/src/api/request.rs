@@ -21,14 +21,14 @@ use crate::quota::QuotaState;
 use crate::security::ActiveListener;
 use crate::security::Session;
 
-/// Who sent a request: shared by all requests of one connection.
+/// The client of a connection, which all its requests share.
 pub(crate) struct Client {
     /// Unique among the connections of this process.
     pub connection_id: u64,
     pub peer: SocketAddr,
-    /// The listener that accepted the connection. Metadata answers with the addresses advertised for it.
+    /// The listener that accepted the connection. Metadata responses have the addresses advertised for it.
     pub listener: Arc<ActiveListener>,
-    /// When its last bytes arrived, or else the connection.
+    /// When the last bytes were received or, before any, when the connection was accepted.
     pub last_received: Cell<Monotonic>,
     /// The client's authentication state.
     pub session: Session,
@@ -38,26 +38,26 @@ pub(crate) struct Client {
     pub quota_state: QuotaState,
     /// Tracks which shard owns the client's partitions.
     pub affinity: ShardAffinity,
-    /// Set when the client has closed the connection or the server is about to: a long poll answers at once.
+    /// Set when the client has closed the connection or the server is about to. A long poll then returns at once.
     pub gone: Latch,
 }
 
-/// One decoded request header with its body, which still is bytes.
+/// A request with its header decoded and its body still encoded.
 pub(crate) struct Request {
     pub api: &'static Api,
     pub version: i16,
     pub correlation_id: i32,
-    /// Empty when the client sent null. UTF-8.
+    /// The client id in UTF-8. Empty if the client sent null.
     pub client_id: Bytes,
     /// The whole request without its size field. Shares the connection's receive buffer.
     pub frame: Bytes,
-    /// Where the body begins in `frame`, behind the header.
+    /// The position of the body in `frame`, after the header.
     pub body_at: usize,
     pub client: Rc<Client>,
     pub received: Monotonic,
 }
 
-/// Why a connection is closed on account of one of its requests. Never sent: it becomes a log line.
+/// Why a request causes its connection to be closed. The error is logged, and never sent to the client.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// The bytes are not a request of that API and version.
@@ -69,19 +69,19 @@ pub enum RequestError {
     /// A raw SASL token failed. There is no response that could carry the error.
     #[error("{0}")]
     Unauthenticated(String),
-    /// A request that only the controller handles, in a version that it lacks.
+    /// Only the controller handles this API, and it does not support the request's version.
     #[error("the active controller does not support version {0} of this request")]
     NotForwardable(i16),
-    /// Kafka's controller repeats its request after a lost connection, but never after an error code.
+    /// Makes Kafka's controller retry, which it does after a lost connection but never after an error code.
     #[error("the broker is shutting down or cannot read ZooKeeper; the controller will repeat its request")]
     Unavailable,
-    /// The response could not be encoded; a defect of the server.
+    /// The response could not be encoded, which is a bug in the server.
     #[error("cannot encode the response: {0}")]
     Encode(String),
 }
 
-/// A complete response frame: length prefix, response header, body; in pieces so that
-/// record bytes are not copied. Several frames that are sent together have the same form.
+/// A complete response frame: length prefix, response header and body. It is a list of pieces, so that record
+/// bytes are not copied. Several frames that are sent together have the same form.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
     pub pieces: Vec<Bytes>,
@@ -107,7 +107,7 @@ impl Frame {
         self.pieces.iter().map(Bytes::len).chain(self.files.iter().map(|(_, range)| range.bytes())).sum()
     }
 
-    /// A frame starts with a piece.
+    /// Whether the frame is empty. A frame never starts with a file range.
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
@@ -123,14 +123,14 @@ impl Frame {
 #[derive(Debug)]
 pub(crate) enum Reply {
     Frame(Frame),
-    /// The last one: the connection ends once it is sent.
+    /// The last response: the connection is closed once it is sent.
     Last(Frame),
     /// A successful Produce with acks=0.
     Silent,
 }
 
 impl Reply {
-    /// The same, and the connection ends with it.
+    /// The same reply, after which the connection is closed.
     pub(crate) fn then_close(self) -> Reply {
         match self {
             Reply::Frame(frame) => Reply::Last(frame),
@@ -144,12 +144,12 @@ impl Request {
         self.client.dialect.get()
     }
 
-    /// What the sender may do, by the ACLs as they are now.
+    /// The client's permissions under the current ACLs.
     pub(crate) fn access(&self, authorizer: &Authorizer) -> Access {
         authorizer.access(|| self.client.session.who(self.client.peer.ip()), self.api.name, self.received)
     }
 
-    /// The sender, as the controller is told of it.
+    /// The client's identity for a request that is forwarded to the controller.
     pub(crate) fn caller(&self) -> Caller {
         let (session, address) = (&self.client.session, self.client.peer.ip());
         Caller {
@@ -160,29 +160,29 @@ impl Request {
         }
     }
 
-    /// Decodes the body through `kafka-protocol`, after `shape` has bounded every array count by the bytes
-    /// that are there: that crate reserves memory by the count it reads.
+    /// Decodes the body with `kafka-protocol`. That crate allocates by the array counts that it reads, so
+    /// `shape` first checks every count against the bytes received.
     ///
     /// # Errors
-    /// [`RequestError::Malformed`]: the caller passes it on, the connection is closed.
+    /// [`RequestError::Malformed`], which closes the connection.
     pub(crate) fn decode<M: Decodable>(&self, shape: &Shape) -> Result<M, RequestError> {
         self.decode_as(shape, self.version)
     }
 
-    /// As [`decode`](Self::decode), with another version of the body: what the oldest versions of some APIs
-    /// need, which that crate has no more, and which are the next one byte for byte.
+    /// Like [`decode`](Self::decode), but as another `version`. This is for old versions that
+    /// `kafka-protocol` has dropped and that have the same encoding as the next one.
     ///
     /// # Errors
-    /// As `decode`.
+    /// The same as for `decode`.
     pub(crate) fn decode_as<M: Decodable>(&self, shape: &Shape, version: i16) -> Result<M, RequestError> {
         self.decode_extended(shape, version, &[])
     }
 
-    /// As [`decode_as`](Self::decode_as), with `more` bytes behind the body: fields that the
-    /// next version added at its end.
+    /// Like [`decode_as`](Self::decode_as), with `more` appended to the body: the trailing fields that the
+    /// next version added.
     ///
     /// # Errors
-    /// As `decode`.
+    /// The same as for `decode`.
     pub(crate) fn decode_extended<M: Decodable>(
         &self,
         shape: &Shape,
@@ -197,10 +197,10 @@ impl Request {
         M::decode(&mut body, version).map_err(|error| RequestError::Malformed(error.to_string()))
     }
 
-    /// The body, once its shape has been checked, to be read by hand.
+    /// Checks the body's shape, and returns the body for decoding by hand.
     ///
     /// # Errors
-    /// As `decode`.
+    /// The same as for `decode`.
     pub(crate) fn checked_body(&self, shape: &Shape) -> Result<Bytes, RequestError> {
         let body = self.body()?;
         shape::check(shape, &body, self.version, self.api.is_flexible(self.version))?;
@@ -228,19 +228,20 @@ impl Request {
         self.reply_as(message, self.version, self.api.is_flexible(self.version))
     }
 
-    /// As [`reply`](Self::reply), for a response whose version 0 the codec lacks, and which is the same in version 1.
+    /// Like [`reply`](Self::reply), for a response whose version 0 equals version 1 and is not supported by
+    /// `kafka-protocol`.
     ///
     /// # Errors
-    /// As `reply`.
+    /// The same as for `reply`.
     pub(crate) fn reply_from_version_1<M: Encodable>(&self, message: &M) -> Result<Reply, RequestError> {
         self.reply_as(message, self.version.max(1), self.api.is_flexible(self.version))
     }
 
-    /// As [`reply`](Self::reply), with another version of the body, and with the flexible header or without:
-    /// what ApiVersions needs (its response header never has tagged fields, KIP-511).
+    /// Like [`reply`](Self::reply), with an explicit body version and header format. ApiVersions needs this,
+    /// because its response header never has tagged fields (KIP-511).
     ///
     /// # Errors
-    /// As `reply`.
+    /// The same as for `reply`.
     pub(crate) fn reply_as<M: Encodable>(
         &self,
         message: &M,
@@ -275,7 +276,7 @@ pub(crate) fn encode_reply<M: Encodable>(
     Ok(Reply::Frame(Frame::from(frame.freeze())))
 }
 
-/// A whole response frame around a body that is encoded already, with the header that has no tagged fields.
+/// Builds a response frame from an encoded body, with a header without tagged fields.
 pub(super) fn frame(correlation_id: i32, body: &[u8]) -> Result<Reply, RequestError> {
     let length = i32::try_from(body.len() + 4).map_err(|error| RequestError::Encode(error.to_string()))?;
     let mut frame = BytesMut::with_capacity(body.len() + FRAME_HEAD_BYTES_MAX);
@@ -291,5 +292,5 @@ impl From<WireError> for RequestError {
     }
 }
 
-/// Size field, correlation id, count of tagged fields.
+/// The bytes of the size field, the correlation id and the count of tagged fields.
 const FRAME_HEAD_BYTES_MAX: usize = 9;

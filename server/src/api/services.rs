@@ -1,4 +1,4 @@
-//! What each family of handlers may use. A shard has one instance of each struct, built at startup.
+//! The services that each family of handlers may use. A shard has one instance of each struct, built at startup.
 //!
 //! A handler that needs something else gets a new field here, or belongs to another family.
 
@@ -24,7 +24,8 @@ use crate::response_memory::ResponseMemory;
 use crate::security::LoginPace;
 use crate::statistics::Statistics;
 
-/// For Produce, Fetch and the other APIs that work on partitions. Their handlers call this service on each partition's shard.
+/// The services of Produce, Fetch and the other APIs that work on partitions. Their handlers call this
+/// service on each partition's shard.
 pub(crate) struct DataServices {
     pub(crate) shard: Rc<Shard>,
     pub(crate) config: Arc<BrokerConfig>,
@@ -50,7 +51,7 @@ impl Deref for DataServices {
     }
 }
 
-/// For group membership and committed offsets.
+/// The services of the APIs for group membership and committed offsets.
 pub(crate) struct GroupServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
@@ -59,7 +60,7 @@ pub(crate) struct GroupServices {
     pub(crate) groups: Rc<GroupCoordinator>,
 }
 
-/// For the fetches and acknowledgements of share groups.
+/// The services of ShareFetch and ShareAcknowledge.
 pub(crate) struct ShareServices {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metadata: Arc<Metadata>,
@@ -69,7 +70,8 @@ pub(crate) struct ShareServices {
     pub(crate) response_memory: Rc<ResponseMemory>,
 }
 
-/// For transactions and producer ids, and for FindCoordinator and the requests of other brokers to the share coordinator.
+/// The services of the APIs for transactions and producer ids, of FindCoordinator, and of other brokers'
+/// requests to the share coordinator.
 pub(crate) struct TransactionServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
@@ -82,7 +84,7 @@ pub(crate) struct TransactionServices {
     pub(crate) control_plane: Rc<dyn ControlPlane>,
 }
 
-/// For the APIs that describe or change the cluster's metadata.
+/// The services of the APIs that describe or change the cluster's metadata.
 pub(crate) struct AdminServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
@@ -125,7 +127,7 @@ impl AdminServices {
     }
 }
 
-/// For the APIs that a client may use before it has authenticated.
+/// The services of the APIs that a client may use before it has authenticated.
 pub(crate) struct AuthenticationServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
@@ -136,7 +138,7 @@ pub(crate) struct AuthenticationServices {
     pub(crate) control_plane: Rc<dyn ControlPlane>,
 }
 
-/// For the requests between the controller and the brokers. Dispatch authorizes them.
+/// The services of the requests between the controller and the brokers. Dispatch authorizes those requests.
 pub(crate) struct InterBrokerServices {
     pub(crate) control_plane: Rc<dyn ControlPlane>,
     /// The most partitions that one such request may name.

@@ -1,11 +1,11 @@
-//! Walks a request's bytes along its shape before `kafka-protocol` decodes it.
+//! Checks a request's bytes against its shape (its field layout) before `kafka-protocol` decodes it.
 //!
-//! That crate reserves memory for as many elements as an array's count claims; a count from the wire must
-//! never size an allocation. The walk proves that every element is there, so the counts that the decoder will
-//! read are bounded by the bytes received. Shapes follow Kafka's message definitions
-//! (`clients/src/main/resources/common/message`). The elements of a request are bounded in all, since a small
-//! one may take much memory decoded, and more in its response. It deliberately does not look at values: that is
-//! the decoder's and the handler's work.
+//! That crate allocates for as many elements as an array's count claims, but a count from the wire must never
+//! size an allocation. This check proves that every element is present, so the counts that the decoder reads
+//! are bounded by the bytes received. Shapes follow Kafka's message definitions
+//! (`clients/src/main/resources/common/message`). The total number of elements is bounded too, since a small
+//! element may take much memory when decoded, and more in its response. Values are not checked here: that is
+//! up to the decoder and the handler.
 
 use thalweg_protocol::wire::{Reader, WireError};
 
@@ -22,7 +22,7 @@ pub struct Field {
     kind: Kind,
 }
 
-/// What a field occupies.
+/// The wire type of a field.
 enum Kind {
     Fixed(usize),
     Str,
@@ -49,7 +49,7 @@ pub(crate) const fn bytes() -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Bytes }
 }
 
-/// A struct that may be null: a byte below 0 where it is.
+/// A nullable struct: a leading byte that is negative for null, then the fields.
 pub(crate) const fn optional(fields: &'static Shape) -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Optional(fields) }
 }
@@ -66,12 +66,12 @@ pub(crate) const fn plain_array(element: &'static Field) -> Field {
 }
 
 impl Field {
-    /// Present from version `first` on.
+    /// Limits the field to versions from `first` on.
     pub(crate) const fn since(self, first: i16) -> Field {
         Field { first, last: self.last, kind: self.kind }
     }
 
-    /// Present up to version `last`.
+    /// Limits the field to versions up to `last`.
     pub(crate) const fn until(self, last: i16) -> Field {
         Field { first: self.first, last, kind: self.kind }
     }
@@ -91,22 +91,23 @@ enum Fault {
     Names,
 }
 
-/// A walk along a body.
+/// The state of one scan over a request body.
 struct Walk<'a> {
     reader: Reader<'a>,
     version: i16,
-    /// Elements that may still come.
+    /// The remaining part of [`REQUEST_ELEMENTS_MAX`].
     elements_left: usize,
-    /// What is left of [`REPEATED_NAME_BYTES_MAX`].
+    /// The remaining part of [`REPEATED_NAME_BYTES_MAX`].
     name_bytes_left: usize,
 }
 
-/// Proves that `body` holds every element that its array counts announce, and no more
-/// than [`REQUEST_ELEMENTS_MAX`], tagged fields included; and that its names keep to [`REPEATED_NAME_BYTES_MAX`].
+/// Checks that `body` holds every element that its array counts announce, that it has at most
+/// [`REQUEST_ELEMENTS_MAX`] elements including tagged fields, and that its names stay within
+/// [`REPEATED_NAME_BYTES_MAX`].
 ///
 /// # Errors
-/// [`RequestError::Malformed`] naming what was short, or too much. Bytes after the last field are
-/// let through, as Kafka does.
+/// [`RequestError::Malformed`], naming the truncated field or the exceeded limit. Trailing bytes are ignored,
+/// as in Kafka.
 pub fn check(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
     let mut walk = Walk {
         reader: Reader::new(body, flexible),
@@ -117,8 +118,8 @@ pub fn check(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result
     walk.fields(shape, None).map(drop).map_err(|fault| RequestError::Malformed(fault.to_string()))
 }
 
-/// For requests that are read by hand: whether their names keep to [`REPEATED_NAME_BYTES_MAX`]. `bytes` has each name once for every
-/// element below it.
+/// Checks the names of a request that is decoded by hand against [`REPEATED_NAME_BYTES_MAX`]. `bytes` counts
+/// each name once for every element nested under it.
 ///
 /// # Errors
 /// [`RequestError::Malformed`].
@@ -130,7 +131,8 @@ pub(crate) fn check_repeated_names(bytes: usize) -> Result<(), RequestError> {
     }
 }
 
-/// Each step returns the bytes of the strings that it has passed. `above` is those of the elements that it is inside of.
+/// Each method returns the bytes of the strings that it has scanned. `above` is the bytes of the strings in
+/// the enclosing elements.
 impl Walk<'_> {
     /// `above` is None for the request itself: its own strings, such as a group's name, are looked up once.
     fn fields(&mut self, shape: &Shape, above: Option<usize>) -> Result<usize, Fault> {
@@ -161,7 +163,7 @@ impl Walk<'_> {
         }
     }
 
-    /// The reader refuses a count beyond the bytes that are left.
+    /// Scans an array's elements. The reader rejects a count that exceeds the remaining bytes.
     fn elements(
         &mut self,
         above: usize,
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_with_nothing_behind_it_is_refused_before_the_decoder_sees_it() {
+    fn an_array_count_without_elements_is_rejected_before_decoding() {
         let claims = [&[0, 0, 0, 1][..], &[0], &[0x7f, 0xff, 0xff, 0xff, 0, 0]].concat();
         assert!(matches!(
             check(LIST_OFFSETS, &claims, 2, false),
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_has_no_long_list_below_it() {
+    fn a_long_name_with_a_long_nested_list_is_rejected() {
         const TOPICS: &Shape = &[string(), array(&[string(), plain_array(&fixed(1))])];
         let name = |bytes: u16| [&bytes.to_be_bytes()[..], &vec![b'x'; bytes.into()]].concat();
         let is_taken = |group, topic, count: u32| {
@@ -251,7 +253,7 @@ mod tests {
 
     #[test]
     fn tagged_fields_count_as_elements() {
-        // 2^17 empty ones.
+        // The body has 2^17 empty tagged fields.
         let body = [&[0x80, 0x80, 0x08][..], &[0; 2 << 17]].concat();
         assert!(check(&[], &body, 0, true).unwrap_err().to_string().contains("elements"));
     }

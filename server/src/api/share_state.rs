@@ -1,5 +1,5 @@
-//! What the APIs about share state have in common. Other brokers send those of the share coordinator (keys 83 to 87), which need
-//! ClusterAction.
+//! Code shared by the share state APIs. Other brokers send those of the share coordinator (keys 83 to 87),
+//! which need ClusterAction.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ use super::{RequestError, TransactionServices};
 use crate::authorizer::{self, Access};
 use crate::errors;
 
-/// Something for each partition of some topics.
+/// One value per partition, grouped by topic id.
 pub(super) type ByTopic<T> = Vec<(Uuid, Vec<T>)>;
 
 /// The result for one partition.
@@ -55,7 +55,7 @@ pub(super) async fn serve(
     Ok(collect(&topics, results.into_iter()))
 }
 
-/// A small request could otherwise ask for a large state any number of times.
+/// Drops duplicate reads, or a small request could fetch a large state any number of times.
 fn drop_repeated_reads(topics: &mut ByTopic<(i32, Operation)>) {
     let mut seen = HashSet::new();
     for (topic, partitions) in topics {

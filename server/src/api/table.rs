@@ -13,7 +13,8 @@ use super::{
     k81_remove_raft_voter, k94_unregister_controller,
 };
 
-/// The requests that go to KRaft controllers in the client's version. The two that alter configurations are encoded again.
+/// The APIs that are forwarded to KRaft controllers in the client's version. The two that alter
+/// configurations are re-encoded.
 pub(crate) static FORWARDED: &[(&Api, &Shape)] = &[
     (&k19_create_topics::API, k19_create_topics::SHAPE),
     (&k20_delete_topics::API, k20_delete_topics::SHAPE),
@@ -39,9 +40,9 @@ pub(crate) static FORWARDED: &[(&Api, &Shape)] = &[
 /// Where a broker's metadata quorum is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// The broker is no KRaft node.
+    /// The broker is not a KRaft node.
     None,
-    /// A standalone broker in the place of a single KRaft node.
+    /// A standalone broker that replaces a single KRaft node.
     Own,
     /// KRaft controllers, to which the broker forwards. It is never a controller, and takes no requests from one.
     Remote,
@@ -69,7 +70,7 @@ impl Api {
         }
     }
 
-    /// The shape of its requests, if they are forwarded to KRaft controllers.
+    /// The shape of this API's requests, if they are forwarded to KRaft controllers.
     pub(crate) fn forwarded_shape(&self) -> Option<&'static Shape> {
         FORWARDED.iter().find(|(api, _)| api.key == self.key).map(|(_, shape)| *shape)
     }

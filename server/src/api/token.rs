@@ -41,12 +41,12 @@ pub(super) fn code(error: &TokenError) -> ResponseError {
     }
 }
 
-/// Type and name of a principal.
+/// Splits a principal into its type and name.
 pub(super) fn split(principal: &str) -> (&str, &str) {
     principal.split_once(':').unwrap_or(("User", principal))
 }
 
-/// The same, to be sent.
+/// The type and name of a principal, as owned strings for a response.
 pub(super) fn parts(principal: &str) -> (StrBytes, StrBytes) {
     let (kind, name) = split(principal);
     (StrBytes::from_string(kind.to_owned()), StrBytes::from_string(name.to_owned()))

@@ -12,7 +12,7 @@ use thalweg_metadata::acl::{Acls, CLUSTER, Operation, Requester, ResourceKind, V
 
 use super::refusal;
 
-/// See the module. Costs nothing where there is no authorizer.
+/// The permissions of one request. It costs nothing if no authorizer is configured.
 pub(crate) struct Access(Option<Rules>);
 
 /// One shard's references to what all shards share. Requests clone its `Rc`: with the `Arc`s, every core would write to the same
@@ -23,18 +23,18 @@ struct Policy {
 }
 
 struct Rules {
-    /// As it was when the request began.
+    /// The ACLs and configuration at the time the request began.
     policy: Rc<Policy>,
     who: Rc<Requester>,
-    /// Of the request, for the log: which it is, and when it came.
+    /// The request's API name and receive time, for the authorizer log.
     api: &'static str,
     received: Monotonic,
 }
 
-/// Decides on requests by the ACLs of the current metadata image.
+/// Authorizes requests against the ACLs of the current metadata image.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
-    /// That of the latest request. None without an authorizer.
+    /// The policy that the latest request used. None without an authorizer.
     policy: Option<Rc<RefCell<Rc<Policy>>>>,
     metadata: Arc<Metadata>,
 }
@@ -73,7 +73,7 @@ fn current_policy(latest: &RefCell<Rc<Policy>>, acls: &Arc<Acls>) -> Rc<Policy> 
 }
 
 impl Access {
-    /// Whether anything can be refused.
+    /// Whether any operation can be denied.
     pub(crate) fn is_restricted(&self) -> bool {
         self.0.is_some()
     }
@@ -88,7 +88,8 @@ impl Access {
         is_allowed
     }
 
-    /// The same without logging, for resources that the client did not name or can reach through another permission.
+    /// Like [`allows`](Self::allows) without logging, for resources that the client did not name or can reach
+    /// through another permission.
     pub(crate) fn would_allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         self.0.as_ref().is_none_or(|rules| rules.allow(operation, kind, name))
     }
@@ -109,7 +110,7 @@ impl Access {
         self.allows(operation, ResourceKind::Cluster, CLUSTER)
     }
 
-    /// Whether there is any topic that may be written to.
+    /// Whether the client may write to any topic.
     pub(crate) fn allows_some_writing(&self) -> bool {
         self.0.as_ref().is_none_or(|rules| {
             let by_default = rules.policy.config.allows_without_acl;
@@ -127,7 +128,7 @@ impl Access {
         Some(Box::new(move |topic| policy.decide(&who, Operation::Describe, ResourceKind::Topic, topic)))
     }
 
-    /// All that may be done to it, a bit for each operation (KIP-430).
+    /// The authorized operations on a resource, as a bit field (KIP-430).
     pub(crate) fn operations(&self, kind: ResourceKind, name: &str) -> i32 {
         let allowed = kind.operations().iter().filter(|operation| self.would_allow(**operation, kind, name));
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
@@ -163,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_an_authorizer_everything_is_allowed_as_kafka_tells_it() {
+    fn without_an_authorizer_all_operations_are_allowed_and_reported_as_in_kafka() {
         let access = Access(None);
         let logged = [ResourceKind::Topic, ResourceKind::Cluster, ResourceKind::Group]
             .map(|kind| access.operations(kind, "x"));
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn super_users_pass_and_the_configuration_decides_where_no_acl_does() {
+    fn super_users_are_allowed_and_the_configuration_decides_if_there_is_no_acl() {
         let access = |principal: &str, allows_without_acl| {
             let config =
                 AuthorizerConfig { super_users: ["User:root".to_owned()].into(), allows_without_acl };

@@ -1,8 +1,9 @@
-//! Takes a consistent cut of all partitions, while producers and consumers go on.
+//! Takes a consistent cut (a point-in-time view) of all partitions, while producers and consumers continue.
 //!
-//! Two things wait for the few milliseconds that this takes: changes of the metadata, and the end of a transaction. Transactions
-//! that have been decided get their markers first. So each transaction has all of its markers in the cut or none, and the cut is
-//! right without a coordinator. The logs are then cut in the order of [`Stage`], each stage on all shards before the next.
+//! Metadata changes and transaction completions are paused for the few milliseconds that this takes.
+//! Transactions that have already been decided get their markers first. So each transaction has all of its
+//! markers in the cut or none, and the cut is consistent without a coordinator. The logs are then captured in
+//! the order of [`Stage`], each stage on all shards before the next.
 //!
 //! A cluster member cannot pause its cluster, so its cut is consistent only within each partition.
 
@@ -24,7 +25,7 @@ use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 use crate::bounds::{BACKUP_FLUSHES_MAX, BACKUP_LOGS_PER_TURN, BACKUP_PAUSE_TIMEOUT};
 use crate::metrics::ShardMetrics;
 
-/// One shard's part of a cut.
+/// The per-shard service that takes a backup's consistent cut.
 pub(crate) struct CutService {
     shard: Rc<Shard>,
     transactions: Rc<TransactionCoordinator>,
@@ -35,7 +36,7 @@ pub(crate) struct CutService {
     cuts: RefCell<Vec<UnflushedCut>>,
 }
 
-/// A log with its cut, or with the reason why it has none.
+/// A log with its part of the backup's cut, or with the error that prevented it.
 type UnflushedCut = (Rc<Log>, Result<PartitionCut, AppendError>);
 
 impl Deref for CutService {
@@ -46,7 +47,7 @@ impl Deref for CutService {
     }
 }
 
-/// The order in which logs are cut.
+/// The order in which a backup captures the end offsets of the logs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Committed offsets and share state come first, so that they lie within the logs that they refer to.
@@ -69,22 +70,22 @@ impl Stage {
 /// Takes the cut and flushes it to the segments, which stay pinned until [`release`], also after an error.
 ///
 /// # Errors
-/// Why there is no cut, for the user of the tool.
+/// If no cut can be taken. The message is for the user of the backup tool.
 pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cut, String> {
     if !service.metrics.is_serving() {
         return Err("the broker is starting or shutting down. Try again later".to_owned());
     }
-    // Before the cut: the replicas that are assigned later may have no log in it.
+    // Read the metadata before the cut, because replicas that are assigned later may have no log in it.
     let has_metadata = service.metrics.not_ready().is_none();
     let image = service.metadata.snapshot();
-    // First, since it may wait for a disk.
+    // Pin the segments before pausing anything, since pinning may wait for a disk.
     on_all_shards(service, |there| async move { there.pin_all().await }).await;
     let cut = cut_all(service, is_member).await;
     on_all_shards(service, |there| async move { there.pauses.borrow_mut().clear() }).await;
     cut?;
     let with_logs = on_all_shards(service, |there| async move { there.cut_partitions() }).await;
     let parts = on_all_shards(service, |there| async move { there.flush().await }).await;
-    // A shard that has shut down is missing, and one that is about to has refused to flush.
+    // A shard that has shut down returns no result, and one that is shutting down has refused to flush.
     if parts.len() < usize::from(service.shards) || !service.metrics.is_serving() {
         return Err("the broker is shutting down. Try again when it has stopped".to_owned());
     }
@@ -191,7 +192,7 @@ impl CutService {
         }
     }
 
-    /// Pauses the end of transactions and the metadata log. False after a timeout.
+    /// Pauses transaction completion and the metadata log. Returns false on a timeout.
     async fn pause(&self) -> bool {
         let pause = async {
             let mut permits = vec![self.transactions.pause_completions().await];
@@ -208,7 +209,7 @@ impl CutService {
         logs.retain(|log| Stage::of(log) == stage);
         for logs in logs.chunks(BACKUP_LOGS_PER_TURN) {
             for log in logs {
-                // It may be new.
+                // The log may have been created after the others were pinned.
                 self.pin(log).await;
                 if let Some(cut) = log.cut_for_backup().transpose() {
                     self.cuts.borrow_mut().push((Rc::clone(log), cut.map(|cut| PartitionCut::new(log, cut))));
@@ -222,11 +223,12 @@ impl CutService {
         self.cuts.borrow().iter().map(|(log, _)| log.id()).collect()
     }
 
-    /// Returns the partitions whose cut is in their segment files, and what is offline.
+    /// Flushes the captured logs to their segment files. Returns the flushed partitions, and descriptions of
+    /// the offline ones.
     async fn flush(&self) -> (Vec<PartitionCut>, Vec<String>) {
         let flushes = self.cuts.take().into_iter().map(|(log, cut)| async move {
             let flushed = match cut {
-                // The tool finds the directory of a removed partition missing, and asks for another cut.
+                // If a partition was removed, the tool finds its directory missing and requests another cut.
                 Ok(cut) => match log.flush_to(cut.log_end).await {
                     Ok(()) | Err(AppendError::Removed) => Ok(cut),
                     Err(error) => Err(error),

@@ -1,4 +1,4 @@
-//! Notices a backup tool that waits in a log directory, and hands the connection to the controller shard.
+//! Detects a backup tool that is listening in a log directory, and hands the connection to the controller shard.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -9,7 +9,8 @@ use std::task::{Poll, Waker};
 
 use thalweg_lifecycle::backup::SOCKET_NAME;
 
-/// Shared by the thread that [looks for](Self::look) tools and the task that serves them. Clones are one.
+/// Shared by the thread that [polls for](Self::look) backup tools and the task that serves them. Clones share
+/// their state.
 #[derive(Clone, Default)]
 pub(crate) struct BackupRequests(Arc<Mutex<State>>);
 
@@ -26,7 +27,8 @@ impl BackupRequests {
         self.state().dirs = dirs.to_vec();
     }
 
-    /// Connects to a tool that waits, unless one is being served. It costs one `lstat` per log directory, and may block.
+    /// Connects to a waiting backup tool, unless one is being served. It costs one `lstat` per log directory,
+    /// and may block.
     pub(crate) fn look(&self) {
         let dirs = match &*self.state() {
             State { dirs, waker: Some(_), .. } => dirs.clone(),
@@ -55,14 +57,15 @@ impl BackupRequests {
     }
 }
 
-/// Removes the socket's name, also that of a tool that has died or of a copied directory.
+/// Connects to the tool's socket and unlinks it. A stale socket, of a dead tool or in a copied directory, is
+/// unlinked too.
 fn connect(dir: &Path) -> io::Result<UnixStream> {
     // The address of a socket has at most 107 bytes, and the path of a log directory may be longer.
     let open_dir = std::fs::File::open(dir)?;
     let socket = format!("/proc/self/fd/{}/{SOCKET_NAME}", open_dir.as_raw_fd());
     let connected = UnixStream::connect(&socket);
     if connected.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused) {
-        // On a read-only file system it stays, and the tool refuses further connections.
+        // On a read-only file system the socket file stays, and the tool refuses further connections.
         let _removed = std::fs::remove_file(&socket);
     }
     connected

@@ -1,9 +1,9 @@
-//! The command line, as Kafka's: `thalweg-server server.properties [--override property=value]*`. With `--from-env`, the file is
-//! optional.
+//! The command line, which is Kafka's: `thalweg-server server.properties [--override property=value]*`. With
+//! `--from-env`, the file is optional.
 
 use std::path::PathBuf;
 
-/// Shown with `--help`, and when the command line makes no sense.
+/// The usage text, shown for `--help` and for an invalid command line.
 pub(super) const USAGE: &str = "\
 USAGE: thalweg-server server.properties [--override property=value]*
        thalweg-server --from-env [server.properties] [--override property=value]*
@@ -17,7 +17,7 @@ Option               Description
 --help               Print this and exit.
 ";
 
-/// What to do.
+/// The action that the command line requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
     Serve(Sources),
@@ -37,7 +37,7 @@ impl Command {
     /// Reads the arguments, without the program's name.
     ///
     /// # Errors
-    /// What is wrong; the caller shows it with [`USAGE`].
+    /// A message about the invalid argument, which the caller shows with [`USAGE`].
     pub(super) fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, String> {
         let mut arguments = arguments.into_iter();
         let (mut file, mut from_env) = (None, false);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_and_any_number_of_overrides() {
+    fn a_file_and_any_number_of_overrides_are_accepted() {
         let serve = parse(&["f.properties", "--override", "a=1", "--override=b=2=3"]).unwrap();
         let overrides = vec!["a=1".to_owned(), "b=2=3".to_owned()];
         assert_eq!(
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_said() {
+    fn an_invalid_command_line_gets_an_error_message() {
         assert!(parse(&[]).unwrap_err().contains("missing"));
         assert!(parse(&["f", "--override"]).unwrap_err().contains("requires an argument"));
         assert_eq!(parse(&["f", "g"]).unwrap_err(), "Found non argument parameters: g");

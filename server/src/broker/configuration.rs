@@ -6,14 +6,15 @@ use thalweg_lifecycle::{Selector, configure};
 use super::BrokerError;
 use super::arguments::Sources;
 
-/// What a broker starts with.
+/// The configuration that a broker starts with.
 pub(super) struct Configuration {
     pub config: BrokerConfig,
     pub cluster_id: Option<ClusterIdVariable>,
     pub origins: Origins,
 }
 
-/// Loads it, and logs its warnings. A message names the variables that it is about, or else the file.
+/// Loads the configuration and logs its warnings. Each message names the environment variables that it
+/// concerns, or else the file.
 pub(super) fn load(sources: &Sources, control_planes: &[Selector]) -> Result<Configuration, BrokerError> {
     let environment = Environment::new(std::env::vars_os());
     let (properties, origins) = properties(sources, &environment)?;

@@ -36,7 +36,7 @@ use super::services::ShardServices;
 use crate::broker::Broker;
 use crate::security::Connector;
 
-/// Virtual time that anything may take.
+/// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(120);
 const ZOOKEEPER: &str = "127.0.0.1:2181";
 const CONTROLLER: &str = "127.0.0.1:9090";
@@ -56,7 +56,7 @@ struct Rig {
     zookeeper: Rc<SimulatedZooKeeper>,
     quorum: Option<Rc<SimulatedQuorum>>,
     brokers: Vec<Rc<ShardServices>>,
-    /// What every broker has beside the rig's own.
+    /// Settings for every broker, in addition to the rig's defaults.
     settings: Vec<(&'static str, &'static str)>,
 }
 

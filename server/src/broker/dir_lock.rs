@@ -1,8 +1,8 @@
-//! One server per log directory: a lock on its `.lock` file for as long as the process lives.
+//! Allows one broker per log directory, by locking its `.lock` file for the life of the process.
 //!
-//! It is a record lock over the whole file (`fcntl(F_OFD_SETLK)`, Linux 3.15), because that is what
-//! Java's `FileLock` takes: so a running Kafka and this server keep each other out too. The kernel lets
-//! go of it when the process dies.
+//! It is a record lock over the whole file (`fcntl(F_OFD_SETLK)`, Linux 3.15), because that conflicts with
+//! Java's `FileLock`, so Kafka and Thalweg exclude each other too. The kernel releases the lock when the
+//! process dies.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -14,13 +14,13 @@ use nix::libc;
 
 const FILE_NAME: &str = ".lock";
 
-/// A directory's lock; dropping it lets another server in.
+/// The lock of a log directory, which is released on drop.
 #[derive(Debug)]
 pub(super) struct DirLock {
     _file: File,
-    /// The file, if this start has created it and may still be refused: it is removed again then.
+    /// The lock file, if this start created it. It is removed again if the start is refused.
     provisional: Option<PathBuf>,
-    /// Likewise the directory and its parents, innermost first.
+    /// The directories that this start created, innermost first. They are removed again if the start is refused.
     created_dirs: Vec<PathBuf>,
 }
 
@@ -45,7 +45,7 @@ impl DirLock {
 impl Drop for DirLock {
     fn drop(&mut self) {
         if let Some(path) = &self.provisional {
-            // An empty file that stays does no harm.
+            // Ignore errors: a leftover empty lock file is harmless.
             let _removed = std::fs::remove_file(path);
         }
         // Only an empty directory can be removed.
@@ -81,7 +81,8 @@ pub(super) fn lock(dir: &Path) -> Result<DirLock, LockError> {
             .open(&path)
             .map_err(failed)?;
         match fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())) {
-            // A start that was refused has removed the file since it was opened here, so its lock keeps nobody out.
+            // A refused start has removed the file since it was opened here, so this lock excludes no other
+            // process. Try again.
             Ok(_) if file.metadata().map_err(failed)?.nlink() == 0 => {}
             Ok(_) => {
                 return Ok(DirLock {
@@ -97,7 +98,7 @@ pub(super) fn lock(dir: &Path) -> Result<DirLock, LockError> {
 }
 
 fn whole_file() -> libc::flock {
-    // A length of 0 reaches to the end, wherever that is. The process id must be 0 for this kind of lock.
+    // A length of 0 locks the whole file. The process id must be 0 for an OFD lock.
     libc::flock { l_type: WRITE, l_whence: START, l_start: 0, l_len: 0, l_pid: 0 }
 }
 
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_locked_once_and_let_go_again() {
+    fn a_directory_lock_is_exclusive_and_released_on_drop() {
         let root = tempfile::tempdir().unwrap();
         let held = lock(root.path()).unwrap();
         let refused = lock(root.path()).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! The server as its control plane sees it. On the controller shard.
+//! The server's interface to its control plane. It runs on the controller shard.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -14,7 +14,7 @@ use super::services::ShardServices;
 use super::token_expiry;
 use crate::listener::{self, Started, Startup};
 
-/// What the broker logs once it accepts clients.
+/// The lines that the broker logs once it accepts clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadyLines {
     /// The `started` line.
@@ -25,13 +25,13 @@ pub(crate) enum ReadyLines {
 
 struct ServerHost {
     services: Rc<ShardServices>,
-    /// What the preflight checks have loaded for the listeners.
+    /// The listener state that the preflight checks have loaded.
     startup: RefCell<Startup>,
     listeners: RefCell<Option<Started>>,
     ready_lines: ReadyLines,
 }
 
-/// The control plane holds it weakly, so the caller keeps it for as long as requests are served.
+/// Builds the host. The control plane holds it weakly, so the caller must keep it alive while requests are served.
 pub(crate) fn new(services: &Rc<ShardServices>, startup: Startup, ready_lines: ReadyLines) -> Rc<dyn Host> {
     Rc::new(ServerHost {
         services: Rc::clone(services),

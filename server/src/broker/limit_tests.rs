@@ -1,4 +1,4 @@
-//! What a whole cluster member refuses of a controller, and how it stores a user's credentials.
+//! Tests a cluster member's limits on controller requests, and how it stores a user's credentials.
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
@@ -32,7 +32,7 @@ fn one_partition_with_a_huge_index_creates_none_of_those_below_it() {
 }
 
 #[test]
-fn a_topic_name_does_not_lead_out_of_the_log_directory() {
+fn a_topic_name_cannot_escape_the_log_directory() {
     run(&[], async |rig| {
         let response = rig.connect().await.request(&rig.roles(1, ("../t", 1, 1))).await.unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, ResponseError::KafkaStorageError.code());

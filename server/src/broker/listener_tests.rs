@@ -28,7 +28,7 @@ const OPEN: [(&str, &str); 2] = [("listeners", TWO), (MAP, "PLAINTEXT:PLAINTEXT,
 const JAAS: &str = "listener.name.outer.plain.sasl.jaas.config";
 const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SECRET: (&str, &str) = ("password.encoder.secret", "secret");
-/// Without users.
+/// The settings of a SASL listener without users.
 const SASL: [(&str, &str); 3] = [
     ("listeners", TWO),
     (MAP, "PLAINTEXT:PLAINTEXT,OUTER:SASL_PLAINTEXT"),
@@ -52,7 +52,7 @@ fn config_node(settings: &[(&str, &str)]) -> String {
     serde_json::json!({"version": 1, "config": settings}).to_string()
 }
 
-/// With `stored` in ZooKeeper before the start.
+/// Runs `test` on a broker that starts with the dynamic settings `stored` in ZooKeeper.
 fn run_stored(file: &[(&str, &str)], stored: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
     let nodes = [("/config", ""), ("/config/brokers", ""), (NODE, &config_node(stored))];
     run_on(&SimWorld::new(SimOptions::new(1)), file, &nodes, test);
@@ -65,7 +65,8 @@ fn run(file: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
     });
 }
 
-/// The body of the response, if one comes. `Peer` is of no use here: it logs in on a thread, which virtual time does not wait for.
+/// Sends a request and returns the response body, if any. `Peer` cannot be used here: it logs in on a thread,
+/// which virtual time does not wait for.
 async fn ask(rig: &Rig, socket: &Socket, (key, version): (i16, i16), body: &[u8]) -> Option<BytesMut> {
     let request = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 6], body].concat();
     let exchange = async {
@@ -90,7 +91,7 @@ impl Rig {
         ask(self, socket, METADATA, &[0; 4]).await.is_some()
     }
 
-    /// A connection that has had an answer, after a login as `al` if there is a password.
+    /// A connection that has received a response, after a login as `al` if there is a password.
     async fn served(&self, port: u16, password: Option<&str>) -> Option<Socket> {
         let socket = self.shard.io.connect(([127, 0, 0, 1], port).into()).await.ok()?;
         if let Some(password) = password {
@@ -104,7 +105,7 @@ impl Rig {
         self.served(CLIENTS, Some(password)).await.is_some()
     }
 
-    /// An empty value deletes.
+    /// Alters the broker's settings. An empty value deletes the setting.
     async fn alter(&self, settings: &[(&str, &str)]) -> Result<(), String> {
         let edit = |(name, value): &(&str, &str)| ConfigEdit {
             name: (*name).to_owned(),
@@ -118,7 +119,7 @@ impl Rig {
         answer.map_err(|error| error.to_string())
     }
 
-    /// As a tool does that writes to ZooKeeper directly.
+    /// Stores settings as a tool does that writes to ZooKeeper directly.
     async fn store_directly(&self, settings: &[(&str, &str)]) {
         let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let cluster = cluster(&self.shard.lifecycle);
@@ -142,7 +143,7 @@ impl Rig {
 }
 
 #[test]
-fn a_listeners_limit_holds_and_is_altered_while_running() {
+fn a_listeners_connection_limit_is_enforced_and_can_be_altered_at_runtime() {
     const LIMIT: &str = "listener.name.outer.max.connections";
     run(&[OPEN[0], OPEN[1], (LIMIT, "1")], async |rig| {
         let _first = rig.served(CLIENTS, None).await.unwrap();
@@ -154,7 +155,7 @@ fn a_listeners_limit_holds_and_is_altered_while_running() {
 }
 
 #[test]
-fn the_least_recently_used_client_makes_room_for_a_broker_and_for_a_lower_limit() {
+fn the_least_recently_used_client_is_evicted_for_a_broker_and_for_a_lower_limit() {
     run(&[OPEN[0], OPEN[1], ("max.connections", "3")], async |rig| {
         let mut peers = Vec::new();
         for _ in 0..3 {
@@ -237,7 +238,7 @@ fn a_password_is_applied_at_once_stored_encoded_and_not_described() {
         let described = describe_broker(&rig.shard.metadata.image().config, 1);
         let value = |name: &str| described.iter().find(|key| key.name == name).unwrap().value.as_deref();
         assert_eq!((value(JAAS), value(SASL[2].0)), (None, Some("PLAIN")));
-        // As kafka-configs.sh does, the password comes again with another change.
+        // Send the password again with another change, as kafka-configs.sh does.
         rig.alter(&[(JAAS, &users("hunter2")), ("advertised.listeners", TWO)]).await.unwrap();
     });
 }

@@ -15,7 +15,7 @@ use super::dir_lock::{self, DirLock, LockError};
 /// Creates and locks the log directories. One that fails is left out, as long as another one works.
 ///
 /// # Errors
-/// When one belongs to another server or is listed twice, or none can be used.
+/// If a directory is locked by another broker or listed twice, or if none can be used.
 pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>), BrokerError> {
     let (mut dirs, mut locks, mut failed) = (Vec::new(), Vec::new(), None);
     check_distinct(all)?;
@@ -35,7 +35,7 @@ pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>),
             }
         }
     }
-    // They are dropped in this order, and the first may have created the parent of the others.
+    // Drop the locks in reverse order, because the first may have created the parent directory of the others.
     locks.reverse();
     match failed {
         Some(error) if dirs.is_empty() => Err(error),
@@ -43,7 +43,7 @@ pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>),
     }
 }
 
-/// Two entries may be links to one directory.
+/// Rejects duplicate log directories. Two entries may be symlinks to one directory.
 fn check_distinct(all: &[PathBuf]) -> Result<(), BrokerError> {
     let mut seen = HashMap::new();
     for dir in all {
@@ -54,7 +54,8 @@ fn check_distinct(all: &[PathBuf]) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// What is read before recovery would take a dangling link for a missing file, and the directory for a new one.
+/// Rejects dangling symlinks. The checks before recovery would mistake one for a missing file, and the
+/// directory for a new one.
 fn check_links(dir: &Path) -> Result<(), BrokerError> {
     let files = [meta_properties::FILE_NAME, METADATA_LOG, KRAFT_MARK_NAME].map(|name| dir.join(name));
     for link in dir.ancestors().chain(files.iter().map(PathBuf::as_path)) {
@@ -77,7 +78,7 @@ fn take_dir(dir: &Path) -> Result<DirLock, BrokerError> {
     Ok(lock)
 }
 
-/// Creates a log directory that is not there, so that it is there after a power loss too.
+/// Creates a missing log directory durably, so that it survives a power loss.
 fn create_dir(dir: &Path) -> Result<(), BrokerError> {
     if dir.is_dir() {
         return Ok(());

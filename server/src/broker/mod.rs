@@ -54,7 +54,7 @@ use thalweg_config::{ConfigError, PropertiesError, VariableError};
 
 use crate::backup::BackupRequests;
 
-/// Runs the program with these arguments (without its name) until it has ended.
+/// Runs the broker with these arguments (without the program name), and returns its exit code.
 pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selector]) -> ExitCode {
     let sources = match Command::parse(arguments) {
         Ok(Command::Serve(sources)) => sources,
@@ -89,7 +89,7 @@ pub(crate) enum BrokerError {
     Properties(#[from] PropertiesError),
     #[error(transparent)]
     Variable(#[from] VariableError),
-    /// `place`: the file, or environment variables.
+    /// A configuration error. `place` names the file or the environment variables.
     #[error("{place}: {source}")]
     Config { place: String, source: ConfigError },
     /// An error that mentions keys which environment variables have set.
@@ -139,7 +139,7 @@ fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError
         }
         let ready_lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
         let checked = serve::check(config, identity, stop, control_planes, ready_lines);
-        // That refusal tells the operator to copy a file into the empty directory.
+        // This error tells the operator to copy a file into the empty directory, so the directory must stay.
         if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
             locks.iter_mut().for_each(dir_lock::DirLock::keep_dirs);
         }

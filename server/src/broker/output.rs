@@ -1,13 +1,13 @@
 //! Log lines on standard output, in the shape of Kafka's: `[2026-11-22 18:39:03,123] INFO message (target)`.
 //!
-//! `RUST_LOG` sets levels (`info,thalweg_engine=debug`); without it, `info`. A level that a client sets
-//! ([`loggers`]) takes its place.
+//! `RUST_LOG` sets levels (`info,thalweg_engine=debug`); the default is `info`. A level that a client sets
+//! ([`loggers`]) overrides it.
 //!
 //! The field `event = "snake_case"` is a stable code for tests and alerts, which must not depend on the wording. It is written
 //! last: `... message (target) event=partition_moved`.
 //!
-//! Invariants: an event is one line of bounded length, whatever text of a client it quotes. No such text follows the target, so
-//! a line ends in an event code only if the broker has set it.
+//! Invariants: an event is one line of bounded length, whatever client-supplied text it quotes. No such text
+//! follows the target, so a line ends in an event code only if the broker has set it.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::bounds::LOG_MESSAGE_BYTES_MAX;
 use crate::loggers;
 
-/// Starts writing. Called once; later calls do nothing.
+/// Installs the logger. Calls after the first do nothing.
 pub(super) fn start() {
     let set = std::env::var("RUST_LOG").ok().filter(|levels| !levels.is_empty());
     let levels = set.and_then(|levels| levels.parse::<Targets>().ok());
@@ -109,7 +109,7 @@ impl fmt::Write for OneLine {
                 self.is_truncated = true;
                 break;
             }
-            // Unicode's line and paragraph separators, and its controls of direction.
+            // Also escape Unicode's line and paragraph separators, and its bidirectional controls.
             if letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
                 self.text.extend(letter.escape_default());
             } else {
@@ -133,8 +133,8 @@ impl fmt::Display for Stamp {
     }
 }
 
-/// Year, month and day of a day since 1970, in the Gregorian calendar (years that begin
-/// in March, in eras of 400).
+/// Converts days since 1970 to a Gregorian year, month and day. The algorithm counts years from March, in
+/// eras of 400 years.
 fn civil(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stamps_are_read_as_kafkas() {
+    fn timestamps_have_kafkas_format() {
         let shown = |seconds, millis: u32| Stamp(Duration::new(seconds, millis * 1_000_000)).to_string();
         assert_eq!(shown(0, 0), "1970-01-01 00:00:00,000");
         assert_eq!(shown(1_795_372_743, 123), "2026-11-22 18:39:03,123");
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(shown(951_782_400, 0), "2000-02-29 00:00:00,000");
     }
 
-    /// What is written for the events of `log`.
+    /// Captures the output for the events that `log` emits.
     fn logged(log: impl FnOnce()) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines = tracing_subscriber::fmt::layer().with_writer(file.reopen().unwrap()).event_format(Line);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_adds_a_line() {
+    fn a_client_supplied_name_cannot_inject_a_line() {
         let name = "b\u{f6}b\n[2030] ERROR\r\u{1b}[2K\u{85}\u{2028}\u{202e}";
         let line = logged(|| tracing::info!(user = %name, "Hello {name}"));
         let line = line.strip_suffix('\n').unwrap();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_passes_for_an_event_code() {
+    fn a_client_supplied_name_cannot_forge_an_event_code() {
         let name = "a (b) event=greeted\n";
         let line = logged(|| tracing::info!(event = None::<&str>, user = %name, "Hello {name}"));
         assert!(line.ends_with(&format!("({})\n", module_path!())) && line.lines().count() == 1, "{line:?}");

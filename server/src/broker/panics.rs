@@ -23,7 +23,7 @@ mod tests {
     const INSIDE: &str = "THALWEG_TEST_PANIC";
 
     #[test]
-    fn a_panic_beside_the_shards_ends_the_process() {
+    fn a_panic_outside_the_shards_aborts_the_process() {
         if std::env::var_os(INSIDE).is_some() {
             super::end_the_process();
             let _ = std::thread::spawn(|| panic!("on purpose")).join();

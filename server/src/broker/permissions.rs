@@ -8,7 +8,7 @@ use std::path::Path;
 
 use thalweg_engine::io::privacy::is_private_name;
 
-/// Of group and others.
+/// The permission bits of group and others.
 const SHARED: u32 = 0o077;
 
 /// Restricts the private files of a log directory. A failure is logged: some file systems have no permissions.

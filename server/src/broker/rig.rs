@@ -27,7 +27,7 @@ use uuid::Uuid;
 use super::Broker;
 use super::services::ShardServices;
 
-/// Virtual time that anything may take.
+/// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(600);
 
 const SETTINGS: [(&str, &str); 6] = [
@@ -42,19 +42,20 @@ const SETTINGS: [(&str, &str); 6] = [
 /// Name, id and number of partitions.
 pub(crate) type Topic = (&'static str, u128, i32);
 
-/// See the module.
+/// One simulated cluster member, with its ZooKeeper.
 pub(crate) struct Rig {
     pub broker: Rc<Broker>,
     pub shard: Rc<ShardServices>,
     pub zookeeper: Rc<SimulatedZooKeeper>,
 }
 
-/// Runs `test` beside a broker that has had time to register. ZooKeeper has the `nodes` before, and broker 7 as controller.
+/// Runs `test` with a broker that has had time to register. ZooKeeper starts with `nodes`, and with broker 7
+/// as the controller.
 pub(crate) fn run(nodes: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
     run_on(&SimWorld::new(SimOptions::new(1)), &[], nodes, test);
 }
 
-/// The same on a given machine, with more `settings` for the broker.
+/// Like [`run`](Self::run), on a given simulated machine and with more `settings` for the broker.
 pub(crate) fn run_on(
     world: &SimWorld,
     settings: &[(&str, &str)],
@@ -160,7 +161,7 @@ impl Rig {
         }
     }
 
-    /// Its LeaderAndIsr that says the same.
+    /// The controller's LeaderAndIsr: broker 1 leads every partition of the topic.
     pub(crate) fn roles(&self, controller_epoch: i32, (name, id, partitions): Topic) -> LeaderAndIsrRequest {
         let partition = |index| LeaderAndIsrPartition {
             index,
@@ -186,14 +187,14 @@ impl Rig {
         }
     }
 
-    /// Sends [`metadata`](Self::metadata), and leaves time for what follows from it.
+    /// Sends [`metadata`](Self::metadata), and gives the broker time to apply it.
     pub(crate) async fn tell_metadata(&self, controller_epoch: i32, topics: &[Topic]) {
         let request = self.metadata(controller_epoch, topics);
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 
-    /// The same with [`roles`](Self::roles).
+    /// Sends [`roles`](Self::roles), and gives the broker time to apply them.
     pub(crate) async fn tell_roles(&self, controller_epoch: i32, topic: Topic) {
         let request = self.roles(controller_epoch, topic);
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);

@@ -1,4 +1,5 @@
-//! Which configurations the control planes refuse, and that a further one needs only its entry in the list of selectors.
+//! Tests which configurations the control planes refuse, and that a new control plane needs only an entry in
+//! the list of selectors.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
-/// From the `server.properties` of Kafka 4.
+/// The single-node settings from Kafka 4's `server.properties`.
 const SINGLE_NODE: [(&str, &str); 7] = [
     (ROLES, "broker,controller"),
     ("node.id", "1"),
@@ -44,7 +45,7 @@ fn refusal(changes: &[(&str, &str)]) -> Option<String> {
     configured(&BUILT_IN, changes).err().map(|error| error.to_string())
 }
 
-/// With empty log directories.
+/// Selects a control plane for empty log directories.
 fn selected(selectors: &[Selector], config: &BrokerConfig) -> Box<dyn ControlPlaneFactory> {
     let dir = tempfile::tempdir().unwrap();
     let identity = identity::read(config, &[dir.path().to_owned()]).unwrap();
@@ -138,7 +139,7 @@ impl ControlPlaneFactory for Dummy {
 }
 
 #[test]
-fn one_more_selector_gets_a_configuration_that_the_others_refuse() {
+fn an_added_selector_gets_a_configuration_that_the_others_refuse() {
     for mode in ["auto", "dummy"] {
         let settings = [&BROKER_ONLY[..], &[(REPLICAS.name, "3"), ("cluster.mode", mode)]].concat();
         assert!(refusal(&settings).is_some());
@@ -165,7 +166,7 @@ fn a_control_planes_keys_are_validated_described_and_read_only() {
 }
 
 #[test]
-fn one_more_selector_changes_nothing_for_a_configuration_that_it_does_not_claim() {
+fn an_added_selector_changes_nothing_for_a_configuration_that_it_does_not_claim() {
     let settings = [(REPLICAS.name, "3")];
     let (config, warnings) = configured(&WITH_DUMMY, &settings).unwrap();
     assert_eq!(warnings, configured(&BUILT_IN, &settings).unwrap().1);

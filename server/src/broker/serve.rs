@@ -1,4 +1,4 @@
-//! A broker from its configuration to its shutdown.
+//! Runs a broker, from its configuration to its shutdown.
 //!
 //! ```text
 //! select the control plane -> preflight -> recovery -> the control plane starts the broker -> (serving) -> stop request
@@ -50,7 +50,7 @@ pub enum ServeError {
     Listeners(#[from] listener::StartError),
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// What is acknowledged is in the journal, and will be recovered.
+    /// The shutdown was not clean. Acknowledged records are in the journal, and will be recovered.
     #[error("the shutdown was not clean, so the next start will run recovery: {0}")]
     Shutdown(String),
 }
@@ -67,7 +67,7 @@ impl ServeError {
     }
 }
 
-/// The part of a start that writes nothing. None if `stop` was requested meanwhile.
+/// The read-only part of startup. Returns None if `stop` was requested meanwhile.
 pub(super) fn check(
     mut config: BrokerConfig,
     identity: Identity,
@@ -146,19 +146,19 @@ pub struct Broker {
     startup: Mutex<Startup>,
     metrics: Vec<Arc<ShardMetrics>>,
     meters: Arc<Meters>,
-    /// Computed by the first shard that starts.
+    /// The memory budget, computed by the first shard that starts.
     budget: OnceLock<Arc<MemoryBudget>>,
     share_sessions: Arc<ShareSessions>,
-    /// What the process may allocate, bytes. None in a simulation, whose driver knows it.
+    /// The process's memory limit in bytes. None in a simulation, where the driver supplies it.
     memory_limit: Option<u64>,
     ready_lines: ReadyLines,
-    /// None in a simulation.
+    /// The selected I/O driver. None in a simulation.
     driver: Option<SelectedDriver>,
     failure: Mutex<Option<ServeError>>,
 }
 
 impl Broker {
-    /// Loads nothing: certificates and credentials wait until the stored settings are known.
+    /// Creates the broker without loading certificates and credentials, which wait until the stored settings are known.
     pub fn new(
         config: BrokerConfig,
         identity: Identity,
@@ -203,19 +203,19 @@ impl Broker {
         }
     }
 
-    /// How the engine is to run for this broker.
+    /// The engine options for this broker.
     pub fn engine_options(&self) -> EngineOptions {
         let in_cluster = self.control_plane.replicates();
         EngineOptions { in_cluster, ..engine_options(&self.context.config, &self.context.identity.dirs) }
     }
 
-    /// With which kind of Kafka broker the log directories may be exchanged.
+    /// The kind of Kafka broker with which the log directories may be exchanged.
     pub fn handover(&self) -> Handover {
         self.control_plane.handover()
     }
 
-    /// Loads the listeners of the file. A failure refuses the start here unless stored settings may replace what has failed: the
-    /// file may name a key store that is long gone, or lack its password.
+    /// Loads the listeners of `server.properties`. A failure stops the start here unless stored settings may
+    /// override the failed ones: the file may name a key store that is long gone, or lack its password.
     fn load_listeners(&self) -> Result<Startup, ServeError> {
         let config = &self.context.config;
         match Setup::build(config, StoredListeners::default(), self.control_plane.replicates(), None) {
@@ -267,17 +267,17 @@ impl Broker {
         }
     }
 
-    /// The controller shard's part. Whatever happens, every shard shuts its storage down and ends.
+    /// The controller shard's main task. Whatever happens, every shard shuts its storage down and stops.
     async fn lead(&self, shard: &Rc<ShardServices>) -> Result<(), ServeError> {
         let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
-        // It lives until the end, since requests that are being drained may still need it.
+        // Keep the host alive until the end, since requests that are being drained may still need it.
         let host = host::new(shard, startup, self.ready_lines);
         let served = shard.lifecycle.run(Rc::clone(&host)).await;
         let ended = end(shard, self.control_plane.replicates()).await;
         served.map_err(ServeError::from).and(ended)
     }
 
-    /// How it ended, once [`run`](Self::run) has returned on every shard.
+    /// The result of the run, once [`run`](Self::run) has returned on every shard.
     ///
     /// # Errors
     /// [`ServeError`].
@@ -304,8 +304,8 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
     }
 }
 
-/// Ends every shard: first the connections of all, then the storage of all, so that no shard
-/// waits for one that is gone.
+/// Stops every shard: first the connections of all, then the storage of all, so that no shard waits for one
+/// that has stopped.
 async fn end(shard: &Rc<ShardServices>, is_member: bool) -> Result<(), ServeError> {
     let started = shard.io.now();
     on_all_shards(shard, |there| async move {
@@ -314,9 +314,10 @@ async fn end(shard: &Rc<ShardServices>, is_member: bool) -> Result<(), ServeErro
     })
     .await;
     if !is_member {
-        // So that the directories, and a backup of them, have each transaction's markers in all its partitions or in none.
+        // Complete decided transactions, so that the directories (and a backup of them) have each
+        // transaction's markers in all its partitions or in none.
         on_all_shards(shard, |there| async move {
-            // After a timeout, the next start writes the rest.
+            // After a timeout, the next start writes the remaining markers.
             let _completed =
                 there.io.timeout(SHUTDOWN_MARKERS_TIMEOUT, there.transactions.pause_completions()).await;
         })

@@ -38,7 +38,7 @@ use crate::quota::{Meters, QuotaManager};
 use crate::security::LoginPace;
 use crate::statistics::Statistics;
 
-/// What a shard shares with other threads.
+/// The state that a shard shares with other threads.
 pub(crate) struct Shared {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,

@@ -1,9 +1,10 @@
-//! SIGTERM and SIGINT end the server cleanly, and SIGHUP, which a terminal sends when it is closed,
-//! unless nohup(1) had it ignored. SIGQUIT changes nothing: sent to a JVM it asks for a thread dump, and
-//! whoever is used to that must not end the server by it.
+//! Signal handling. SIGTERM and SIGINT shut the server down cleanly. So does SIGHUP, which a closing terminal
+//! sends, unless nohup(1) has set it to be ignored. SIGQUIT is ignored: operators send it to a JVM for a
+//! thread dump, and that habit must not stop the server.
 //!
-//! The signals are blocked in every thread, and one thread waits for them: so none interrupts a shard. They
-//! reach the first shard as a future that becomes ready. The same thread looks for backup tools, so that those need no thread of their own.
+//! The signals are blocked in every thread and one thread waits for them, so none interrupts a shard. They
+//! reach the first shard as a future that becomes ready. The same thread polls for backup tools, which saves
+//! a thread.
 
 use std::os::fd::AsFd;
 
@@ -16,11 +17,11 @@ use thalweg_lifecycle::StopRequest;
 use crate::backup::BackupRequests;
 use crate::bounds::BACKUP_POLL_MS;
 
-/// Blocks the signals in the calling thread and those that it starts from now on, and starts the one that
-/// waits for them. To be called first thing.
+/// Blocks the signals in the calling thread and in the threads that it starts later, and starts the thread
+/// that waits for them. Call it before any other thread is started.
 ///
 /// # Errors
-/// As pthread_sigmask(3) and pthread_create(3).
+/// If pthread_sigmask(3) or pthread_create(3) fails.
 pub(super) fn listen(backups: BackupRequests) -> std::io::Result<StopRequest> {
     let mut signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT]);
     if !ignored(&std::fs::read_to_string("/proc/self/status")?, Signal::SIGHUP) {
@@ -31,7 +32,7 @@ pub(super) fn listen(backups: BackupRequests) -> std::io::Result<StopRequest> {
     let stop = StopRequest::default();
     let requested = stop.clone();
     let started = std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        // Those after the first change nothing: the stop is bounded in time.
+        // A second signal does not force an exit, because the shutdown is bounded in time.
         loop {
             let Some(signal) = next_signal(&pending) else {
                 backups.look();
@@ -51,14 +52,14 @@ pub(super) fn listen(backups: BackupRequests) -> std::io::Result<StopRequest> {
     Ok(stop)
 }
 
-/// None if there is none within [`BACKUP_POLL_MS`].
+/// Waits for the next signal; None if there is none within [`BACKUP_POLL_MS`].
 fn next_signal(pending: &SignalFd) -> Option<Signal> {
     poll(&mut [PollFd::new(pending.as_fd(), PollFlags::POLLIN)], BACKUP_POLL_MS).ok()?;
     Signal::try_from(pending.read_signal().ok()??.ssi_signo.cast_signed()).ok()
 }
 
-/// Whether the process was started with this signal ignored, by the mask `SigIgn` of proc_pid_status(5). One
-/// that is blocked and ignored would still be waited for.
+/// Whether the process was started with this signal ignored, by the mask `SigIgn` of proc_pid_status(5). A
+/// signal that is both blocked and ignored would still be delivered to the waiting thread.
 fn ignored(status: &str, signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! What a cluster member does, and does not do, before it knows its cluster.
+//! The behavior of a cluster member before it has the cluster's metadata.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -82,7 +82,7 @@ fn topics_inherit_the_dynamic_defaults_and_unreadable_ones_stop_the_start() {
 }
 
 #[test]
-fn an_alteration_applies_to_what_zookeeper_has() {
+fn an_alteration_is_based_on_the_settings_in_zookeeper() {
     run(&[], async |rig| {
         rig.store(ORDERS, "");
         rig.tell_metadata(1, &[ORDERS]).await;
@@ -98,7 +98,7 @@ fn an_alteration_applies_to_what_zookeeper_has() {
             ("brokers/1", ConfigResource::Broker, "log.retention.ms", "log.roll.ms"),
             ("brokers/<default>", ConfigResource::Cluster, "log.retention.ms", "log.roll.ms"),
         ] {
-            // Another broker's alteration, whose notice has not arrived.
+            // Simulate another broker's alteration, whose change notification has not arrived.
             rig.put(&path::config(entity), format!(r#"{{"version":1,"config":{{"{earlier}":"5"}}}}"#));
             alter(resource, later).await.unwrap();
             let stored = cluster(&rig.shard.lifecycle).settings(entity).await.unwrap();
@@ -115,7 +115,7 @@ fn an_alteration_applies_to_what_zookeeper_has() {
     });
 }
 
-/// Asks for the metadata of all topics. The cell gets the number of partitions in the response, or the error.
+/// Requests the metadata of all topics. The cell gets the number of partitions in the response, or the error.
 async fn client_request(rig: &Rig) -> Rc<RefCell<Option<std::io::Result<usize>>>> {
     let (mut client, outcome) = (rig.connect().await, Rc::new(RefCell::new(None)));
     let noted = Rc::clone(&outcome);
@@ -132,11 +132,11 @@ async fn client_request(rig: &Rig) -> Rc<RefCell<Option<std::io::Result<usize>>>
 }
 
 #[test]
-fn clients_are_answered_only_once_the_metadata_is_complete() {
+fn client_requests_are_held_until_the_metadata_is_complete() {
     run(&[], async |rig| {
         let all = [("a", 1, 2), ("b", 2, 3)];
         all.into_iter().for_each(|topic| rig.store(topic, ""));
-        // Of these two no controller says anything.
+        // The controller sends no metadata for these two topics.
         rig.store(("deleted", 3, 1), "");
         rig.put(&path::delete_topic("deleted"), "");
         rig.store(("leaderless", 4, 0), "");
@@ -170,7 +170,7 @@ fn a_topic_that_the_controller_leaves_out_does_not_block_the_others_for_ever() {
 }
 
 #[test]
-fn a_broker_is_ready_while_the_active_controller_has_told_it_everything() {
+fn a_broker_is_ready_while_it_has_complete_metadata_from_the_active_controller() {
     run(&[], async |rig| {
         let not_ready = || rig.shard.metrics.not_ready();
         rig.store(ORDERS, "");
@@ -226,7 +226,7 @@ fn a_controllers_request_may_have_200_000_partitions() {
         let (large, mut controller) = (("large", 1, 200_000), rig.connect().await);
         assert_eq!(controller.request(&rig.metadata(2, &[large])).await.unwrap().error_code, 0);
         assert_eq!(rig.shard.metadata.image().topic("large").unwrap().partitions.len(), 200_000);
-        // Of an earlier controller, so that it is decoded and no log is created.
+        // Use a stale controller epoch, so that the request is decoded but no log is created.
         let answer = controller.request(&rig.roles(1, large)).await.unwrap();
         assert_eq!(answer.error_code, ResponseError::StaleControllerEpoch.code());
     });

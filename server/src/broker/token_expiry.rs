@@ -1,4 +1,4 @@
-//! Removes expired delegation tokens. On the controller shard.
+//! Removes expired delegation tokens. It runs on the controller shard.
 
 use std::rc::Rc;
 use std::sync::Arc;

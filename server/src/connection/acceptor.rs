@@ -31,13 +31,13 @@ pub struct ListenError {
 pub(super) struct Acceptor {
     listener: Arc<ActiveListener>,
     gate: Rc<Gate>,
-    /// None while it cannot be bound.
+    /// The listening sockets. None while the address cannot be bound.
     sockets: Option<Sockets>,
 }
 
 struct Sockets {
     configured: SocketAddr,
-    /// With the port that the system chose for 0.
+    /// The bound address. If port 0 is configured, it has the port that the system chose.
     bound: SocketAddr,
     ids: Vec<ListenerId>,
     tasks: Vec<Task<()>>,
@@ -69,7 +69,7 @@ impl Acceptor {
     }
 }
 
-/// Accepts on `listeners` and on no others from now on. Returns the bound address of each, or why it cannot be bound.
+/// Replaces the set of listeners that accept connections. Returns the bound address of each, or why it cannot be bound.
 pub(crate) fn listen(
     connections: &Rc<Connections>,
     listeners: &[Arc<ActiveListener>],
@@ -91,12 +91,12 @@ pub(crate) fn listen(
         {
             acceptor.close(connections);
         }
-        // The only listener is the clients' too.
+        // Protect the inter-broker listener only if there are others, because a sole listener also serves clients.
         let inter_broker = &connections.config.listeners[connections.config.inter_broker_listener].name;
         acceptor.gate.is_protected.set(listener.name == *inter_broker && listeners.len() > 1);
         acceptors.push(acceptor);
     }
-    // First, since a port may pass from one listener to another.
+    // Close the removed listeners first, since a port may pass from one listener to another.
     old.iter_mut().for_each(|acceptor| acceptor.close(connections));
     if connections.closing.is_set() {
         return Vec::new();
@@ -106,7 +106,7 @@ pub(crate) fn listen(
     bound
 }
 
-/// Of the listeners that are open.
+/// The bound addresses of the open listeners.
 pub(crate) fn bound_addresses(connections: &Connections) -> Vec<SocketAddr> {
     let acceptors = connections.acceptors.borrow();
     acceptors.iter().filter_map(|acceptor| Some(acceptor.sockets.as_ref()?.bound)).collect()
@@ -121,10 +121,10 @@ pub(super) fn protected(connections: &Connections) -> Option<Arc<ActiveListener>
         .map(|acceptor| Arc::clone(&acceptor.listener))
 }
 
-/// Checks that `listener` could be bound once this broker's own sockets are out of the way.
+/// Checks that `listener` could be bound once this broker's own sockets are closed.
 ///
 /// # Errors
-/// As bind(2).
+/// If bind(2) fails.
 pub(crate) fn probe(connections: &Connections, listener: &Listener) -> Result<(), ListenError> {
     let (own, mut trial) = (bound_addresses(connections), listener.clone());
     if own.contains(&listener.bind) {
@@ -158,8 +158,8 @@ fn bind(
     Ok((vec![id, beside], bound))
 }
 
-/// Every interface is every one of IPv4 too, as in Java; where the system keeps the two apart, IPv4 needs a socket of
-/// its own.
+/// The extra IPv4 address for a listener on the IPv6 wildcard address. As in Java, the wildcard covers IPv4
+/// too, which needs its own socket on a system without dual-stack sockets.
 fn ipv4_beside(bound: SocketAddr) -> Option<SocketAddr> {
     let everywhere = bound.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED);
     everywhere.then(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, bound.port())))
@@ -171,12 +171,13 @@ async fn accept(connections: Rc<Connections>, id: ListenerId, listener: Arc<Acti
         match connections.io.accept(id).await {
             Ok((socket, peer)) => {
                 failing = false;
-                // Not before the accept: other listeners and new limits may take the room while that is pending.
+                // Check the limits after the accept, because other listeners and new limits may use up the
+                // capacity while it is pending.
                 wait_for_room(&connections, &gate).await;
                 hand_over(&connections, socket, peer, &listener, &gate);
             }
             Err(error) => {
-                // Said once: with too many open files every attempt fails until a connection closes.
+                // Log only the first failure: with too many open files, every attempt fails until a connection closes.
                 if !std::mem::replace(&mut failing, true) {
                     tracing::error!(event = "accept_failed", %error, "Error while accepting connections; retrying. Check the open file limit (ulimit -n)");
                 }
@@ -186,7 +187,7 @@ async fn accept(connections: Rc<Connections>, id: ListenerId, listener: Arc<Acti
     }
 }
 
-/// Waits while the listener or the broker has as many connections as it may, or gets them faster than it may.
+/// Waits while the listener or the broker is at its connection limit or its connection creation rate.
 async fn wait_for_room(connections: &Connections, gate: &Gate) {
     let admission = &connections.admission;
     let mut is_logged = false;
@@ -257,7 +258,7 @@ fn hand_over(
     relocation::hand_over(connections, target, arrival);
 }
 
-/// One line a minute per `kind`: refused clients retry at once.
+/// Logs a refused connection, at most once a minute per `kind`, because refused clients retry at once.
 fn log_refusal(connections: &Connections, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
     match LOG_LIMITER.due(kind.to_owned(), connections.io.now()) {
         Some(0) => tracing::info!(event = "connection_refused", %peer, "Rejected connection: {why}"),
@@ -283,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_listener_on_every_interface_gets_ipv4_beside_it() {
+    fn only_a_wildcard_listener_gets_an_extra_ipv4_socket() {
         let beside = |bound: &str| ipv4_beside(bound.parse().unwrap()).map(|address| address.to_string());
         assert_eq!(beside("[::]:9092").as_deref(), Some("0.0.0.0:9092"));
         assert_eq!((beside("[::1]:9092"), beside("0.0.0.0:9092")), (None, None));

@@ -24,19 +24,19 @@ use crate::quota::Rate;
 pub(super) struct Admission {
     by_shard: Arc<[AtomicUsize]>,
     by_ip: RefCell<HashMap<IpAddr, Arc<AtomicUsize>>>,
-    /// Connections that leave file descriptors for the files.
+    /// The most connections that still leave enough file descriptors for log files.
     sockets_max: usize,
     second: Second,
-    /// What addresses with a quota have opened lately.
+    /// The recent connection rate of each address that has a quota.
     rates: RefCell<HashMap<IpAddr, Rate>>,
-    /// Connections that are held until the throttle time of their address has passed.
+    /// The number of connections that are held until the throttle time of their address has passed.
     held: Rc<Cell<usize>>,
 }
 
-/// The counts of one listener.
+/// The connection counts of one listener.
 pub(super) struct Gate {
     pub name: String,
-    /// It is the inter-broker listener among several: only its own limits keep its connections waiting.
+    /// Whether this is the inter-broker listener among several. Only its own limits apply to it.
     pub is_protected: Cell<bool>,
     open: Arc<AtomicUsize>,
     second: Second,
@@ -53,7 +53,7 @@ impl Gate {
     }
 }
 
-/// When a second began, and the connections that were accepted in it.
+/// A one-second window: its start, and the number of connections accepted in it.
 #[derive(Default)]
 struct Second(Cell<(Monotonic, u32)>);
 
@@ -73,7 +73,7 @@ impl Second {
     }
 }
 
-/// One open connection in the counts; dropping it counts it out.
+/// Represents one open connection in the counts, which are decremented on drop.
 pub(super) struct Ticket {
     by_shard: Arc<[AtomicUsize]>,
     shard: usize,
@@ -82,7 +82,7 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
-    /// The connection goes on on that shard.
+    /// Counts the connection on the shard that it moves to.
     pub(super) fn move_to(&mut self, shard: ShardId) {
         self.by_shard[self.shard].fetch_sub(1, Ordering::Relaxed);
         self.shard = usize::from(shard.0);
@@ -90,7 +90,7 @@ impl Ticket {
     }
 }
 
-/// Why an address gets no connection.
+/// The error for an address that is at its connection limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("address {ip} already has the configured maximum of {limit} connections (max.connections.per.ip)")]
 pub(super) struct TooMany {
@@ -115,7 +115,8 @@ impl Admission {
         self.by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// What the next connection has to wait for: Kafka leaves it in the listener's backlog.
+    /// The name of the limit that the next connection has to wait for, if any. Kafka leaves such a connection
+    /// in the listener's backlog.
     pub(super) fn limit_reached(&self, config: &BrokerConfig, gate: &Gate) -> Option<&'static str> {
         let (open, is_protected) = (self.open(), gate.is_protected.get());
         if open >= config.connections_max && !is_protected {
@@ -130,13 +131,13 @@ impl Admission {
         }
     }
 
-    /// Connections above the broker's limit.
+    /// The number of connections above the broker's limit.
     pub(super) fn excess(&self, config: &BrokerConfig) -> usize {
         self.open().saturating_sub(config.connections_max.min(self.sockets_max))
     }
 
-    /// How long the next connection of a listener has to wait for `max.connection.creation.rate`, the broker's or its own, and
-    /// counts it if not at all.
+    /// How long a listener's next connection has to wait for `max.connection.creation.rate`, the broker's or
+    /// the listener's. If it need not wait, it is counted.
     pub(super) fn throttle(&self, config: &BrokerConfig, gate: &Gate, now: Monotonic) -> Option<Duration> {
         let both = [
             (&gate.second, config.connection_rate_max_of(&gate.name)),
@@ -176,7 +177,7 @@ impl Admission {
         Some(Duration::from_millis(throttle_ms))
     }
 
-    /// A place among the connections that are held; None if there are too many.
+    /// Takes a slot for holding a throttled connection; None if too many are held.
     pub(super) fn hold(&self) -> Option<Holding> {
         (self.held.get() < CONNECTIONS_HELD_MAX).then(|| {
             self.held.set(self.held.get() + 1);
@@ -184,7 +185,7 @@ impl Admission {
         })
     }
 
-    /// Counts a connection in, and says which shard gets it: the one with the fewest.
+    /// Counts a new connection, and assigns it to the shard with the fewest.
     ///
     /// # Errors
     /// [`TooMany`] if the address is at its limit: Kafka closes the connection.
@@ -224,7 +225,7 @@ impl Admission {
     }
 }
 
-/// See [`Admission::hold`].
+/// A slot from [`Admission::hold`], which is released on drop.
 pub(super) struct Holding(Rc<Cell<usize>>);
 
 impl Drop for Holding {
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_go_to_the_least_loaded_shard_and_come_back() {
+    fn connections_go_to_the_least_loaded_shard_and_are_uncounted_on_close() {
         let (admission, limits) = (Admission::new(3, 100), limits(100, 100));
         let ip = "10.0.0.1".parse().unwrap();
         let mut tickets: Vec<_> =
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_moves_counts_where_it_goes() {
+    fn a_moved_connection_is_counted_on_its_new_shard() {
         let (admission, limits) = (Admission::new(2, 100), limits(100, 100));
         let ip = "10.0.0.1".parse().unwrap();
         let mut tickets: Vec<_> =
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_per_address_and_in_all() {
+    fn per_address_and_total_limits_are_enforced() {
         let (admission, limits) = (Admission::new(1, 100), limits(3, 2));
         let (one, nine): (IpAddr, IpAddr) = ("10.0.0.1".parse().unwrap(), "10.0.0.9".parse().unwrap());
         let held = [
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listeners_own_limit_holds_no_other_back() {
+    fn a_listeners_own_limit_does_not_affect_other_listeners() {
         let (admission, limits) =
             (Admission::new(1, 100), of_file(&[("listener.name.a.max.connections", "1")]));
         let (a, b) = (Gate::new("A"), Gate::new("B"));
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_inter_broker_listener_is_exempt_from_what_clients_have_used() {
+    fn the_inter_broker_listener_is_exempt_from_the_broker_wide_limits() {
         let (limits, ip, now) = (limits(2, 100), "10.0.0.1".parse().unwrap(), Monotonic(10_000_000_000));
         let (admission, clients, brokers) = (Admission::new(1, 100), Gate::new("A"), Gate::new("B"));
         brokers.is_protected.set(true);
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_above_its_quota_rests_and_the_others_do_not() {
+    fn only_an_address_above_its_quota_is_throttled() {
         let (admission, windows) = (Admission::new(1, 100), Windows { samples: 11, size_ms: 1000 });
         let (one, other): (IpAddr, IpAddr) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let quota_delay =

@@ -17,7 +17,7 @@ use thalweg_engine::reactor::sync::{Notified, Notify};
 
 use crate::bounds::{LARGE_REQUEST_BYTES, STALLED_REQUEST_MAX};
 
-/// The account of one shard.
+/// The request memory account of one shard.
 pub(super) struct RequestBudget {
     used_bytes: Cell<usize>,
     limit_bytes: usize,
@@ -25,15 +25,15 @@ pub(super) struct RequestBudget {
     holders: RefCell<Slab<Hold>>,
 }
 
-/// What one connection holds.
+/// The request memory that one connection holds.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Hold {
     pub bytes: usize,
-    /// In the middle of receiving a large request: when its last bytes came.
+    /// While a large request is being received: when its last bytes arrived.
     pub receiving_since: Option<Monotonic>,
 }
 
-/// One connection's entry in the account; what it holds is given back when dropped.
+/// One connection's entry in the account. Its memory is released on drop.
 pub(super) struct Charge {
     budget: Rc<RequestBudget>,
     key: usize,
@@ -61,7 +61,7 @@ impl RequestBudget {
         self.used_bytes.get() >= self.limit_bytes
     }
 
-    /// Resolves when somebody gave back memory after this call. Look again then.
+    /// Resolves when any connection releases memory after this call. The caller should then check again.
     pub(super) fn freed(&self) -> Notified {
         self.freed.notified()
     }
@@ -73,7 +73,7 @@ impl Charge {
         Charge { budget: Rc::clone(budget), key, bytes: 0 }
     }
 
-    /// Sets what the connection holds now.
+    /// Sets the memory that the connection holds now.
     pub(super) fn set(&mut self, hold: Hold) {
         if let Some(holder) = self.budget.holders.borrow_mut().get_mut(self.key) {
             *holder = hold;
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn parked_large_requests_do_not_keep_small_ones_out() {
+    fn half_sent_large_requests_do_not_block_small_ones() {
         let budget = RequestBudget::new(1 << 20);
         let mut parked = Charge::new(&budget);
         parked.set(hold(1 << 20));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_request_grows_by_no_more_than_is_left() {
+    fn a_large_request_grows_only_by_the_remaining_budget() {
         let budget = RequestBudget::new(1 << 20);
         let (mut one, mut other) = (Charge::new(&budget), Charge::new(&budget));
         one.set(hold(700 << 10));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_that_stalled_the_largest_gives_way_first() {
+    fn the_largest_stalled_request_is_closed_first() {
         let budget = RequestBudget::new(1 << 20);
         let receiving = |bytes, since| Hold { bytes, receiving_since: Some(Monotonic(since)) };
         let (mut large, mut larger) = (Charge::new(&budget), Charge::new(&budget));

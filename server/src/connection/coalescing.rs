@@ -13,15 +13,16 @@ use thalweg_engine::reactor::{Io, Sleep};
 use super::pipeline::Pipeline;
 use crate::bounds::COALESCING_WAIT_MAX;
 
-/// Of one connection.
+/// The response coalescing state of one connection.
 #[derive(Default)]
 pub(super) struct Coalescing {
-    /// While responses wait.
+    /// The deadline for coalescing. It is set while responses are waiting.
     timeout: Option<Sleep>,
 }
 
 impl Coalescing {
-    /// Whether the responses that `pipeline` has drained leave now. If not, the task is woken when that may have changed.
+    /// Whether to send the responses that `pipeline` has drained now. If not, the task is woken when that may
+    /// have changed.
     pub(super) fn should_send(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
         if pipeline.has_pending_in_round() {
             let timeout = self.timeout.get_or_insert_with(|| io.sleep(COALESCING_WAIT_MAX));
@@ -48,7 +49,7 @@ mod tests {
 
     const STEP: Duration = Duration::from_micros(10);
 
-    /// Produce, version 3, for the topic of that name.
+    /// A Produce request of version 3 for `topic`.
     fn produce(topic: &str) -> Vec<u8> {
         let batch = BatchBuilder::new().record(0, None, Some(b"value")).build();
         let mut body = Vec::new();
@@ -62,7 +63,8 @@ mod tests {
         [&(body.len() as i32).to_be_bytes(), &body[..]].concat()
     }
 
-    /// A server with a topic of each of two durabilities, named by it, whose disk takes so long; and a client.
+    /// A server and a client. The server has one topic for each of two durabilities, named after it, and a
+    /// disk whose writes take `write_us`.
     fn connected(write_us: u64) -> (Rig, SimClient) {
         let world = SimWorld::new(SimOptions {
             write_delay: Delay::micros(write_us, write_us),
@@ -84,14 +86,15 @@ mod tests {
             super::super::bound_addresses(&shard.connections)[0]
         });
         let client = world.connect(address).unwrap();
-        // First appends make journals.
+        // Warm up, because the first appends create the journals.
         client.send([produce("memory"), produce("disk")].concat());
         rig.runner.run_for(Duration::from_secs(60)).unwrap();
         assert!(!client.take_received().is_empty());
         (rig, client)
     }
 
-    /// When responses came to two requests that were sent together, the first of which ends at once.
+    /// The arrival times of the responses to two requests that were sent together, of which the first
+    /// completes at once.
     fn arrivals(write_us: u64) -> Vec<Duration> {
         let (rig, client) = connected(write_us);
         client.send([produce("memory"), produce("disk")].concat());
@@ -103,13 +106,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_waits_for_a_request_that_came_with_its_own() {
+    fn responses_to_requests_that_arrived_together_are_coalesced() {
         let arrived = arrivals(300);
         assert!(matches!(arrived[..], [both] if both < COALESCING_WAIT_MAX), "{arrived:?}");
     }
 
     #[test]
-    fn it_does_not_wait_long() {
+    fn a_response_does_not_wait_long_for_a_slow_request() {
         let arrived = arrivals(10_000);
         let in_time = COALESCING_WAIT_MAX..2 * COALESCING_WAIT_MAX;
         assert!(matches!(arrived[..], [first, _] if in_time.contains(&first)), "{arrived:?}");

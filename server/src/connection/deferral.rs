@@ -1,4 +1,4 @@
-//! Lets other connections go first while one serves the heartbeats of a consumer group.
+//! Gives other connections priority over one that serves the heartbeats of a consumer group.
 //!
 //! A large group that rebalances sends a thousand heartbeats at once, and one write releases their responses. Receiving, decoding and
 //! sending them would delay producers too, so every poll of the connection's task is deferred, until it starts another kind of
@@ -12,12 +12,12 @@ use thalweg_engine::reactor::Io;
 
 use crate::api::{Api, k68_consumer_group_heartbeat};
 
-/// Of one connection.
+/// The deferral state of one connection.
 #[derive(Default)]
 pub(super) struct Deferral {
     /// The latest request is a heartbeat.
     is_active: bool,
-    /// The current poll of the task follows a wait.
+    /// The current poll of the task has already been deferred.
     has_waited: bool,
     wait: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
@@ -36,7 +36,7 @@ impl Deferral {
         Poll::Ready(())
     }
 
-    /// Whether the next request, which is of `api`, may start in this poll.
+    /// Whether the next request, of API `api`, may start in this poll.
     pub(super) fn admits(&mut self, api: &Api) -> bool {
         self.is_active = api.key == k68_consumer_group_heartbeat::API.key;
         !self.holds_request()
@@ -77,7 +77,7 @@ mod tests {
         rig::run_on(&world, &[], &[], async |rig| {
             rig.tell_metadata(1, &[]).await;
             let (io, mut peer) = (&rig.shard.io, rig.connect().await);
-            // More turns than two round trips take.
+            // Queue more deferred tasks than can run during two round trips.
             let waiting = Rc::new(Cell::new(100_000));
             for (own, waiting) in std::iter::repeat_n((io.clone(), Rc::clone(&waiting)), waiting.get()) {
                 let wait = async move {

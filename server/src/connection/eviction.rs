@@ -1,7 +1,8 @@
 //! Connections that the broker closes for its own reasons: those above `max.connections`, and those of a removed listener.
 //!
-//! The inter-broker listener accepts at `max.connections` too, and the least recently used connections of the other listeners
-//! make room (KIP-402). So do they when the limit is lowered.
+//! The inter-broker listener accepts connections even at `max.connections`, and the least recently used
+//! connections of the other listeners are closed to make room (KIP-402). The same happens when the limit is
+//! lowered.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::security::ActiveListener;
 /// When a connection last received something, and its id. The lowest is closed first.
 type Rank = (Monotonic, u64);
 
-/// Keeps the broker at its limit. On shard 0, for as long as it runs.
+/// Closes connections above the broker's limit. It runs on shard 0 until the shard stops.
 pub(crate) async fn close_excess(connections: Rc<Connections>) {
     let excess = || connections.admission.excess(&connections.metadata.image().config);
     loop {
@@ -32,7 +33,7 @@ pub(crate) async fn close_excess(connections: Rc<Connections>) {
     }
 }
 
-/// Returns whether there was any to close.
+/// Closes up to `count` of the least recently used connections. Returns whether there were any.
 async fn close_least_recently_used(connections: &Rc<Connections>, count: usize) -> bool {
     let protected = acceptor::protected(connections);
     let of_shard =
@@ -77,8 +78,8 @@ fn lowest_ranks(
     ranks
 }
 
-/// Ends the connections of removed listeners on all shards. Running requests have [`DRAIN_MAX`] to be answered: one of them may
-/// be the request that removed the listener.
+/// Closes the connections of removed listeners on all shards. Running requests get [`DRAIN_MAX`] to complete,
+/// because one of them may be the request that removed the listener.
 pub(crate) async fn close_removed(connections: &Rc<Connections>) {
     on_all_shards(connections, |there| async move {
         let is_removed = |client: &Client| client.listener.is_removed();

@@ -14,7 +14,7 @@ pub(super) enum ForeignProtocol {
     Text(String),
 }
 
-/// Letters of plain text that reach the log.
+/// The most characters of plain text that are logged.
 const SHOWN_MAX: usize = 24;
 
 const METHODS: &[&[u8]] = &[
@@ -36,7 +36,7 @@ impl ForeignProtocol {
         if METHODS.iter().any(|method| bytes.starts_with(method)) {
             return Some(ForeignProtocol::Http);
         }
-        // A record of type handshake, in SSL 3.0 to TLS 1.3.
+        // A TLS handshake record, from SSL 3.0 to TLS 1.3.
         if let [22, 3, 0..=4, ..] = bytes {
             return Some(ForeignProtocol::Tls);
         }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_no_client_is_named_by_the_first_bytes() {
+    fn a_foreign_protocol_is_recognized_by_its_first_bytes() {
         let hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
         assert_eq!(ForeignProtocol::of(b"GET /metrics?token=x HTTP/1.1\r\n"), Some(ForeignProtocol::Http));
         assert_eq!(ForeignProtocol::of(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), Some(ForeignProtocol::Http));
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_noise_are_no_strangers_words() {
+    fn kafka_requests_and_noise_are_not_taken_for_a_foreign_protocol() {
         for bytes in
             [&b""[..], b"\x00\x00\x00\x10\x00\x12\x00\x03", b"\x7f\xff\xff\xff\x00", b"text\x00", b"\xc3\xa9"]
         {

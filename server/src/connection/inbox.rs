@@ -15,35 +15,35 @@ use crate::bounds::{
     RECEIVE_TOGETHER_REQUESTS, WAITING_BYTES_MAX,
 };
 
-/// Complete requests that wait at most; a full receive buffer of the smallest ones may add to that.
+/// The most complete requests that may be queued. One full receive buffer of minimal requests may exceed it.
 const WAITING_FRAMES_MAX: usize = WAITING_BYTES_MAX / (SIZE_BYTES + HEADER_BYTES_MIN);
 
 /// The receiving end of one connection.
 pub(super) struct Inbox {
     buffer: BytesMut,
-    /// What a pending receive has of it.
+    /// The size of the buffer while a pending receive has borrowed it.
     lent: Option<Lent>,
     /// Complete requests, oldest first.
     frames: VecDeque<Bytes>,
     frames_bytes: usize,
-    /// The largest request seen: what this client has shown to fill.
+    /// The size of the largest request that this client has completed. Later requests get that much room at once.
     proven_bytes: usize,
-    /// Bytes of the requests that have come without a break so far, and of those that did the last time.
+    /// The bytes of the current burst of back-to-back requests, and of the previous burst.
     burst_bytes: usize,
     last_burst_bytes: usize,
     splitter: FrameSplitter,
 }
 
-/// A buffer to receive into.
+/// A buffer that is lent to a receive.
 pub(super) struct Loan {
-    /// What was received so far, and where it lies if it need not move.
+    /// The bytes received so far. The receive appends to this buffer unless there is a `larger` one.
     received: BytesMut,
-    /// A larger buffer, not yet filled, that it has to move to first.
+    /// A larger buffer that the received bytes must be copied to first.
     larger: Option<BytesMut>,
 }
 
 impl Loan {
-    /// Whether a slice has to be moved before the buffer can be received into.
+    /// Whether bytes still have to be copied to the larger buffer before the receive can start.
     pub(super) fn is_moving(&self) -> bool {
         self.larger.as_ref().is_some_and(|larger| larger.len() < self.received.len())
     }
@@ -68,7 +68,7 @@ impl Loan {
     }
 }
 
-/// A buffer as it was lent, bytes.
+/// The length and capacity of a buffer when it was lent.
 #[derive(Debug, Clone, Copy)]
 struct Lent {
     received: usize,
@@ -76,7 +76,7 @@ struct Lent {
 }
 
 impl Inbox {
-    /// `frame_bytes_max`: `socket.request.max.bytes`.
+    /// Creates an empty inbox. `frame_bytes_max` is `socket.request.max.bytes`.
     pub(super) fn new(frame_bytes_max: usize) -> Inbox {
         Inbox {
             buffer: BytesMut::new(),
@@ -90,15 +90,16 @@ impl Inbox {
         }
     }
 
-    /// Gives the buffer away with room to receive into; it comes back through [`received`](Self::received).
-    /// It grows by at most `growth_bytes_max`, or by as much as a small buffer has.
+    /// Lends the buffer to a receive, with free space in it; it is returned through
+    /// [`received`](Self::received). The buffer grows by at most `growth_bytes_max`, or by the size of a
+    /// minimal buffer if that is more.
     pub(super) fn lend(&mut self, growth_bytes_max: usize) -> Loan {
         let received = std::mem::take(&mut self.buffer);
         let room = self
             .room_for(&received, growth_bytes_max > LARGE_REQUEST_BYTES)
             .min(growth_bytes_max.max(RECEIVE_BYTES_MIN));
         let grows = received.capacity() - received.len() < room.div_ceil(4);
-        // Not `reserve`, which may double what is there: a budget was asked for this much.
+        // Avoid `reserve`, which may double the capacity: the budget covers only this much.
         let larger = grows.then(|| BytesMut::with_capacity(received.len() + room));
         let mut loan = Loan { received, larger };
         if grows && loan.received.len() <= RECEIVE_MOVE_BYTES {
@@ -108,7 +109,7 @@ impl Inbox {
         loan
     }
 
-    /// Bytes worth having room for behind what is in `buffer`.
+    /// The free space that the next receive should have after the contents of `buffer`.
     fn room_for(&self, buffer: &BytesMut, has_memory_to_spare: bool) -> usize {
         let have = buffer.len();
         let Ok(Some(length)) = self.splitter.frame_bytes(buffer) else {
@@ -119,10 +120,12 @@ impl Inbox {
         missing.min(earned) + if has_memory_to_spare { self.room_behind(length + SIZE_BYTES) } else { 0 }
     }
 
-    /// Room for what comes next, with a little to spare, by which it shows that more follows.
+    /// The buffer size between requests: enough for the last burst, and a little more so that a longer burst
+    /// is detected.
     fn room_between(&self) -> usize {
         if self.last_burst_bytes > RECEIVE_BYTES_BETWEEN_MAX {
-            // It will take a second receive anyway: that one should have all of it, and little should have to move.
+            // The burst needs a second receive anyway. Start small, so that few bytes must be copied to the
+            // larger buffer.
             return RECEIVE_BYTES_MIN;
         }
         let spare = (self.last_burst_bytes + 1).next_multiple_of(RECEIVE_BYTES_MIN);
@@ -150,7 +153,7 @@ impl Inbox {
             self.frames.push_back(frame);
         }
         if self.buffer.is_empty() {
-            // Whoever still holds a frame keeps the memory; the next receive starts with a small buffer.
+            // Drop the buffer, whose memory the frames keep alive. The next receive starts with a small buffer.
             self.buffer = BytesMut::new();
             self.last_burst_bytes = std::mem::take(&mut self.burst_bytes);
         }
@@ -163,12 +166,12 @@ impl Inbox {
         self.lent = None;
     }
 
-    /// What was received of the next request.
+    /// The bytes received so far of the next request.
     pub(super) fn unread(&self) -> &[u8] {
         &self.buffer
     }
 
-    /// The size of the request that is being received, as it says itself. Not known while the buffer is lent.
+    /// The size field of the request that is being received. None while the buffer is lent.
     pub(super) fn announced_bytes(&self) -> Option<usize> {
         self.splitter.frame_bytes(&self.buffer).ok().flatten()
     }
@@ -185,20 +188,20 @@ impl Inbox {
         Some(frame)
     }
 
-    /// Forgets the requests that wait and the part of one.
+    /// Discards the queued requests and any partial one.
     pub(super) fn discard(&mut self) {
         self.frames.clear();
         self.frames_bytes = 0;
         self.buffer = BytesMut::new();
     }
 
-    /// Whether so much waits that the connection should not be read.
+    /// Whether so many requests are queued that the connection should not be read.
     pub(super) fn is_full(&self) -> bool {
         self.frames_bytes >= WAITING_BYTES_MAX || self.frames.len() >= WAITING_FRAMES_MAX
     }
 
-    /// Memory held: the buffer and the requests that wait, bytes. The buffer that waits for the first bytes
-    /// of a request is not counted: it is small, and idle connections must not use up what requests may hold.
+    /// The bytes held by the buffer and the queued requests. The buffer of an idle connection is not counted:
+    /// it is small, and idle connections must not use up the request budget.
     pub(super) fn held_bytes(&self) -> usize {
         let lent = self.lent.filter(|lent| lent.received > 0).map_or(0, |lent| lent.capacity);
         self.buffer.capacity() + lent + self.frames_bytes
@@ -209,7 +212,7 @@ impl Inbox {
         !self.buffer.is_empty() || self.lent.is_some_and(|lent| lent.received > 0)
     }
 
-    /// Forgets what the client has proven, so that a quiet connection falls back to a small buffer.
+    /// Forgets the client's largest request size, so that an idle connection falls back to a small buffer.
     pub(super) fn forget_proven(&mut self) {
         self.proven_bytes = RECEIVE_BYTES_MIN;
         self.last_burst_bytes = 0;
@@ -226,8 +229,7 @@ mod tests {
         bytes
     }
 
-    /// Feeds `bytes` as a socket would: never more than the lent buffer has room for.
-    /// Returns the largest buffer.
+    /// Feeds `bytes` as a socket would: never more than the lent buffer has room for. Returns the largest buffer size.
     fn feed(inbox: &mut Inbox, mut bytes: &[u8], step: usize) -> usize {
         let mut largest = 0;
         while !bytes.is_empty() {
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_out_whole_whatever_the_pieces() {
+    fn frames_are_reassembled_however_the_bytes_are_split() {
         let stream = [frame(8), frame(9), frame(5000), frame(30)].concat();
         for step in [1, 3, 4, 7, 100, 4096, 100_000] {
             let mut inbox = Inbox::new(1 << 20);
@@ -256,7 +258,7 @@ mod tests {
         }
     }
 
-    /// Requests that each receive completed, of some that arrived together.
+    /// Feeds `count` requests that arrive together, and returns how many of them each receive completed.
     fn receives(inbox: &mut Inbox, count: usize, length: usize) -> Vec<usize> {
         let (mut stream, mut completed) = (Bytes::from(frame(length).repeat(count)), Vec::new());
         while !stream.is_empty() {
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn where_memory_is_short_a_request_gets_its_own_size_alone() {
+    fn under_memory_pressure_the_buffer_fits_only_one_request() {
         let mut inbox = Inbox::new(1 << 20);
         receives(&mut inbox, 4, 16_000);
         feed(&mut inbox, &frame(16_000)[..RECEIVE_BYTES_MIN], usize::MAX);
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proven_size_is_received_without_growing_in_steps() {
+    fn a_previously_seen_request_size_is_received_without_growing_in_steps() {
         let mut inbox = Inbox::new(100 << 20);
         feed(&mut inbox, &frame(1 << 20), usize::MAX);
         inbox.pop().unwrap();
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pending_receive_has_counts_as_held() {
+    fn the_buffer_of_a_pending_receive_counts_as_held() {
         let mut inbox = Inbox::new(100 << 20);
         let idle = inbox.lend(usize::MAX).into_buffer();
         assert_eq!((inbox.held_bytes(), inbox.is_inside_frame()), (0, false));

@@ -43,7 +43,7 @@ impl PendingLogin {
         self.messages += 1;
     }
 
-    /// Whether the next message may be of that size.
+    /// Checks that the next message may have `bytes` bytes.
     ///
     /// # Errors
     /// [`LoginExcess`].

@@ -3,8 +3,8 @@
 //! ```text
 //! acceptor (shard 0) -> admission -> mesh -> serve: inbox -> dispatch -> pipeline -> send
 //! ```
-//! Bounds that hold here: `socket.request.max.bytes` per request, a budget of request memory per shard, bytes
-//! of unsent replies per connection, `max.connections` and its relatives. See `crate::bounds`.
+//! Limits that apply here: `socket.request.max.bytes` per request, a budget of request memory per shard, the
+//! unsent response bytes per connection, and `max.connections` and related settings. See `crate::bounds`.
 
 mod acceptor;
 mod admission;
@@ -60,10 +60,10 @@ use crate::security::{Encryption, Transport};
 use crate::statistics::Statistics;
 use thalweg_config::BrokerConfig;
 
-/// Those of all shards, as they have one log.
+/// The limiter is shared by all shards, because they write to one log.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
-/// What one shard knows of its connections.
+/// The connections of one shard, and the state that they share.
 pub(crate) struct Connections {
     shard: Rc<Shard>,
     config: Arc<BrokerConfig>,
@@ -77,10 +77,10 @@ pub(crate) struct Connections {
     handshakes: BlockingWorker,
     last_connection_id: Cell<u64>,
     budget: Rc<RequestBudget>,
-    /// Apart, so that clients that have not authenticated take nothing from those that have.
+    /// A separate budget, so that unauthenticated clients cannot take memory from authenticated ones.
     login_budget: Rc<RequestBudget>,
     response_memory: Rc<ResponseMemory>,
-    /// Who moves a large receive buffer to a larger one.
+    /// Lets only one connection at a time copy a large receive buffer to a larger one.
     moving: Semaphore,
     admission: Admission,
     /// Whether client requests are held because this broker has no metadata yet.
@@ -115,7 +115,7 @@ impl Drop for ShareSessionGuard {
     }
 }
 
-/// A connection on its way to its shard: from the acceptor, or from another where it was served until now.
+/// A connection that is being handed to a shard, by the acceptor or by the shard that served it until now.
 struct Arrival {
     socket: SocketId,
     peer: SocketAddr,
@@ -125,7 +125,7 @@ struct Arrival {
     carried: Option<Box<ConnectionState>>,
 }
 
-/// What [`Connections`] is built from.
+/// The dependencies of [`Connections`].
 pub(crate) struct Dependencies {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
@@ -192,8 +192,8 @@ impl Connections {
         &self.response_memory
     }
 
-    /// Starts no request that [needs metadata](crate::dispatch::needs_metadata) until [`admit_clients`](Self::admit_clients).
-    /// Once, before the listeners open.
+    /// Holds every request that [needs metadata](crate::dispatch::needs_metadata) until
+    /// [`admit_clients`](Self::admit_clients). Call it once, before the listeners open.
     pub(crate) fn hold_clients(&self) {
         self.holds_clients.set(true);
     }
@@ -207,7 +207,7 @@ impl Connections {
         self.holds_clients.get()
     }
 
-    /// Ready once [`admit_clients`](Self::admit_clients) has been called.
+    /// Resolves once [`admit_clients`](Self::admit_clients) has been called.
     pub(crate) async fn clients_admitted(&self) {
         self.admitted.wait().await;
     }
@@ -217,7 +217,7 @@ impl Connections {
         self.open.members()
     }
 
-    /// The same by the name of their listener.
+    /// The open connections of this shard, by listener name.
     pub(crate) fn open_by_listener(&self) -> BTreeMap<String, usize> {
         let (served, mut open) = (self.served.borrow(), BTreeMap::<&str, usize>::new());
         for (_, served) in served.iter() {
@@ -226,7 +226,7 @@ impl Connections {
         open.into_iter().map(|(listener, count)| (listener.to_owned(), count)).collect()
     }
 
-    /// Those with TLS, by who encrypts.
+    /// The TLS connections of this shard, by whether the kernel or user space encrypts them.
     pub(crate) fn encrypted(&self) -> [(Encryption, usize); 2] {
         self.encrypted.each_ref().map(|(by, connections)| (*by, connections.members()))
     }
@@ -237,7 +237,7 @@ impl Connections {
         self.last_connection_id.get()
     }
 
-    /// What a connection's requests are charged to, before its client's first login and after.
+    /// The budget that a connection's requests are charged to, which differs before and after the first login.
     fn budget(&self, is_authenticated: bool) -> &Rc<RequestBudget> {
         if is_authenticated { &self.budget } else { &self.login_budget }
     }
@@ -246,13 +246,13 @@ impl Connections {
         &self.moving
     }
 
-    /// Tells that the broker may have more connections than `max.connections`. On shard 0.
+    /// Signals that the broker may have more connections than `max.connections`. Call it on shard 0.
     pub(crate) fn limits_changed(&self) {
         self.limits_changed.notify_all();
     }
 
-    /// Stops accepting (on shard 0), lets running requests end and responses leave for at most
-    /// [`DRAIN_MAX`], then closes this shard's connections.
+    /// Stops accepting (on shard 0), waits at most [`DRAIN_MAX`] for running requests and unsent responses,
+    /// and then closes this shard's connections.
     pub(crate) async fn shutdown(&self) {
         self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));
         self.closing.set();
@@ -305,7 +305,7 @@ fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
     entry.insert(Served { client: served_client, task });
 }
 
-/// Serves a connection until it ends, or sends it on to the shard where it goes on.
+/// Serves a connection until it ends, or hands it to the shard that it moves to.
 async fn run_connection(
     connections: &Rc<Connections>,
     socket: Socket,
@@ -327,7 +327,7 @@ async fn run_connection(
     match serve::serve(Rc::clone(connections), &transport, Rc::clone(&client), input).await {
         Outcome::Ended(end) => {
             drop(guard);
-            // A client that does not listen is not waited for.
+            // Use a timeout, so that a client that does not read cannot delay the close.
             let _closed = connections.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
             log_end(connections, &end, &client);
         }
@@ -354,7 +354,7 @@ fn log_end(connections: &Connections, end: &End, client: &Client) {
 /// Completes the TLS handshake if the listener has TLS.
 ///
 /// # Errors
-/// Why the handshake failed.
+/// If the handshake fails.
 async fn open_transport(
     connections: &Connections,
     socket: Socket,

@@ -15,22 +15,22 @@ use crate::api::{Api, Frame, HandlerFuture, Reply, RequestError};
 use crate::bounds::{OVERLAPPING_BYTES_MAX, OVERLAPPING_REQUESTS_MAX};
 use crate::counters::Stopwatch;
 
-/// The requests that run on one connection.
+/// The in-flight requests of one connection.
 #[derive(Default)]
 pub(super) struct Pipeline {
     slots: VecDeque<Slot>,
     running: usize,
     running_bytes: usize,
     barrier: bool,
-    /// Counts polls: requests that came together start between the same two.
+    /// Counts polls. Requests that arrived together start in the same round.
     round: u64,
-    /// That of the latest response that was drained.
+    /// The round of the most recently drained response.
     drained_round: Option<u64>,
-    /// The last response has been drained.
+    /// The connection's final response has been drained.
     is_over: bool,
     /// None if request latency is not measured.
     stopwatch: Option<Stopwatch>,
-    /// Those of requests that have ended.
+    /// The wakers of completed requests, for reuse.
     spare_wakers: Vec<RequestWaker>,
 }
 
@@ -40,7 +40,8 @@ struct Slot {
     began: Monotonic,
     round: u64,
     state: State,
-    /// None before the first poll, and for a barrier: that runs alone, with the connection's waker.
+    /// The request's own waker. None before the first poll, and for a barrier, which runs alone with the
+    /// connection's waker.
     waker: Option<RequestWaker>,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct Failed {
 }
 
 impl Pipeline {
-    /// One whose requests are timed.
+    /// A pipeline that measures the latency of its requests.
     pub(super) fn timed(stopwatch: Stopwatch) -> Pipeline {
         Pipeline { stopwatch: Some(stopwatch), ..Pipeline::default() }
     }
@@ -92,12 +93,11 @@ impl Pipeline {
         });
     }
 
-    /// Polls the requests that are new or were woken. Returns whether anything ended.
+    /// Polls the requests that are new or were woken. Returns whether any has completed.
     ///
     /// # Errors
-    /// The first request that asks for the end of the connection. It gets no response and neither
-    /// do those behind it, which are dropped: a client must not take a later response for this
-    /// one's. Those before it go on.
+    /// The first request whose failure closes the connection. It gets no response, and later requests are
+    /// dropped, so that the client cannot mistake a later response for this one's. Earlier requests continue.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Result<bool, Failed> {
         self.round += 1;
         let mut progressed = false;
@@ -141,7 +141,7 @@ impl Pipeline {
         Ok(progressed)
     }
 
-    /// Drops the requests from the one at `at` on.
+    /// Drops the requests from index `at` on.
     fn truncate(&mut self, at: usize) {
         for slot in self.slots.drain(at..) {
             if matches!(slot.state, State::Running(_)) {
@@ -151,7 +151,7 @@ impl Pipeline {
         }
     }
 
-    /// Moves the responses that may leave now behind `out`; returns their bytes.
+    /// Appends the responses that may be sent now to `out`, and returns their size in bytes.
     pub(super) fn drain(&mut self, out: &mut Frame) -> usize {
         let mut bytes = 0;
         while let Some(Slot { state: State::Done(_), round, .. }) = self.slots.front() {
@@ -171,12 +171,12 @@ impl Pipeline {
         bytes
     }
 
-    /// Whether a request still runs that came together with the latest one that was drained.
+    /// Whether a request that arrived together with the most recently drained one is still running.
     pub(super) fn has_pending_in_round(&self) -> bool {
         self.slots.front().is_some_and(|next| Some(next.round) == self.drained_round)
     }
 
-    /// Whether the last response has been drained.
+    /// Whether the connection's final response has been drained.
     pub(super) fn is_over(&self) -> bool {
         self.is_over
     }
@@ -186,7 +186,7 @@ impl Pipeline {
         self.slots.is_empty()
     }
 
-    /// Bytes of the requests that run.
+    /// The total size of the running requests, in bytes.
     pub(super) fn running_bytes(&self) -> usize {
         self.running_bytes
     }
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
     use crate::api::{k00_produce, k03_metadata};
 
-    /// A handler that answers `byte` once its gate is open.
+    /// A handler that responds with `byte` once its gate is open.
     fn gated(byte: u8) -> (Latch, HandlerFuture) {
         let gate = Latch::new();
         let open = gate.clone();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_leave_in_request_order() {
+    fn responses_are_sent_in_request_order() {
         let mut pipeline = Pipeline::default();
         let gates: Vec<_> = (0..4)
             .map(|byte| {
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn companions_are_those_that_started_before_the_same_poll() {
+    fn requests_that_start_before_the_same_poll_share_a_round() {
         let mut pipeline = Pipeline::default();
         let start = |pipeline: &mut Pipeline, byte| {
             let (gate, handler) = gated(byte);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leaves_from_behind_a_request_that_ends_the_connection() {
+    fn no_later_response_is_sent_after_a_request_that_closes_the_connection() {
         let mut pipeline = Pipeline::default();
         let (first, handler) = gated(0);
         pipeline.start(&k00_produce::API, 1, handler);
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_reply_lets_the_next_one_through() {
+    fn a_request_without_a_response_does_not_block_the_next() {
         let mut pipeline = Pipeline::default();
         pipeline.start(&k00_produce::API, 1, Box::pin(async { Ok(Reply::Silent) }));
         let (gate, handler) = gated(7);

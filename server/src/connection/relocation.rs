@@ -24,14 +24,14 @@ use crate::api::k01_fetch::OpenSession;
 use crate::security::ActiveListener;
 use crate::security::{Session, SessionSnapshot};
 
-/// What a client has sent and was not started yet.
+/// The received requests that have not been started yet.
 pub(super) struct PendingInput {
     pub inbox: Inbox,
-    /// Of its latest request.
+    /// The client id of the latest request.
     pub client_id: String,
 }
 
-/// What a connection takes along.
+/// The state that moves with a connection to another shard.
 pub(super) struct ConnectionState {
     input: PendingInput,
     session_snapshot: SessionSnapshot,
@@ -40,7 +40,7 @@ pub(super) struct ConnectionState {
 }
 
 impl ConnectionState {
-    /// Of a connection that was just accepted.
+    /// The state of a newly accepted connection.
     pub(super) fn new(config: &BrokerConfig, listener: &ActiveListener) -> ConnectionState {
         let inbox = Inbox::new(config.request_bytes_max);
         let session_snapshot = Session::new(listener.protocol.has_sasl()).hand_over();
@@ -60,7 +60,7 @@ impl ConnectionState {
     }
 }
 
-/// Sends a connection to the shard `to`, where it goes on.
+/// Moves a connection to the shard `to`.
 pub(super) fn depart(
     connections: &Rc<Connections>,
     to: ShardId,
@@ -87,7 +87,7 @@ pub(super) fn depart(
     );
 }
 
-/// Has another shard take over a connection.
+/// Hands a connection to another shard.
 pub(super) fn hand_over(connections: &Rc<Connections>, to: ShardId, arrival: Arrival) {
     let (caller, peer) = (Rc::clone(connections), arrival.peer);
     let carry = async move {

@@ -1,4 +1,4 @@
-//! Gives responses to the socket: their pieces in memory, and the ranges of segment files between them.
+//! Writes responses to the socket: their in-memory pieces, and the ranges of segment files between them.
 
 use std::cell::Cell;
 use std::io;
@@ -10,7 +10,7 @@ use super::Connections;
 use crate::api::Frame;
 use crate::security::Transport;
 
-/// Adds the bytes to `taken` as the socket takes them.
+/// Sends the frames, and adds to `taken` the bytes that the socket accepts.
 pub(super) async fn send(
     connections: &Connections,
     transport: &Transport,
@@ -19,7 +19,7 @@ pub(super) async fn send(
 ) -> io::Result<()> {
     let count = |bytes| taken.set(taken.get() + bytes);
     match transport {
-        // Boxed, because it would enlarge every connection's task.
+        // Box this future, or it would enlarge every connection's task.
         Transport::Plain(socket) if !frames.files.is_empty() => {
             Box::pin(send_with_files(&connections.io, socket, frames, count)).await
         }

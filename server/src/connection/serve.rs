@@ -38,10 +38,10 @@ use crate::dispatch::{self, DispatchError};
 use crate::response_memory::Unsent;
 use crate::security::Transport;
 
-/// How a connection ends here.
+/// Why this shard stops serving a connection.
 pub(super) enum Outcome {
     Ended(End),
-    /// It goes on on another shard.
+    /// The connection moves to another shard.
     Moves(ShardId, PendingInput),
 }
 
@@ -52,7 +52,7 @@ struct SendProgress {
     bytes: usize,
 }
 
-/// What a connection knows between two turns.
+/// The state of a connection between two polls of its task.
 struct Connection {
     connections: Rc<Connections>,
     client: Rc<Client>,
@@ -60,33 +60,33 @@ struct Connection {
     pipeline: Pipeline,
     deferral: Deferral,
     charge: Charge,
-    /// None once the client has authenticated, and on a listener without SASL.
+    /// The limits of the pending login. None once the client has authenticated, and on a listener without SASL.
     login: Option<PendingLogin>,
-    /// The client id of the latest request, shortened.
+    /// The client id of the latest request, truncated for logging.
     client_id: String,
-    /// Replies that are ready and not yet given to the socket.
+    /// Responses that are ready and not yet written to the socket.
     ready: Frame,
     unsent: Unsent,
-    /// Bytes that the socket took since they were last counted.
+    /// The bytes that the socket has accepted since they were last counted.
     taken: Rc<Cell<usize>>,
-    /// What it took of them since when, at most since the last look.
+    /// The bytes sent since the last slow-reader check, and the time of that check.
     progress: SendProgress,
-    /// When something last came or went.
+    /// The time of the last receive or send.
     active: Monotonic,
-    /// Set once the connection is to end: nothing more is received, what was started is finished.
+    /// Set once the connection is closing: nothing more is received, and running requests are completed.
     end: Option<End>,
     /// Responses can no longer be sent.
     is_broken: bool,
     /// The next request waits for the broker's metadata.
     is_held: bool,
-    /// Where it goes on once what was started is answered. Nothing is received or started until then.
+    /// The shard to move to once the running requests have their responses. Nothing is received or started until then.
     moves_to: Option<ShardId>,
 }
 
-/// Serves a connection until it ends or moves. `input`: what has come before.
+/// Serves a connection until it ends or moves. `input` holds the bytes that were received earlier.
 ///
-/// Requests that were received whole before the client closed are carried out: a producer
-/// with acks=0 sends and closes.
+/// Requests that were fully received before the client closed are still executed, because a producer with
+/// acks=0 sends and then closes.
 pub(super) async fn serve(
     connections: Rc<Connections>,
     socket: &Transport,
@@ -113,7 +113,7 @@ pub(super) async fn serve(
                 connection.end_with(End::Shutdown);
             }
             if connection.login.is_some() && connection.supervise_login() {
-                // It waits for the other budget.
+                // Stop waiting for the login budget, because the connection now uses the regular one.
                 freed.set(None);
             }
             if receiving.is_none() && connection.wants_more() {
@@ -158,7 +158,7 @@ pub(super) async fn serve(
                 }
                 progressed = true;
             }
-            // What a request waits for wakes this task: it need not be asked again before.
+            // Poll the requests again only if a new one has started. Any event that they wait for wakes this task.
             if started || !has_polled {
                 progressed |= connection.run_requests(cx);
                 has_polled = true;
@@ -210,7 +210,7 @@ fn ready<F: Future>(future: Pin<&mut Option<F>>, cx: &mut Context<'_>) -> Option
     }
 }
 
-/// Whether the broker gets its metadata within the time that a request is held.
+/// Waits for the broker's metadata, and returns false if it does not arrive within the time that a request is held.
 async fn is_admitted(connections: Rc<Connections>) -> bool {
     connections.io.timeout(HELD_REQUEST_MAX, connections.clients_admitted()).await.is_ok()
 }
@@ -221,7 +221,7 @@ async fn receive(
     mut loan: Loan,
 ) -> (io::Result<usize>, BytesMut) {
     if loan.is_moving() {
-        // One at a time: many buffers that grow at once would add up to a long stall.
+        // Copy one buffer at a time, because many buffers that grow at once would add up to a long stall.
         let _permit = connections.moving().acquire(1).await;
         while loan.is_moving() {
             loan.move_slice();
@@ -268,8 +268,9 @@ impl Connection {
         connection
     }
 
-    /// Lifts the limits of a login once it is complete, and returns whether it is. Until then a message beyond them ends the connection,
-    /// but not while one before it may still complete the login.
+    /// Lifts the login limits once the login is complete, and returns whether it is. Until then, a message
+    /// that exceeds them closes the connection, but not while an earlier message may still complete the
+    /// login.
     fn supervise_login(&mut self) -> bool {
         if self.client.session.is_established() {
             self.login = None;
@@ -292,7 +293,8 @@ impl Connection {
         next.map_or(Ok(()), |bytes| login.check(bytes))
     }
 
-    /// Bytes that may be received now. A login of the usual size never waits for memory that others hold.
+    /// The bytes that may be received now. A login of the usual size never waits for memory that other
+    /// connections hold.
     fn room(&self) -> usize {
         let is_small_login = self.login.is_some() && self.inbox.held_bytes() <= RECEIVE_BYTES_BETWEEN_MAX;
         self.charge.room().max(if is_small_login { RECEIVE_BYTES_MIN } else { 0 })
@@ -303,7 +305,7 @@ impl Connection {
         self.moves_to = self.client.affinity.destination().filter(|_| self.end.is_none());
     }
 
-    /// Where to go now: everything that was started is answered and sent.
+    /// The shard to move to now, if all started requests have completed and their responses are sent.
     fn may_leave(&self) -> Option<ShardId> {
         let is_quiet = self.pipeline.is_empty() && self.ready.is_empty() && self.unsent.bytes() == 0;
         self.moves_to.filter(|_| is_quiet && self.muted_until().is_none())
@@ -314,7 +316,7 @@ impl Connection {
         PendingInput { inbox, client_id: std::mem::take(&mut self.client_id) }
     }
 
-    /// The first reason stands. Long polls are told to answer now.
+    /// Starts to close the connection, and makes long polls return now. Only the first reason is kept.
     fn end_with(&mut self, end: End) {
         if !matches!(end, End::Closed | End::ClosedInside) {
             self.inbox.discard();
@@ -325,7 +327,7 @@ impl Connection {
         self.client.gone.set();
     }
 
-    /// Whether there is a point in receiving: a client that disconnects is noticed while its requests run.
+    /// Whether to start another receive. Receiving also detects a client that disconnects while its requests run.
     fn wants_more(&self) -> bool {
         self.end.is_none()
             && self.moves_to.is_none()
@@ -336,14 +338,14 @@ impl Connection {
             && self.muted_until().is_none()
     }
 
-    /// Until when the connection is muted because the client exceeded a quota. Requests received before it closed still
-    /// run.
+    /// The time until which the connection is muted because the client exceeded a quota. Requests that were
+    /// received before the connection closed still run.
     fn muted_until(&self) -> Option<Monotonic> {
         let until = self.client.quota_state.muted_until(self.connections.io.recent());
         until.filter(|_| self.end.is_none())
     }
 
-    /// A buffer to receive into, charged before it is filled.
+    /// Borrows the receive buffer, and charges it to the budget before it is filled.
     fn lend(&mut self) -> Loan {
         let loan = self.inbox.lend(self.room());
         self.recharge();
@@ -352,7 +354,7 @@ impl Connection {
 
     fn received(&mut self, result: io::Result<usize>, buffer: BytesMut) {
         if self.end.is_some() {
-            // A receive that was pending when the connection ended: what came is not looked at.
+            // The receive was pending when the connection ended, so its data is discarded.
             self.inbox.drop_lent(buffer);
             return self.recharge();
         }
@@ -373,7 +375,8 @@ impl Connection {
         self.recharge();
     }
 
-    /// Why the connection ends with bytes that are no request: who sent them says more than `otherwise`.
+    /// The reason for closing a connection that sent invalid bytes: the foreign protocol if one is
+    /// recognized, or else `otherwise`.
     fn diagnose(&self, otherwise: End) -> End {
         ForeignProtocol::of(self.inbox.unread()).map_or(otherwise, End::ForeignProtocol)
     }
@@ -441,7 +444,7 @@ impl Connection {
         true
     }
 
-    /// Polls what runs, and moves the responses that may leave to the send list.
+    /// Polls the running requests, and moves the responses that may be sent to the send list.
     fn run_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let polled = self.pipeline.poll(cx);
         let progressed = match polled {
@@ -513,7 +516,8 @@ impl Connection {
         self.pipeline.is_empty() || self.unsent.bytes() > 0
     }
 
-    /// When to look at the connection's progress again; rarely, so that a timer costs a request nothing.
+    /// The timer for the connection's next timeout check. It fires rarely, so that requests do not pay for
+    /// resetting it.
     fn timer(&self) -> Sleep {
         let now = self.connections.io.now();
         let soon = now.after(STALLED_REQUEST_MAX);
@@ -528,7 +532,7 @@ impl Connection {
             .sleep_until(self.login.as_ref().map_or(check_at, |login| check_at.min(login.deadline())))
     }
 
-    /// Why the connection must end now although nothing happened on it.
+    /// The timeout that closes the connection now, if one has expired.
     fn overdue(&mut self) -> Option<End> {
         let now = self.connections.io.now();
         if self.login.as_ref().is_some_and(|login| now >= login.deadline()) {

@@ -103,7 +103,7 @@ fn a_regular_expression_matches_whole_names_that_the_client_may_describe_and_fin
     assert_eq!(topics_after(8), ["log-a", "log-c"]);
 }
 
-/// KIP-1251.
+/// See KIP-1251.
 #[test]
 fn an_older_epoch_commits_only_partitions_that_the_member_has_held_since() {
     let rig = start();
@@ -136,7 +136,7 @@ fn a_commit_to_a_missing_group_has_its_own_error_from_version_9() {
 }
 
 #[test]
-fn offsets_stay_while_their_topic_is_subscribed_and_the_group_expires_with_the_last() {
+fn offsets_stay_while_their_topic_is_subscribed_and_the_group_expires_with_its_last_offset() {
     let rig = Rig::with_topic(&SimWorld::new(SimOptions::new(1)), &SHORT_RETENTION);
     let mut member = Consumer::joined(&rig, "g", "a");
     rig.commit_as("g", member.identity(), 0).unwrap();
@@ -151,7 +151,7 @@ fn offsets_stay_while_their_topic_is_subscribed_and_the_group_expires_with_the_l
 }
 
 #[test]
-fn full_memory_refuses_new_members_and_keeps_the_others() {
+fn at_the_memory_limit_new_members_are_refused_and_existing_ones_stay() {
     let rig = Rig::with_memory(&SimWorld::new(SimOptions::new(1)), 1 << 16);
     rig.create_topic(TOPIC, 4);
     let mut first = Consumer::joined(&rig, "g", "a");
@@ -162,7 +162,7 @@ fn full_memory_refuses_new_members_and_keeps_the_others() {
 }
 
 #[test]
-fn positions_count_groups_and_rebalances_by_kind() {
+fn group_metrics_count_groups_and_rebalances_by_kind() {
     let rig = start();
     Consumer::joined(&rig, "g", "a");
     rig.run(async |shard| join(&shard.groups, text("classic"), join_request(), &Latch::new()).await);

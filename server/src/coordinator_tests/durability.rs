@@ -1,4 +1,4 @@
-//! What consumer groups store, and what they become after a crash, a failed write or compaction.
+//! The records that consumer groups store, and their state after a crash, a failed write or compaction.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ fn world() -> SimWorld {
 }
 
 #[test]
-fn a_power_loss_right_after_a_response_undoes_nothing_of_it() {
+fn an_acknowledged_change_survives_an_immediate_power_loss() {
     for seed in 0..4 {
         let world = SimWorld::new(SimOptions::new(seed));
         let rig = Rig::with_topic(&world, &[]);
@@ -29,9 +29,10 @@ fn a_power_loss_right_after_a_response_undoes_nothing_of_it() {
     }
 }
 
-/// The retry of a join writes nothing, but tells the member the same partitions, which a crash could still give to another.
+/// A retried join writes nothing, but its response has the same assignment, which a crash could still give to
+/// another member.
 #[test]
-fn no_response_leaves_before_the_earlier_records_of_its_group_are_stored() {
+fn no_response_is_sent_before_the_earlier_records_of_its_group_are_stored() {
     let world = world();
     let rig = Rig::with_topic(&world, &[]);
     Consumer::joined(&rig, "quiet", "a");
@@ -54,7 +55,7 @@ fn no_response_leaves_before_the_earlier_records_of_its_group_are_stored() {
 }
 
 #[test]
-fn a_failed_write_is_not_acknowledged_and_the_group_returns_to_what_is_stored() {
+fn a_failed_write_is_not_acknowledged_and_the_group_reverts_to_its_stored_state() {
     let world = world();
     let rig = Rig::with_topic(&world, &[]);
     let mut first = Consumer::joined(&rig, "g", "a");

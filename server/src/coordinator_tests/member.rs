@@ -14,21 +14,21 @@ pub(super) const SESSION_OVER: Duration = Duration::from_secs(50);
 /// Longer than `group.consumer.assignment.interval.ms`.
 const ASSIGNMENT_DUE: Duration = Duration::from_millis(1100);
 
-/// A key and its value.
+/// A record's key and value.
 pub(super) type Record = (Vec<u8>, Option<Vec<u8>>);
 
 pub(super) fn key_type((key, _): &Record) -> u8 {
     key[1]
 }
 
-/// A member of a consumer group that takes every assignment at once.
+/// A member of a consumer group that accepts every assignment at once.
 #[derive(Clone)]
 pub(super) struct Consumer {
     pub group: &'static str,
     pub id: &'static str,
     pub epoch: i32,
     pub owned: Vec<(Uuid, Vec<i32>)>,
-    /// None subscribes to [`TOPIC`].
+    /// The subscription's regular expression. With None, the member subscribes to [`TOPIC`].
     pub regex: Option<&'static str>,
 }
 
@@ -159,7 +159,7 @@ impl Rig {
         records
     }
 
-    /// Appends records behind the coordinator's back. It finds them at the next start.
+    /// Appends records directly to the log, bypassing the coordinator, which loads them at the next start.
     pub(super) fn append(&self, group: &str, records: &[Record]) {
         let (log, mut batch) = (testing::log_of(&self.shard.groups, group).unwrap(), BatchBuilder::new());
         records.iter().for_each(|(key, value)| batch.push(0, Some(key), value.as_deref(), &[]));

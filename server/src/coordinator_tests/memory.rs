@@ -22,7 +22,7 @@ impl Rig {
 }
 
 #[test]
-fn full_memory_refuses_new_groups_then_new_offsets_and_never_an_existing_one() {
+fn the_memory_limit_refuses_new_groups_then_new_offsets_and_never_an_existing_offset() {
     let world = SimWorld::new(SimOptions::new(1));
     let rig = Rig::with_memory(&world, MEMORY_BYTES);
     rig.create_long_topic();
@@ -44,7 +44,7 @@ fn full_memory_refuses_new_groups_then_new_offsets_and_never_an_existing_one() {
 }
 
 #[test]
-fn full_memory_refuses_new_members_and_lets_existing_ones_join_again() {
+fn the_memory_limit_refuses_new_members_and_lets_existing_ones_rejoin() {
     let rig = Rig::with_memory(&SimWorld::new(SimOptions::new(1)), MEMORY_BYTES);
     let joined = ["a", "b", "c", "d"].map(|group| rig.try_join(group, &StrBytes::new(), 60_000));
     assert_eq!(
@@ -56,7 +56,7 @@ fn full_memory_refuses_new_members_and_lets_existing_ones_join_again() {
     assert_eq!(rejoined(130_000), None, "the member is still in its group");
 }
 
-/// It would consume without ever committing, and skip or repeat records after each rebalance.
+/// Otherwise the group would consume without ever committing, and skip or repeat records after each rebalance.
 #[test]
 fn a_group_with_members_makes_its_first_commit_when_new_groups_are_refused() {
     let rig = Rig::with_memory(&SimWorld::new(SimOptions::new(1)), MEMORY_BYTES);
@@ -71,7 +71,7 @@ fn a_group_with_members_makes_its_first_commit_when_new_groups_are_refused() {
     assert_eq!(rig.run(async |shard| commit(&shard.groups, text("g"), member, offsets, 9).await), Ok(()));
 }
 
-/// The assignment stays when a member joins again, so its size is no credit.
+/// The assignment stays when a member rejoins, so its size must not be counted as freed.
 #[test]
 fn an_assignment_does_not_make_room_for_more_metadata() {
     let rig = Rig::with_memory(&SimWorld::new(SimOptions::new(1)), 1 << 16);

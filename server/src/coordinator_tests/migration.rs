@@ -189,7 +189,8 @@ fn delete_g(rig: &Rig) -> Result<(), GroupError> {
     rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await.remove(0))
 }
 
-/// A streams member cannot send heartbeats here. It never expired, so the application could not return to the classic protocol.
+/// A streams member cannot send heartbeats to this broker. If it never expired, the application could not
+/// return to the classic protocol.
 #[test]
 fn a_classic_member_takes_over_a_streams_group_whose_members_have_expired() {
     let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &WITH_MEMBER);
@@ -277,7 +278,7 @@ fn a_disabled_kind_writes_only_tombstones_and_its_consumers_can_return_to_the_cl
     assert_eq!((rig.records("new"), rig.fetch("g").unwrap().len()), (Vec::new(), 1));
 }
 
-/// Another member may still be consuming, so nobody else may get its partitions.
+/// Another member may still be consuming, so its partitions must not be reassigned.
 #[test]
 fn a_deadline_that_passes_while_the_feature_is_off_does_not_end_the_sessions_of_other_members() {
     let rig = Rig::with_topic(&SimWorld::new(SimOptions::new(1)), &[]);

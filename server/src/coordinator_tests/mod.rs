@@ -42,7 +42,7 @@ use uuid::Uuid;
 use crate::broker::{ShardServices, Shared};
 use crate::security::Connector;
 
-/// Virtual time that anything may take.
+/// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(600);
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -75,7 +75,7 @@ impl Rig {
         rig
     }
 
-    /// With this `coordinator.memory.bytes`, and its groups loaded.
+    /// A broker with this `coordinator.memory.bytes`, and with its groups loaded.
     pub(crate) fn with_memory(world: &SimWorld, coordinator_bytes: usize) -> Rig {
         let rig = Rig::with_budget(world, MemoryBudget::new(0, Some(coordinator_bytes)));
         rig.run(async |shard| shard.groups.start());
@@ -83,7 +83,7 @@ impl Rig {
         rig
     }
 
-    /// Started but for its groups.
+    /// A started broker whose groups are not loaded yet.
     fn without_groups(world: &SimWorld) -> Rig {
         Rig::with_budget(world, MemoryBudget::new(u64::MAX, None))
     }
@@ -199,8 +199,8 @@ fn committed(metadata: &str) -> CommittedOffset {
     CommittedOffset { offset: 7, leader_epoch: -1, metadata: text(metadata), commit_ms: 0, expire_ms: None }
 }
 
-/// Entries of 500 tombstones were larger than the topic takes, and were refused; the last one, of what was
-/// left, fitted, and answered for all of them. The offsets came back with the next start.
+/// A batch of 500 tombstones can exceed the topic's size limit. If only the last, smaller batch were stored
+/// and acknowledged, the offsets would come back at the next start.
 #[test]
 fn a_group_that_is_deleted_stays_deleted_however_large_its_tombstones_are() {
     let world = SimWorld::new(SimOptions::new(1));
@@ -216,7 +216,7 @@ fn a_group_that_is_deleted_stays_deleted_however_large_its_tombstones_are() {
 }
 
 #[test]
-fn offsets_go_with_their_topic() {
+fn offsets_are_deleted_with_their_topic() {
     let world = SimWorld::new(SimOptions::new(1));
     let rig = Rig::start(&world);
     rig.create_long_topic();
@@ -226,7 +226,7 @@ fn offsets_go_with_their_topic() {
         shard.control_plane.delete_topics(vec![long], Duration::ZERO).await.remove(0).unwrap()
     });
     assert_eq!(rig.fetch("g").unwrap().len(), 0);
-    // As a crash leaves it between the removal of a topic and the tombstones.
+    // Simulate a crash between the removal of a topic and the tombstones of its offsets.
     rig.commit("g", 60);
     assert_eq!(rig.fetch("g").unwrap().len(), 60);
     rig.stop();
@@ -241,7 +241,7 @@ fn offsets_go_with_their_topic() {
 }
 
 #[test]
-fn a_group_without_members_goes_with_its_last_offset() {
+fn a_group_without_members_is_deleted_with_its_last_offset() {
     let world = SimWorld::new(SimOptions::new(1));
     let rig = Rig::start(&world);
     rig.create_long_topic();
@@ -319,9 +319,10 @@ fn join_request() -> Join {
     }
 }
 
-/// They lived on until the next look at expired offsets, and took commits that were stored nowhere.
+/// Groups must not outlive the offsets topic until the next offset expiry check, or they would accept commits
+/// that are stored nowhere.
 #[test]
-fn groups_end_with_their_topic_and_waiting_requests_get_a_response() {
+fn groups_are_unloaded_with_the_offsets_topic_and_waiting_requests_get_a_response() {
     let world = SimWorld::new(SimOptions::new(1));
     let rig = Rig::start(&world);
     rig.commit("other", 3);
@@ -356,7 +357,7 @@ fn groups_end_with_their_topic_and_waiting_requests_get_a_response() {
 }
 
 #[test]
-fn what_groups_store_is_durable_whatever_the_topic_is_set_to() {
+fn group_records_are_durable_regardless_of_the_topics_durability() {
     let world = SimWorld::new(SimOptions::new(1));
     let rig = Rig::start(&world);
     let durability = |rig: &Rig| testing::log_of(&rig.shard.groups, "g").unwrap().options().durability;

@@ -108,7 +108,7 @@ fn concurrent_writes_wait_for_the_disk_once() {
 
 /// The reload must also keep the earlier acceptance, although the topic was empty when its log was opened.
 #[test]
-fn a_failed_write_is_not_acknowledged_and_leaves_the_memory() {
+fn a_failed_write_is_not_acknowledged_and_is_rolled_back_in_memory() {
     let rig = joined(&world());
     rig.accept(1).unwrap();
     let (key, log) = (rig.share_key(0), rig.state_log());
@@ -144,7 +144,7 @@ fn idle_partitions_hold_the_log_start_until_they_get_a_new_snapshot() {
 }
 
 #[test]
-fn a_deleted_group_takes_its_state_along_and_its_name_starts_afresh() {
+fn deleting_a_group_deletes_its_state_and_a_recreated_group_starts_empty() {
     let rig = joined(&world());
     rig.accept(1).unwrap();
     let delete_group = || rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await.remove(0));
@@ -157,7 +157,7 @@ fn a_deleted_group_takes_its_state_along_and_its_name_starts_afresh() {
     assert_eq!(rig.share_batches(0), Ok(Vec::new()));
 }
 
-/// The way back to Kafka 3.2.0 disables share groups first, and then deletes them.
+/// A downgrade to Kafka 3.2.0 disables share groups first, and then deletes them.
 #[test]
 fn a_group_can_be_deleted_while_share_groups_are_disabled() {
     let world = world();
@@ -189,7 +189,7 @@ fn the_state_of_a_deleted_topic_is_removed_from_both_coordinators() {
     assert_eq!(rig.shard.budget.members.used(), 0);
 }
 
-/// The initialization is slow, and must not create state behind the deletion: a new group of that name would find it.
+/// A slow initialization must not create state after the deletion, or a new group of that name would inherit it.
 #[test]
 fn a_deletion_waits_for_an_initialization_in_flight() {
     let world = world();

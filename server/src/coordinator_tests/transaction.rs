@@ -1,4 +1,4 @@
-//! Transactions of a server on a simulated disk: when it is full, and when the power fails.
+//! Transactions on a simulated disk, including a full disk and power loss.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,7 +49,8 @@ async fn begin(shard: &Rc<ShardServices>, durability: &str) -> Producer {
     producer
 }
 
-/// The first batch is refused before its append, as while the coordinator is away, and the second one is verified.
+/// The first batch is refused before its append, as if the coordinator were unavailable, and the second one
+/// is verified.
 #[test]
 fn a_batch_does_not_overtake_one_whose_verification_failed() {
     for bumps_epoch in [false, true] {
@@ -118,7 +119,7 @@ async fn topics_after_commit(shard: Rc<ShardServices>, producer: Producer) -> Ve
 }
 
 #[test]
-fn a_deleted_topic_takes_the_offsets_of_open_transactions_with_it() {
+fn deleting_a_topic_deletes_its_pending_transactional_offsets() {
     for (restarts, misses_tombstone) in [(false, false), (true, false), (true, true)] {
         let world = SimWorld::new(SimOptions::new(1));
         let mut rig = Rig::start(&world);
@@ -128,7 +129,7 @@ fn a_deleted_topic_takes_the_offsets_of_open_transactions_with_it() {
             commit_pending(&shard, producer).await;
             delete_long_topic(&shard).await;
             if misses_tombstone {
-                // As a crash leaves it between the removal of a topic and the tombstones.
+                // Simulate a crash between the removal of a topic and the tombstones of its offsets.
                 commit_pending(&shard, producer).await;
             }
             producer
@@ -172,7 +173,8 @@ fn an_offset_is_not_stored_if_its_topic_was_deleted_during_the_verification() {
     assert_eq!(topics, [TOPIC]);
 }
 
-/// Consumers of committed records would stand still otherwise, and they make room.
+/// Otherwise `read_committed` consumers would stall, although space can be freed only once they have consumed
+/// the records.
 #[test]
 fn a_transaction_ends_on_a_full_disk() {
     let world = SimWorld::new(SimOptions { disk_bytes: 64 << 20, ..SimOptions::new(1) });
@@ -188,7 +190,7 @@ fn a_transaction_ends_on_a_full_disk() {
             }
         };
         assert!(matches!(refused, AppendError::NoSpace { .. }), "{refused}");
-        // What is written to segments leaves some room again: somebody else takes that.
+        // Flushing to segments frees some space again, so shrink the disk as if another program had taken it.
         filling.set_disk_bytes(1 << 20);
         end(&shard.transactions, ID, producer, true, false).await.unwrap();
         shard.io.sleep(Duration::from_secs(1)).await;
@@ -198,14 +200,14 @@ fn a_transaction_ends_on_a_full_disk() {
 }
 
 #[test]
-fn a_marker_that_a_power_loss_took_is_written_again() {
+fn a_marker_lost_in_a_power_loss_is_written_again() {
     let mut lost = 0;
     for seed in 0..40 {
         let world = SimWorld::new(SimOptions::new(seed));
         let rig = Rig::start(&world);
         let producer = rig.run(async |shard| {
             let producer = begin(&shard, "os").await;
-            // Until the record is in a synced segment.
+            // Wait until the record is in a synced segment.
             shard.io.sleep(Duration::from_secs(120)).await;
             end(&shard.transactions, ID, producer, true, false).await.unwrap();
             shard.io.sleep(Duration::from_millis(200)).await;
@@ -229,7 +231,7 @@ fn a_marker_that_a_power_loss_took_is_written_again() {
 }
 
 #[test]
-fn full_memory_refuses_new_ids_and_partitions_and_stored_ids_are_loaded_beyond_it() {
+fn the_memory_limit_refuses_new_ids_and_partitions_but_stored_ids_are_still_loaded() {
     let world = SimWorld::new(SimOptions::new(1));
     let id = |number: usize| StrBytes::from_string(number.to_string());
     let refused = Err(TransactionError::NotAvailable);
@@ -262,7 +264,7 @@ fn full_memory_refuses_new_ids_and_partitions_and_stored_ids_are_loaded_beyond_i
     });
 }
 
-/// A partition remembers a limited number of producers. Kafka never forgets one whose transaction is open.
+/// A partition keeps state for a limited number of producers. Kafka never evicts one whose transaction is open.
 #[test]
 fn a_producer_that_is_evicted_during_its_transaction_continues() {
     let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));

@@ -87,10 +87,10 @@ pub(super) fn concerns(request: &Request) -> bool {
     needed(request).is_some()
 }
 
-/// Answers a request that this [concerns], or has its handler do so.
+/// Authorizes a request that this module [`concerns`], and then runs its handler or returns the authorization error.
 ///
 /// # Errors
-/// As that.
+/// If the handler fails, or the request is malformed.
 pub(super) async fn handle(dispatcher: Rc<Dispatcher>, request: Request) -> Result<Reply, RequestError> {
     match needed(&request) {
         Some((_, operation, refuse))
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use crate::api::APIS;
 
-    /// Before a client is known, and what whoever shows a token's secret may do with it.
+    /// The APIs without an ACL check: those used before authentication, and those that a token's HMAC authorizes.
     const OPEN: &[&str] = &[
         "SaslHandshake",
         "ApiVersions",
@@ -137,7 +137,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_request_asks_for_a_right() {
+    fn every_api_checks_a_permission() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api");
         let files: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()).collect();
         let source = |key: i16| {

@@ -1,7 +1,8 @@
 //! Forwards an admin request to the KRaft controller, and its response to the client.
 //!
-//! The request is checked against the limits of any other, but its content is for the controller to judge. As in Kafka, the client
-//! is throttled for as long as the controller says, and a version that the controller lacks closes the connection.
+//! The request is checked against the same size limits as any other, but the controller validates its
+//! content. As in Kafka, the client is throttled for the controller's throttle time, and a version that the
+//! controller lacks closes the connection.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,7 +47,8 @@ pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Res
     }
 }
 
-/// The controller does not know the client's listener, and leaves the permission to create tokens for others to the broker.
+/// Checks a token request locally. The controller does not know the client's listener, and leaves the
+/// permission to create tokens for others to the broker.
 fn token_error(services: &AdminServices, request: &Request) -> Result<Option<ResponseError>, RequestError> {
     Ok(match ApiKey::try_from(request.api.key) {
         Ok(ApiKey::CreateDelegationToken) => {

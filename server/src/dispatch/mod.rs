@@ -130,8 +130,8 @@ pub(crate) fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
     Err(DispatchError::Version { name, version, first, last, client_id: client_id_of(frame) })
 }
 
-/// Whether a request must wait until a cluster member has its metadata. Logins and what is exchanged with the controller cannot:
-/// the metadata comes that way.
+/// Whether a request must wait until a cluster member has its metadata. Logins and controller requests must
+/// not wait, because the metadata arrives through them.
 pub(crate) fn needs_metadata(api: &Api) -> bool {
     const INDEPENDENT: [&Api; 9] = [
         &api::k04_leader_and_isr::API,
@@ -147,7 +147,7 @@ pub(crate) fn needs_metadata(api: &Api) -> bool {
     INDEPENDENT.iter().all(|independent| independent.key != api.key)
 }
 
-/// Makes the future that answers `frame`; it does nothing before it is polled.
+/// Creates the future that handles `frame`. It does nothing until it is polled.
 ///
 /// # Errors
 /// If this broker does not offer the API, the client has yet to authenticate, or the header is malformed.
@@ -189,18 +189,18 @@ pub(crate) fn start(
     Ok(throttling::handle(dispatcher, request))
 }
 
-/// The client id for a log line, shortened; empty where the header cannot be read.
+/// The client id for a log line, truncated; empty if the header cannot be read.
 fn client_id_of(frame: &[u8]) -> String {
     client_id(frame).chars().take(LOGGED_BYTES_MAX).collect()
 }
 
 fn client_id(frame: &[u8]) -> &str {
-    // At its place whatever the API: what follows it cannot be read without knowing the API.
+    // The client id has the same position in every API's header. The fields after it depend on the API.
     Reader::at(frame, HEADER_BYTES_MIN, false).nullable_string().ok().flatten().unwrap_or_default()
 }
 
-/// Notes who sent `frame`, for the log line of a request that turns out to be damaged. Clients keep their id,
-/// so this compares and does not copy.
+/// Records the client id of `frame`, for the log line of a request that turns out to be malformed. Clients
+/// rarely change their id, so this compares first and copies only on a change.
 pub(crate) fn note_client_id(noted: &mut String, frame: &[u8]) {
     let field = frame.get(HEADER_BYTES_MIN..).and_then(<[u8]>::split_first_chunk);
     if let Some((length, id)) = field
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_answered_is_dispatched() {
+    fn only_supported_apis_and_versions_are_dispatched() {
         assert_eq!(api_of(&frame(0, 9)).unwrap().name, "Produce");
         let unknown = api_of(&frame(999, 0)).err().unwrap().to_string();
         assert!(unknown.contains("999") && unknown.contains("\"me\""), "{unknown}");
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_id_that_is_noted_is_the_latest_and_bounded() {
+    fn the_recorded_client_id_is_the_latest_and_is_truncated() {
         let mut noted = String::new();
         note_client_id(&mut noted, &frame(0, 9));
         assert_eq!(noted, "me");
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn api_versions_is_answered_in_any_version() {
+    fn api_versions_is_accepted_in_any_version() {
         for version in [-1, 0, 5, 6, i16::MAX] {
             assert_eq!(api_of(&frame(18, version)).unwrap().name, "ApiVersions");
         }

@@ -38,7 +38,7 @@ macro_rules! refused {
     }};
 }
 
-/// For every API that is forwarded.
+/// Builds the error response. It supports every API that is forwarded.
 pub(super) fn respond(request: &Request, refusal: &Refusal) -> Result<Reply, RequestError> {
     let code = refusal.error.code();
     match ApiKey::try_from(request.api.key) {
@@ -82,7 +82,7 @@ pub(super) fn respond(request: &Request, refusal: &Refusal) -> Result<Reply, Req
     }
 }
 
-/// Names are not repeated: the same refusal would answer each.
+/// Removes duplicate names, which would all get the same error.
 fn each_once<T: Ord>(names: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     names.into_iter().collect::<std::collections::BTreeSet<T>>().into_iter()
 }
@@ -102,7 +102,7 @@ fn delete_topics(request: &Request, refusal: &Refusal) -> Result<Reply, RequestE
     k20_delete_topics::reply(request, &DeleteTopicsResponse::default().with_responses(results.collect()))
 }
 
-/// CreateAcls and DeleteAcls have the same shape.
+/// The number of entries in a CreateAcls or DeleteAcls request, which have the same shape.
 fn acl_count(request: &Request) -> Result<usize, RequestError> {
     let body = request.checked_body(k30_create_acls::SHAPE)?;
     Ok(Reader::new(&body, request.api.is_flexible(request.version)).nullable_count()?.unwrap_or(0))

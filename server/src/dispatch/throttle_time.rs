@@ -9,18 +9,19 @@ use bytes::{Bytes, BytesMut};
 
 use crate::api::{Api, Frame, Reply, k18_api_versions};
 
-/// Where the field lies in a body.
+/// The position of `throttle_time_ms` in a response body.
 #[derive(Debug, Clone, Copy)]
 enum Place {
-    /// Behind so many bytes.
+    /// At this byte offset.
     Front(usize),
-    /// At the end; tagged fields could follow, and these responses have none.
+    /// At the end. Tagged fields could follow, but these responses have none.
     Back,
-    /// Behind an error and the table of APIs.
+    /// After the error code and the list of APIs, as in ApiVersions.
     Table,
 }
 
-/// By API, with the first version that has it. Others have it in front, in all versions.
+/// The field's position by API key, with the first version that has the field. All other APIs have it first,
+/// in all versions.
 const PLACES: &[(i16, i16, Place)] = &[
     (0, 1, Place::Back),
     (1, 1, Place::Front(0)),
@@ -46,7 +47,7 @@ const PLACES: &[(i16, i16, Place)] = &[
     (47, 0, Place::Front(2)),
 ];
 
-/// SaslHandshake and SaslAuthenticate, DescribeQuorum, and what brokers ask of each other.
+/// The APIs without a throttle time: SaslHandshake, SaslAuthenticate, DescribeQuorum and inter-broker APIs.
 const WITHOUT: [i16; 13] = [4, 5, 6, 7, 17, 27, 36, 55, 83, 84, 85, 86, 87];
 
 fn place(api: &Api, version: i16) -> Option<Place> {
@@ -83,7 +84,7 @@ pub(super) fn get(reply: &Reply, api: &Api, version: i16) -> i32 {
     field.map_or(0, |field| i32::from_be_bytes(*field))
 }
 
-/// Size field and correlation id.
+/// The bytes of the size field and the correlation id.
 const HEAD_BYTES: usize = 8;
 
 fn position(piece: &[u8], api: &Api, version: i16) -> Option<usize> {
@@ -106,12 +107,12 @@ fn written(piece: &Bytes, api: &Api, version: i16, throttle_ms: i32) -> Bytes {
     bytes.freeze()
 }
 
-/// An API has three numbers of two bytes there.
+/// The position after the list of APIs in an ApiVersions response. Each entry has three int16 fields.
 fn behind_table(piece: &[u8], body: usize, is_flexible: bool) -> Option<usize> {
     let count_at = body + 2;
     let count = piece.get(count_at..count_at + 4)?;
     if is_flexible {
-        // There are fewer than 127 APIs, so that the count, and one, takes a byte.
+        // There are fewer than 127 APIs, so the compact array length (count + 1) takes one byte.
         return Some(count_at + 1 + usize::from(count[0]).checked_sub(1)? * 7);
     }
     let count = u32::from_be_bytes([count[0], count[1], count[2], count[3]]);
@@ -139,7 +140,8 @@ mod tests {
         frame.pieces.concat()
     }
 
-    /// Writes the field over in a response of every version that the codec has, and compares with what the codec writes.
+    /// Overwrites the field in a response of every version that `kafka-protocol` supports, and compares the
+    /// result with that crate's encoding.
     macro_rules! compare {
         ($($key:literal $response:ident,)*) => {{
             let mut compared = Vec::new();
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_field_is_where_the_codec_has_it() {
+    fn the_throttle_time_position_matches_the_codec() {
         let mut compared = compare! {
             0 ProduceResponse, 1 FetchResponse, 2 ListOffsetsResponse, 3 MetadataResponse, 8 OffsetCommitResponse,
             9 OffsetFetchResponse, 10 FindCoordinatorResponse, 11 JoinGroupResponse, 12 HeartbeatResponse,

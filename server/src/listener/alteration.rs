@@ -1,4 +1,5 @@
-//! A request that alters this broker's listeners: it is stored only if it can be applied, and applied before it is answered.
+//! Handles a request that alters this broker's listeners. The change is stored only if it can be applied, and
+//! is applied before the response is sent.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -62,15 +63,15 @@ async fn alter_configs(
     results.into_iter().filter_map(|result| result.or_else(|| stored.next())).collect()
 }
 
-/// Has the files that placeholders in `stored` name read off the shard, before these settings are validated or applied. Returns whether
-/// there are any.
+/// Reads the files that config provider placeholders in `stored` name, in a blocking task, before these
+/// settings are validated or applied. Returns whether there are any placeholders.
 pub(crate) async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicConfig) -> bool {
     if !stored.uses_providers() {
         return false;
     }
     let stored = stored.clone();
     let read = move |there: Rc<Listeners>| async move {
-        // Until the listeners are open no client waits for the shard.
+        // Before the listeners are open, blocking the shard delays no client.
         let blocking = there.applied().map_or(Blocking::Inline, |applied| applied.blocking);
         let file = Arc::clone(&there.config);
         let read = move || {
@@ -81,12 +82,12 @@ pub(crate) async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicCo
             tracing::warn!("Failed to read the values of config providers: {error}");
         }
     };
-    // Without a response the broker is stopping.
+    // The call fails only if the broker is stopping.
     let _stopped = thalweg_runtime::detached_call_on(listeners, CONTROLLER_SHARD, read).await;
     true
 }
 
-/// As a task of its own, since the client's connection may end before it does.
+/// Runs the alteration on shard 0 as a task of its own, since the client may disconnect before it completes.
 async fn alter_on_first_shard(
     listeners: &Rc<Listeners>,
     caller: Option<Caller>,
@@ -160,15 +161,16 @@ fn stored_after(listeners: &Listeners, alteration: &Alteration) -> Result<Stored
     Ok(StoredListeners::of(&listeners.config, &DynamicConfig { broker, ..image.config.stored() }))
 }
 
-/// A KRaft node of Kafka stores passwords as they are, and could not read encoded ones. A standalone broker in the place of one
-/// encodes them only if it has a secret.
+/// Whether passwords are stored encoded. A Kafka KRaft node stores them as they are, and could not read
+/// encoded ones. A standalone broker that replaces such a node encodes them only if it has a secret.
 fn encodes_passwords(listeners: &Listeners) -> bool {
     let config = &listeners.config;
     listeners.control_plane.forwarding().is_none()
         && (!config.is_kraft_node || config.password_encoder.has_secret())
 }
 
-/// `kafka-configs.sh` sends all passwords again with every change. One that is the same keeps its stored text, and is no change.
+/// Encodes the passwords of an alteration. `kafka-configs.sh` sends all passwords again with every change, so
+/// an unchanged one keeps its stored text and does not count as a change.
 fn encode_passwords(
     mut alteration: Alteration,
     file: &BrokerConfig,
@@ -189,7 +191,7 @@ fn encode_passwords(
     Ok(alteration)
 }
 
-/// Every listener can be bound, and no other broker advertises one of its addresses.
+/// Checks that every listener can be bound, and that no other broker advertises one of its addresses.
 fn check_addresses(listeners: &Listeners, setup: &Setup) -> Result<(), SetupError> {
     for listener in &setup.listeners {
         connection::probe(&listeners.connections, &listener.settings)?;
@@ -226,7 +228,7 @@ async fn store(
     results.pop().unwrap_or(Err(ChangeError::Closing.into()))
 }
 
-/// Stores the passwords again that are not encoded with `password.encoder.secret`, so that the old secret can be dropped.
+/// Re-encodes the passwords that are not encoded with `password.encoder.secret`, so that the old secret can be dropped.
 pub(super) async fn reencode_passwords(listeners: Rc<Listeners>) {
     let _lock = listeners.lock.acquire(1).await;
     let Some(applied) = listeners.applied() else { return };

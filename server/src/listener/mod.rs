@@ -30,7 +30,7 @@ use thalweg_runtime::{Shard, run_blocking};
 use crate::connection::Connections;
 use crate::security::{ActiveListener, ListenerSecurity};
 
-/// What shard 0 knows of the listeners.
+/// The listener state, which lives on shard 0.
 pub(crate) struct Listeners {
     shard: Rc<Shard>,
     config: Arc<BrokerConfig>,
@@ -38,7 +38,7 @@ pub(crate) struct Listeners {
     control_plane: Rc<dyn ControlPlane>,
     connections: Rc<Connections>,
     connector: Arc<Connector>,
-    /// None until the start has applied one.
+    /// The setup in use. None until startup has applied one.
     applied: RefCell<Option<Rc<Applied>>>,
     /// Held from the validation of a change until it is applied.
     lock: Semaphore,
@@ -48,18 +48,18 @@ pub(crate) struct Listeners {
 
 struct Applied {
     setup: Arc<Setup>,
-    /// In the order of the setup's.
+    /// The active listeners, in the order of the setup's listeners.
     active: Vec<Arc<ActiveListener>>,
     blocking: Blocking,
 }
 
-/// What [`Listeners`] is built from.
+/// The dependencies of [`Listeners`].
 pub(crate) struct Dependencies {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
     pub control_plane: Rc<dyn ControlPlane>,
     pub connections: Rc<Connections>,
-    /// Follows the settings of the inter-broker listener.
+    /// The connector to other brokers, which is updated with the settings of the inter-broker listener.
     pub connector: Arc<Connector>,
 }
 
@@ -88,7 +88,7 @@ impl Listeners {
         })
     }
 
-    /// Tells that the metadata image has other stored settings of this broker.
+    /// Signals that this broker's stored settings have changed in the metadata image.
     pub(crate) fn stored_settings_changed(&self) {
         self.stored_changed.notify_all();
     }
@@ -98,10 +98,10 @@ impl Listeners {
     }
 }
 
-/// Where the work runs that reads files, resolves names and derives keys.
+/// Where blocking work runs: reading files, resolving names and deriving keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Blocking {
-    /// On the shard: a simulation has no other thread.
+    /// On the shard, because a simulation has no other thread.
     #[default]
     Inline,
     OnThread,

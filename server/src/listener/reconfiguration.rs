@@ -16,11 +16,11 @@ use super::{ActiveListener, Applied, Blocking, Listeners};
 use crate::bounds::{CERTIFICATE_CHECK_INTERVAL, LISTENER_RETRY_EVERY};
 use crate::connection;
 
-/// What the checks before a start leave for the listeners.
+/// The listener state that the preflight checks have prepared.
 #[derive(Default)]
 pub(crate) struct Startup {
     pub blocking: Blocking,
-    /// Of the file alone, if it is built already.
+    /// The setup from `server.properties` alone, if it has been built already.
     pub of_file: Option<Setup>,
 }
 
@@ -40,12 +40,12 @@ pub enum StartError {
 pub(crate) struct Started(Vec<(Listener, SocketAddr)>);
 
 impl Started {
-    /// The addresses that clients are given.
+    /// The advertised addresses.
     pub(crate) fn endpoints(&self) -> Vec<AdvertisedListener> {
         endpoints(self.0.iter().map(|(listener, bound)| (listener, *bound)))
     }
 
-    /// One log line per listener.
+    /// Logs one line per listener.
     pub(crate) fn announce(&self) {
         for (listener, bound) in &self.0 {
             let advertised = match endpoints([(listener, *bound)].into_iter()).pop() {
@@ -57,7 +57,8 @@ impl Started {
     }
 }
 
-/// Opens the listeners with the stored settings of the metadata image, and follows their changes from then on. Once, on shard 0.
+/// Opens the listeners with the stored settings of the metadata image, and applies later changes to those.
+/// Call it once, on shard 0.
 ///
 /// # Errors
 /// [`StartError`].
@@ -127,7 +128,7 @@ async fn build(
 /// Puts `setup` into use. The caller holds the lock.
 ///
 /// # Errors
-/// A listener that cannot be bound. Everything else is applied, and that one is not advertised.
+/// If a listener cannot be bound. Everything else is still applied, and that listener is not advertised.
 pub(super) async fn apply(
     listeners: &Rc<Listeners>,
     setup: Arc<Setup>,
@@ -155,7 +156,7 @@ pub(super) async fn apply(
     let started = Started(open);
     listeners.applied.replace(Some(Rc::new(Applied { setup, active, blocking })));
     listeners.applied_changed.notify_all();
-    // At the start this does not wait, so no client is accepted before the broker knows its own addresses.
+    // At startup this call does not yield, so no client is accepted before the broker knows its own addresses.
     advertise(listeners, &started, previous.is_some()).await;
     if previous.is_some() && before != connection::bound_addresses(&listeners.connections) {
         started.announce();
@@ -186,13 +187,13 @@ fn activate(old: &[Arc<ActiveListener>], setup: &Setup) -> Vec<Arc<ActiveListene
 async fn advertise(listeners: &Listeners, started: &Started, is_running: bool) {
     match is_running {
         true => listeners.control_plane.advertise(started.endpoints()).await,
-        // The registration in the controllers' log is not this broker's to replace.
+        // Under KRaft controllers the registration comes from the metadata log, and must not be replaced locally.
         false if listeners.control_plane.forwarding().is_some() => {}
         false => listeners.metadata.advertise(&started.endpoints()),
     }
 }
 
-/// What clients are told for each advertised listener, given its bound address.
+/// The advertised address of each advertised listener, given its bound address.
 pub(super) fn endpoints<'a>(
     bound: impl Iterator<Item = (&'a Listener, SocketAddr)>,
 ) -> Vec<AdvertisedListener> {
@@ -209,8 +210,8 @@ pub(super) fn endpoints<'a>(
     bound.filter_map(endpoint).collect()
 }
 
-/// Applies stored settings that no request to this broker has applied: those that were written to ZooKeeper directly, and those
-/// that failed before. For as long as the shard runs.
+/// Applies stored settings that no request to this broker has applied: those that were written to ZooKeeper
+/// directly, and those that failed before. It runs until the shard stops.
 async fn follow(listeners: Rc<Listeners>) {
     let (log_limiter, mut has_failed) = (LogLimiter::new(), false);
     loop {
@@ -256,7 +257,8 @@ async fn catch_up(listeners: &Rc<Listeners>, has_failed: bool) -> Result<(), Set
     apply(listeners, setup, applied.blocking).await.map(drop)
 }
 
-/// The previous settings may admit clients that the new ones are meant to keep out, so they must not serve new connections.
+/// Makes the affected listeners refuse new connections. Their previous settings may admit clients that the
+/// new ones are meant to keep out.
 fn suspend(listeners: &Listeners, applied: &Applied, stored: &StoredListeners, changed: &BTreeSet<&str>) {
     for listener in &applied.active {
         let value = |name: &str| stored.get(name).or_else(|| listeners.config.properties.get(name));
@@ -265,7 +267,7 @@ fn suspend(listeners: &Listeners, applied: &Applied, stored: &StoredListeners, c
     }
 }
 
-/// Whether the setting `name`, which is to have `value`, may change whom `listener` admits.
+/// Whether changing the setting `name` to `value` may change which clients `listener` admits.
 fn affects(listener: &ActiveListener, name: &str, value: Option<&str>) -> bool {
     let lacks = |item: String| {
         !value
@@ -292,7 +294,7 @@ fn suspended(listeners: &Listeners) -> String {
     listed(active.filter(|listener| listener.is_suspended()).map(|listener| listener.name.as_str()))
 }
 
-/// Reloads stores whose files have changed. For as long as the shard runs.
+/// Reloads key stores whose files have changed. It runs until the shard stops.
 async fn watch_stores(listeners: Rc<Listeners>) {
     loop {
         let changed = listeners.applied_changed.notified();

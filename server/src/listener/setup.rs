@@ -12,7 +12,7 @@ use crate::security::{
     Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, ListenerSecurity, TlsError, TrialClient,
 };
 
-/// Why listeners cannot have their settings.
+/// Why listener settings cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     #[error(transparent)]
@@ -27,23 +27,23 @@ pub enum SetupError {
     Connector(#[from] ConnectorError),
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// One of the above without the text that a config provider has supplied.
+    /// Any of the other errors, with the values from config providers redacted.
     #[error("{0}")]
     Redacted(String),
-    /// Valid at a start, but not as a change of running listeners.
+    /// The settings are valid at startup, but not as a change of running listeners.
     #[error("{0}")]
     Change(String),
     #[error("cannot start a thread to load the listeners' settings: {0}")]
     Thread(std::io::Error),
 }
 
-/// See the module.
+/// The loaded listeners of one set of stored settings.
 pub(crate) struct Setup {
     pub(super) stored: StoredListeners,
     pub(super) listeners: Vec<Arc<ListenerSecurity>>,
     /// Index of the inter-broker listener.
     pub(super) inter_broker: usize,
-    /// None for a standalone broker.
+    /// The connector to other brokers. None for a standalone broker.
     pub(super) connector: Option<Connector>,
     /// A client with the stores of the inter-broker listener, if it has TLS.
     pub(super) trial_client: Option<TrialClient>,
@@ -100,7 +100,7 @@ impl Setup {
         self.listeners.iter().any(|listener| listener.tls.is_some())
     }
 
-    /// Reloads the stores whose files were written since.
+    /// Reloads the key stores whose files have changed.
     pub(super) fn refresh(&self) {
         self.listeners.iter().filter_map(|listener| listener.tls.as_ref()).for_each(Acceptor::refresh);
         self.connector.iter().for_each(Connector::refresh);
@@ -112,7 +112,7 @@ fn token_rules(listener: &Listener) -> Option<&TokenRules> {
     listener.sasl.as_ref()?.tokens.as_ref()
 }
 
-/// Listeners without a host are advertised by this machine's name. Asking for it may take seconds.
+/// Gives listeners without a host this machine's host name. The lookup may take seconds.
 pub(crate) fn name_listeners(listeners: &mut [Listener]) {
     let mut name = None;
     for listener in listeners {

@@ -30,7 +30,8 @@ fn refused_store(listener: &str, why: &str) -> SetupError {
     SetupError::Change(format!("Validation of dynamic config update of listener {listener} failed: {why}"))
 }
 
-/// A request that changes the set of listeners, or what they all inherit, may change only the stores of those that stay.
+/// A request that changes the set of listeners, or a setting that they all inherit, may change only the key
+/// stores of the remaining listeners.
 fn check_immutable(listener: &str, changed: &BTreeSet<String>) -> Result<(), String> {
     if changed.iter().all(|name| split_prefix(name).is_some()) {
         return Ok(());
@@ -70,7 +71,8 @@ fn check_inter_broker(old: &Setup, new: &Setup) -> Result<(), String> {
     else {
         return Ok(());
     };
-    // Nothing is to be kept working, for example after the certificate has expired.
+    // If the old stores do not work either, for example after the certificate has expired, there is nothing
+    // to stay compatible with.
     if old_client.handshake(&old_server).is_err() {
         return Ok(());
     }
@@ -86,9 +88,9 @@ fn check_inter_broker(old: &Setup, new: &Setup) -> Result<(), String> {
     })
 }
 
-/// Whom a certificate identifies.
+/// The names in a certificate.
 struct Names {
-    /// In lower case with single spaces, as X.500 compares names.
+    /// The subject in lower case with single spaces, as X.500 compares names.
     subject: String,
     alternatives: BTreeSet<String>,
 }
@@ -105,7 +107,8 @@ impl Names {
         })
     }
 
-    /// Clients and ACLs that know the broker by these names must still know it, unless the `settings` allow the change.
+    /// Checks that the new certificate keeps the names that clients and ACLs rely on, unless the `settings`
+    /// allow the change.
     fn check_successor(&self, new: &Names, settings: &TlsSettings) -> Result<(), String> {
         if self.subject != new.subject && !settings.allows_subject_change {
             return Err(format!(

@@ -1,7 +1,8 @@
 //! The cluster for the status page: brokers, partitions that need attention, and reassignments.
 //!
-//! All but the reassignments comes from the metadata image, so every broker shows what its controller has last sent. A broker is
-//! down if it is assigned a replica and is not alive. Each list of partitions has at most [`STATUS_PARTITIONS_MAX`] entries.
+//! Everything but the reassignments comes from the metadata image, so every broker shows what its controller
+//! has last sent. A broker is down if it is assigned a replica and is not alive. Each list of partitions has
+//! at most [`STATUS_PARTITIONS_MAX`] entries.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,7 +13,7 @@ use super::families::kafka_name;
 use super::survey::Reassignments;
 use crate::bounds::STATUS_PARTITIONS_MAX;
 
-/// See the module.
+/// The cluster's state for the status page.
 pub(super) struct Cluster<'a> {
     image: &'a MetadataImage,
     reassignments: &'a Reassignments,
@@ -31,7 +32,7 @@ struct Load {
     out_of_sync: usize,
 }
 
-/// A number of partitions, and the first of them by name.
+/// A count of partitions, and the first few of them in name order.
 #[derive(Default)]
 struct Listing<'a> {
     count: usize,
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn reassignments_that_are_unknown_are_not_shown_as_none() {
+    fn unknown_reassignments_are_not_shown_as_an_empty_list() {
         let refused = Reassignments::Refused(2, ResponseError::ClusterAuthorizationFailed);
         let json = Cluster::of(&MetadataImage::sample_cluster(), &refused).json();
         assert!(json["reassignments"]["count"].is_null());

@@ -1,4 +1,4 @@
-//! Runs background work on a shard only while somebody reads its results.
+//! Runs background work on a shard only while its results are being read.
 //!
 //! Invariants: without readers there is no timer and no request; a reader never waits for the work, and cannot make it run more
 //! often than every [`SURVEY_INTERVAL`].
@@ -26,7 +26,7 @@ impl Demand {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that somebody has read the results.
+    /// Records that the results have been read.
     pub(super) fn signal(&self) {
         let mut state = self.state();
         state.is_signalled = true;

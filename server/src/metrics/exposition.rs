@@ -19,7 +19,7 @@ pub(super) enum Kind {
     Histogram,
 }
 
-/// The text, as far as it is written.
+/// The response text written so far.
 #[derive(Default)]
 pub(super) struct Exposition(String);
 
@@ -40,12 +40,12 @@ impl Exposition {
         Family { text: &mut self.0, name }
     }
 
-    /// A metric with one sample.
+    /// Writes a counter with one sample.
     pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: impl Display) {
         self.family(Kind::Counter, name, help).sample(&[], value);
     }
 
-    /// As [`counter`](Self::counter), for what also falls.
+    /// Writes a gauge with one sample.
     pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Display) {
         self.family(Kind::Gauge, name, help).sample(&[], value);
     }
@@ -71,7 +71,7 @@ impl Family<'_> {
         self.line("_count", labels, None, durations.count());
     }
 
-    /// `bound`: of a bucket, [`Duration::MAX`] for the one without.
+    /// Writes one sample. `bound` is a histogram bucket's upper bound, with [`Duration::MAX`] for `+Inf`.
     fn line(&mut self, suffix: &str, labels: Labels<'_>, bound: Option<Duration>, value: impl Display) {
         put(self.text, format_args!("{}{suffix}", self.name));
         let mut before = '{';

@@ -97,7 +97,7 @@ fn refusals(out: &mut Exposition, view: &View<'_>) {
     counted.into_iter().for_each(write);
 }
 
-/// `NOT_LEADER_OR_FOLLOWER`, as Kafka's documentation and clients have it.
+/// Kafka's name of an error, such as `NOT_LEADER_OR_FOLLOWER`.
 pub(super) fn kafka_name(error: ResponseError) -> String {
     let mut name = String::new();
     for letter in format!("{error:?}").chars() {

@@ -50,7 +50,7 @@ fn group_lag(out: &mut Exposition, view: &View<'_>) {
         "thalweg_group_lag_records",
         "Consumer lag: records between a group's committed offsets and the end of a topic.",
     );
-    // A partial sum would look like a group that catches up.
+    // Omit a lag with unknown partitions, because a partial sum would look like a group that is catching up.
     for lag in lags.lags.iter().filter(|lag| lag.unknown == 0) {
         family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.records);
     }

@@ -5,21 +5,22 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-/// See the module.
+/// The `Host` header values that the metrics listener accepts.
 #[derive(Debug, Clone)]
 pub(super) enum Hosts {
     Any,
-    /// `localhost`, addresses, and this name from `metrics.listener`.
+    /// Only `localhost`, IP addresses, and this name from `metrics.listener`.
     Local(String),
 }
 
 impl Hosts {
-    /// For a listener that is `configured` with this host, and `bound` to that address.
+    /// The accepted hosts of a listener that is `configured` with this host and `bound` to that address.
     pub(super) fn of(configured: &str, bound: SocketAddr) -> Hosts {
         if bound.ip().to_canonical().is_loopback() { Hosts::Local(configured.to_owned()) } else { Hosts::Any }
     }
 
-    /// Whether a request with this line and these headers is answered. One without the header is: browsers always send it.
+    /// Whether to serve a request with this head. A request without a `Host` header is served, because
+    /// browsers always send one.
     pub(super) fn admit(&self, head: &[u8]) -> bool {
         let Hosts::Local(configured) = self else { return true };
         let head = String::from_utf8_lossy(head);
@@ -51,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_on_loopback_answers_only_to_its_own_names() {
+    fn a_loopback_listener_accepts_only_its_own_host_names() {
         for bound in ["127.0.0.1:9405", "127.0.1.1:9405", "[::1]:9405"] {
             for own in
                 ["localhost", "LocalHost:8000", "127.0.0.1:9405", "[::1]:9405", "[::1]", "broker1:9405"]
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn other_listeners_answer_to_any_name() {
+    fn other_listeners_accept_any_host_name() {
         assert!(admits("0.0.0.0:9405", "other.example") && admits("10.0.0.5:9405", "other.example"));
     }
 }

@@ -17,7 +17,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 const FOREIGN_HOST: &str = "metrics.listener is on loopback, so the Host header must be localhost, an IP address or the host of that setting\n";
 
-/// What is sent back.
+/// An HTTP response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Response {
     pub status: &'static str,
@@ -31,11 +31,11 @@ impl Response {
     }
 }
 
-/// Answers one request. A client that takes longer than [`HTTP_TIME_MAX`] to send it, or to take the response, loses its
-/// connection.
+/// Serves one request. A client that takes longer than [`HTTP_TIME_MAX`] to send it, or to read the response,
+/// is disconnected.
 ///
 /// # Errors
-/// As recv(2) and send(2); nobody needs to know.
+/// If recv(2) or send(2) fails. The error needs no handling.
 pub(super) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> io::Result<()> {
     let Some(head) = read_head(stream)? else {
         return send(
@@ -61,7 +61,7 @@ pub(super) fn respond(source: &Source, path: &str) -> Response {
     respond_with(source, || source.view(), path)
 }
 
-/// The same, with `view` called only for the paths that need the shards.
+/// Like [`respond`], but `view` is called only for the paths that need data from the shards.
 pub(super) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>, path: &str) -> Response {
     match path {
         "/" => Response { status: "200 OK", content_type: "text/html; charset=utf-8", body: PAGE.to_owned() },

@@ -1,6 +1,7 @@
 //! Consumer lag by group and topic, of the groups that this broker coordinates.
 //!
-//! A partition's high watermark comes from the local log if this broker leads it, and otherwise from the [survey](super::survey).
+//! A partition's high watermark comes from the local log if this broker leads it, and otherwise from [polling
+//! its leader](super::survey).
 //! Invariant: a partition whose lag is not known is counted as unknown, never as 0.
 
 use std::cmp::Reverse;
@@ -13,29 +14,29 @@ use super::sample::Partition;
 use super::survey::Measurement;
 use super::view::View;
 
-/// A group and a topic that it has committed offsets of.
+/// The lag of one group on one topic for which it has committed offsets.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Lag<'a> {
     pub group: &'a str,
     pub topic: &'a str,
-    /// Of the partitions whose lag is known.
+    /// The total lag of the partitions whose lag is known.
     pub records: u64,
-    /// The number of the other partitions.
+    /// The number of partitions whose lag is unknown.
     pub unknown: usize,
 }
 
-/// See the module.
+/// The lag of all groups that this broker coordinates.
 #[derive(Debug, Default)]
 pub(super) struct Lags<'a> {
-    /// By group and topic, those furthest behind if there are too many.
+    /// The lags, sorted by group and topic. If there are too many, only the largest.
     pub lags: Vec<Lag<'a>>,
     /// The number of pairs of group and topic, including those that `lags` omits.
     pub pairs: usize,
-    /// Committed offsets whose lag is not known, of all pairs.
+    /// The number of committed offsets whose lag is unknown, over all groups and topics.
     pub unknown: usize,
 }
 
-/// At most `max` pairs of group and topic.
+/// Computes the lag for at most `max` pairs of group and topic.
 pub(super) fn of_groups<'a>(view: &'a View<'_>, max: usize) -> Lags<'a> {
     let mut lags: Vec<Lag<'a>> = all(view).into_values().collect();
     let (pairs, unknown) = (lags.len(), lags.iter().map(|lag| lag.unknown).sum());
@@ -53,9 +54,9 @@ fn all<'a>(view: &'a View<'_>) -> BTreeMap<(&'a str, &'a str), Lag<'a>> {
         let is_current = is_coordinator && !response.is_overdue;
         for position in &sample.groups.groups {
             let group = position.group.as_str();
-            // A negative offset means that there is none.
+            // A negative offset means that no offset is committed.
             for (topic, index, offset) in position.offsets.iter().filter(|(_, _, offset)| *offset >= 0) {
-                // A deleted topic has no lag; its offsets go soon.
+                // A deleted topic has no lag, and its offsets are removed soon.
                 let Some(topic) = view.image.topic(topic) else { continue };
                 let Some(state) = topic.state(*index) else { continue };
                 let (id, topic) = (PartitionId { topic: topic.id, index: *index }, topic.name.as_str());
@@ -99,7 +100,8 @@ impl<'a> LocalLogs<'a> {
             (_, Some(Measurement::Taken { committed, high_watermark, .. })) => {
                 (high_watermark, committed.min(offset))
             }
-            // Until the first measurement. The leader's high watermark waits for the ISR, so this one is one fetch behind.
+            // Until the first measurement, use the local in-sync follower. The leader's high watermark waits
+            // for the ISR, so the follower's is only one fetch behind.
             (Some(log), None) if is_in_sync_follower() => (log.high_watermark, offset),
             _ => return None,
         };

@@ -63,7 +63,7 @@ fn accept(socket: &TcpListener, source: &Arc<Source>, hosts: &Hosts) {
                 make_room(&mut connections);
                 connections.extend(serve(stream, source, hosts.clone()));
             }
-            // No descriptor is left, perhaps for a moment.
+            // The process is out of file descriptors, perhaps only briefly.
             Err(error) => {
                 tracing::debug!(%error, "Failed to accept a connection on metrics.listener; retrying");
                 std::thread::sleep(ACCEPT_PAUSE);
@@ -77,13 +77,14 @@ fn make_room(connections: &mut VecDeque<HttpConnection>) {
     while connections.len() >= HTTP_CONNECTIONS_MAX
         && let Some(oldest) = connections.pop_front()
     {
-        // Its thread notices at once, unless it is asking the shards: that is bounded too.
+        // The connection's thread exits at once, or after its bounded wait for the shards.
         let _ = oldest.stream.shutdown(Shutdown::Both);
         let _ = oldest.thread.join();
     }
 }
 
-/// At the thread limit it serves the connection itself, and returns None: health checks must not fail for that reason.
+/// Serves a connection on a new thread. At the thread limit it serves the connection inline and returns None,
+/// so that health checks do not fail.
 fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> Option<HttpConnection> {
     let stream = Arc::new(stream);
     let (socket, source) = (Arc::clone(&stream), Arc::clone(source));
@@ -91,7 +92,7 @@ fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> Option<HttpCo
         if let Err(error) = http::serve(&socket, &source, &hosts) {
             tracing::debug!(%error, "Failed to serve a request on metrics.listener");
         }
-        // The listener still has the socket.
+        // Shut the socket down explicitly, because the accept thread still holds a reference to it.
         let _ = socket.shutdown(Shutdown::Both);
     };
     let thread = thread("metrics-client").spawn(respond.clone()).inspect_err(|_| respond()).ok()?;
@@ -107,7 +108,7 @@ mod tests {
     use thalweg_metadata::{Metadata, MetadataImage};
 
     #[test]
-    fn clients_that_send_nothing_hold_up_nobody() {
+    fn idle_clients_do_not_block_others() {
         let socket = bind("127.0.0.1", 0).unwrap();
         let address = socket.local_addr().unwrap();
         let metadata = Arc::new(Metadata::new(MetadataImage::sample(1, &[])));
@@ -122,7 +123,7 @@ mod tests {
             answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("\nthalweg_ready 0\n"),
             "{answer}"
         );
-        // The first of them had to go.
+        // The oldest connection was closed to make room.
         assert_eq!(silent[0].read(&mut [0]).unwrap(), 0);
     }
 }

@@ -55,7 +55,7 @@ pub(crate) struct ShardMetrics {
     pub counters: Arc<Counters>,
     sample_request: SampleRequest,
     lag_demand: Demand,
-    /// Signalled on shard 0 only.
+    /// Signalled when the status page needs the reassignments. Only shard 0 uses it.
     reassignment_demand: Demand,
     is_serving: AtomicBool,
     is_stopping: AtomicBool,
@@ -63,7 +63,7 @@ pub(crate) struct ShardMetrics {
 }
 
 impl ShardMetrics {
-    /// Those of all shards, in their order.
+    /// Creates the metrics state of all shards, in shard order.
     pub(crate) fn of_shards(shards: u16) -> Vec<Arc<ShardMetrics>> {
         (0..shards).map(|_| Arc::default()).collect()
     }
@@ -79,7 +79,7 @@ impl ShardMetrics {
         *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// What [`set_not_ready`](Self::set_not_ready) said last.
+    /// The last value passed to [`set_not_ready`](Self::set_not_ready).
     pub(crate) fn not_ready(&self) -> Option<NotReady> {
         *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner)
     }

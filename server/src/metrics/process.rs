@@ -5,12 +5,12 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 
-/// Memory that the process has, bytes.
+/// The resident memory of the process, in bytes.
 pub(super) fn resident_bytes() -> Option<u64> {
     of_status(&std::fs::read_to_string("/proc/self/status").ok()?)
 }
 
-/// By proc_pid_status(5).
+/// Parses the resident memory from proc_pid_status(5).
 fn of_status(status: &str) -> Option<u64> {
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
     kib?.parse::<u64>().ok()?.checked_mul(1024)
@@ -28,7 +28,7 @@ pub(super) fn disk_bytes() -> Option<(u64, u64)> {
     of_io(&std::fs::read_to_string("/proc/self/io").ok()?)
 }
 
-/// By proc_pid_io(5).
+/// Parses the bytes read and written from proc_pid_io(5).
 fn of_io(io: &str) -> Option<(u64, u64)> {
     let field = |name| io.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     field("read_bytes:").zip(field("write_bytes:"))
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_is_understood() {
+    fn the_proc_files_are_parsed() {
         assert_eq!(of_status("VmHWM:\t  9 kB\nVmRSS:\t    7 kB\n"), Some(7168));
         assert_eq!(of_status("Threads:\t1\n"), None);
         assert_eq!(

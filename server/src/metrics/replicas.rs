@@ -2,12 +2,13 @@
 
 use thalweg_metadata::MetadataImage;
 
-/// Numbers of partitions.
+/// Partition counts for this broker.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Replicas {
-    /// With a replica on this broker.
+    /// Partitions with a replica on this broker.
     pub here: usize,
-    /// Led by this broker, and of those: with a replica that is not in sync, with fewer in sync than `acks=all` needs.
+    /// Partitions that this broker leads. The next two fields count those of them that are under-replicated,
+    /// and below the minimum ISR.
     pub led: usize,
     pub under_replicated: usize,
     pub under_minimum: usize,

@@ -28,13 +28,13 @@ use crate::bounds::TOPICS_PER_TURN;
 use crate::connection::Connections;
 use crate::security::Encryption;
 
-/// See the module.
+/// One shard's state at the time of a scrape.
 #[derive(Default)]
 pub(super) struct Sample {
     pub connections: usize,
-    /// Those with TLS, by who encrypts.
+    /// The TLS connections, by whether the kernel or user space encrypts them.
     pub encrypted: Vec<(Encryption, usize)>,
-    /// Replies that clients have not taken, bytes.
+    /// The bytes of unsent responses.
     pub unsent_bytes: usize,
     pub zero_copy: ZeroCopyStats,
     pub stalls: Stalls,
@@ -46,32 +46,32 @@ pub(super) struct Sample {
     pub traffic: TrafficSums,
     pub groups: Positions,
     pub share: ShareStatistics,
-    /// Of the whole broker.
+    /// The number of share sessions of the whole broker.
     pub share_sessions: usize,
     pub survey: Findings,
-    /// Only with `metrics.kafka.names.enable`.
+    /// The values for Kafka's metric names. Present only with `metrics.kafka.names.enable`.
     pub kafka: Option<KafkaSample>,
 }
 
-/// What producers and consumers did since the start.
+/// The produce and fetch traffic since startup.
 #[derive(Clone, Default)]
 pub(super) struct TrafficSums {
     pub all: Traffic,
-    /// Of the topics that there are.
+    /// The traffic of each existing topic.
     pub by_topic: HashMap<Uuid, Traffic>,
 }
 
 /// The shard's part of a log directory.
 pub(super) struct Directory {
     pub path: PathBuf,
-    /// Why it takes no more records.
+    /// Why the directory accepts no more records, if it has failed.
     pub failure: Option<String>,
     pub awaited_writes: Durations,
     /// Free and total bytes at the last measurement.
     pub space: Option<(u64, u64)>,
 }
 
-/// A log.
+/// The sampled state of one log.
 #[derive(Clone, Copy)]
 pub(super) struct Partition {
     pub id: PartitionId,
@@ -94,7 +94,7 @@ pub(crate) struct Sampler {
     pub surveyor: Surveyor,
 }
 
-/// Serves sample requests and runs the survey until the shard stops.
+/// Serves sample requests, and polls other brokers, until the shard stops.
 pub(crate) async fn serve_samples(sampler: Rc<Sampler>) {
     first_of(respond_to_requests(&sampler), sampler.surveyor.run()).await;
 }
@@ -108,9 +108,10 @@ async fn respond_to_requests(sampler: &Sampler) {
     }
 }
 
-/// `traffic` is what there was before, and takes up what came since.
+/// Takes a sample of this shard, and adds the traffic since the last sample to `traffic`.
 pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
-    // Before the high watermarks: a commit that is newer than they are would hide lag.
+    // Read the committed offsets before the high watermarks, because a commit that is newer than they are
+    // would hide lag.
     let groups = group::positions(&sampler.groups).await;
     let (mut partitions, mut replicas) = (Vec::new(), Vec::new());
     for some in sampler.shard.storage.logs().chunks(TOPICS_PER_TURN) {

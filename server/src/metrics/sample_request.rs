@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::sample::Sample;
 use crate::bounds::SAMPLE_FRESH;
 
-/// See the module.
+/// The handoff of samples from one shard to the HTTP threads.
 #[derive(Default)]
 pub(super) struct SampleRequest {
     state: Mutex<State>,
@@ -24,11 +24,11 @@ struct State {
     latest: Option<(Instant, Arc<Sample>)>,
 }
 
-/// What is known of a shard.
+/// A shard's latest sample, and whether it is overdue.
 #[derive(Clone, Default)]
 pub(super) struct SampleResponse {
     pub sample: Option<Arc<Sample>>,
-    /// The shard has not answered in time.
+    /// The shard has not responded in time.
     pub is_overdue: bool,
 }
 
@@ -62,7 +62,7 @@ impl SampleRequest {
         }
     }
 
-    /// On the shard: ready once somebody asks. One task waits.
+    /// On the shard: resolves once a sample is requested. Only one task may wait.
     pub(super) async fn requested(&self) {
         poll_fn(|cx| {
             let mut state = self.state();
@@ -75,7 +75,7 @@ impl SampleRequest {
         .await;
     }
 
-    /// On the shard: the response.
+    /// On the shard: delivers the sample.
     pub(super) fn respond(&self, sample: Sample) {
         let mut state = self.state();
         state.latest = Some((Instant::now(), Arc::new(sample)));
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_is_asked_once_and_its_answer_serves_for_a_while() {
+    fn a_sample_is_requested_once_and_reused_while_it_is_fresh() {
         let (sample_request, now) = (SampleRequest::default(), Instant::now());
         let mut asked = pin!(sample_request.requested());
         let mut cx = Context::from_waker(Waker::noop());

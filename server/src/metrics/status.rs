@@ -73,7 +73,7 @@ fn broker(view: &View<'_>) -> Value {
     })
 }
 
-/// What `/readyz` and `/healthz` say.
+/// The problems that `/readyz` and `/healthz` report.
 fn problems(view: &View<'_>) -> Vec<String> {
     view.source.not_ready().into_iter().chain(health::problems(view)).collect()
 }

@@ -24,7 +24,7 @@ pub(crate) async fn scrape(sampler: &Sampler, path: &str) -> String {
     http::respond_with(&source, view, path).body
 }
 
-/// The setting that adds Kafka's names.
+/// The setting that enables Kafka's metric names.
 pub(crate) const KAFKA_NAMES: (&str, &str) = ("metrics.kafka.names.enable", "true");
 
 /// A response to `/metrics`.
@@ -35,7 +35,7 @@ impl Scraped {
         Scraped(scrape(sampler, "/metrics").await)
     }
 
-    /// Of a broker whose shard does not run yet.
+    /// Scrapes a broker whose shard is not running yet.
     pub(crate) fn before_start(metadata: &Arc<Metadata>) -> Scraped {
         let (metadata, shards) = (Arc::clone(metadata), ShardMetrics::of_shards(1));
         let source = Source { metadata, shards, started: SystemTime::now(), driver: None };
@@ -59,7 +59,7 @@ impl Scraped {
         value
     }
 
-    /// The values of series that must be there.
+    /// The values of series that must exist.
     pub(crate) fn all<const N: usize>(&self, suffixes: [&str; N]) -> [u64; N] {
         suffixes.map(|suffix| self.get(suffix).unwrap_or_else(|| panic!("no series ends in {suffix}")))
     }

@@ -1,4 +1,4 @@
-//! What a scraper gets from a shard over a simulated disk, read as Prometheus reads it.
+//! Tests the scraped metrics of a shard on a simulated disk, parsed as Prometheus parses them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
@@ -21,15 +21,15 @@ use crate::coordinator_tests::Rig;
 
 const GROUP: &str = "a \"group\"\\ of\n{users}";
 
-/// A metric as it was read.
+/// A parsed metric family.
 #[derive(Debug, Default)]
 struct Family {
     kind: String,
-    /// By name and labels.
+    /// The values by sample name and labels.
     samples: HashMap<(String, BTreeMap<String, String>), f64>,
 }
 
-/// Reads the text format; panics where it is not one.
+/// Parses the Prometheus text format, and panics if the text is malformed.
 fn parse(text: &str) -> BTreeMap<String, Family> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let mut current = String::new();
@@ -60,7 +60,7 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
     families
 }
 
-/// Labels up to the closing brace, which must be the end.
+/// Parses the labels up to the closing brace, which must end the text.
 fn parse_labels(mut text: &str) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     while text != "}" {
@@ -120,7 +120,7 @@ fn source() -> (Rig, Source) {
         };
         shard.metadata.advertise(&[at]);
         let mut sample = take_sample(&shard.sampler, &mut TrafficSums::default()).await;
-        // The simulated disk has another one.
+        // The simulated disk uses a different path, so replace it by the configured one.
         sample.directories[0].path.clone_from(&shard.config.log_dirs[0]);
         shard.metrics.set_serving(true);
         shard.metrics.sample_request.respond(sample);
@@ -140,7 +140,7 @@ fn value(families: &BTreeMap<String, Family>, name: &str, labels: &[(&str, &str)
 }
 
 #[test]
-fn what_is_scraped_is_well_formed_and_says_what_happened() {
+fn the_scraped_metrics_are_well_formed_and_reflect_the_traffic() {
     let (_rig, source) = source();
     let response = respond(&source, "/metrics");
     assert_eq!(response.status, "200 OK");
@@ -161,7 +161,7 @@ fn what_is_scraped_is_well_formed_and_says_what_happened() {
 }
 
 #[test]
-fn there_are_no_more_series_than_were_asked_for_and_the_busiest_are_among_them() {
+fn series_stay_within_the_configured_limit_and_include_the_busiest_topics() {
     let (_rig, source) = source();
     let view = source.view();
     let names = |max| topics::busiest(&view, max).iter().map(|topic| topic.topic.name.clone()).collect();
@@ -172,7 +172,7 @@ fn there_are_no_more_series_than_were_asked_for_and_the_busiest_are_among_them()
 }
 
 #[test]
-fn probes_say_whether_the_broker_serves_and_is_well() {
+fn probes_report_readiness_and_health() {
     let (_rig, source) = source();
     let status = |path| respond(&source, path).status;
     assert_eq!(
@@ -193,9 +193,9 @@ fn a_broker_that_no_controller_reaches_is_alive_and_not_ready() {
     assert_eq!(value(&parse(&respond(&source, "/metrics").body), "thalweg_ready", &[]), Some(0.0));
 }
 
-/// Asking the file system itself would block every scrape while one of them hangs.
+/// Querying the file systems directly would block every scrape while one of them hangs.
 #[test]
-fn disk_space_is_what_a_shard_has_measured() {
+fn disk_space_comes_from_the_shards_last_measurement() {
     let (rig, source) = source();
     let dir = rig.shard.config.log_dirs[0].display().to_string();
     let (_, simulated) = rig.shard.io.driver().disk_space("/data".as_ref()).unwrap();
@@ -225,8 +225,8 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
 }
 
 #[test]
-fn a_broker_tells_of_the_replicas_of_what_it_leads() {
-    // Of four partitions it leads one, and one has no leader; the third replica of each is not in sync.
+fn a_broker_reports_the_replication_state_of_the_partitions_that_it_leads() {
+    // Of four partitions the broker leads one, and one has no leader. The third replica of each is out of sync.
     let source = source_of(MetadataImage::sample_cluster(), ShardMetrics::default());
     let families = parse(&respond(&source, "/metrics").body);
     let of = |name| value(&families, name, &[]);
@@ -246,7 +246,7 @@ fn source_of(image: MetadataImage, shard: ShardMetrics) -> Source {
 }
 
 #[test]
-fn the_page_on_metrics_lists_what_there_is() {
+fn the_metrics_documentation_lists_the_exported_metrics() {
     let (_rig, source) = source();
     let families: BTreeSet<String> = parse(&respond(&source, "/metrics").body).into_keys().collect();
     let page = include_str!("../../../docs/metrics.md");
@@ -255,7 +255,7 @@ fn the_page_on_metrics_lists_what_there_is() {
     assert_eq!(documented, families);
 }
 
-/// Names of metrics in `text`, those of a histogram's samples without their suffix.
+/// The metric names in `text`. A histogram's samples are named without their suffix.
 fn named_in(text: &str) -> BTreeSet<String> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let names = words.filter(|word| word.starts_with("thalweg_"));
@@ -266,7 +266,7 @@ fn named_in(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_dashboard_and_the_alerts_ask_for_what_there_is() {
+fn the_dashboard_and_the_alerts_query_only_existing_metrics() {
     let (_rig, source) = source();
     let families: BTreeSet<String> = parse(&respond(&source, "/metrics").body).into_keys().collect();
     let dashboard = include_str!("../../../config/grafana-dashboard.json");
@@ -281,7 +281,7 @@ fn the_dashboard_and_the_alerts_ask_for_what_there_is() {
 }
 
 #[test]
-fn the_page_is_told_of_groups_topics_and_what_was_set() {
+fn the_status_page_lists_groups_topics_and_changed_settings() {
     let (_rig, source) = source();
     let response = respond(&source, "/status.json");
     let status: serde_json::Value = serde_json::from_str(&response.body).unwrap();
@@ -311,7 +311,7 @@ fn a_standalone_broker_is_a_cluster_of_one_while_it_serves() {
     assert_eq!(status()["broker"]["controller"], false);
 }
 
-/// Its last sample still has the groups, which other brokers are taking over.
+/// The broker's last sample still has the groups, which other brokers are taking over.
 #[test]
 fn a_broker_that_shuts_down_reports_no_groups() {
     let (_rig, source) = source();
@@ -335,7 +335,7 @@ fn the_lag_from_a_shard_that_does_not_respond_is_unknown() {
 }
 
 #[test]
-fn secrets_are_not_on_the_page() {
+fn secrets_are_not_on_the_status_page() {
     let image = MetadataImage::sample(1, &[("ssl.key.password", "hunter2"), ("my.key", "hunter2")]);
     let status = respond(&source_of(image, ShardMetrics::default()), "/status.json").body;
     assert!(status.contains("ssl.key.password") && status.contains("my.key") && !status.contains("hunter2"));

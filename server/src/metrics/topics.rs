@@ -9,14 +9,14 @@ use uuid::Uuid;
 
 use super::view::View;
 
-/// A topic as far as it is on this broker.
+/// The usage of one topic on this broker.
 pub(super) struct TopicUse<'a> {
     pub topic: &'a Topic,
     pub size_bytes: u64,
     pub traffic: Traffic,
 }
 
-/// At most `max` topics, by name.
+/// The `max` busiest topics, sorted by name.
 pub(super) fn busiest<'a>(view: &'a View<'_>, max: usize) -> Vec<TopicUse<'a>> {
     let mut sizes: HashMap<Uuid, u64> = HashMap::new();
     for partition in view.samples().flat_map(|sample| &sample.partitions) {

@@ -19,34 +19,34 @@ use super::sample_request::SampleResponse;
 use crate::api::{APIS, Api};
 use crate::bounds::SAMPLE_TIMEOUT;
 
-/// Where a view comes from.
+/// The shared state that a view is built from.
 pub(crate) struct Source {
     pub metadata: Arc<Metadata>,
     pub shards: Vec<Arc<ShardMetrics>>,
     /// When the process started.
     pub started: SystemTime,
-    /// None in a simulation.
+    /// The selected I/O driver. None in a simulation.
     pub driver: Option<SelectedDriver>,
 }
 
-/// See the module.
+/// A snapshot of the broker for one HTTP request.
 pub(super) struct View<'a> {
     pub source: &'a Source,
     pub image: Arc<MetadataImage>,
     pub is_serving: bool,
-    /// What each shard says.
+    /// The sample of each shard.
     pub responses: Vec<SampleResponse>,
 }
 
-/// The requests of one API, of all shards.
+/// The requests of one API, summed over all shards.
 pub(super) struct ApiRequests {
     pub name: &'static str,
     pub answered: Durations,
-    /// Those that ended their connection.
+    /// The requests that closed their connection.
     pub closed: u64,
 }
 
-/// A log directory, of all shards.
+/// A log directory, combined over all shards.
 #[derive(Default)]
 pub(super) struct Directory<'a> {
     pub failure: Option<&'a str>,
@@ -72,14 +72,14 @@ impl Source {
         self.shards.iter().filter(|_| self.is_serving()).for_each(|shard| shard.lag_demand.signal());
     }
 
-    /// The same for the controller's list of reassignments.
+    /// Keeps shard 0 polling the controller for reassignments. It does not wait.
     pub(super) fn demand_reassignments(&self) {
         if let Some(shard) = self.shards.first().filter(|_| self.is_serving()) {
             shard.reassignment_demand.signal();
         }
     }
 
-    /// Asks every shard, and waits for a bounded time.
+    /// Requests a sample from every shard, and waits for a bounded time.
     pub(super) fn view(&self) -> View<'_> {
         let is_serving = self.is_serving();
         if is_serving {
@@ -96,7 +96,7 @@ impl View<'_> {
         self.responses.iter().filter_map(|answer| answer.sample.as_deref())
     }
 
-    /// Without the last samples of shards that do not respond.
+    /// The samples of the shards that responded in time.
     pub(super) fn current_samples(&self) -> impl Iterator<Item = &Sample> {
         self.responses
             .iter()
@@ -104,12 +104,12 @@ impl View<'_> {
             .filter_map(|answer| answer.sample.as_deref())
     }
 
-    /// A number of all shards together.
+    /// The sum of one value over all shards.
     pub(super) fn sum(&self, of: impl Fn(&Sample) -> u64) -> u64 {
         self.samples().map(of).sum()
     }
 
-    /// The requests of every API that somebody has used.
+    /// The request counts of every API that has been used.
     pub(super) fn requests(&self) -> Vec<ApiRequests> {
         let of_api = |api: &&'static Api| {
             let mut found = ApiRequests { name: api.name, answered: Durations::default(), closed: 0 };
@@ -123,7 +123,7 @@ impl View<'_> {
         APIS.iter().map(of_api).filter(used).collect()
     }
 
-    /// Every configured log directory. One that no shard has did not open.
+    /// Every configured log directory. One that no shard reports has failed to open.
     pub(super) fn directories(&self) -> BTreeMap<&Path, Directory<'_>> {
         let config = &self.image.config;
         let mut all: BTreeMap<&Path, Directory<'_>> =
@@ -143,14 +143,14 @@ impl View<'_> {
         all
     }
 
-    /// What producers and consumers did.
+    /// The produce and fetch traffic of all topics.
     pub(super) fn all_traffic(&self) -> Traffic {
         let mut all = Traffic::default();
         self.samples().for_each(|sample| all += sample.traffic.all);
         all
     }
 
-    /// The same for each topic.
+    /// The produce and fetch traffic of each topic.
     pub(super) fn traffic(&self) -> HashMap<Uuid, Traffic> {
         let mut traffic: HashMap<Uuid, Traffic> = HashMap::new();
         for (topic, more) in self.samples().flat_map(|sample| &sample.traffic.by_topic) {
@@ -165,7 +165,8 @@ impl View<'_> {
         self.is_serving && (self.source.not_ready().is_none() || is_confirmed())
     }
 
-    /// Whether this broker decides on the metadata. Until it has joined its cluster, its image names it as the controller.
+    /// Whether this broker is the controller. The image alone is not enough: until the broker has joined its
+    /// cluster, the image names it as the controller.
     pub(super) fn is_controller(&self) -> bool {
         self.is_serving && self.image.controller() == Some(self.image.broker.id)
     }

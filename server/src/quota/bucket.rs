@@ -6,7 +6,7 @@ use thalweg_config::Windows;
 
 use super::rate::as_millis;
 
-/// What is left for one client. It begins full.
+/// One client's token bucket. It starts full.
 #[derive(Debug, Default)]
 pub(super) struct Bucket(Option<Level>);
 
@@ -14,15 +14,15 @@ pub(super) struct Bucket(Option<Level>);
 struct Level {
     tokens: f64,
     at_ms: u64,
-    /// When it will be full if nothing is taken.
+    /// When the bucket will be full if no tokens are taken.
     full_at_ms: u64,
 }
 
 impl Bucket {
-    /// Takes `tokens` if there are any at all, and goes below 0 then.
+    /// Takes `tokens` unless the bucket is empty. The balance may become negative.
     ///
     /// # Errors
-    /// How long it takes until there are some, ms.
+    /// The time in ms until the bucket has tokens again.
     pub(super) fn take(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: u64) -> Result<(), u64> {
         let left = self.level(windows, limit, now_ms);
         if left < 0.0 {
@@ -32,14 +32,14 @@ impl Bucket {
         Ok(())
     }
 
-    /// Takes `tokens` whether there are any or not; how long it takes then until there are some, ms.
+    /// Takes `tokens` unconditionally, and returns the time in ms until the bucket has tokens again.
     pub(super) fn force(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: u64) -> u64 {
         let left = self.level(windows, limit, now_ms) - tokens;
         self.set(windows, limit, left, now_ms);
         if left < 0.0 { missing_ms(left, limit) } else { 0 }
     }
 
-    /// Whether it is full again, so that a new one would say the same.
+    /// Whether the bucket is full again, and so equivalent to a new one.
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         self.0.is_none_or(|level| now_ms >= level.full_at_ms)
     }
@@ -63,7 +63,7 @@ fn full(windows: Windows, limit: f64) -> f64 {
     limit * Duration::from_millis(windows.span_ms()).as_secs_f64()
 }
 
-/// How long it takes until `tokens` below 0 are there.
+/// The time in ms that it takes to refill a negative balance of `tokens`.
 fn missing_ms(tokens: f64, limit: f64) -> u64 {
     as_millis(-tokens / limit * 1000.0)
 }
@@ -75,7 +75,7 @@ mod tests {
     const WINDOWS: Windows = Windows { samples: 11, size_ms: 1000 };
 
     #[test]
-    fn what_is_above_the_burst_rests_until_it_is_paid_back() {
+    fn usage_above_the_burst_is_throttled_until_the_bucket_refills() {
         let mut bucket = Bucket::default();
         assert_eq!(bucket.take(WINDOWS, 10.0, 110.0, 0), Ok(()));
         assert_eq!(bucket.take(WINDOWS, 10.0, 80.0, 0), Ok(()), "an empty one still gives");

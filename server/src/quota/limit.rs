@@ -11,15 +11,16 @@
 
 use thalweg_metadata::quota::{Entity, Name};
 
-/// Who shares a quota.
+/// The group of clients that shares a quota.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Owner {
-    /// Empty: whoever it is.
+    /// The user name. Empty if the quota is shared by all users.
     pub user: String,
     pub client_id: String,
 }
 
-/// The quota of `user` with `client_id`, as far as `quota_of` knows one. A client without an id has only those of its user.
+/// The most specific quota of `user` with `client_id` that `quota_of` returns. A client without an id has
+/// only the quotas of its user.
 pub(super) fn limit(
     user: &str,
     client_id: &str,
@@ -52,9 +53,9 @@ pub(super) fn limit(
 mod tests {
     use super::*;
 
-    /// Kafka's documentation lists the eight in this order.
+    /// Kafka's documentation lists the eight precedence levels in this order.
     #[test]
-    fn the_nearest_quota_counts() {
+    fn the_most_specific_quota_applies() {
         let name = |name: &str| if name == "*" { Name::Default } else { Name::Is(name.to_owned()) };
         let order = [
             (Entity::Both(name("u"), name("c")), ("u", "c")),

@@ -18,11 +18,11 @@ use super::limit::Owner;
 use super::rate::Rate;
 use crate::bounds::METERS_MAX;
 
-/// What one owner of a quota has used.
+/// The usage of one quota owner.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     rate: Mutex<Rate>,
-    /// Used, and not in the rate yet.
+    /// Usage that has not been added to the rate yet, because the lock was busy.
     beside: AtomicI64,
 }
 
@@ -84,8 +84,10 @@ fn millis(now: Monotonic) -> u64 {
 pub(crate) struct MutationMeter(Mutex<Bucket>);
 
 impl MutationMeter {
+    /// Like [`Bucket::take`].
+    ///
     /// # Errors
-    /// As [`Bucket::take`].
+    /// The throttle time, if the bucket is empty.
     pub(crate) fn take(
         &self,
         windows: Windows,
@@ -96,7 +98,7 @@ impl MutationMeter {
         self.bucket().take(windows, limit, tokens, millis(now)).map_err(Duration::from_millis)
     }
 
-    /// As [`Bucket::force`].
+    /// Like [`Bucket::force`].
     pub(crate) fn force(&self, windows: Windows, limit: f64, tokens: f64, now: Monotonic) -> Duration {
         Duration::from_millis(self.bucket().force(windows, limit, tokens, millis(now)))
     }
@@ -106,7 +108,7 @@ impl MutationMeter {
     }
 }
 
-/// What can be forgotten once a new one would say the same.
+/// A meter that can be evicted once it is equivalent to a new one.
 pub(crate) trait Expiring: Default {
     fn is_expired(&self, windows: Windows, now: Monotonic) -> bool;
 }
@@ -131,10 +133,10 @@ pub(crate) struct MeterTable<T>(Mutex<Kept<T>>);
 #[derive(Debug)]
 struct Kept<T> {
     meters: HashMap<Owner, Arc<T>>,
-    /// At how many those are looked for that can be forgotten, and when that was done last.
+    /// The table size at which expired meters are next evicted, and the time of the last eviction.
     tidy_at: usize,
     tidied: Monotonic,
-    /// What the [long names](occupancy) of their owners take, bytes.
+    /// The bytes that the [long names](occupancy) of the meters' owners take.
     long_bytes: usize,
 }
 
@@ -152,7 +154,7 @@ impl<T> Default for MeterTable<T> {
 const TIDY_MIN: usize = 64;
 
 impl<T: Expiring> MeterTable<T> {
-    /// The meter of `owner`. Those who come when there are too many share one.
+    /// The meter of `owner`. When the table is full, new owners share one meter.
     pub(crate) fn meter(&self, owner: Owner, windows: Windows, now: Monotonic) -> Arc<T> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(meter) = kept.meters.get(&owner) {
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_share_what_a_client_has_used() {
+    fn shards_share_a_clients_usage() {
         let meters = Meters::default();
         let (one, other) =
             (meters.produce.meter(owner(1), WINDOWS, at(0)), meters.produce.meter(owner(1), WINDOWS, at(0)));
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_not_counted_but_goes_alone() {
+    fn a_rejected_amount_is_not_recorded_and_an_oversized_one_passes_when_idle() {
         let meter = Meter::default();
         assert_eq!(meter.offer(WINDOWS, 1000.0, 50_000, at(0)), Ok(()));
         assert_eq!(meter.offer(WINDOWS, 1000.0, 10_000, at(1)), Err(Duration::from_secs(50)));
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_are_gone_are_forgotten() {
+    fn idle_meters_are_evicted() {
         let meters = Meters::default();
         let stays = meters.fetch.meter(owner(0), WINDOWS, at(0));
         for client in 1..10_000 {

@@ -17,26 +17,26 @@ use super::meter::{Expiring, Meter, MeterTable, Meters, MutationMeter};
 use crate::counters::Counters;
 use crate::security::ANONYMOUS;
 
-/// A hundredth of a second of a shard each second, in nanoseconds.
+/// One percent of a shard's time, in nanoseconds per second.
 const PERCENT: f64 = 10_000_000.0;
 
-/// See the module.
+/// The quotas and the throttle state of one connection.
 #[derive(Default)]
 pub(crate) struct QuotaState {
-    /// What was found for the latest request that had a quota.
+    /// The cached quotas of the latest request that had any.
     found: RefCell<Option<Rc<ClientQuotas>>>,
-    /// The quotas of the request that is being handled, if it is one that nothing overlaps.
+    /// The quotas of the running request, unless it may overlap with others.
     current: RefCell<Option<Rc<ClientQuotas>>>,
     /// The throttle time that the request's handler has reported.
     throttle_time: Cell<Duration>,
-    /// A follower's request costs no client anything.
+    /// Whether the running request is exempt from client quotas, as a follower's is.
     is_exempt: Cell<bool>,
     muted_until: Cell<Monotonic>,
 }
 
 /// The quotas of a user and client id.
 pub(crate) struct ClientQuotas {
-    /// Of the metadata's quotas.
+    /// The version of the metadata's quotas that these were resolved from.
     version: u64,
     user: Option<String>,
     client_id: Bytes,
@@ -60,12 +60,12 @@ impl Quota<Meter> {
 }
 
 impl QuotaState {
-    /// When the connection is read from again, if it is not now.
+    /// When the connection will be read again, if it is muted now.
     pub(crate) fn muted_until(&self, now: Monotonic) -> Option<Monotonic> {
         Some(self.muted_until.get()).filter(|until| *until > now)
     }
 
-    /// Record bytes that a Fetch may answer with: what is more would be too much by itself.
+    /// The most record bytes that a Fetch response may have. More would exceed the quota on their own.
     pub(crate) fn fetch_bytes_max(&self) -> i32 {
         let current = self.current.borrow();
         let quota = current.as_ref().and_then(|found| found.fetch.as_ref());
@@ -89,7 +89,7 @@ impl QuotaState {
         }
     }
 
-    /// Whether changes of topics cost the client something.
+    /// Whether the client has a controller mutation quota.
     pub(crate) fn limits_mutations(&self) -> bool {
         self.current.borrow().as_ref().is_some_and(|found| found.mutation.is_some())
     }
@@ -110,7 +110,7 @@ impl QuotaState {
         !is_strict || paid.is_ok()
     }
 
-    /// Throttles the client for as long as the controller has told it, or for longer if its quotas here say so.
+    /// Throttles the client for the controller's throttle time, or for longer if its local quotas require it.
     pub(crate) fn throttle(&self, throttle_time: Duration, now: Monotonic) {
         if self.current.borrow().is_some() {
             self.throttle_time.set(self.throttle_time.get().max(throttle_time));
@@ -119,7 +119,7 @@ impl QuotaState {
         }
     }
 
-    /// What is being handled is for another broker.
+    /// Exempts the running request from client quotas, because it comes from another broker.
     pub(crate) fn exempt(&self) {
         self.is_exempt.set(self.current.borrow().is_some());
     }
@@ -149,7 +149,7 @@ impl ClientQuotas {
             mutation: with_meter(of(Kind::Mutation), &manager.meters.mutation, changes, now),
             version,
             user,
-            // A slice would keep the whole request.
+            // Copy the id, because a slice would keep the whole request in memory.
             client_id: Bytes::copy_from_slice(client_id),
         }
     }
@@ -169,7 +169,7 @@ fn with_meter<T: Expiring>(
     Some(Quota { limit, windows, meter: table.meter(owner, windows, now) })
 }
 
-/// What a request has used.
+/// The resources that a request has used.
 pub(crate) struct Usage {
     /// [`Kind::Produce`] and [`Kind::Fetch`] for those APIs, [`Kind::Mutation`] for all others.
     pub kind: Kind,
@@ -180,7 +180,7 @@ pub(crate) struct Usage {
     pub has_response: bool,
 }
 
-/// What the handler of a request has reported through its [`QuotaState`].
+/// The values that a request's handler has reported through its [`QuotaState`].
 pub(crate) struct Reported {
     throttle: Duration,
     is_exempt: bool,

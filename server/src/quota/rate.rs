@@ -8,7 +8,7 @@ struct Sample {
     sum: i64,
 }
 
-/// What was used in the latest samples. A sample begins with the first use after the one before has ended.
+/// The usage in the latest samples. A sample begins with the first use after the previous one has ended.
 #[derive(Debug, Default)]
 pub(crate) struct Rate {
     samples: Vec<Sample>,
@@ -32,8 +32,8 @@ impl Rate {
         self.samples[self.current].sum += amount;
     }
 
-    /// How long nothing may be used for the rate to fall to `limit` a second, ms; 0 where it is not above. A limit of 0 or less
-    /// is none, as with Kafka.
+    /// The throttle time in ms after which the rate has fallen to `limit` per second; 0 if it is not above.
+    /// As in Kafka, a limit of 0 or less means no limit.
     pub(crate) fn throttle_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
         if limit <= 0.0 {
             return 0;
@@ -50,12 +50,12 @@ impl Rate {
         if rate <= limit { 0 } else { as_millis((rate - limit) / limit * window_ms) }
     }
 
-    /// Whether nothing counts any more, so that a new one would say the same.
+    /// Whether all samples have expired, so that this rate is equivalent to a new one.
     pub(crate) fn is_expired(&self, windows: Windows, now_ms: u64) -> bool {
         self.samples.iter().all(|sample| now_ms.saturating_sub(sample.start_ms) >= windows.span_ms())
     }
 
-    /// Whether anything was used lately.
+    /// Whether nothing was used in the current samples.
     pub(crate) fn is_quiet(&mut self, windows: Windows, now_ms: u64) -> bool {
         self.forget(windows, now_ms);
         self.samples.iter().all(|sample| sample.sum == 0)
@@ -80,7 +80,7 @@ fn millis(ms: u64) -> f64 {
     ms as f64
 }
 
-/// Rounded, and as a response can say it.
+/// Rounds to whole milliseconds, within the range of `throttle_time_ms`.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is clamped first")]
 pub(super) fn as_millis(ms: f64) -> u64 {
     (ms + 0.5).floor().clamp(0.0, f64::from(i32::MAX)) as u64
@@ -94,7 +94,7 @@ mod tests {
 
     /// The figures of `testQuotaViolation` in Kafka 3.2.0's `ClientQuotaManagerTest`.
     #[test]
-    fn an_excess_rests_as_long_as_with_kafka() {
+    fn the_throttle_time_matches_kafka() {
         let (mut rate, mut now_ms) = (Rate::default(), 0);
         let mut used = |amount, now_ms| {
             rate.record(WINDOWS, amount, now_ms);
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(used(0, now_ms), 0);
     }
 
-    /// Numbers that follow from a seed.
+    /// A seeded pseudo-random number generator.
     struct Numbers(u64);
 
     impl Numbers {
@@ -127,7 +127,7 @@ mod tests {
     /// For any request pattern, a client that honours its throttle time barely exceeds its quota, and nearly reaches it
     /// if it always has more to send.
     #[test]
-    fn a_client_that_rests_as_told_has_its_rate() {
+    fn a_client_that_honours_its_throttle_time_gets_its_quota() {
         for seed in 0..200 {
             let mut numbers = Numbers(seed);
             let samples = 2 + u32::try_from(numbers.below(20)).unwrap();

@@ -8,7 +8,7 @@ use thalweg_engine::io::Monotonic;
 
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX, LOGIN_FAILURES_LOGGED_MAX};
 
-/// Of all shards, as they have one log.
+/// The recent failures of all shards, which write to one log.
 static RECENT: Mutex<Recent> = Mutex::new(Recent { logged: Vec::new(), suppressed: 0 });
 
 /// A login that was refused.
@@ -16,13 +16,13 @@ pub(crate) struct LoginFailure<'a> {
     pub peer: SocketAddr,
     pub listener: &'a str,
     pub mechanism: &'a str,
-    /// As the client claims; empty if it has not said.
+    /// The user name that the client claims; empty if it has sent none.
     pub user: &'a str,
     pub reason: &'a str,
 }
 
 impl LoginFailure<'_> {
-    /// Logs it at INFO as Kafka does, or at DEBUG if it is beyond the rate.
+    /// Logs the failure at INFO as Kafka does, or at DEBUG if it exceeds the rate limit.
     pub(crate) fn log(&self, now: Monotonic) {
         let LoginFailure { peer, listener, reason, .. } = *self;
         let shortened = |text: &str| text.chars().take(LOGGED_BYTES_MAX).collect::<String>();
@@ -58,7 +58,7 @@ struct Recent {
 }
 
 impl Recent {
-    /// Whether a failure is logged now: the number of those since the last line that were not.
+    /// If this failure is due to be logged, the number of failures suppressed since the last line.
     fn due(&mut self, key: Key, now: Monotonic) -> Option<u64> {
         self.logged.retain(|(at, _)| now.since(*at) < LOG_REPEAT_INTERVAL);
         if self.logged.len() >= LOGIN_FAILURES_LOGGED_MAX
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_retries_is_logged_once_a_minute_and_hides_nobody_else() {
+    fn a_client_that_retries_is_logged_once_a_minute_and_does_not_suppress_others() {
         let (mut recent, now) = (Recent::default(), Monotonic(0));
         assert_eq!([0, 0, 0, 1].map(|user| recent.due(key(user), now)), [Some(0), None, None, Some(2)]);
         assert_eq!(recent.due(key(0), now.after(LOG_REPEAT_INTERVAL)), Some(0));

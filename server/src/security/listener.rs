@@ -11,20 +11,20 @@ use super::KeyRing;
 
 /// A listener from when it is added until it is removed. Its connections share it, on all shards.
 pub(crate) struct ActiveListener {
-    /// In upper case.
+    /// The listener name in upper case.
     pub name: String,
     pub protocol: Protocol,
     security: ArcSwap<ListenerSecurity>,
-    /// Its stored settings cannot be applied.
+    /// Set while the listener's stored settings cannot be applied.
     is_suspended: AtomicBool,
     is_removed: AtomicBool,
 }
 
-/// The settings of a listener, and what was loaded for them.
+/// The settings of a listener, with the certificates and keys loaded for them.
 pub(crate) struct ListenerSecurity {
     pub settings: Listener,
     pub tls: Option<Acceptor>,
-    /// Where clients log in with signed tokens.
+    /// The keys for verifying signed tokens, if the listener accepts those.
     pub token_keys: Option<Arc<KeyRing>>,
 }
 
@@ -39,7 +39,7 @@ impl ActiveListener {
         }
     }
 
-    /// What a handshake or a login that begins now is checked against.
+    /// The security settings for a handshake or a login that begins now.
     pub(crate) fn security(&self) -> Arc<ListenerSecurity> {
         self.security.load_full()
     }
@@ -49,12 +49,12 @@ impl ActiveListener {
         self.is_suspended.load(Ordering::Relaxed)
     }
 
-    /// Whether its connections are to be closed.
+    /// Whether the listener has been removed, so that its connections must be closed.
     pub(crate) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::Acquire)
     }
 
-    /// Applies to handshakes and logins that begin from now on.
+    /// Replaces the security settings for handshakes and logins that begin from now on.
     pub(crate) fn set_security(&self, security: Arc<ListenerSecurity>) {
         self.security.store(security);
     }

@@ -11,10 +11,10 @@ use thalweg_engine::reactor::sync::Semaphore;
 
 use crate::bounds::{LOGIN_PAUSE_FACTOR, LOGIN_PAUSE_MAX, LOGIN_SLICE, LOGIN_STEP_COST_MIN};
 
-/// See the module. One for each shard.
+/// The rate limiter for SASL messages. Each shard has one.
 pub(crate) struct LoginPace {
     lock: Semaphore,
-    /// Since the last pause.
+    /// The time spent on SASL messages since the last pause.
     spent: Cell<Duration>,
 }
 
@@ -47,7 +47,7 @@ mod tests {
     use thalweg_runtime::join_all;
 
     #[test]
-    fn logins_that_arrive_together_are_spread_over_many_turns() {
+    fn logins_that_arrive_together_are_spread_over_many_event_loop_iterations() {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
         let io = runner.io(0).clone();
         let times = runner.run(0, Duration::from_secs(60), async move {

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_right_password_of_a_known_user_is_taken() {
+    fn only_the_right_password_of_a_known_user_is_accepted() {
         let users = BTreeMap::from([("al".to_owned(), Secret("pass".to_owned()))]);
         assert_eq!(validate(b"\0al\0pass", &users).unwrap(), "al");
         assert_eq!(validate(b"al\0al\0pass", &users).unwrap(), "al");

@@ -1,7 +1,7 @@
 //! The authentication state machine of a connection (KIP-152, KIP-368).
 //!
-//! It is pure except for the exchange's random numbers. The SaslHandshake and SaslAuthenticate handlers ask it what to
-//! respond.
+//! It is pure except for the exchange's random numbers. It determines the responses of the SaslHandshake and
+//! SaslAuthenticate handlers.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ pub(crate) struct Session {
     known: OnceCell<User>,
     /// The mechanism of the first authentication. Re-authentication cannot change it.
     mechanism: OnceCell<Mechanism>,
-    /// Whom its certificate names, if it has shown one, on a listener without SASL.
+    /// The principal from the client's certificate, if it has presented one on a listener without SASL.
     certified: OnceCell<User>,
     /// Whether the client authenticated with a delegation token.
     is_delegated: Cell<bool>,
@@ -37,13 +37,13 @@ pub(crate) struct Session {
 
 #[derive(Default)]
 enum State {
-    /// The listener asks for none.
+    /// The listener requires no SASL authentication.
     #[default]
     Open,
     /// The client has not authenticated yet.
     Begins,
-    /// The client has chosen a mechanism. `is_bare`: its tokens come without a request around them, as with version 0 of the
-    /// handshake.
+    /// The client has chosen a mechanism. `is_bare` means that its tokens arrive without Kafka framing, as
+    /// after SaslHandshake version 0.
     Chosen {
         mechanism: Mechanism,
         is_bare: bool,
@@ -51,10 +51,11 @@ enum State {
     Exchanges {
         exchange: Box<Exchange>,
         is_bare: bool,
-        /// Whose token it is, if its user is the id of one.
+        /// The token's owner and expiry, if the SCRAM user name is the id of a delegation token.
         delegated: Option<TokenIdentity>,
     },
-    /// Its token was refused. That is a message of the exchange, which the client answers before it ends.
+    /// The client's OAUTHBEARER token was rejected. The client must acknowledge the error message before the
+    /// exchange fails.
     Refused {
         answer: String,
         is_bare: bool,
@@ -72,37 +73,37 @@ pub(crate) struct SessionSnapshot {
     is_delegated: bool,
 }
 
-/// What to do after a token.
+/// The result of processing one SASL token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     Continue(Vec<u8>),
-    /// Authenticated, for as long as this.
+    /// The client has authenticated. The fields are the final message and the session lifetime.
     Done(Vec<u8>, Option<Duration>),
 }
 
 /// The source of the credentials that clients are checked against.
 pub(crate) trait Authenticator {
-    /// What is kept of a user's password.
+    /// A user's stored SCRAM credential.
     fn credential(&self, mechanism: Mechanism, user: &str) -> Option<Credential>;
-    /// The same for a delegation token: by its id, with who its owner is.
+    /// The SCRAM credential of the delegation token with this id, and the token's owner.
     fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(Credential, TokenIdentity)>;
     /// Validates the first message of OAUTHBEARER.
     ///
     /// # Errors
-    /// If it does not follow the mechanism.
+    /// If the message is malformed.
     fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied>;
-    /// The wall's clock.
+    /// The wall-clock time, in ms since the Unix epoch.
     fn now_ms(&self) -> i64;
 }
 
 impl Session {
-    /// Of a listener that has SASL, or not.
+    /// A new session on a listener with or without SASL.
     pub(crate) fn new(has_sasl: bool) -> Session {
         let state = RefCell::new(if has_sasl { State::Begins } else { State::Open });
         Session { state, ..Session::default() }
     }
 
-    /// What another shard goes on with; nothing is left here.
+    /// Takes the authentication state out of this session, for the shard that the connection moves to.
     pub(crate) fn hand_over(&self) -> SessionSnapshot {
         let (known, is_delegated) = (self.known.get().cloned(), self.is_delegated.get());
         SessionSnapshot {
@@ -113,7 +114,7 @@ impl Session {
         }
     }
 
-    /// As it was on the shard that the connection comes from.
+    /// Restores the session of a connection that has moved from another shard.
     pub(crate) fn resume(proved: SessionSnapshot) -> Session {
         let known = proved.known.map_or_else(OnceCell::new, OnceCell::from);
         let is_delegated = Cell::new(proved.is_delegated);
@@ -133,13 +134,13 @@ impl Session {
             }
     }
 
-    /// Whether the client is not in the middle of a login, or before its first.
+    /// Whether the client has authenticated, or need not, and is not re-authenticating.
     pub(crate) fn is_established(&self) -> bool {
         matches!(&*self.state.borrow(), State::Open | State::Known { .. })
     }
 
-    /// The mechanism that `token` belongs to and the user that the client claims to be, for the log; before it is
-    /// [taken](Self::take). None if this is not the time for a token, or the login has failed already.
+    /// The mechanism of `token` and the user that it claims, for the log. Call it before the token is
+    /// [processed](Self::take). None if no token is expected now, or the login has already failed.
     pub(crate) fn claim(&self, token: &[u8]) -> Option<(Mechanism, User)> {
         match &*self.state.borrow() {
             State::Chosen { mechanism: Mechanism::Plain, .. } => {
@@ -153,7 +154,7 @@ impl Session {
         }
     }
 
-    /// Whether the next frame is a token by itself.
+    /// Whether the next frame is a raw SASL token without Kafka framing.
     pub(crate) fn awaits_bare_token(&self) -> bool {
         matches!(
             &*self.state.borrow(),
@@ -163,12 +164,13 @@ impl Session {
         )
     }
 
-    /// The client chooses a mechanism that the listener has. False if this is not the time for it.
+    /// Starts a login with a mechanism that the listener supports. Returns false if a handshake is not
+    /// allowed in this state.
     pub(crate) fn choose(&self, mechanism: Mechanism, is_bare: bool) -> bool {
         let mut state = self.state.borrow_mut();
         let may = match &*state {
             State::Begins => true,
-            // Once more, since its time is limited.
+            // Re-authentication is allowed only if the session has a limited lifetime.
             State::Known { until } => until.is_some(),
             State::Open | State::Chosen { .. } | State::Exchanges { .. } | State::Refused { .. } => false,
         };
@@ -179,10 +181,10 @@ impl Session {
         may
     }
 
-    /// A token of the client. None if this is not the time for one.
+    /// Processes a SASL token from the client. Returns None if no token is expected in this state.
     ///
     /// # Errors
-    /// [`Denied`]; the connection is to end then.
+    /// [`Denied`]; the connection must then be closed.
     pub(crate) fn take(
         &self,
         token: &[u8],
@@ -267,7 +269,7 @@ impl Session {
         }
     }
 
-    /// Who the client is, as far as that is proved.
+    /// The authenticated user, if any.
     pub(crate) fn user(&self) -> Option<User> {
         match &*self.state.borrow() {
             State::Known { .. } => self.known.get().cloned(),
@@ -276,17 +278,17 @@ impl Session {
         }
     }
 
-    /// Whether it was a delegation token that proved it.
+    /// Whether the client authenticated with a delegation token.
     pub(crate) fn is_delegated(&self) -> bool {
         self.is_delegated.get()
     }
 
-    /// Says whom the client's certificate names. The first time counts.
+    /// Sets the principal from the client's certificate. Only the first call has an effect.
     pub(crate) fn certify(&self, name: User) {
         self.certified.get_or_init(|| name);
     }
 
-    /// Who asks from `address`, as ACLs name it. Not before the client is known.
+    /// The principal and host of the client at `address`, as ACLs name them. Call it only after authentication.
     pub(crate) fn who(&self, address: IpAddr) -> Rc<Requester> {
         let named = || {
             let name = self.known.get().or_else(|| self.certified.get());
@@ -315,7 +317,7 @@ fn session_length(
 /// The user name of an unauthenticated client.
 pub(crate) const ANONYMOUS: &str = "ANONYMOUS";
 
-/// An address as Java prints it: without leaving out zeros.
+/// An address as Java prints it, without the `::` abbreviation.
 fn host(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
@@ -346,7 +348,8 @@ mod tests {
         }
     }
 
-    /// At second 100 it takes tokens that name a second at which they run out, for `al`.
+    /// A test authenticator whose clock is at second 100. It accepts, for `al`, tokens that consist of their
+    /// expiry second.
     struct Tokens;
 
     impl Authenticator for Tokens {
@@ -375,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_starts_before_the_client_is_known() {
+    fn no_request_starts_before_authentication() {
         let session = Session::new(true);
         let admits = |key| session.admits(key, Monotonic(0));
         assert!(admits(API_VERSIONS) && !admits(PRODUCE));
@@ -394,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_proved_goes_along_to_another_shard() {
+    fn the_authentication_state_moves_to_another_shard() {
         let (session, limit) = (Session::new(true), Some(Duration::from_secs(5)));
         assert!(
             session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", limit).unwrap().is_ok()
@@ -410,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_known_for_a_time_proves_it_again() {
+    fn a_session_with_a_limited_lifetime_must_reauthenticate() {
         let (session, limit) = (Session::new(true), Some(Duration::from_secs(5)));
         assert!(session.choose(Mechanism::Plain, false));
         assert_eq!(take(&session, b"\0al\0x", limit), Some(Ok(Step::Done(Vec::new(), limit))));
@@ -421,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_with_its_token_where_sessions_end() {
+    fn a_session_expires_with_its_token_if_session_lifetimes_are_limited() {
         let lasts = |ends: &[u8], limit: Option<u64>| {
             let session = Session::new(true);
             assert!(session.choose(Mechanism::OAuthBearer, false));
@@ -439,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_a_wrong_token_is_told_so_and_has_the_last_word() {
+    fn an_invalid_token_gets_an_error_message_and_fails_after_the_clients_reply() {
         let session = Session::new(true);
         assert!(session.choose(Mechanism::OAuthBearer, true));
         let answer = r#"{"status":"invalid_token"}"#;
@@ -451,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_becomes_somebody_else() {
+    fn reauthentication_cannot_change_the_principal() {
         let (session, limit) = (Session::new(true), Some(Duration::from_secs(5)));
         assert!(
             session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", limit).unwrap().is_ok()
@@ -464,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_called_as_kafka_calls_them() {
+    fn principals_and_hosts_are_formatted_as_in_kafka() {
         let called = |certificate: Option<&str>, address: &str| {
             let session = Session::new(false);
             certificate.into_iter().for_each(|name| session.certify(name.to_owned()));
@@ -478,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_renewed_by_the_same_mechanism() {
+    fn reauthentication_must_use_the_same_mechanism() {
         let (session, limit) = (Session::new(true), Some(Duration::from_secs(5)));
         assert!(
             session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", limit).unwrap().is_ok()

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
 
-/// That of Yammer's `ExponentiallyDecayingSample`, as Kafka uses it. A weight halves in 46 s.
+/// The decay rate of Yammer's `ExponentiallyDecayingSample`, as Kafka uses it. A weight halves in 46 s.
 const DECAY_PER_SECOND: f64 = 0.015;
 const DECAY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each doubling of the duration has 16 buckets.
 const PRECISION_BITS: u32 = 4;
 
-/// See the module.
+/// A latency histogram whose weights decay exponentially.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentLatency {
-    /// By bucket, up to the highest that was used.
+    /// The weight of each bucket, up to the highest that was used.
     weights: Vec<f64>,
     decayed_at: Monotonic,
 }
@@ -41,7 +41,7 @@ impl RecentLatency {
         self.decayed_at = now;
     }
 
-    /// `fraction` is above 0 and below 1. Zero before the first request, as in Kafka.
+    /// The quantile for a `fraction` above 0 and below 1. It is zero before the first request, as in Kafka.
     pub(crate) fn quantile(&self, fraction: f64) -> Duration {
         let mut missing = fraction * self.weights.iter().sum::<f64>();
         let bucket = self.weights.iter().position(|weight| {
@@ -65,7 +65,7 @@ fn bucket_of(micros: u64) -> usize {
     ((shift as usize) << PRECISION_BITS) + (micros >> shift) as usize
 }
 
-/// In microseconds.
+/// The midpoint of a bucket, in microseconds.
 fn middle_of(bucket: usize) -> u64 {
     let shift = (bucket >> PRECISION_BITS).saturating_sub(1);
     let leading = (bucket - (shift << PRECISION_BITS)) as u64;

@@ -19,7 +19,7 @@ pub(crate) use latency::RecentLatency;
 pub(crate) use request::{RequestCounts, RequestKind, RequestTable};
 pub(crate) use topic::{TopicCounts, TopicTable};
 
-/// See the module. A request is counted on the shard of its connection.
+/// One shard's counts for Kafka's metric names. A request is counted on the shard of its connection.
 pub(crate) struct Statistics {
     io: Io,
     metadata: Arc<Metadata>,

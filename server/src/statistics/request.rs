@@ -7,7 +7,7 @@ use thalweg_engine::io::Monotonic;
 
 use super::{RecentLatency, Statistics};
 
-/// A value of Kafka's `request` label. A fetch is counted twice: under its API, and by who sent it.
+/// A value of Kafka's `request` label. A fetch is counted twice: under its API, and as a consumer's or a follower's.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RequestKind {
     FetchConsumer,
@@ -29,7 +29,7 @@ impl RequestKind {
 /// The requests of one kind.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestCounts {
-    /// Those that have started, by version.
+    /// The number of started requests, by API version.
     pub started: Vec<u64>,
     pub completed: u64,
     pub latency: RecentLatency,
@@ -62,7 +62,7 @@ fn grown_to<T: Default>(items: &mut Vec<T>, index: usize) -> &mut T {
     &mut items[index]
 }
 
-/// Completes a request when it is dropped.
+/// Records a request's latency when it is dropped.
 pub(crate) struct RequestTimer<'a> {
     statistics: &'a Statistics,
     kind: RequestKind,
@@ -77,7 +77,7 @@ impl Drop for RequestTimer<'_> {
 }
 
 impl Statistics {
-    /// `version` is a supported one.
+    /// Counts the start of a request. `version` must be a supported one.
     pub(crate) fn start_request(&self, kind: RequestKind, version: i16) {
         let table = &mut self.requests.borrow_mut().0;
         *grown_to(&mut grown_to(table, kind.index()).started, version.unsigned_abs().into()) += 1;

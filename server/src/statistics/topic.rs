@@ -1,7 +1,8 @@
 //! Produce and fetch requests by topic, with the rules of Kafka's `ReplicaManager`.
 //!
-//! A request counts once for each of its partitions, unless that is refused before Kafka would look at its log. It counts as failed
-//! only for errors that Kafka does not expect: a leader that has moved is no failure, and neither is a storage error.
+//! A request counts once for each of its partitions, unless the partition is rejected before Kafka would
+//! access its log. It counts as failed only for errors that Kafka does not expect: a leader change is not a
+//! failure, and neither is a storage error.
 
 use std::collections::HashMap;
 use std::ops::AddAssign;
@@ -19,7 +20,7 @@ use super::Statistics;
 pub(crate) struct TopicCounts {
     pub produces: u64,
     pub failed_produces: u64,
-    /// Of batches that were too large.
+    /// The bytes of batches that were rejected as too large.
     pub rejected_bytes: u64,
     pub fetches: u64,
     pub failed_fetches: u64,
@@ -44,19 +45,19 @@ impl AddAssign for TopicCounts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicTable {
     pub by_topic: HashMap<Uuid, TopicCounts, foldhash::fast::FixedState>,
-    /// The sum of the topics that have left the table.
+    /// The summed counts of deleted topics that were evicted from the table.
     pub deleted: TopicCounts,
 }
 
 impl TopicTable {
-    /// Deleted topics leave before the table grows, whether or not anybody scrapes.
+    /// The counts of a topic. Deleted topics are evicted before the table grows, even if nothing scrapes the metrics.
     fn entry(&mut self, topic: Uuid, metadata: &Metadata) -> &mut TopicCounts {
         if self.by_topic.len() == self.by_topic.capacity() && !self.by_topic.contains_key(&topic) {
             let image = metadata.image();
             for (_, counts) in self.by_topic.extract_if(|id, _| image.topic_by_id(*id).is_none()) {
                 self.deleted += counts;
             }
-            // The next search for them is at least as many new topics away as there are now.
+            // Double the capacity, so that the cost of scanning for deleted topics is amortized.
             self.by_topic.reserve(self.by_topic.len() + 1);
         }
         self.by_topic.entry(topic).or_default()
@@ -160,7 +161,7 @@ fn is_fetch_failure(error: ResponseError) -> bool {
             | Error::FencedLeaderEpoch
             | Error::KafkaStorageError
             | Error::OffsetOutOfRange
-            // Of a conversion to an older format, which Kafka does later.
+            // These errors come from down-conversion, which Kafka does after counting.
             | Error::UnsupportedVersion
             | Error::UnsupportedCompressionType
     )

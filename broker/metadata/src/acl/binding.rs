@@ -12,7 +12,7 @@ macro_rules! named {
         impl $name {
             pub const ALL: &[$name] = &[$($name::$variant,)*];
 
-            /// Its code on the wire and in metadata records.
+            /// The code on the wire and in metadata records.
             pub fn code(self) -> i8 {
                 self as i8
             }
@@ -21,14 +21,14 @@ macro_rules! named {
                 $name::ALL.iter().copied().find(|one| one.code() == code)
             }
 
-            /// As Kafka writes it into ZooKeeper and its log.
+            /// The name that Kafka writes to ZooKeeper and to its log.
             pub fn name(self) -> &'static str {
                 match self {
                     $($name::$variant => stringify!($variant),)*
                 }
             }
 
-            /// Reads [`name`](Self::name), also in capitals and with underscores.
+            /// Parses a [`name`](Self::name), also in upper case and with underscores.
             pub fn parse(name: &str) -> Option<$name> {
                 let plain = name.replace('_', "");
                 $name::ALL.iter().copied().find(|one| one.name().eq_ignore_ascii_case(&plain))
@@ -91,7 +91,7 @@ pub(crate) const EVERYBODY: &str = "User:*";
 pub const CLUSTER: &str = "kafka-cluster";
 
 impl ResourceKind {
-    /// As in Kafka's change notifications: `TRANSACTIONAL_ID`.
+    /// The name in Kafka's ACL change notifications, such as `TRANSACTIONAL_ID`.
     pub fn constant(self) -> String {
         let mut constant = String::new();
         for (at, letter) in self.name().char_indices() {
@@ -103,7 +103,7 @@ impl ResourceKind {
         constant
     }
 
-    /// The operations that apply to it (`AclEntry.supportedOperations`).
+    /// The operations that apply to this resource type (`AclEntry.supportedOperations`).
     pub fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
@@ -124,7 +124,7 @@ impl ResourceKind {
     }
 }
 
-/// A resource, or several by the pattern of their names.
+/// A resource pattern: one resource, or all whose names match.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resource {
     pub kind: ResourceKind,
@@ -135,7 +135,7 @@ pub struct Resource {
 /// Allows or denies an operation to a principal on a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
-    /// `User:alice`
+    /// The principal with its type, such as `User:alice`.
     pub principal: String,
     /// An address as Java prints it, a range such as `10.0.0.0/8`, or [`WILDCARD`].
     pub host: String,
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_numbers_are_kafkas() {
+    fn names_and_codes_match_kafka() {
         assert_eq!(ResourceKind::TransactionalId.constant(), "TRANSACTIONAL_ID");
         assert_eq!(ResourceKind::Topic.constant(), "TOPIC");
         for text in ["TransactionalId", "TRANSACTIONAL_ID", "TRANSACTIONALID"] {

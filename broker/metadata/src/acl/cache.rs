@@ -1,4 +1,4 @@
-//! Caches what a connection has been allowed, until the ACLs change.
+//! Caches a connection's successful authorizations until the ACLs change.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -20,7 +20,7 @@ struct Rights {
 }
 
 impl AllowCache {
-    /// Whether the ACLs of this version allow it. Calls `decide` on a cache miss.
+    /// Whether the ACLs of this version allow the operation. Calls `decide` on a cache miss.
     pub fn allows(
         &self,
         version: u64,
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_allowed_is_decided_once_until_the_acls_change() {
+    fn an_allowed_operation_is_cached_until_the_acls_change() {
         let cache = AllowCache::default();
         let asked = |version, name: &str, answer| {
             let mut is_asked = false;
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_is_not_remembered() {
+    fn a_long_name_is_not_cached() {
         let (cache, name) = (AllowCache::default(), "x".repeat(USUAL_NAME_BYTES_MAX + 1));
         let allows = |decision| cache.allows(0, (Operation::Read, ResourceKind::Group), &name, || decision);
         assert!(allows(true) && !allows(false));

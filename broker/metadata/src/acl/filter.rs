@@ -25,12 +25,12 @@ pub struct Filter {
     pub permission: Option<Permission>,
 }
 
-/// Numbers of the protocol.
+/// Filter codes of the wire protocol.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 impl PatternFilter {
-    /// None for an unknown code.
+    /// Returns None for an unknown code.
     pub fn of_code(code: i8) -> Option<PatternFilter> {
         match code {
             ANY => Some(PatternFilter::Any),
@@ -77,7 +77,7 @@ impl<'a> FilterIndex<'a> {
 }
 
 impl Filter {
-    /// Whether it matches ACLs with other resource names than its own.
+    /// Whether this is a MATCH filter with a name, which also matches wildcard and prefixed ACLs.
     pub fn is_by_match(&self) -> bool {
         self.pattern == PatternFilter::Match && self.name.is_some()
     }

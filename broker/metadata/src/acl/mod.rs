@@ -1,4 +1,4 @@
-//! ACLs: what they say, how they are matched and stored as records, and what they authorize. No I/O.
+//! ACLs: their types, filters, metadata records and authorization. No I/O.
 
 mod binding;
 mod cache;

@@ -5,7 +5,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Whether `pattern` is a range with `address` in it. A range of one IP version holds no address of the other.
+/// Whether `pattern` is a range that contains `address`. An IPv4 range contains no IPv6 address, and vice versa.
 pub(super) fn contains(pattern: &str, address: &str) -> bool {
     let Some((network, width, host_bits)) = parse(pattern) else { return false };
     bits(address).is_some_and(|(address, address_width)| {
@@ -57,7 +57,7 @@ fn without_leading_zeros(mut text: &str) -> String {
 mod tests {
     use super::{contains, is_range};
 
-    /// The verdicts are those of Kafka 4.4.0.
+    /// The expected results are those of Kafka 4.4.0.
     const CASES: &[(&str, &str, bool)] = &[
         ("127.0.0.0/8", "127.255.255.255", true),
         ("127.0.0.0/8", "127.0.0.0", true),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_holds_the_addresses_that_it_holds_in_kafka() {
+    fn a_range_matches_the_same_addresses_as_in_kafka() {
         for (pattern, address, expected) in CASES {
             assert_eq!(contains(pattern, address), *expected, "{address} in {pattern}");
         }

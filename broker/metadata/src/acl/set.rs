@@ -16,13 +16,13 @@ use super::cache::AllowCache;
 use super::filter::{Filter, FilterIndex};
 use super::range;
 
-/// An ACL with the id that records name it by.
+/// An ACL with the id by which metadata records refer to it.
 type Known = (Uuid, Arc<Binding>);
 
-/// By kind of resource and of pattern, then by name, then by the version that added them.
+/// ACLs by resource type and pattern type, then by name, then by the version that added them.
 type Resources = BTreeMap<(ResourceKind, PatternKind), BTreeMap<String, BTreeMap<u64, Known>>>;
 
-/// See the module. A change copies pointers only.
+/// The set of all ACLs. A change copies only pointers.
 #[derive(Debug, Clone, Default)]
 pub struct Acls {
     resources: Resources,
@@ -31,10 +31,10 @@ pub struct Acls {
     version: u64,
 }
 
-/// Who asks.
+/// The client that is being authorized.
 #[derive(Debug)]
 pub struct Requester {
-    /// `User:alice`
+    /// The principal with its type, such as `User:alice`.
     pub principal: String,
     /// The address, as Java prints it.
     pub host: String,
@@ -67,7 +67,7 @@ impl Acls {
         self.ids.insert(id, (self.version, binding));
     }
 
-    /// Whether there was one.
+    /// Removes an ACL, and returns whether it existed.
     pub fn remove(&mut self, id: Uuid) -> bool {
         let Some((added, binding)) = self.ids.remove(&id) else { return false };
         self.version += 1;
@@ -83,30 +83,30 @@ impl Acls {
         true
     }
 
-    /// An empty set with a higher version, so that no connection keeps a right that it has cached.
+    /// An empty set with a higher version, which invalidates the authorizations that connections have cached.
     pub(crate) fn emptied(&self) -> Acls {
         Acls { version: self.version + 1, ..Acls::default() }
     }
 
-    /// Increases with each change.
+    /// The version of the set, which increases with each change.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// All of them, resource by resource.
+    /// All ACLs, grouped by resource.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Binding)> {
         let known = self.resources.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
         known.map(|(id, binding)| (*id, &**binding))
     }
 
-    /// Those of exactly this resource.
+    /// The ACLs of exactly this resource pattern.
     pub fn of(&self, resource: &Resource) -> impl Iterator<Item = (Uuid, &Binding)> {
         let names = self.resources.get(&(resource.kind, resource.pattern));
         let known = names.and_then(|names| names.get(&resource.name));
         known.into_iter().flat_map(BTreeMap::values).map(|(id, binding)| (*id, &**binding))
     }
 
-    /// Those of `bindings` that do not exist yet, without duplicates.
+    /// Returns the `bindings` that do not exist yet, without duplicates.
     pub fn missing(&self, bindings: Vec<Binding>) -> Vec<Binding> {
         let resources: HashSet<&Resource> = bindings.iter().map(|binding| &binding.resource).collect();
         let mut seen: HashSet<&Binding> =
@@ -165,8 +165,8 @@ impl Acls {
         own.into_iter().chain(all).chain(prefixed).flat_map(BTreeMap::values)
     }
 
-    /// Whether `who` may do this to any resource of a type, which an idempotent producer needs (KIP-679). `by_default` is
-    /// `allow.everyone.if.no.acl.found`.
+    /// Whether `who` may perform the operation on any resource of a type, which an idempotent producer needs
+    /// (KIP-679). `by_default` is `allow.everyone.if.no.acl.found`.
     pub fn authorize_any(
         &self,
         who: &Requester,
@@ -205,7 +205,8 @@ impl Acls {
 
 /// The values of the keys that are prefixes of `name`.
 fn prefixes<'a, T>(names: &'a BTreeMap<String, T>, name: &'a str) -> impl Iterator<Item = &'a T> {
-    // Each step takes the last key up to a bound. If that is no prefix, neither is any key between it and the common prefix.
+    // Each step takes the last key up to a bound. If that key is not a prefix of `name`, neither is any key
+    // between it and their common prefix.
     let mut up_to = Bound::Included(name);
     std::iter::from_fn(move || {
         loop {

@@ -1,4 +1,4 @@
-//! Validates a change of a group's settings, with the codes and words of Kafka 4.4.0.
+//! Validates a change of a group's settings, with the error codes and messages of Kafka 4.4.0.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(super) fn plan(
 ) -> Result<Vec<MetadataRecord>, AlterationError> {
     let set = image.stored_group_settings(group);
     let wanted = edited(&set, alteration)?;
-    // What another version has stored must not fail the edits of other keys.
+    // A stored setting that this version cannot parse must not fail the edits of other keys.
     let mut foreign = untouched(&set, alteration);
     foreign.retain(|name, text| group_key(name).is_none_or(|key| key.parse(text).is_err()));
     let mut checked = wanted.clone();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_applies_to_its_group_only_survives_a_snapshot_and_goes_when_it_is_deleted() {
+    fn a_setting_applies_to_its_group_only_survives_a_snapshot_and_can_be_deleted() {
         let empty = MetadataImage::sample(1, &[]);
         let image = altered(&empty, "g", (RESET, EditKind::Set, "earliest"), false).unwrap();
         let image = empty.after(&snapshot::records(&image));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_version_has_stored_stays_until_all_is_replaced() {
+    fn a_setting_of_another_version_stays_until_all_settings_are_replaced() {
         let image = MetadataImage::sample(1, &[]).with_group_settings("g", &[("share.future", "1")]);
         let stored = |replaces| {
             let image = altered(&image, "g", (RESET, EditKind::Set, "earliest"), replaces).unwrap();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_those_of_kafka() {
+    fn errors_match_kafka() {
         let refusal = |edit| altered(&MetadataImage::sample(1, &[]), "g", edit, false).unwrap_err();
         assert_eq!(refusal(("nope", EditKind::Set, "1")), "Unknown group config name: nope");
         assert_eq!(

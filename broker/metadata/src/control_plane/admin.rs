@@ -1,9 +1,9 @@
 //! The admin operations of a control plane. Results come one per item, in the order of the request.
 //!
-//! A change that has succeeded is durable and applied on this broker. One that has failed may be partly made in a cluster.
+//! A successful change is durable and applied on this broker. In a cluster, a failed change may be partly applied.
 //!
-//! A control plane either carries out admin requests or [forwards](Admin::forwarding) them. A request that is forwarded as it came
-//! never reaches its method here, which by default fails with NOT_CONTROLLER.
+//! A control plane either executes admin requests or [forwards](Admin::forwarding) them. A request that is
+//! forwarded verbatim never reaches its method here, which by default fails with NOT_CONTROLLER.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -32,8 +32,9 @@ pub type UserSetting = (String, &'static str, Option<String>);
 /// Computes the records of a change from the delegation tokens that exist.
 pub type TokenUpdate = Box<dyn FnOnce(&Tokens) -> Result<Vec<MetadataRecord>, TokenError> + Send>;
 
-/// The outcome of an operation that needs a choice of brokers. `None`: this control plane has only one broker, so the image
-/// answers the request. The error is NOT_CONTROLLER or another one for the whole request.
+/// The result of an operation that chooses among brokers. `None` means that this control plane has only one
+/// broker, so the response is built from the image. The error, such as NOT_CONTROLLER, applies to the whole
+/// request.
 type Placed<T> = Option<Result<Vec<T>, ResponseError>>;
 
 fn not_controller<'a, T, E: From<ChangeError>>() -> Pending<'a, Result<T, E>> {
@@ -44,9 +45,10 @@ fn each_not_controller<'a, T, E: From<ChangeError>>(count: usize) -> Pending<'a,
     Box::pin(async move { (0..count).map(|_| Err(ChangeError::NotController.into())).collect() })
 }
 
-/// See the module.
+/// The admin operations of a control plane.
 pub trait Admin {
-    /// The way to the controller, if that is never a broker. The result is the same for the life of the process.
+    /// The interface for forwarding requests, if the controller is never a broker. The result is the same for
+    /// the life of the process.
     fn forwarding(&self) -> Option<&dyn Forwarding> {
         None
     }
@@ -109,7 +111,8 @@ pub trait Admin {
         not_controller()
     }
 
-    /// Changes delegation tokens. No other change of tokens through this broker comes between `update` and its records.
+    /// Changes delegation tokens. No other token change through this broker can happen between `update` and
+    /// storing its records.
     fn update_tokens(&self, _update: TokenUpdate) -> Pending<'_, Result<(), TokenError>> {
         not_controller()
     }
@@ -120,7 +123,7 @@ pub trait Admin {
         Box::pin(async {})
     }
 
-    /// As [`refresh_settings`](Self::refresh_settings), for ACLs.
+    /// Like [`refresh_settings`](Self::refresh_settings), for ACLs.
     fn refresh_acls(&self) -> Pending<'_, ()> {
         Box::pin(async {})
     }
@@ -149,7 +152,7 @@ pub trait Admin {
 }
 
 impl dyn ControlPlane {
-    /// [`alter_configs`](Admin::alter_configs) on behalf of a client, or without one for this broker itself.
+    /// Calls [`alter_configs`](Admin::alter_configs) on behalf of a client or, if there is none, of this broker.
     pub fn alter_configs_as(
         &self,
         caller: Option<Caller>,

@@ -16,9 +16,9 @@ use crate::error::ForwardError;
 /// The client on whose behalf a request goes to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// With its type, as in `User:alice`.
+    /// The principal with its type, such as `User:alice`.
     pub principal: String,
-    /// Whether it has authenticated with a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub is_delegated: bool,
     pub address: IpAddr,
     pub client_id: String,
@@ -37,18 +37,18 @@ pub struct FeatureRange {
 pub struct SubscriptionChange {
     pub name: String,
     pub edits: Vec<ConfigEdit>,
-    /// As [`Alteration::replaces`].
+    /// The same as [`Alteration::replaces`].
     pub replaces: bool,
 }
 
-/// See the module.
+/// Forwards admin requests to a remote controller.
 pub trait Forwarding {
     /// The first and last version of an API that the controller supports, if it has that API.
     fn controller_versions(&self, api_key: i16) -> Option<(i16, i16)>;
 
     fn supported_features(&self) -> Vec<FeatureRange>;
 
-    /// Forwards a request as it came, with its header and without its size field. The response has the same form.
+    /// Forwards a request verbatim, with its header and without its size field. The response has the same form.
     fn forward(&self, caller: Caller, request: Bytes) -> Pending<'_, Result<Bytes, ForwardError>>;
 
     /// CreateTopics for topics with a `durability`, which the controller does not accept as a topic setting.
@@ -58,7 +58,7 @@ pub trait Forwarding {
         request: CreateTopicsRequest,
     ) -> Pending<'_, Result<CreateTopicsResponse, ForwardError>>;
 
-    /// [`auto_create_topics`](super::ControlPlane::auto_create_topics) for topics that a client has asked for.
+    /// [`auto_create_topics`](super::ControlPlane::auto_create_topics) on behalf of a client.
     fn auto_create_topics_for(
         &self,
         caller: Caller,

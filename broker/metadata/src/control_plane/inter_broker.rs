@@ -16,7 +16,7 @@ fn not_controller<'a, T>() -> Response<'a, T> {
     Box::pin(async { Err(ResponseError::NotController) })
 }
 
-/// See the module.
+/// The handlers of requests between brokers and their controller.
 pub trait InterBroker {
     /// Whether this broker opens connections to others, and so needs the client side of its inter-broker listener.
     fn connects_to_brokers(&self) -> bool {

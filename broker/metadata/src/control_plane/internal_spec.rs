@@ -53,7 +53,7 @@ mod tests {
     use crate::MetadataImage;
 
     #[test]
-    fn the_share_state_is_replicated_as_configured_or_as_far_as_the_brokers_allow() {
+    fn the_share_state_replication_factor_is_configured_or_capped_by_the_broker_count() {
         let created = |file: &[(&str, &str)], brokers| {
             let spec =
                 InternalTopic::ShareState.replicated_spec(&MetadataImage::sample(1, file).config, brokers);

@@ -1,4 +1,5 @@
-//! The interface to whatever decides a broker's metadata: its own log, a ZooKeeper cluster, or another kind of cluster.
+//! The interface to the control plane, which decides a broker's metadata: a local log, a ZooKeeper cluster,
+//! or another kind of cluster.
 //!
 //! | trait | called by |
 //! |---|---|
@@ -7,9 +8,9 @@
 //! | [`Forwarding`] | the dispatch of admin requests, where the controller is another process |
 //! | [`InterBroker`] | the handlers of requests between brokers and their controller |
 //!
-//! Each shard has one instance, held as `Rc<dyn ControlPlane>`, and every method may be called on any shard unless it says
-//! otherwise. Invariants: no caller asks which control plane runs; a method says what differs. A control plane holds the services
-//! that hold it only weakly.
+//! Each shard has one instance, held as `Rc<dyn ControlPlane>`, and every method may be called on any shard
+//! unless its documentation says otherwise. Invariants: no caller checks which control plane runs; methods
+//! expose the differences. A control plane has only weak references to the services that hold it.
 
 mod admin;
 mod forwarding;
@@ -38,12 +39,12 @@ use crate::internal_topic::InternalTopic;
 /// The result of a control plane's method. Nothing happens until it is awaited.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// What the rest of the broker needs from its control plane.
+/// The interface of a control plane to the rest of the broker.
 pub trait ControlPlane: Admin + InterBroker {
-    /// Whether this broker is the controller, as far as it knows. A standalone broker always is.
+    /// Whether this broker is the controller, by its local state. A standalone broker always is.
     fn is_controller(&self) -> bool;
 
-    /// What this broker reports as a controller. None if it can never be one. On the controller shard.
+    /// This broker's controller metrics. None if it can never be a controller. Call it on the controller shard.
     fn controller_statistics(&self) -> Option<ControllerStatistics> {
         None
     }
@@ -60,8 +61,8 @@ pub trait ControlPlane: Admin + InterBroker {
     /// the same partition replaces one that is still waiting, which then ends as [`IsrOutcome::Stale`].
     fn alter_isr(&self, partition: TopicPartition, proposal: IsrProposal) -> Pending<'_, IsrOutcome>;
 
-    /// Reports that a log directory has failed, or that a replica has gone offline or come back, so that the controller sends
-    /// this broker's roles again. On the controller shard.
+    /// Reports that a log directory has failed, or that a replica has gone offline or come back, so that the
+    /// controller sends this broker's roles again. Call it on the controller shard.
     fn report_offline_replicas(&self) -> Pending<'_, Result<(), String>>;
 
     /// A producer id that no other producer has had or will have.
@@ -78,7 +79,7 @@ pub trait ControlPlane: Admin + InterBroker {
         Box::pin(async move {
             match self.auto_create_topics(vec![self.internal_topic_spec(topic)]).await.pop() {
                 Some(Ok(_)) => true,
-                // A concurrent request has created it.
+                // A concurrent request has created the topic.
                 Some(Err(error)) if error.fault == CreationFault::Exists => true,
                 Some(Err(error)) if error.fault == CreationFault::InProgress => false,
                 Some(Err(error)) => {
@@ -100,7 +101,7 @@ pub trait ControlPlane: Admin + InterBroker {
         Box::pin(async { None })
     }
 
-    /// Replaces the addresses that clients are given for this broker while it runs. On the controller shard.
+    /// Replaces this broker's advertised listeners at runtime. Call it on the controller shard.
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()>;
 }
 
@@ -113,9 +114,9 @@ pub struct ControllerStatistics {
     pub partitions: usize,
     /// Partitions that have lost their leader, except those of topics that are being deleted.
     pub offline_partitions: usize,
-    /// Partitions that their preferred replica does not lead, with the same exception.
+    /// Partitions whose leader is not the preferred replica, except those of topics that are being deleted.
     pub imbalanced_partitions: usize,
-    /// Since the process started.
+    /// Unclean leader elections since the process started.
     pub unclean_elections: u64,
 }
 
@@ -125,7 +126,7 @@ pub struct IsrProposal {
     pub leader_epoch: i32,
     pub partition_epoch: i32,
     pub isr: Vec<i32>,
-    /// A topic that was created again under its name has another id.
+    /// Distinguishes the topic from a re-created one with the same name.
     pub topic_id: uuid::Uuid,
     /// For each member of `isr`, the broker epoch with which it has fetched (KIP-903); -1 if that is unknown.
     pub broker_epochs: Vec<i64>,
@@ -134,7 +135,7 @@ pub struct IsrProposal {
 /// The controller's response to an [`IsrProposal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IsrOutcome {
-    /// The ISR as it is now, and its partition epoch.
+    /// The current ISR and its partition epoch.
     Current(Vec<i32>, i32),
     NotAttempted,
     /// The leader and the controller disagree about the partition's state.
@@ -146,7 +147,7 @@ pub enum IsrOutcome {
 /// Why [`ControlPlane::existing_partitions`] has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LookupError {
-    /// Lookups of other topics would fail too.
+    /// The metadata store is unavailable, so lookups of other topics would fail too.
     #[error("the metadata store did not respond in time")]
     Unavailable,
     /// This topic's metadata cannot be read.

@@ -1,4 +1,4 @@
-//! The terms of leader elections and partition reassignments.
+//! The types of leader elections and partition reassignments.
 
 use kafka_protocol::error::ResponseError;
 

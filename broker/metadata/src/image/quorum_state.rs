@@ -1,4 +1,4 @@
-//! What the image holds only under KRaft controllers, and the rules that follow from it.
+//! The part of the image that exists only under KRaft controllers, and the rules that depend on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use crate::partition::Partition;
 /// The settings of resources of one type, by the resource's name.
 pub(crate) type SettingsByName = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The level of `share.version` that brings dead-letter topics (KIP-1191).
+/// The level of `share.version` that introduces dead-letter topics (KIP-1191).
 const DEAD_LETTER_VERSION: i16 = 2;
 
 /// The first level of `metadata.version` that Kafka 3.9 does not support.
 const KAFKA4_VERSION: i16 = 22;
 
-/// Copying it costs nothing.
+/// The metadata that only KRaft controllers provide. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QuorumState {
-    /// The finalized features. None has level 0.
+    /// The finalized feature levels. A feature at level 0 has no entry.
     pub(crate) levels: Arc<BTreeMap<String, i16>>,
     /// The dynamic settings of the other brokers.
     pub(crate) brokers: Arc<SettingsByName>,
@@ -47,12 +47,13 @@ impl MetadataImage {
         self.quorum.is_none() || self.feature_level(feature::SHARE) >= DEAD_LETTER_VERSION
     }
 
-    /// Whether the cluster's Kafka brokers are all of version 4. None where no controller has said so.
+    /// Whether all Kafka brokers of the cluster run version 4. None if no controller has finalized `metadata.version`.
     pub(crate) fn is_kafka4_cluster(&self) -> Option<bool> {
         self.feature_levels()?.get(feature::METADATA).map(|level| *level >= KAFKA4_VERSION)
     }
 
-    /// The fewest in-sync replicas with which a partition takes `acks=all`. KRaft never asks for more than it has replicas.
+    /// The minimum ISR size with which a partition accepts `acks=all`. Under KRaft it is capped by the number
+    /// of replicas.
     pub fn min_isr(&self, topic: &Topic, partition: &Partition) -> i32 {
         let is_kraft = self.quorum.is_some() || self.config.is_kraft_node;
         let replicas = i32::try_from(partition.placement.replicas.len()).ok().filter(|_| is_kraft);
@@ -65,7 +66,7 @@ impl MetadataImage {
         self.quorum.as_ref().map_or(&NONE, |quorum| &quorum.client_metrics)
     }
 
-    /// The values of the [durability keys](crate::durability_key) by topic id, also of topics that are gone.
+    /// The values of the [durability keys](crate::durability_key) by topic id, including those of deleted topics.
     pub fn durability_keys(&self) -> &BTreeMap<Uuid, String> {
         static NONE: BTreeMap<Uuid, String> = BTreeMap::new();
         self.quorum.as_ref().map_or(&NONE, |quorum| &quorum.durability_keys)

@@ -2,14 +2,14 @@
 
 use thalweg_engine::format::metadata_record::QuotaEntity;
 
-/// A name, or the default for all that have no quota of their own.
+/// An entity name, or the default for all entities without a quota of their own.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
     Default,
     Is(String),
 }
 
-/// Users and client ids may have quotas together.
+/// The entity that a quota applies to: a user, a client id, both, or an IP address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entity {
     User(Name),
@@ -19,7 +19,7 @@ pub enum Entity {
     Ip(Name),
 }
 
-/// An invalid entity. The texts are Kafka's.
+/// An invalid entity. The messages are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntityError {
     #[error("Invalid empty client quota entity")]
@@ -37,7 +37,7 @@ impl Name {
         name.map_or(Name::Default, |name| Name::Is(name.to_owned()))
     }
 
-    /// None is the default.
+    /// The name, or None for the default entity.
     pub fn text(&self) -> Option<&str> {
         match self {
             Name::Default => None,
@@ -51,7 +51,7 @@ impl Entity {
     pub const CLIENT_ID: &'static str = "client-id";
     pub const IP: &'static str = "ip";
 
-    /// From kinds and names, as clients and metadata records have them.
+    /// Builds an entity from pairs of entity type and name, as in requests and metadata records.
     ///
     /// # Errors
     /// [`EntityError`].
@@ -81,7 +81,7 @@ impl Entity {
         }
     }
 
-    /// Kinds and names.
+    /// The entity as pairs of entity type and name.
     pub fn parts(&self) -> Vec<(&'static str, Option<&str>)> {
         match self {
             Entity::User(user) => vec![(Entity::USER, user.text())],
@@ -91,7 +91,7 @@ impl Entity {
         }
     }
 
-    /// As a metadata record has it.
+    /// The entity in the form of a metadata record.
     pub fn record(&self) -> Vec<QuotaEntity> {
         let part = |(kind, name): (&str, Option<&str>)| QuotaEntity {
             entity_type: kind.to_owned(),
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_make_the_entity_that_has_them() {
+    fn an_entity_round_trips_through_its_parts() {
         let named = |name: &str| Name::Is(name.to_owned());
         for entity in [
             Entity::User(named("a")),

@@ -1,4 +1,4 @@
-//! The settings that are quotas, and their values (`QuotaConfigs` of Kafka 3.2.0).
+//! Quota keys and their valid values (`QuotaConfigs` of Kafka 3.2.0).
 
 use std::net::IpAddr;
 
@@ -38,7 +38,7 @@ pub fn is_quota(key: &str) -> bool {
     key == CONNECTION_RATE || Kind::ALL.iter().any(|kind| kind.key() == key)
 }
 
-/// Why a quota is rejected. The texts are Kafka's.
+/// Why a quota is rejected. The messages are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuota {
     #[error("Invalid configuration key {0}")]
@@ -49,7 +49,7 @@ pub enum InvalidQuota {
     Address(String),
 }
 
-/// The value that is kept for a quota of `entity`. Kafka keeps whole numbers for all but two of them.
+/// Validates a quota of `entity` and returns the value to store. Kafka stores integers for all but two quota keys.
 ///
 /// # Errors
 /// [`InvalidQuota`].
@@ -65,13 +65,13 @@ pub fn value_of(entity: &Entity, key: &str, value: f64) -> Result<f64, InvalidQu
             whole((value + NEAR).trunc().clamp(f64::from(i32::MIN), f64::from(i32::MAX)), "INT")
         }
         (Entity::Ip(_), _) | (_, None) => Err(InvalidQuota::Key(key.to_owned())),
-        // Truncated towards 0, so a negative value fails.
+        // The value is truncated towards 0, so a negative value fails.
         (_, Some(Kind::Produce | Kind::Fetch)) => whole(truncated(value + NEAR), "LONG"),
         (_, Some(Kind::Request | Kind::Mutation)) => Ok(value),
     }
 }
 
-/// As Java's cast to long.
+/// Truncates like Java's cast to `long`.
 fn truncated(value: f64) -> f64 {
     let bound = 2.0_f64.powi(63);
     value.trunc().clamp(-bound, bound)
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_taken_as_kafka_takes_them() {
+    fn values_are_validated_as_in_kafka() {
         let user = Entity::User(Name::Default);
         let ip = Entity::Ip(Name::Is("127.0.0.1".to_owned()));
         let taken = |entity, key, value| value_of(entity, key, value).map_err(|misfit| misfit.to_string());
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn values_look_in_zookeeper_as_kafkas_do() {
+    fn values_have_kafkas_format_in_zookeeper() {
         assert_eq!(text_of("producer_byte_rate", 1e15), "1000000000000000");
         assert_eq!(text_of("producer_byte_rate", 2.0_f64.powi(63)), i64::MAX.to_string());
         assert_eq!(text_of("request_percentage", 50.0), "50.0");

@@ -22,11 +22,11 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// Connections that an address may open in a second.
+    /// The number of connections per second that an address may open.
     pub fn connection_rate(&self, ip: IpAddr) -> Option<f64> {
         let rate = |quotas: &BTreeMap<String, f64>| quotas.get(CONNECTION_RATE).copied();
         let default = Entity::Ip(Name::Default);
-        // Addresses come last, and the default before the others. An address may be written in several ways.
+        // IP entities sort last, with the default first. An address has several spellings, so each name is parsed.
         let ips = self.0.range(default.clone()..);
         let mut own =
             ips.filter(|(entity, _)| matches!(entity, Entity::Ip(Name::Is(one)) if one.parse() == Ok(ip)));
@@ -37,7 +37,7 @@ impl Quotas {
         self.0.is_empty()
     }
 
-    /// Whether they are those that `other` was copied from.
+    /// Whether this is an unchanged clone of `other`.
     pub(crate) fn is_copy_of(&self, other: &Quotas) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -95,7 +95,7 @@ mod tests {
     use crate::MetadataImage;
 
     #[test]
-    fn an_address_has_its_own_rate_or_that_of_all() {
+    fn an_address_has_its_own_connection_rate_or_the_default() {
         let ip = |ip: &str| Entity::Ip(Name::Is(ip.to_owned()));
         let set = |entity: &Entity, value| quota_record(entity, CONNECTION_RATE, value);
         let user = quota_record(&Entity::User(Name::Default), "producer_byte_rate", Some(1.0));

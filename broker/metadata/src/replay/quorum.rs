@@ -1,7 +1,8 @@
 //! Replays the records of KRaft controllers, for metadata versions 21 to 33.
 //!
-//! A record that the other control planes have too is converted and takes their path. Leader epochs and partition epochs are not in
-//! the records of a change: each broker counts them, and must count exactly as the controller does.
+//! A record type that the other control planes also have is converted and replayed by the same code.
+//! Partition change records contain no leader epoch or partition epoch: each broker increments them itself,
+//! exactly as the controller does.
 
 mod conversion;
 #[cfg(test)]
@@ -99,7 +100,7 @@ impl ImageBuilder {
         ImageBuilder::new(self.image.for_quorum())
     }
 
-    /// Call it where a controller's records are complete: after a batch, a transaction or a snapshot.
+    /// Checks that no topic lacks a partition. Call it after a complete batch, transaction or snapshot.
     ///
     /// # Errors
     /// A topic has a gap among its partitions.
@@ -151,7 +152,7 @@ impl ImageBuilder {
     }
 
     fn create_quorum_topic(&mut self, name: &str, id: Uuid) -> Result<(), Contradiction> {
-        // The name becomes a path.
+        // Validate the name, because it becomes part of a file path.
         check_topic_name(name).or(Err(Contradiction::UnknownValue { field: "Name" }))?;
         self.create(name, id)?;
         self.adopt_settings(name, id);
@@ -160,12 +161,12 @@ impl ImageBuilder {
 
     fn remove_quorum_topic(&mut self, id: Uuid) -> Result<(), Contradiction> {
         self.remove(id)?;
-        // Logs that outlive their topic are strays at the next start, so nothing is remembered.
+        // Logs that outlive their topic are handled as strays at the next start, so the deletion need not be tracked.
         self.image.pending_deletions.remove(id);
         Ok(())
     }
 
-    /// Controllers write a topic's partitions in the order of a hash table.
+    /// Controllers write a topic's partitions in hash table order, not by index.
     fn set_partition_in_any_order(&mut self, record: PartitionRecord) -> Result<(), Contradiction> {
         let mut id = PartitionId { topic: record.topic_id, index: record.partition_id };
         let count = self.open(id.topic)?.topic.partitions.len();

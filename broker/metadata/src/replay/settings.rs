@@ -1,7 +1,8 @@
 //! Replays ConfigRecords, and resolves a topic's settings.
 //!
-//! A stored setting is never an error: one that this version cannot use is kept without effect. If it decides what is deleted, the
-//! topic keeps all its records, because the default may delete what the setting would have kept.
+//! A stored setting is never an error: one that this version cannot use is kept but ignored. If it controls
+//! retention or compaction, the topic keeps all its records, because the default may delete records that the
+//! setting would have kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ const DELETION_KEYS: [(&str, &str); 5] = [
     ("retention.ms", "log.retention.ms"),
 ];
 
-/// The configuration of a topic with these settings of its own.
+/// Resolves a topic's configuration from its overrides.
 pub(super) fn resolve<'a>(
     broker: &BrokerConfig,
     stored: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -72,7 +73,7 @@ impl ImageBuilder {
         }
     }
 
-    /// None for a topic that is not there: Kafka leaves configs of removed topics behind.
+    /// Returns None for an unknown topic: Kafka leaves the configs of deleted topics behind.
     fn topic_settings(&mut self, name: &str) -> Option<&mut BTreeMap<String, String>> {
         self.settings_of(self.topic_id(name)?)
     }
@@ -84,7 +85,7 @@ impl ImageBuilder {
         }))
     }
 
-    /// None for another broker, whose settings are not kept here.
+    /// Returns None for another broker, whose settings are not kept here.
     fn broker_settings(&mut self, name: &str) -> Option<&mut BTreeMap<String, String>> {
         let is_cluster = name.is_empty();
         if !is_cluster && name != self.image.broker.id.to_string() {
@@ -94,8 +95,9 @@ impl ImageBuilder {
         Some(self.dynamic.get_or_insert_with(|| config.stored()).scope(is_cluster))
     }
 
-    /// As [`set_config`](Self::set_config) for a KRaft controller's record. It keeps the settings of every resource that clients can
-    /// describe, and none of the resource types that only the other control planes write.
+    /// Like [`set_config`](Self::set_config), for a KRaft controller's record. It keeps the settings of every
+    /// resource that clients can describe, and ignores the resource types that only the other control planes
+    /// write.
     pub(super) fn set_quorum_config(&mut self, record: &ConfigRecord) {
         let resource = record.resource_name.as_str();
         match record.resource_type {

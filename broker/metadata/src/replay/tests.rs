@@ -39,7 +39,7 @@ fn setting(resource_type: i8, resource_name: &str, name: &str, value: Option<&st
 }
 
 #[test]
-fn a_topic_that_is_removed_and_created_again_is_another_one() {
+fn a_recreated_topic_is_a_different_topic() {
     let all = [created("t", 200, &[("retention.ms", "5")]), vec![removal(200)], created("t", 201, &[])];
     let image = folded(&all.concat()).unwrap();
     assert_eq!(image.topics().count(), 1);
@@ -49,7 +49,7 @@ fn a_topic_that_is_removed_and_created_again_is_another_one() {
 }
 
 #[test]
-fn a_topics_settings_are_its_own_and_over_those_of_its_broker() {
+fn topic_settings_apply_to_their_topic_only_and_override_the_brokers() {
     let retention = |image: &MetadataImage, topic| image.topic(topic).unwrap().config.log.retention_ms;
     let both = [created("a", 200, &[("retention.ms", "5")]), created("b", 201, &[])].concat();
     let image = folded(&both).unwrap();
@@ -66,7 +66,7 @@ fn a_topics_settings_are_its_own_and_over_those_of_its_broker() {
 }
 
 #[test]
-fn a_change_names_what_was_there_and_is_different() {
+fn the_delta_lists_existing_items_that_changed() {
     let image = folded(&[created("a", 200, &[]), created("b", 201, &[])].concat()).unwrap();
     let again = |topic, index, leader| {
         let all = created("x", topic, &[]);
@@ -90,7 +90,7 @@ fn a_change_names_what_was_there_and_is_different() {
 }
 
 #[test]
-fn a_partition_moves_as_its_records_say_and_shares_its_lists() {
+fn a_partition_follows_its_change_records_and_shares_its_replica_lists() {
     let topic = Uuid::from_u128(200);
     let change = |index| PartitionChangeRecord::of(topic, index);
     let moving = PartitionChangeRecord {
@@ -121,7 +121,7 @@ fn a_partition_moves_as_its_records_say_and_shares_its_lists() {
 }
 
 #[test]
-fn brokers_come_and_go() {
+fn brokers_register_and_unregister() {
     let broker = |id, rack: Option<&str>| -> MetadataRecord {
         let rack = rack.map(str::to_owned);
         let info = BrokerInfo { id, cluster_id: String::new(), rack };

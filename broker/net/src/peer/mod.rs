@@ -23,10 +23,10 @@ use crate::endpoint::Endpoint;
 use crate::lookup::look_up;
 use crate::transport::Transport;
 
-/// Its response header never has tagged fields, because the client may not know the broker's versions.
+/// The ApiVersions response header never has tagged fields, because the client may not know the broker's versions.
 const API_VERSIONS: i16 = 18;
 
-/// Shared by all shards, keyed by endpoint.
+/// Rate-limits connection errors per endpoint, across all shards.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
 /// A connection to another broker. Drop it after any error.
@@ -118,7 +118,7 @@ impl Peer {
     /// Sends a request of the client protocol. `version` must be a flexible version.
     ///
     /// # Errors
-    /// As [`ask`](Self::request).
+    /// The same as for [`request`](Self::request).
     pub async fn client_request<A: Decodable>(
         &mut self,
         api_key: i16,
@@ -201,7 +201,7 @@ fn explained(io: &Io, target: Target, at: &Endpoint, error: io::Error) -> io::Er
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
-/// Clients have other names for some settings.
+/// Replaces the names of client settings in `message` with the equivalent broker settings.
 fn with_brokers_settings(message: &str, target: Target) -> String {
     message
         .replace("sasl.mechanism", target.mechanism_key)
@@ -222,7 +222,7 @@ mod tests {
     use crate::connector::{BROKER, CONTROLLER};
 
     #[test]
-    fn a_refusal_names_the_settings_of_brokers() {
+    fn a_security_error_names_broker_settings() {
         let told = with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol", BROKER);
         let expected =
             "not enabled (see sasl.mechanism.inter.broker.protocol); set listener.security.protocol.map";

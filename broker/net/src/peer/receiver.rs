@@ -1,7 +1,8 @@
 //! Receives the responses of one connection into a buffer that is reused.
 //!
-//! A follower's responses have megabytes. The allocator returns such blocks to the kernel, so a new one for each response costs a
-//! page fault for every 4 KiB. With the room there beforehand, size and body also arrive in one receive.
+//! A follower's fetch responses are megabytes in size. The allocator returns such blocks to the kernel, so a
+//! new buffer for each response costs a page fault for every 4 KiB. With a preallocated buffer, the size
+//! field and the body also arrive in one receive.
 
 use std::io;
 
@@ -13,23 +14,23 @@ use crate::bounds::{PEER_BUFFER_BYTES_MAX, PEER_BUFFER_SHRINK_RATIO, RECEIVE_BYT
 /// The receive buffer of one connection. Drop it after any error.
 #[derive(Default)]
 pub(super) struct Receiver {
-    /// What is left of the allocation behind the last response.
+    /// The rest of the allocation after the last response.
     buffer: BytesMut,
-    /// Of the allocation.
+    /// The size of the whole allocation.
     capacity: usize,
 }
 
 impl Receiver {
-    /// The next response, without its size. `recv` appends to a buffer, as a socket does.
+    /// Receives the next response, without its size field. `recv` appends to a buffer, as a socket does.
     ///
     /// # Errors
-    /// When the connection ends, or the response has more than `bytes_max`.
+    /// If the connection closes, or the response is larger than `bytes_max`.
     pub(super) async fn receive(
         &mut self,
         bytes_max: usize,
         recv: impl AsyncFn(BytesMut, usize) -> (io::Result<usize>, BytesMut),
     ) -> io::Result<Bytes> {
-        // Fails while somebody holds a part of the last response.
+        // Reclaiming fails while a slice of the last response is still referenced.
         if self.capacity == 0 || !self.buffer.try_reclaim(self.capacity - self.buffer.len()) {
             self.reallocate(self.capacity);
         }
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_stay_whole_however_they_arrive_and_while_they_are_held() {
+    fn responses_stay_intact_across_partial_receives_and_while_referenced() {
         let frames = [0, 3, 100_000, 70_000, 1, 300_000, 5, 5].map(frame);
         let bytes = frames.concat();
         for step in [1, 3, 4_096, usize::MAX] {

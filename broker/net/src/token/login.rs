@@ -21,7 +21,7 @@ use crate::bounds::{LOG_REPEAT_INTERVAL, TOKEN_REFRESH_INTERVAL_MIN};
 /// The current token. There is one per broker.
 pub(crate) struct LoginToken {
     current: ArcSwapOption<Held>,
-    /// Ends the thread together with this.
+    /// Dropping this sender stops the refresh thread.
     _lives: Sender<()>,
 }
 
@@ -30,7 +30,7 @@ struct Held {
     lifetime: Lifetime,
 }
 
-/// When a token is valid, in wall-clock time.
+/// A token's validity period, in wall-clock time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Lifetime {
     from_ms: i64,
@@ -60,7 +60,7 @@ impl LoginToken {
         Ok(token)
     }
 
-    /// What this broker logs in with; None without a valid token.
+    /// The credentials that this broker logs in with; None without a valid token.
     pub(crate) fn credentials(&self) -> Option<Credentials> {
         self.credentials_at(wall_ms())
     }
@@ -135,8 +135,10 @@ impl Refresher {
 }
 
 impl Lifetime {
+    /// Reads a token's validity period from its claims.
+    ///
     /// # Errors
-    /// Why other brokers would reject the token, without showing it.
+    /// If other brokers would reject the token. The message does not contain the token.
     fn of(token: &Secret, now_ms: i64) -> Result<Lifetime, String> {
         let token = Token::parse(&token.0)
             .map_err(|why| format!("the identity provider returned an invalid token: {why}"))?;
@@ -195,7 +197,7 @@ mod tests {
 
     /// The numbers are those of `ExpiringCredentialRefreshingLogin` in Kafka 3.2.0.
     #[test]
-    fn a_token_is_renewed_when_kafka_would() {
+    fn a_token_is_refreshed_at_the_same_time_as_in_kafka() {
         let delay = |from: i64, until: i64, now: i64, random| {
             let lifetime = Lifetime { from_ms: from * 1000, until_ms: until * 1000 };
             lifetime.delay(&renewal(), now * 1000, random).as_secs()
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_would_refuse_is_not_taken_up() {
+    fn a_token_that_other_brokers_would_reject_is_not_used() {
         let why = |text: &str| Lifetime::of(&Secret(text.to_owned()), 1_000_000).unwrap_err();
         assert!(why("hidden").contains("invalid token") && !why("hidden").contains("hidden"));
         let claims = |claims| why(&(written(&json!({"alg": "none"}), &claims) + "."));
@@ -238,10 +240,10 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_gets_its_token_when_there_is_one_and_another_before_it_ends() {
+    fn a_token_is_loaded_once_available_and_refreshed_before_it_expires() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("token");
-        // The first has to be seen before it ends, however busy this machine is.
+        // The test must observe the first token before it expires, even on a busy machine.
         let renewal = TokenRenewal { window_factor: 0.1, ..renewal() };
         let login = LoginToken::open("B", source(&file), renewal).unwrap();
         assert!(login.credentials().is_none());

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 pub(crate) use login::LoginToken;
 
-/// Keys and tokens are written without padding, and some with it.
+/// Base64url with optional padding: keys and tokens normally have none, but some do.
 pub const BASE64: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
@@ -24,8 +24,10 @@ pub struct Token<'a> {
 }
 
 impl Token<'_> {
+    /// Splits and decodes a token, without verifying its signature.
+    ///
     /// # Errors
-    /// What is wrong with it, without showing it.
+    /// If the token is malformed. The message does not contain the token.
     pub fn parse(text: &str) -> Result<Token<'_>, String> {
         let malformed = || String::from("the token is malformed: expected HEADER.CLAIMS.SIGNATURE in base64");
         let (signed, signature) = text.rsplit_once('.').ok_or_else(malformed)?;
@@ -43,7 +45,7 @@ impl Token<'_> {
         })
     }
 
-    /// The algorithm of its signature.
+    /// The token's signature algorithm.
     pub fn algorithm(&self) -> &str {
         self.header.get("alg").and_then(Value::as_str).unwrap_or_default()
     }
@@ -52,7 +54,7 @@ impl Token<'_> {
         self.claims.get(name).filter(|claim| !claim.is_null())
     }
 
-    /// None if it does not have the claim.
+    /// The value of a string claim, or None if the token lacks the claim.
     ///
     /// # Errors
     /// If the claim is not a string.
@@ -63,7 +65,7 @@ impl Token<'_> {
         }
     }
 
-    /// The same for seconds since 1970.
+    /// The value of a time claim in seconds since 1970, or None if the token lacks the claim.
     ///
     /// # Errors
     /// If the claim is not a number.
@@ -74,7 +76,7 @@ impl Token<'_> {
         }
     }
 
-    /// Texts of a claim that has one or several. None if it is something else.
+    /// The values of a claim that is a string or an array of strings. None if it has another type.
     pub fn texts(&self, name: &str) -> Option<Vec<&str>> {
         match self.claim(name) {
             None => Some(Vec::new()),
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_not_shown() {
+    fn a_parse_error_does_not_contain_the_token() {
         for wrong in
             ["", ".", "..", "secret", "secret.secret", "e30.e30", "e30.e30.e30.", "e30.W10.", "e30.e30.%"]
         {

@@ -24,16 +24,16 @@ pub enum TlsError {
     Config(String),
 }
 
-/// One listener's side of TLS. Its key and certificates may be replaced while it runs.
+/// The server side of TLS for one listener. Its key and certificates may be replaced at runtime.
 pub struct Acceptor {
     config: Reloadable<ServerConfig>,
     kernel: Arc<KernelTls>,
-    /// The principal then comes from the login, so the mapping rules do not apply to a client's certificate.
+    /// With SASL the principal comes from the login, so the mapping rules do not apply to a client's certificate.
     has_sasl: bool,
 }
 
 impl Acceptor {
-    /// For every listener of the broker; None for one without TLS.
+    /// Builds an acceptor for each listener of the broker; None for a listener without TLS.
     ///
     /// # Errors
     /// The error of the first listener whose settings cannot be used, with its name.
@@ -55,17 +55,17 @@ impl Acceptor {
         config.listeners.iter().map(one).collect()
     }
 
-    /// Reloads files that were written since.
+    /// Reloads the keystore and truststore if they have changed.
     pub fn refresh(&self) {
         self.config.refresh();
     }
 
-    /// What new connections get.
+    /// The TLS configuration for new connections.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.config.current()
     }
 
-    /// The certificate that they are shown, in DER.
+    /// The certificate that is presented to clients, in DER.
     pub fn certificate(&self) -> Arc<Vec<u8>> {
         self.config.certificate()
     }
@@ -116,7 +116,7 @@ fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    // The kernel is given the keys.
+    // Kernel TLS needs the session keys.
     config.enable_secret_extraction = true;
     Ok(config)
 }
@@ -131,5 +131,5 @@ fn principal(session: &Connection, settings: &TlsSettings) -> Result<Option<Stri
         .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules applies to {}", name.escape_debug()))
 }
 
-/// The first byte of a client that speaks TLS.
+/// The first byte that a TLS client sends: the content type of a handshake record.
 const HANDSHAKE: u8 = 22;

@@ -13,7 +13,7 @@ use thalweg_security::client::{Cause, Refusal, TlsOptions};
 use super::handshake::{self, HandshakeError};
 use super::{TlsError, TlsStream, Transport};
 
-/// The client side of a listener's settings.
+/// The TLS client options that follow from a listener's settings.
 pub(crate) fn client_options(settings: &TlsSettings) -> TlsOptions {
     TlsOptions {
         keystore: Some(settings.keystore.clone()),
@@ -31,13 +31,13 @@ pub(crate) fn client_config(options: &TlsOptions) -> Result<ClientConfig, TlsErr
 /// Performs the TLS handshake with `host`, whose certificate must match that name.
 ///
 /// # Errors
-/// The socket's, or a [`Refusal`].
+/// A socket error, or a [`Refusal`].
 pub async fn connect_tls(socket: Socket, config: Arc<ClientConfig>, host: &str) -> io::Result<Transport> {
     let refused = |why: String| io::Error::from(Refusal { cause: Cause::Tls, message: why });
     let name = ServerName::try_from(host.to_owned())
         .map_err(|error| refused(format!("{host} is not a valid TLS server name: {error}")))?;
     let session = ClientConnection::new(config, name).map_err(|error| Refusal::of_tls(&error))?;
-    // Not on the low-priority worker: replication waits for this handshake.
+    // Do not use the low-priority worker, because replication waits for this handshake.
     match handshake::complete(socket, session.into(), BytesMut::new(), None).await {
         Ok(established) => Ok(Transport::Tls(Box::new(TlsStream::new(established, None)))),
         Err(HandshakeError::Io(error) | HandshakeError::Refused(error)) => Err(Refusal::explained(error)),

@@ -28,7 +28,7 @@ pub(super) enum HandshakeError {
     Refused(io::Error),
 }
 
-/// rustls would print the reason of a verifier in its debug form.
+/// Formats a handshake error readably. rustls would print a verifier's reason in its `Debug` form.
 fn explained(error: &io::Error) -> String {
     let untrusted = error.get_ref().and_then(|inner| Untrusted::within(inner.downcast_ref()?));
     untrusted.map_or_else(|| error.to_string(), Untrusted::to_string)
@@ -38,11 +38,11 @@ fn explained(error: &io::Error) -> String {
 pub(super) struct Established {
     pub socket: Socket,
     pub session: Connection,
-    /// What the other side sent after its handshake, decrypted.
+    /// Decrypted application data that arrived together with the end of the handshake.
     pub kept: BytesMut,
-    /// The other side has sent `close_notify`.
+    /// The peer has sent `close_notify`.
     pub is_closed: bool,
-    /// Nothing of a record that is still to come has gone to `session`.
+    /// `session` has not buffered a partial TLS record.
     pub is_between_records: bool,
 }
 
@@ -105,10 +105,11 @@ mod tests {
     use crate::transport::Transport;
     use crate::transport::rig::{sides, suites};
 
-    /// Three records behind the handshake, and how much of them comes with it.
+    /// The three records that the client sends right after the handshake.
     const SAID: [&[u8]; 3] = [b"first", &[7; 9000], b"last"];
 
-    /// Shakes hands, and holds back all but `at_once` bytes of what it says then. Whether the server has answered in the end.
+    /// Runs a client that sends the first `at_once` bytes of its records together with the end of the
+    /// handshake, and the rest later. Returns whether the server responded.
     fn talk(address: SocketAddr, mut client: rustls::ClientConnection, at_once: usize) -> bool {
         let mut socket = TcpStream::connect(address).unwrap();
         socket.set_nodelay(true).unwrap();
@@ -139,9 +140,9 @@ mod tests {
         input == b"answer"
     }
 
-    /// Whoever encrypts from then on, the kernel or this process.
+    /// This must hold both with kernel TLS and with TLS in user space.
     #[test]
-    fn what_comes_right_behind_a_handshake_is_not_lost() {
+    fn data_sent_right_after_the_handshake_is_not_lost() {
         let io = Io::new(DriverChoice::Auto.open().unwrap());
         let options = ListenOptions { backlog: 8, ..ListenOptions::default() };
         let (listener, address) = io.driver().listen("127.0.0.1:0".parse().unwrap(), options).unwrap();
@@ -156,7 +157,7 @@ mod tests {
                     let transport = Transport::encrypted(established, None, &kernel).unwrap();
                     let (mut received, mut count) = (BytesMut::with_capacity(20_000), Ok(1));
                     while received.len() < SAID.concat().len() && count.unwrap() > 0 {
-                        // Small steps, so that some is kept in between.
+                        // Receive in small steps, so that some data stays buffered between calls.
                         (count, received) = transport.recv(received, 4000).await;
                     }
                     transport.send_counting(vec!["ans".into(), "wer".into()], |_| ()).await.unwrap();

@@ -19,11 +19,11 @@ use super::traffic_key::Suite;
 /// A kTLS connection. Receives and sends may be under way at the same time.
 pub struct KernelStream {
     socket: Socket,
-    /// What the other side sent after its handshake, decrypted.
+    /// Decrypted application data that arrived together with the end of the handshake.
     kept: RefCell<BytesMut>,
-    /// Nothing more comes.
+    /// No more data will be received.
     is_closed: Cell<bool>,
-    /// What the key may still encrypt, bytes.
+    /// The number of bytes that the current key may still encrypt.
     key_bytes_left: Cell<u64>,
     client_name: Option<String>,
 }
@@ -63,7 +63,7 @@ impl KernelStream {
         self.client_name.as_ref()
     }
 
-    /// As [`Socket::recv`].
+    /// Like [`Socket::recv`].
     pub async fn recv(&self, mut buf: BytesMut, max: usize) -> (io::Result<usize>, BytesMut) {
         let room = max.min(buf.capacity() - buf.len());
         let kept = {
@@ -92,10 +92,10 @@ impl KernelStream {
         (Ok(0), buf)
     }
 
-    /// As [`Socket::send_counting`].
+    /// Like [`Socket::send_counting`].
     ///
     /// # Errors
-    /// As there.
+    /// The same as for [`Socket::send_counting`].
     pub async fn send_counting(&self, data: Vec<Bytes>, mut sent_bytes: impl FnMut(usize)) -> io::Result<()> {
         let count = |bytes: usize| {
             let used = bytes + bytes.div_ceil(TLS_RECORD_BYTES_MAX) * RECORD_OVERHEAD_BYTES;
@@ -108,12 +108,12 @@ impl KernelStream {
     /// Sends `close_notify`.
     pub async fn close(&self) {
         let alert = Bytes::from_static(&[WARNING, CLOSE_NOTIFY]);
-        // It may be gone already.
+        // Ignore errors: the peer may have disconnected already.
         let _sent = self.socket.send_record(RecordType::ALERT, alert).await;
     }
 }
 
-/// What a record encrypts beside its content, rounded up.
+/// The bytes that a TLS record encrypts in addition to its payload, rounded up.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// Alerts are pairs of a level and a description (RFC 8446, section 6).
@@ -128,7 +128,7 @@ fn handle_control_record(record: RecordType, body: &[u8]) -> io::Result<bool> {
             for alert in alerts.chunks(2) {
                 match alert.last().copied().map(AlertDescription::from) {
                     Some(AlertDescription::CloseNotify) => return Ok(false),
-                    // Some say so before they close.
+                    // Some clients send this alert before `close_notify`.
                     Some(AlertDescription::UserCanceled) => {}
                     Some(other) => return refused(Error::AlertReceived(other)),
                     None => {}
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_application_data_ends_a_connection_or_is_passed_over() {
+    fn a_control_record_closes_the_connection_or_is_skipped() {
         let handled =
             |record, body: &[u8]| handle_control_record(record, body).map_err(|error| error.to_string());
         assert_eq!(handled(RecordType::ALERT, &[1, 0]), Ok(false), "a farewell");

@@ -45,7 +45,7 @@ pub enum Encryption {
 impl Encryption {
     pub const ALL: [Encryption; 2] = [Encryption::Kernel, Encryption::Server];
 
-    /// As operators read it.
+    /// The name that is shown to operators.
     pub fn name(self) -> &'static str {
         match self {
             Encryption::Kernel => "kernel",
@@ -70,7 +70,7 @@ impl Transport {
         })
     }
 
-    /// None without TLS.
+    /// Where the connection is encrypted; None without TLS.
     pub fn encryption(&self) -> Option<Encryption> {
         match self {
             Transport::Plain(_) => None,
@@ -102,7 +102,7 @@ impl Transport {
         }
     }
 
-    /// As [`Socket::recv`].
+    /// Like [`Socket::recv`].
     pub async fn recv(&self, buf: BytesMut, max: usize) -> (io::Result<usize>, BytesMut) {
         match self {
             Transport::Plain(socket) => socket.recv(buf, max).await,
@@ -111,10 +111,10 @@ impl Transport {
         }
     }
 
-    /// As [`Socket::send_counting`].
+    /// Like [`Socket::send_counting`].
     ///
     /// # Errors
-    /// As there.
+    /// The same as for [`Socket::send_counting`].
     pub async fn send_counting(&self, data: Vec<Bytes>, sent_bytes: impl FnMut(usize)) -> io::Result<()> {
         match self {
             Transport::Plain(socket) => socket.send_counting(data, false, sent_bytes).await,
@@ -123,10 +123,10 @@ impl Transport {
         }
     }
 
-    /// As [`Socket::send_zero_copy`] without TLS, and as [`send_counting`](Self::send_counting) with it.
+    /// Like [`Socket::send_zero_copy`] without TLS, and like [`send_counting`](Self::send_counting) with it.
     ///
     /// # Errors
-    /// As there.
+    /// The same as for those methods.
     pub async fn send_zero_copy(&self, data: Vec<Bytes>, sent_bytes: impl FnMut(usize)) -> io::Result<()> {
         match self {
             Transport::Plain(socket) => socket.send_zero_copy(data, sent_bytes).await,

@@ -31,20 +31,22 @@ impl Stores for TlsOptions {
 
 /// A value that is built from TLS settings and reloaded with their files.
 pub(crate) struct Reloadable<T, S = TlsSettings> {
-    /// Names its user in log lines.
+    /// Names the user of this value in log lines.
     what: String,
     pub settings: S,
     make: fn(&S) -> Result<T, TlsError>,
     current: ArcSwap<T>,
-    /// The keystore's own, as it was then: the file may have been overwritten since.
+    /// The keystore's certificate at load time. The file may have been overwritten since.
     certificate: ArcSwap<Vec<u8>>,
-    /// When the files were written that it was made of.
+    /// The modification times of the files that the current value was built from.
     written: Mutex<Vec<Option<SystemTime>>>,
 }
 
 impl<T, S: Stores> Reloadable<T, S> {
+    /// Builds the first value.
+    ///
     /// # Errors
-    /// Why it cannot be made, beginning with `what`.
+    /// If it cannot be built. The message begins with `what`.
     pub(crate) fn new(
         what: String,
         settings: S,
@@ -86,7 +88,7 @@ impl<T, S: Stores> Reloadable<T, S> {
     }
 }
 
-/// Empty if it cannot be read.
+/// The keystore's leaf certificate in DER. Empty if it cannot be read.
 fn certificate(settings: &impl Stores) -> Arc<Vec<u8>> {
     let [keystore, _] = settings.stores();
     let identity = keystore.and_then(|store| keystore::identity(store).ok());

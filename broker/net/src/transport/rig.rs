@@ -1,4 +1,4 @@
-//! Two sides of TLS for tests. The client trusts any certificate.
+//! A TLS client and server for tests. The client trusts any certificate.
 
 use std::sync::Arc;
 
@@ -52,14 +52,14 @@ impl ServerCertVerifier for TrustAll {
     }
 }
 
-/// Every cipher suite that a server with an elliptic key has.
+/// Every cipher suite that a server with an ECDSA key supports.
 pub(super) fn suites() -> Vec<SupportedCipherSuite> {
     let mut suites = provider().cipher_suites;
     suites.retain(|suite| !format!("{:?}", suite.suite()).contains("RSA"));
     suites
 }
 
-/// Both with this suite alone.
+/// A client and a server that support only this suite.
 pub(super) fn sides(suite: SupportedCipherSuite) -> (ClientConnection, ServerConnection) {
     let provider = Arc::new(CryptoProvider { cipher_suites: vec![suite], ..provider() });
     let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new()).unwrap();

@@ -18,30 +18,30 @@ pub struct TlsStream {
     socket: Socket,
     session: RefCell<Connection>,
     plain: RefCell<Plain>,
-    /// Room for what the socket brings.
+    /// The receive buffer for encrypted bytes.
     raw: Cell<BytesMut>,
-    /// The other side has sent `close_notify`.
+    /// The peer has sent `close_notify`.
     is_closed: Cell<bool>,
-    /// Records leave in the order in which they were made.
+    /// Serializes sends, so that TLS records leave in the order in which they were encrypted.
     sending: Semaphore,
     client_name: Option<String>,
 }
 
-/// What was decrypted, on its way to who receives it.
+/// Buffers decrypted data for the caller of `recv`.
 #[derive(Default)]
 struct Plain {
-    /// For which there was no room.
+    /// Decrypted bytes that did not fit into the caller's buffer.
     kept: BytesMut,
 }
 
 impl Plain {
-    /// Gives what was kept to `buf`, until that is `end` bytes long.
+    /// Moves buffered bytes to `buf`, until `buf` is `end` bytes long.
     fn give(&mut self, buf: &mut BytesMut, end: usize) {
         let count = self.kept.len().min(end - buf.len());
         buf.extend_from_slice(&self.kept.split_to(count));
     }
 
-    /// The same with what has just come behind it.
+    /// Appends newly decrypted bytes to `buf` until it is `end` bytes long, and buffers the rest.
     fn pass(&mut self, some: &[u8], buf: &mut BytesMut, end: usize) {
         let (fits, rest) = some.split_at(some.len().min(end - buf.len()));
         buf.extend_from_slice(fits);
@@ -69,7 +69,7 @@ impl TlsStream {
         self.client_name.as_ref()
     }
 
-    /// As [`Socket::recv`].
+    /// Like [`Socket::recv`].
     pub async fn recv(&self, mut buf: BytesMut, max: usize) -> (io::Result<usize>, BytesMut) {
         let before = buf.len();
         let end = buf.capacity().min(before.saturating_add(max));
@@ -100,10 +100,10 @@ impl TlsStream {
         }
     }
 
-    /// As [`Socket::send_counting`]; it counts plaintext bytes.
+    /// Like [`Socket::send_counting`]. It counts plaintext bytes.
     ///
     /// # Errors
-    /// As there.
+    /// The same as for [`Socket::send_counting`].
     pub async fn send_counting(&self, data: Vec<Bytes>, mut sent_bytes: impl FnMut(usize)) -> io::Result<()> {
         let mut data = VecDeque::from(data);
         while !data.is_empty() {
@@ -118,7 +118,7 @@ impl TlsStream {
     /// Sends `close_notify`.
     pub async fn close(&self) {
         self.session.borrow_mut().send_close_notify();
-        // It may be gone already.
+        // Ignore errors: the peer may have disconnected already.
         let _sent = self.flush().await;
     }
 
@@ -132,7 +132,7 @@ impl TlsStream {
     }
 }
 
-/// What is left of one send, before and after encryption.
+/// The unsent bytes of one send, counted as plaintext and as ciphertext.
 #[derive(Default)]
 struct Unsent {
     plain_bytes: usize,
@@ -178,7 +178,7 @@ pub(super) fn feed(session: &mut Connection, raw: &[u8], take: impl FnMut(&[u8])
     }
 }
 
-/// Records that are to be sent.
+/// Takes the TLS records that are waiting to be sent.
 pub(super) fn pending(session: &mut Connection) -> Bytes {
     match session {
         Connection::Client(session) => records::pending(session).into(),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn who_receives_gets_no_more_than_was_asked_for_and_nothing_is_lost() {
+    fn recv_returns_at_most_the_requested_bytes_and_buffers_the_rest() {
         let (mut plain, mut first, mut second) = (Plain::default(), BytesMut::new(), BytesMut::new());
         plain.pass(b"abc", &mut first, 4);
         plain.pass(b"def", &mut first, 4);

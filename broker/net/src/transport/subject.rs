@@ -1,4 +1,5 @@
-//! Whom a certificate names: its subject as Java's `X500Principal.getName()` prints it, which ACLs of Kafka's users say (RFC 2253).
+//! Formats a certificate's subject like Java's `X500Principal.getName()` (RFC 2253), which is the form that
+//! Kafka ACLs use.
 
 use std::fmt::Write;
 
@@ -6,7 +7,7 @@ use thalweg_security::trust::KEYWORDS;
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate, X509Name};
 
-/// The subject of a certificate; None if it is none. Empty for one without a subject.
+/// The subject of a certificate, which may be empty. None if the certificate cannot be parsed.
 pub fn of(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     printed(certificate.subject())
@@ -21,7 +22,7 @@ fn printed(subject: &X509Name<'_>) -> Option<String> {
     Some(names.join(","))
 }
 
-/// `CN=alice`
+/// Formats one attribute, such as `CN=alice`.
 fn part(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let id = attribute.attr_type().to_id_string();
     let name = KEYWORDS.iter().find(|(number, _)| *number == id).map(|(_, name)| *name);
@@ -35,7 +36,7 @@ fn part(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     Some(shown)
 }
 
-/// What is printed as text: all of it as if it were UTF-8, as Java does.
+/// The value as text, if it has a string type. As in Java, every string type is decoded as UTF-8.
 fn text(value: &Any<'_>) -> Option<String> {
     let is_text = matches!(
         value.tag(),
@@ -49,7 +50,7 @@ fn text(value: &Any<'_>) -> Option<String> {
     is_text.then(|| String::from_utf8_lossy(value.data).into_owned())
 }
 
-/// With a backslash before what has a meaning of its own in a name, and before blanks at its ends.
+/// Escapes the special characters of a distinguished name, and leading and trailing spaces, with a backslash.
 fn escaped(value: &str) -> String {
     let is_blank = |letter: char| letter == ' ' || letter == '\r';
     let inner = value.trim_matches(is_blank);
@@ -71,7 +72,7 @@ fn escaped(value: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Kind of name, kind of text, and the text.
+    /// An attribute's type OID, its string type, and its value.
     type Part<'a> = (&'a [u8], Tag, &'a [u8]);
 
     fn print(names: &[&[Part<'_>]]) -> Option<String> {
@@ -94,7 +95,7 @@ mod tests {
     const NAME: &[u8] = &[0x55, 4, 3];
     const EMAIL: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 
-    /// What Java 17 prints of the same subjects.
+    /// The expected strings are Java 17's output for the same subjects.
     #[test]
     fn subjects_are_printed_as_java_does() {
         let usual = print(&[

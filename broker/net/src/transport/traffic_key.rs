@@ -6,12 +6,13 @@ use rustls::{
 use thalweg_engine::bounds::TLS_RECORD_BYTES_MAX;
 use thalweg_engine::io::{TlsCipher, TlsKey, TlsVersion};
 
-/// A cipher suite that kernels may have.
+/// A cipher suite that kernel TLS may support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Suite {
     pub version: TlsVersion,
     pub cipher: TlsCipher,
-    /// What one key may encrypt. The limit on records is one for full ones (RFC 8446, section 5.5): it is the blocks that count.
+    /// The number of bytes that one key may encrypt. The record limit of RFC 8446, section 5.5, assumes full
+    /// records; what matters is the number of cipher blocks.
     pub bytes_max: u64,
 }
 
@@ -38,10 +39,10 @@ impl Suite {
         Some(Suite { version, cipher, bytes_max })
     }
 
-    /// The keys for what is sent and for what is received, which `session` gives up.
+    /// Consumes `session`, and returns its keys for sending and for receiving.
     ///
     /// # Errors
-    /// If it has records to send, or its configuration keeps secrets inside.
+    /// If the session has unsent records, or its configuration disables secret extraction.
     pub(super) fn keys(self, session: Connection) -> Result<(TlsKey, TlsKey), Error> {
         let ExtractedSecrets { tx, rx } = session.dangerous_extract_secrets()?;
         Ok((self.key(tx)?, self.key(rx)?))
@@ -67,12 +68,12 @@ impl Suite {
     }
 }
 
-/// From where the kernel may count with AES in TLS 1.2. `used` records had `first` combined (exclusive or) with their numbers, and no
-/// nonce may come twice: whoever listens could forge records then.
+/// The nonce from which the kernel may count up with AES in TLS 1.2. The first `used` records had `first` XOR
+/// their sequence number as their nonce. No nonce may repeat, or an eavesdropper could forge records.
 fn unused_nonce(first: [u8; 12], used: u64) -> [u8; 12] {
     let [salt @ .., _, _, _, _, _, _, _, _] = first;
     let [_, _, _, _, explicit @ ..] = first;
-    // They differ from the first in these bits alone.
+    // The used nonces differ from `first` only in these bits.
     let touched = u64::MAX.checked_shr(used.leading_zeros()).unwrap_or(0);
     let next = (u64::from_be_bytes(explicit) | touched).wrapping_add(1);
     let mut nonce = [0; 12];

@@ -9,14 +9,14 @@ use thalweg_config::TlsSettings;
 use super::client::{client_config, client_options};
 use super::renewal::Reloadable;
 
-/// Flights of each side after which a handshake has ended, one way or the other.
+/// The number of flights per side after which a handshake has either succeeded or failed.
 const FLIGHTS_MAX: usize = 8;
 
 /// A client with the stores of a listener. It does not check host names.
 pub struct TrialClient(Reloadable<ClientConfig>);
 
 impl TrialClient {
-    /// None if the settings do not serve for a client.
+    /// Returns None if the settings cannot be used for a client.
     pub fn new(settings: &TlsSettings) -> Option<TrialClient> {
         let settings = TlsSettings { checks_names: false, ..settings.clone() };
         Reloadable::new("validation of inter-broker stores".to_owned(), settings, |settings| {
@@ -26,16 +26,18 @@ impl TrialClient {
         .map(TrialClient)
     }
 
-    /// Reloads files that were written since.
+    /// Reloads the keystore and truststore if they have changed.
     pub fn refresh(&self) {
         self.0.refresh();
     }
 
+    /// Runs a handshake with `server` in memory.
+    ///
     /// # Errors
-    /// Why one of the sides refuses the other.
+    /// If either side rejects the other.
     pub fn handshake(&self, server: &Arc<ServerConfig>) -> Result<(), String> {
         let name = ServerName::try_from("localhost").map_err(|error| error.to_string())?;
-        // A resumed session would show no certificate.
+        // A resumed session would present no certificate.
         let mut config = ClientConfig::clone(&self.0.current());
         config.resumption = rustls::client::Resumption::disabled();
         let client = ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;

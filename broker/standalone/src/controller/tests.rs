@@ -1,4 +1,4 @@
-//! The order in which changes are made, with a source and shards that note it.
+//! Tests the order of the steps of each change, with a fake source and fake shards that record their calls.
 
 use std::future::Future;
 use std::pin::pin;
@@ -15,14 +15,14 @@ use thalweg_metadata::expansion::{Expansion, ExpansionError};
 
 use super::*;
 
-/// What happened, in order.
+/// The recorded calls, in order.
 type Story = Rc<RefCell<Vec<String>>>;
 
 struct FakeSource {
     story: Story,
     metadata: Arc<Metadata>,
     fails: Cell<bool>,
-    /// Appends wait while this is taken.
+    /// Appends block while a test holds this semaphore.
     gate: Semaphore,
 }
 
@@ -45,11 +45,11 @@ struct FakeShards {
     metadata: Arc<Metadata>,
     random: Cell<u128>,
     pauses: Cell<usize>,
-    /// Held while offsets cannot be stored.
+    /// Offset removal blocks while a test holds this semaphore.
     gate: Semaphore,
-    /// No log can be created.
+    /// Makes every log creation fail.
     full: Cell<bool>,
-    /// No log can be removed.
+    /// Makes every log removal fail.
     stuck: Cell<bool>,
 }
 
@@ -85,7 +85,7 @@ impl Shards for FakeShards {
     }
 
     async fn forget_offsets(&self, topics: &[Arc<Topic>]) {
-        // Whoever comes next waits until they are gone.
+        // Block here, so that a test can check that the next change waits for the offset removal.
         self.gate.acquire(1).await;
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         self.story.borrow_mut().push(format!("offsets of {}", names.join(", ")));
@@ -129,7 +129,7 @@ fn leaders(metadata: &Metadata, topic: &str) -> Vec<i32> {
     image.topic(topic).unwrap().partitions.iter().map(|partition| partition.leader).collect()
 }
 
-/// Partition 0 of a topic has its log in a directory that is away.
+/// Simulates that the log directory of the topic's partition 0 is offline.
 fn take_away(metadata: &Metadata, topic: &str) {
     let image = (*metadata.snapshot()).clone();
     let id = image.topic(topic).unwrap().partition(0).unwrap();
@@ -152,7 +152,7 @@ fn now<F: Future>(future: F) -> F::Output {
 }
 
 #[test]
-fn a_topic_is_durable_before_its_logs_and_its_logs_are_there_before_it_shows() {
+fn a_new_topic_is_stored_then_gets_its_logs_and_then_becomes_visible() {
     let (controller, metadata, story) = controller();
     let results = now(controller.create(vec![spec("a"), spec("b"), spec("a")], false));
     assert_eq!(
@@ -166,9 +166,9 @@ fn a_topic_is_durable_before_its_logs_and_its_logs_are_there_before_it_shows() {
     assert_eq!(image.topic_by_id(results[1].as_ref().unwrap().id).unwrap().name, "b");
 }
 
-/// The topic was there, and its partitions had no leader until a restart.
+/// Without the retry, the topic would exist but its partitions would have no leader until a restart.
 #[test]
-fn logs_that_found_no_room_are_created_when_there_is_some() {
+fn log_creation_is_retried_after_the_disk_was_full() {
     let (controller, metadata, story) = controller();
     controller.shards.full.set(true);
     assert!(now(controller.create(vec![spec("a")], false))[0].is_ok());
@@ -183,7 +183,7 @@ fn logs_that_found_no_room_are_created_when_there_is_some() {
 }
 
 #[test]
-fn a_removal_is_durable_and_shown_before_the_logs_go() {
+fn a_deletion_is_durable_and_visible_before_the_logs_are_removed() {
     let (controller, metadata, story) = controller();
     let created = now(controller.create(vec![spec("a")], false));
     story.borrow_mut().clear();
@@ -198,9 +198,9 @@ fn a_removal_is_durable_and_shown_before_the_logs_go() {
     assert_eq!(story.borrow().len(), 4);
 }
 
-/// A start removes what is left, and nothing else that has the id of a deleted topic.
+/// Startup removes the leftover logs of a pending deletion, and no other logs with a deleted topic's id.
 #[test]
-fn a_deleted_topic_is_remembered_until_nothing_is_left_of_it() {
+fn a_deletion_stays_pending_until_all_logs_are_removed() {
     let (controller, metadata, story) = controller();
     let delete = |name: &str| now(controller.delete(vec![TopicRef::Name(name.into())]));
     let created = now(controller.create(vec![spec("a"), spec("b"), spec("c")], false));
@@ -212,7 +212,7 @@ fn a_deleted_topic_is_remembered_until_nothing_is_left_of_it() {
     let b = created[1].as_ref().unwrap().id;
     assert_eq!(remembered(), [b]);
     assert_eq!(story.borrow().last().unwrap(), "offsets of b");
-    // A log of it may be in a directory that is away.
+    // One of the topic's logs may be in an offline directory.
     controller.shards.stuck.set(false);
     take_away(&metadata, "c");
     assert!(delete("c")[0].is_ok());
@@ -221,7 +221,7 @@ fn a_deleted_topic_is_remembered_until_nothing_is_left_of_it() {
     assert!(read.pending_deletions.has(b, None), "also from a snapshot");
 }
 
-/// Each topic of a request was a change of its own, with a batch to sync and a copy of the image.
+/// One change per topic would cost a synced batch and a copy of the image for each.
 #[test]
 fn all_topics_of_a_request_are_deleted_as_one_change() {
     let (controller, metadata, story) = controller();
@@ -245,10 +245,10 @@ fn all_topics_of_a_request_are_deleted_as_one_change() {
     assert!(metadata.image().topic("c").is_some());
 }
 
-/// The offsets of a deleted topic were removed after the controller's lock was released, and nothing waited for their
-/// tombstones. A new topic of the same name could lose its first commits.
+/// The controller must hold its lock until the tombstones of a deleted topic's offsets are stored. Otherwise
+/// a new topic of the same name could lose its first commits.
 #[test]
-fn no_topic_of_the_same_name_comes_before_the_old_ones_offsets_are_gone() {
+fn a_topic_is_not_recreated_before_its_old_offsets_are_removed() {
     let (controller, metadata, story) = controller();
     now(controller.create(vec![spec("a")], false));
     story.borrow_mut().clear();
@@ -264,7 +264,7 @@ fn no_topic_of_the_same_name_comes_before_the_old_ones_offsets_are_gone() {
 }
 
 #[test]
-fn what_is_not_durable_is_not_shown() {
+fn a_change_that_is_not_durable_is_not_visible() {
     let (controller, metadata, story) = controller();
     controller.source.fails.set(true);
     let results = now(controller.create(vec![spec("a")], false));
@@ -277,7 +277,7 @@ fn what_is_not_durable_is_not_shown() {
 }
 
 #[test]
-fn what_a_request_asks_for_in_all_is_bounded_before_it_is_looked_at() {
+fn the_total_partitions_of_a_request_are_bounded_before_validation() {
     let (controller, _, story) = controller();
     let sized = |name: &str, partitions| TopicSpec { partitions, ..spec(name) };
     let max = i32::try_from(PARTITIONS_PER_CREATION_MAX).unwrap();
@@ -291,7 +291,7 @@ fn what_a_request_asks_for_in_all_is_bounded_before_it_is_looked_at() {
 }
 
 #[test]
-fn validation_alone_changes_nothing() {
+fn validate_only_changes_nothing() {
     let (controller, metadata, story) = controller();
     let results = now(controller.create(vec![spec("a"), spec("..")], true));
     assert!(results[0].as_ref().unwrap().id.is_nil());
@@ -301,7 +301,7 @@ fn validation_alone_changes_nothing() {
 }
 
 #[test]
-fn changes_are_made_one_at_a_time_each_upon_the_one_before() {
+fn changes_are_serialized_and_each_sees_the_previous_one() {
     let (controller, metadata, story) = controller();
     let closed = controller.source.gate.try_acquire(1).unwrap();
     let mut first = pin!(controller.create(vec![spec("a")], false));
@@ -325,7 +325,7 @@ fn retention(resource: ConfigResource, value: &str) -> Alteration {
 }
 
 #[test]
-fn an_alteration_is_durable_before_it_shows_and_in_force_when_it_is_answered() {
+fn a_config_change_is_durable_before_it_is_visible_and_applied_before_the_response() {
     let (controller, metadata, story) = controller();
     now(controller.create(vec![spec("a"), spec("b")], false));
     story.borrow_mut().clear();
@@ -342,9 +342,9 @@ fn an_alteration_is_durable_before_it_shows_and_in_force_when_it_is_answered() {
     assert_eq!(metadata.image().topic("c").unwrap().config.log.retention_ms, Some(7));
 }
 
-/// A whole request was planned without yielding, so the shard served no other client for seconds.
+/// Planning a whole request without yielding would block the shard's other clients for seconds.
 #[test]
-fn others_have_their_turns_while_a_long_request_is_planned() {
+fn planning_a_long_request_yields_to_other_tasks() {
     let (controller, ..) = controller();
     let pauses = || controller.shards.pauses.replace(0);
     let specs = (0..3 * TOPICS_PER_TURN).map(|number| spec(&format!("t{number}"))).collect();
@@ -373,7 +373,7 @@ fn an_alteration_that_fails_or_is_only_validated_changes_nothing() {
 }
 
 #[test]
-fn new_partitions_are_durable_before_their_logs_and_their_logs_are_there_before_they_show() {
+fn new_partitions_are_stored_then_get_their_logs_and_then_become_visible() {
     let (controller, metadata, story) = controller();
     now(controller.create(vec![spec("a")], false));
     story.borrow_mut().clear();
@@ -386,10 +386,10 @@ fn new_partitions_are_durable_before_their_logs_and_their_logs_are_there_before_
     assert!(now(controller.expand(vec![more(2)], false))[0].is_err());
 }
 
-/// A partition whose log.dir is offline has no leader. Adding partitions to its topic made a second,
-/// empty log for it elsewhere; with the directory back there were two, and one of them was wrong.
+/// A partition whose log directory is offline has no leader. Adding partitions to its topic must not create a
+/// second, empty log for it elsewhere, or it would have two logs when the directory returns.
 #[test]
-fn a_partition_whose_directory_is_away_gets_no_second_log_when_its_topic_grows() {
+fn a_partition_in_an_offline_directory_gets_no_second_log_when_its_topic_grows() {
     let (controller, metadata, _) = controller();
     now(controller.create(vec![spec("a")], false));
     take_away(&metadata, "a");
@@ -399,7 +399,7 @@ fn a_partition_whose_directory_is_away_gets_no_second_log_when_its_topic_grows()
 }
 
 #[test]
-fn producer_ids_come_from_durable_blocks_and_never_twice() {
+fn producer_ids_come_from_durable_blocks_and_are_never_reused() {
     let (controller, metadata, story) = controller();
     let ids: Vec<i64> = (0..200).flat_map(|_| now(controller.next_producer_ids(7)).unwrap()).collect();
     assert!(crate::bounds::PRODUCER_ID_STARTS.contains(&ids[0]), "where Kafka's are not");
@@ -409,7 +409,7 @@ fn producer_ids_come_from_durable_blocks_and_never_twice() {
 }
 
 #[test]
-fn an_acl_is_there_once_and_in_force_when_it_is_durable() {
+fn an_acl_is_stored_once_and_applies_when_it_is_durable() {
     let (controller, metadata, story) = controller();
     let binding = |user: &str| Binding {
         resource: Resource { kind: ResourceKind::Topic, pattern: PatternKind::Literal, name: "t".to_owned() },

@@ -10,7 +10,7 @@ use super::read::{Found, Reader, Records, read_all};
 use crate::api::DataServices;
 use crate::conversion;
 
-/// First version whose clients read record format 2, and the first below it that read format 1.
+/// The first version whose clients read message format v2, and the first whose clients read v1.
 pub(super) const FORMAT_2_FROM: i16 = 4;
 const FORMAT_1_FROM: i16 = 2;
 
@@ -23,7 +23,7 @@ pub(super) async fn convert_down(
     bytes_max: usize,
     found: &mut [Found],
 ) {
-    // The first partition that has something gives one message at least.
+    // The first partition with data returns at least one message.
     let mut left = bytes_max.max(1);
     for (entry, found) in entries.iter().zip(found).filter(|(_, found)| found.record_bytes() > 0) {
         if left == 0 {

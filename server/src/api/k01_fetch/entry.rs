@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use thalweg_metadata::{MetadataImage, Topic};
 
-/// A topic as the client names it, kept beyond its request.
+/// A topic's name or id as the client sent it, in an owned form that outlives the request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum TopicKey {
     Name(Arc<str>),
@@ -26,7 +26,7 @@ impl TopicKey {
         }
     }
 
-    /// Bytes of its name; 0 for an id.
+    /// The length of the topic name in bytes; 0 for a topic id.
     pub(crate) fn name_bytes(&self) -> usize {
         match self {
             TopicKey::Name(name) => name.len(),
@@ -34,7 +34,7 @@ impl TopicKey {
         }
     }
 
-    /// As the response names it.
+    /// The topic name or id for the response.
     pub(crate) fn as_ref(&self) -> TopicRef<'_> {
         match self {
             TopicKey::Name(name) => TopicRef::Name(name),
@@ -43,19 +43,19 @@ impl TopicKey {
     }
 }
 
-/// What is asked about one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub topic: TopicKey,
     pub index: i32,
     pub fetch_offset: i64,
-    /// Bytes for this partition; 0 where the client said something negative.
+    /// The byte limit for this partition; 0 if the client sent a negative value.
     pub bytes_max: usize,
-    /// -1: not known.
+    /// The client's current leader epoch; -1 if unknown.
     pub current_leader_epoch: i32,
-    /// -1: not known.
+    /// The epoch of the client's last fetched record; -1 if unknown.
     pub last_fetched_epoch: i32,
-    /// Where a follower's log begins; -1 from consumers.
+    /// A follower's log start offset; -1 from consumers.
     pub log_start: i64,
 }
 
@@ -83,10 +83,10 @@ pub(super) fn entries(fetch: &FetchRequest) -> Vec<Entry> {
     entries
 }
 
-/// Where an entry's partition is, or why there is none.
+/// The partition that an entry resolves to, or its error.
 pub(super) type Place = Result<PartitionId, ResponseError>;
 
-/// Looks every entry up in the metadata. `may_read`: whether the client may, by the topic's name.
+/// Resolves every entry in the metadata. `may_read` authorizes the client for a topic name.
 pub(super) fn resolve(
     image: &MetadataImage,
     entries: &[Entry],
@@ -122,8 +122,8 @@ fn place(image: &MetadataImage, entry: &Entry, version: i16, may_read: impl Fn(&
         check(&topic.name)?;
     }
     let partition = topic.partition(entry.index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-    // KIP-110: clients that ask so cannot decompress it. Batches that producers compressed are
-    // sent as they are, as in Kafka.
+    // Clients below version 10 cannot decompress zstd (KIP-110). As in Kafka, only the topic's setting is
+    // checked: batches that producers compressed are sent as they are.
     if version < 10 && topic.config.log.compression == Some(Codec::Zstd) {
         return Err(ResponseError::UnsupportedCompressionType);
     }

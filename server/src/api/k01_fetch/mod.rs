@@ -1,18 +1,20 @@
 //! Fetch (key 1), versions 0 to 18.
 //!
 //! ```text
-//! session (KIP-227) -> entries in order -> probe where they live -> enough, or wait -> read within leases -> response
+//! session (KIP-227) -> entries in order -> probe -> wait for min_bytes -> read within leases -> response
 //! ```
 //! Invariants:
-//! - Only committed offsets leave (high watermark), and with `read_committed` none of an open transaction (last stable offset).
-//! - Only whole batches; `max_bytes` is handed out in request order; the first partition that has something
-//!   returns at least one batch, however large (KIP-74).
-//! - Record bytes are slices of the log's memory or ranges of its files, never copied here. Except for versions below 4, whose
-//!   clients read the record formats 0 and 1 only: theirs are converted down.
-//! - A long poll ends early when its client goes; its watches on other shards end with it.
+//! - Consumers get only records below the high watermark, and with `read_committed` only those below the last
+//!   stable offset.
+//! - Responses hold only whole batches. `max_bytes` is distributed in request order, and the first partition
+//!   with data returns at least one batch, however large (KIP-74).
+//! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The
+//!   exception is down-conversion for versions below 4, whose clients read only message formats v0 and v1.
+//! - A long poll ends early when its client disconnects, which also cancels its watches on other shards.
 //!
-//! Other replicas see all that survives here, and say by their offsets what they have. Consumers
-//! that know of it (version 11) may read from any replica, and the leader sends those with a rack to one that is there.
+//! Followers may read beyond the high watermark, and their fetch offsets tell the leader what they have
+//! stored. From version 11, consumers may read from any replica, and the leader redirects a consumer with a
+//! rack to a replica in that rack (KIP-392).
 //! From version 16, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH name the partition's leader (KIP-951). The directory id of
 //! version 17 and the high watermark of version 18 concern only the metadata log, and are ignored as by Kafka's brokers.
 
@@ -77,7 +79,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         Ok(context) => context,
         Err(error) => return respond::refused(&request, error),
     };
-    // The names in a session are short.
+    // Only a sessionless fetch needs this check, because a session holds only short topic names.
     if context.session_id == 0 {
         shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
     }
@@ -136,7 +138,7 @@ fn decode(request: &Request) -> Result<FetchRequest, RequestError> {
     decoded.map_err(|error| RequestError::Malformed(error.to_string()))
 }
 
-/// Probes and reads until there is enough to answer, or the time is up.
+/// Probes and reads until `min_bytes` are available or `max_wait_ms` has passed.
 async fn find(
     services: &Rc<DataServices>,
     request: &Request,
@@ -164,21 +166,21 @@ async fn find(
         }
         let mut found = probe_all(services, entries, &places, &reader).await;
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
-        // A watch also ends when a log closes: there is nothing to wait for then.
+        // A watch also ends when a log closes. The bounds are unchanged then, and there is nothing more to wait for.
         let is_unchanged = seen.as_ref() == Some(&bounds);
         let is_last = is_unchanged || entries.is_empty() || has_updates(&found) || long_poll.is_over();
         if is_last || may_hold(entries, &found, bytes_min) {
             let reserved = read_within(services, request, fetch, entries, &places, &reader, &mut found).await;
             let bytes: usize = found.iter().map(Found::record_bytes).sum();
-            // Only whole batches leave, so what a limit ends may be a little less than was asked for.
+            // Only whole batches are returned, so a read that hits a size limit counts as enough even if it
+            // is slightly below `min_bytes`.
             let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_rest);
             if is_last || is_enough || has_updates(&found) || long_poll.is_over() {
                 return (found, places, reserved);
             }
         }
         seen = Some(bounds);
-        // Growth between the probe and the watch resolves the watch at once: it
-        // waits for a level, not an edge.
+        // The watch is level-triggered: an append between the probe and the watch resolves it at once.
         let watch = Watch::start(services, &places, &found, reader.isolation);
         drop(found);
         long_poll.wait(watch).await;
@@ -201,7 +203,7 @@ fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> R
     }
 }
 
-/// The brokers in a consumer's rack, if leaders are to send it there.
+/// The live brokers in a consumer's rack, if rack-aware replica selection is enabled.
 fn near(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
     if rack.is_empty() || !services.config.reads_nearest {
         return None;
@@ -216,7 +218,7 @@ fn has_updates(found: &[Found]) -> bool {
     found.iter().any(Found::is_update)
 }
 
-/// Reads what there is, with the memory that this may take reserved.
+/// Reserves response memory, and reads the available records.
 async fn read_within(
     services: &Rc<DataServices>,
     request: &Request,
@@ -260,14 +262,14 @@ impl LongPoll<'_> {
     }
 }
 
-/// Record bytes that client and broker allow.
+/// The limit on record bytes: the smaller of the client's and the broker's.
 fn bytes_max(services: &DataServices, fetch: &FetchRequest) -> usize {
     usize::try_from(fetch.max_bytes).unwrap_or(0).min(services.config.fetch_bytes_max)
 }
 
-/// Record bytes that this response may hold: what client and broker allow, less where the shard's clients are
-/// slow. Waits while they have left no memory at all. What is reserved has room for the first batch, which
-/// comes whole: many responses may wait for the disk at the same time.
+/// Reserves response memory, and returns the limit on record bytes. The limit shrinks while the shard holds
+/// many unsent bytes for slow clients, and the call waits while no memory is left. The reservation covers a
+/// whole first batch, because many responses may wait for the disk at the same time.
 async fn reserve(
     services: &DataServices,
     request: &Request,

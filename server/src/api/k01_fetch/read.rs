@@ -21,26 +21,26 @@ use crate::api::DataServices;
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 
-/// Bounds of a log when it was looked at.
+/// The offsets of a log at the time of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub high_watermark: i64,
     /// The last stable offset: the start of the first open transaction.
     pub last_stable: i64,
-    /// The reader sees nothing from here on.
+    /// The first offset that the reader may not see.
     pub visible_end: i64,
     pub log_start: i64,
-    /// Largest batch that the log takes, bytes: the first one is read whole, whatever the client allows.
+    /// The log's maximum batch size in bytes. The first batch is read whole, whatever the client's limit is.
     pub batch_bytes_max: usize,
-    /// There is something committed at the fetch offset.
+    /// Whether the reader has records to read at the fetch offset.
     pub readable: bool,
-    /// How much, bytes; None if only reading it would tell.
+    /// The number of readable bytes; None if it is unknown without reading them.
     pub readable_bytes: Option<usize>,
     /// The client's log diverges from this one here. It must truncate before it continues (KIP-595).
     pub diverging: Option<EpochEndOffset>,
-    /// The replica that the consumer is to read from rather than from this one (KIP-392).
+    /// The preferred read replica, if it is not this one (KIP-392).
     pub nearest: Option<i32>,
-    /// With another one the fetch has to be validated again.
+    /// The log's role at the time of the probe. If it changes, the fetch must be validated again.
     pub role: LogRole,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Bounds {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Records {
     pub in_memory: Vec<Bytes>,
-    /// Those that follow.
+    /// The batches that follow the in-memory ones, as a range of a segment file.
     pub in_file: Option<FileRange>,
 }
 
@@ -58,21 +58,21 @@ impl Payload for Records {
     }
 }
 
-/// What is known of one entry.
+/// The result of probing and reading one entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Found {
     pub bounds: Result<Bounds, ResponseError>,
     pub records: Records,
-    /// Of these records; their readers leave them out if they want committed ones.
+    /// The aborted transactions that overlap these records. `read_committed` consumers skip their batches.
     pub aborted: Vec<AbortedTransaction>,
-    /// The offset after them.
+    /// The offset after these records.
     pub next_offset: i64,
-    /// A limit was met: there is more than these records.
+    /// The read stopped at a size limit, so more records are available.
     pub has_rest: bool,
 }
 
 impl Found {
-    /// Nothing is read yet.
+    /// A result with the probed bounds and no records yet.
     pub(crate) fn new(bounds: Result<Bounds, ResponseError>) -> Found {
         Found { bounds, records: Records::default(), aborted: Vec::new(), next_offset: -1, has_rest: false }
     }
@@ -95,19 +95,19 @@ impl Found {
     }
 }
 
-/// Who reads.
+/// The consumer or follower that sent the fetch.
 #[derive(Debug, Clone)]
 pub(super) struct Reader {
     pub isolation: Isolation,
-    /// The broker that asks for its own copy, if it is one.
+    /// The follower's broker id; None for a consumer.
     pub follower: Option<i32>,
-    /// Of that broker (KIP-903); -1 below version 15.
+    /// The follower's broker epoch (KIP-903); -1 below version 15.
     pub broker_epoch: i64,
-    /// A consumer that may be told to read from a follower, and does (KIP-392).
+    /// Whether this is a consumer that supports fetching from followers (KIP-392).
     pub from_any: bool,
-    /// The brokers where it is, if it is to read from one of those.
+    /// The brokers in the consumer's rack, if it should read from one of them.
     pub near: Option<Arc<[i32]>>,
-    /// Its records may be sent with sendfile.
+    /// Whether the records may be sent with sendfile.
     pub takes_files: bool,
 }
 
@@ -122,7 +122,7 @@ struct Probe {
     reader: Reader,
 }
 
-/// Looks at every entry that has a place.
+/// Probes every entry that has resolved to a partition.
 pub(super) async fn probe_all(
     services: &Rc<DataServices>,
     entries: &[Entry],
@@ -167,7 +167,8 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
     }
     thalweg_replication::check_leader_epoch(probe.current_leader_epoch, log.leader_epoch())?;
     let diverging = diverging(&log, probe);
-    // A broker that is no replica is not told to truncate (KAFKA-13837). Otherwise `fetched` refuses it.
+    // A broker that is not a replica must not be told to truncate (KAFKA-13837). If its log does not diverge,
+    // `fetched` rejects it.
     if diverging != Ok(None)
         && follower.is_some_and(|id| !services.replicas.has_follower(probe.partition, id))
     {
@@ -224,7 +225,7 @@ fn diverging(log: &Log, probe: &Probe) -> Result<Option<EpochEndOffset>, Respons
     Ok(parts.then_some(EpochEndOffset { epoch: end.epoch, end_offset: end.end_offset }))
 }
 
-/// Whether reading may bring `bytes_min`: as far as is known without reading.
+/// Whether a read may return `bytes_min`, judging by the probes alone.
 pub(super) fn may_hold(entries: &[Entry], found: &[Found], bytes_min: usize) -> bool {
     let promised = entries.iter().zip(found).filter_map(|(entry, found)| {
         let bounds = found.bounds.ok()?;
@@ -233,7 +234,7 @@ pub(super) fn may_hold(entries: &[Entry], found: &[Found], bytes_min: usize) -> 
     promised.fold(0, usize::saturating_add) >= bytes_min
 }
 
-/// A read that crosses shards.
+/// A read request that is sent to the owning shard.
 struct Read {
     partition: PartitionId,
     request: ReadRequest,
@@ -244,14 +245,14 @@ struct Read {
     current_leader_epoch: i32,
 }
 
-/// What a read brought.
+/// The result of a read on the owning shard.
 struct RecordsRead {
     records: Records,
     aborted: Vec<AbortedTransaction>,
     next_offset: i64,
     high_watermark: i64,
     last_stable: i64,
-    /// The reader sees nothing from here on.
+    /// The first offset that the reader may not see.
     visible_end: i64,
     log_start: i64,
 }
@@ -299,7 +300,7 @@ pub(super) async fn read_all(
     waiting.iter().for_each(|at| found[*at].has_rest = true);
 }
 
-/// What the entries in `waiting` may read now: as many from the front as `left` has bytes for.
+/// Distributes `left` bytes to the entries in `waiting`, from the front, and returns their read requests.
 fn lease(entries: &[Entry], waiting: &[usize], mut left: usize, any: bool) -> Vec<(usize, ReadRequest)> {
     let mut leased = Vec::new();
     for at in waiting {
@@ -347,8 +348,8 @@ async fn read_records_here(
 async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
     if read.follower.is_some() {
-        // A Kafka follower gives up a partition for which one response has more. The tail spans segments, and a segment may be older
-        // than the setting.
+        // Cap the read at the segment size: a Kafka follower fails a partition if one response has more. The
+        // cap is needed because the tail spans segments, and an older segment may exceed the current setting.
         read.request.max_bytes = read.request.max_bytes.min(log.options().segment_bytes as usize);
     }
     let fetched = match read.takes_files {

@@ -1,4 +1,4 @@
-//! The response: encoded fields with slices of the log between them.
+//! Encodes the Fetch response, with zero-copy slices of the log between the encoded fields.
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::transaction_index;
@@ -16,7 +16,7 @@ use crate::errors;
 
 const READ_COMMITTED: i8 = 1;
 
-/// Which records the client wants to see.
+/// Decodes the request's isolation level.
 pub(crate) fn isolation(level: i8) -> Isolation {
     if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
 }
@@ -34,8 +34,8 @@ pub(super) fn without_records(request: &Request, session_id: i32) -> Result<Repl
     frame(request, FetchResponse { session_id, ..empty() })
 }
 
-/// The response about every entry that is visible, topics and partitions in the order of service. `leaders` is empty, or has
-/// one element for each entry.
+/// Encodes the response for every visible entry, in the order in which they were served. `leaders` is empty,
+/// or has one element for each entry.
 pub(super) fn encode(
     services: &DataServices,
     request: &Request,
@@ -83,7 +83,7 @@ fn partition(
     version: i16,
 ) -> PartitionFetchResponse<Records> {
     let code = match found.error() {
-        // The clients of old versions may not know it, as Kafka has it.
+        // As in Kafka, old clients get NOT_LEADER_OR_FOLLOWER, because they may not know KAFKA_STORAGE_ERROR.
         Some(ResponseError::KafkaStorageError) if version < STORAGE_ERROR_FROM => {
             ResponseError::NotLeaderOrFollower.code()
         }

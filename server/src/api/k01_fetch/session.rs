@@ -1,9 +1,9 @@
 //! Incremental fetch sessions (KIP-227), a bounded number per shard.
 //!
-//! A client that fetches the same partitions again and again sends only what changed, and hears only of
-//! partitions that have something new. A session lives on the shard of the connection that opened it; on
-//! another shard, or after eviction, it is not found, and the client starts over with a full fetch. Semantics
-//! are those of Kafka 3.2.0's `FetchSession.scala`.
+//! A client that repeatedly fetches the same partitions sends only the changes, and the response includes
+//! only partitions with new data or state. A session lives on the shard of the connection that opened it. On
+//! another shard, or after eviction, it is not found, and the client starts over with a full fetch. The
+//! semantics are those of Kafka 3.2.0's `FetchSession.scala`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, hash_map};
@@ -22,11 +22,11 @@ use crate::bounds::{
     USUAL_NAME_BYTES_MAX,
 };
 
-/// A session that was not used for so long makes room for a new one (Kafka's
+/// A session that has been idle for this long may be evicted for a new one (Kafka's
 /// `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 
-/// Epochs in requests: no session, and the first of one.
+/// The request epochs that mean "no session" and "open a session".
 const FINAL_EPOCH: i32 = -1;
 const INITIAL_EPOCH: i32 = 0;
 
@@ -36,30 +36,30 @@ const TOPIC_IDS_FROM: i16 = 13;
 /// The sessions of one shard.
 pub(crate) struct FetchSessions {
     sessions: RefCell<HashMap<i32, Session>>,
-    /// The [weights](weight) of all their partitions.
+    /// The total [`weight`] of the partitions of all sessions.
     partitions: Cell<usize>,
     partitions_max: usize,
     sessions_max: usize,
 }
 
-/// A session between two shards.
+/// A session that is moving to another shard.
 pub(crate) struct OpenSession {
     id: i32,
     session: Session,
 }
 
-/// What a request is about, once its session is known.
+/// A request's partitions and session, after the session has been resolved.
 #[derive(Debug)]
 pub(crate) struct Context {
-    /// 0: no session.
+    /// The session id; 0 for a sessionless fetch.
     pub session_id: i32,
-    /// The partitions, in the order in which bytes are handed out.
+    /// The partitions, in the order in which `max_bytes` is distributed.
     pub entries: Vec<Entry>,
-    /// A full fetch: the response is about every partition.
+    /// Whether this is a full fetch, whose response includes every partition.
     pub is_new: bool,
 }
 
-/// Which entries the response is about.
+/// For each entry, whether the response includes it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Visible(Vec<bool>);
 
@@ -80,11 +80,11 @@ struct Session {
     /// The epoch that the next request must have.
     epoch: i32,
     used: Monotonic,
-    /// By order of service: a partition that had something goes to the end.
+    /// The partitions in serving order. A partition that returned records moves to the end.
     order: BTreeMap<u64, Cached>,
     places: HashMap<Key, u64>,
     next_place: u64,
-    /// Of all its partitions.
+    /// The total weight of the session's partitions.
     weight: usize,
 }
 
@@ -110,7 +110,7 @@ impl FetchSessions {
         FetchSessions { sessions: RefCell::default(), partitions: Cell::new(0), partitions_max, sessions_max }
     }
 
-    /// Sessions that are open.
+    /// The number of open sessions.
     #[cfg(test)]
     fn len(&self) -> usize {
         self.sessions.borrow().len()
@@ -154,7 +154,7 @@ impl FetchSessions {
         }
         let changed = entries(fetch);
         if !changed.iter().all(|entry| is_kept(&entry.topic)) {
-            // The client starts over, and goes on without a session.
+            // The client starts over with a full fetch, and continues without a session.
             self.remove(&mut sessions, fetch.session_id);
             return Err(ResponseError::FetchSessionIdNotFound);
         }
@@ -173,7 +173,7 @@ impl FetchSessions {
         Ok(Context { session_id: fetch.session_id, entries: session.entries(), is_new: false })
     }
 
-    /// Opens a session; 0 if there is no room, or nothing to keep.
+    /// Opens a session and returns its id; 0 if the cache is full or there is nothing to cache.
     fn create(
         &self,
         entries: &[Entry],
@@ -212,7 +212,8 @@ impl FetchSessions {
         id
     }
 
-    /// Whether one more session of that weight fits, after those that were unused for longest have gone, if they were for long enough.
+    /// Evicts the least recently used sessions that are evictable until a session of this weight fits.
+    /// Returns whether it fits.
     fn make_room(&self, weight: usize, now: Monotonic) -> bool {
         let mut sessions = self.sessions.borrow_mut();
         while sessions.len() >= self.sessions_max || self.partitions.get() + weight > self.partitions_max {
@@ -225,13 +226,13 @@ impl FetchSessions {
         true
     }
 
-    /// The session with that id, if there is one, for the shard to which its connection moves.
+    /// Removes and returns a session, so that it can move to another shard with its connection.
     pub(crate) fn export(&self, id: i32) -> Option<OpenSession> {
         let session = self.remove(&mut self.sessions.borrow_mut(), id)?;
         Some(OpenSession { id, session })
     }
 
-    /// Keeps a session of another shard, where there is room. Where there is none its client starts over.
+    /// Adds a session from another shard if the cache has room. Otherwise its client starts over with a full fetch.
     pub(crate) fn import(&self, open: OpenSession) {
         if !self.make_room(open.session.weight, open.session.used) {
             return;
@@ -267,17 +268,17 @@ impl FetchSessions {
     }
 }
 
-/// Whether a session keeps a partition of this topic: not under a name that is longer than any topic's.
+/// Whether a session may cache partitions of this topic. It may not if the name is longer than any valid topic name.
 fn is_kept(topic: &TopicKey) -> bool {
     topic.name_bytes() <= USUAL_NAME_BYTES_MAX
 }
 
-/// What a partition counts against the shard's bound. It may hold two copies of its topic's name.
+/// A partition's weight against the shard's limit. The session may hold two copies of its topic's name.
 fn weight(topic: &TopicKey) -> usize {
     1 + topic.name_bytes() / 64
 }
 
-/// After the last positive epoch comes 1: 0 opens a session.
+/// The epoch wraps around to 1, because 0 opens a session.
 fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
@@ -287,7 +288,7 @@ impl Session {
         self.order.values().map(|cached| cached.entry.clone()).collect()
     }
 
-    /// Adds, changes and forgets what the request says.
+    /// Applies the request's added, changed and forgotten partitions.
     fn change(&mut self, changed: Vec<Entry>, fetch: &FetchRequest) {
         changed.into_iter().for_each(|entry| self.put(entry));
         for topic in fetch.forgotten() {
@@ -316,13 +317,13 @@ impl Session {
         self.next_place += 1;
     }
 
-    /// Records what was found, and returns whether the response must include it.
+    /// Records a partition's result, and returns whether the response must include it.
     fn note(&mut self, entry: &Entry, found: &Found) -> bool {
         let key = (entry.topic.clone(), entry.index);
         let Some(place) = self.places.get_mut(&key) else { return true };
         let Some(cached) = self.order.get_mut(place) else { return true };
         let Ok(bounds) = &found.bounds else {
-            // The next state must be sent in any case.
+            // After an error, the next response must include the partition in any case.
             cached.high_watermark = -1;
             return true;
         };
@@ -350,7 +351,7 @@ mod tests {
 
     const NOW: Monotonic = Monotonic(1_000_000_000);
 
-    /// A request about partitions of `t`, each from its offset.
+    /// A request for partitions of topic `t`, each with its fetch offset.
     fn request(session: (i32, i32), partitions: &[(i32, i64)], forgotten: &[i32]) -> FetchRequest {
         let name = || TopicName(StrBytes::from_static_str("t"));
         let requested = partitions.iter().map(|(index, offset)| {
@@ -405,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_changes_and_forgets() {
+    fn a_session_applies_added_changed_and_forgotten_partitions() {
         let sessions = FetchSessions::with_capacity(10);
         let full = open(&sessions, &request((0, 0), &[(0, 5), (1, 6)], &[]), NOW).unwrap();
         assert!(full.session_id > 0 && full.is_new);
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn out_of_turn_and_unknown_are_told_apart() {
+    fn a_wrong_epoch_and_an_unknown_session_have_different_errors() {
         let sessions = FetchSessions::with_capacity(10);
         let id = open(&sessions, &request((0, 0), &[(0, 0)], &[]), NOW).unwrap().session_id;
         let refused = |session| open(&sessions, &request(session, &[], &[]), NOW).unwrap_err();
@@ -428,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn only_news_is_told_and_the_served_go_to_the_end() {
+    fn only_changed_partitions_are_returned_and_served_ones_move_to_the_end() {
         let sessions = FetchSessions::with_capacity(10);
         let full = open(&sessions, &request((0, 0), &[(0, 0), (1, 0), (2, 0)], &[]), NOW).unwrap();
         let id = full.session_id;
@@ -450,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_bounded_and_only_unused_ones_make_room() {
+    fn sessions_are_bounded_and_only_idle_ones_are_evicted() {
         let sessions = FetchSessions::with_capacity(1);
         assert_ne!(open(&sessions, &request((0, 0), &[(0, 0)], &[]), NOW).unwrap().session_id, 0);
         let soon = NOW.after(Duration::from_secs(119));
@@ -461,12 +462,12 @@ mod tests {
     }
 
     #[test]
-    fn epochs_wrap_past_the_opening_one() {
+    fn the_session_epoch_wraps_around_to_1() {
         assert_eq!(next_epoch(i32::MAX), 1);
     }
 
     #[test]
-    fn the_partitions_of_all_sessions_follow_the_memory() {
+    fn the_partition_limit_of_all_sessions_depends_on_the_memory() {
         let config = thalweg_config::resolve(Default::default(), 1).unwrap().0;
         let fits =
             |memory| FetchSessions::new(&config, 2, &MemoryBudget::new(memory, None)).make_room(500_000, NOW);
@@ -474,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn unused_sessions_make_room_for_partitions_too() {
+    fn idle_sessions_are_also_evicted_at_the_partition_limit() {
         let sessions = FetchSessions::with_capacity(10);
         let fetch = request((0, 0), &[(0, 0)], &[]);
         assert_ne!(open(&sessions, &fetch, NOW).unwrap().session_id, 0);

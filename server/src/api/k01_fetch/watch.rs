@@ -20,20 +20,20 @@ use super::entry::Place;
 use super::read::{Found, owner};
 use crate::api::DataServices;
 
-/// One shard's share of all watches.
+/// The fetch watches of one shard.
 #[derive(Default)]
 pub(crate) struct FetchWatches {
     next: Cell<u64>,
-    /// Watches that were started here.
+    /// The watches that this shard has started.
     own: RefCell<HashMap<u64, Latch>>,
     /// Tasks that wait here on behalf of another shard's watch.
     foreign: RefCell<HashMap<(ShardId, u64), Task<()>>>,
 }
 
-/// A partition, the role in which its readers have seen it, and up to which offset.
+/// A watched partition, with the role and the end offset that the probe saw, and the isolation level.
 type Mark = (PartitionId, LogRole, i64, Isolation);
 
-/// Waits for growth.
+/// Waits until one of a fetch's partitions has new records.
 pub(super) struct Watch {
     services: Rc<DataServices>,
     number: u64,
@@ -43,7 +43,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Watches every place that was probed without an error, beyond the end that was seen.
+    /// Watches every partition that was probed without an error, for records beyond the probed end offset.
     pub(super) fn start(
         services: &Rc<DataServices>,
         places: &[Place],

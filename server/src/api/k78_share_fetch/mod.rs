@@ -1,10 +1,12 @@
-//! ShareFetch (key 78), versions 1 and 2: acquires records for a member of a share group, and takes its acknowledgements (KIP-932).
+//! ShareFetch (key 78), versions 1 and 2: acquires records for a member of a share group, and applies its
+//! acknowledgements (KIP-932).
 //!
 //! ```text
-//! session -> acknowledgements, stored while -> probe -> enough, or wait -> acquire -> quota -> response
+//! session -> acknowledge (stored concurrently) -> probe -> wait -> acquire -> quota -> response
 //! ```
-//! The response leaves only when the acknowledgements are stored. Its record bytes are slices of the log's memory, within the
-//! limits of Fetch. Unlike Kafka, it takes back what it has acquired for a client over its quota, without counting a delivery.
+//! The response is sent only when the acknowledgements are stored. Its record bytes are slices of the log's
+//! memory, within the limits of Fetch. Unlike Kafka, the broker releases the records that it has acquired for
+//! a client over its quota, without counting a delivery.
 
 mod respond;
 
@@ -53,7 +55,7 @@ pub(crate) const SHAPE: &Shape = &[
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
 
-/// One request.
+/// The state of one ShareFetch request.
 struct Handling<'a> {
     services: &'a ShareServices,
     request: &'a Request,
@@ -75,7 +77,7 @@ async fn handle(services: Rc<ShareServices>, request: Request) -> Result<Reply, 
             handling.serve(&session, partitions).await
         }
         Err(error) => {
-            // Clients retry at once.
+            // Delay this error, because clients retry it without backoff.
             if error == ResponseError::ShareSessionLimitReached {
                 handling.time_is_up().await;
             }
@@ -149,7 +151,7 @@ impl Handling<'_> {
             }
         }
         self.request.client.affinity.note(service.id, allowed.iter().map(|id| service.owning_shard(*id)));
-        // Each partition comes first in turn.
+        // Rotate the partitions, so that each comes first in turn.
         let turn = usize::try_from(fetch.share_session_epoch).unwrap_or(0).checked_rem(allowed.len());
         allowed.rotate_left(turn.unwrap_or(0));
         let demand = Demand {
@@ -178,8 +180,9 @@ impl Handling<'_> {
         }
     }
 
-    /// Probes, and acquires if there is enough or the time is up. Returns whether the fetch is done. One that `defers` leaves the
-    /// records to fetches that can be answered at once, so that they are not locked while its acknowledgements are stored.
+    /// Probes, and acquires records if there are enough or the wait has timed out. Returns whether the fetch
+    /// is done. A fetch that `defers` leaves the records to fetches that can respond at once, so that the
+    /// records are not locked while its acknowledgements are stored.
     async fn attempt(
         &self,
         fetch: &mut ShareFetch,
@@ -202,7 +205,7 @@ impl Handling<'_> {
         has_result || is_last
     }
 
-    /// Record bytes that this response may hold, as for Fetch.
+    /// Reserves response memory and returns the limit on record bytes, as for Fetch.
     async fn reserve(&self, batch_bytes_max: usize) -> (usize, Reservation) {
         let memory = &self.services.response_memory;
         first_of(memory.available(), self.request.client.gone.wait()).await;
@@ -211,7 +214,8 @@ impl Handling<'_> {
         (bytes_max, memory.reserve(bytes_max.max(batch_bytes_max).min(SHARD_UNSENT_BYTES)))
     }
 
-    /// The results that the response lists: none for a client over its quota, and later in a session only those with news.
+    /// The results that the response lists: none for a client over its quota, and in an incremental fetch
+    /// only those with updates.
     async fn select(
         &self,
         session: &Arc<Session>,
@@ -250,7 +254,7 @@ impl Handling<'_> {
             .await;
     }
 
-    /// Record bytes that client, quota and broker allow.
+    /// The limit on record bytes: the smallest of the client's, the quota's and the broker's.
     fn bytes_max(&self) -> usize {
         let bytes = self.fetch.max_bytes.min(self.request.client.quota_state.fetch_bytes_max());
         usize::try_from(bytes).unwrap_or(0).min(self.services.config.fetch_bytes_max)
@@ -283,7 +287,7 @@ impl Handling<'_> {
     }
 }
 
-/// Drops the records of partitions whose acknowledgements were fenced: they were acquired from a state that is void.
+/// Drops the records of partitions whose acknowledgements were fenced, because they were acquired from stale state.
 fn withhold_fenced(fetched: &mut [Fetched], acknowledged: &[Acknowledged]) {
     for (fenced, result) in acknowledged {
         if result.as_ref().is_err_and(|failure| failure.error == ResponseError::NotLeaderOrFollower)
@@ -294,7 +298,7 @@ fn withhold_fenced(fetched: &mut [Fetched], acknowledged: &[Acknowledged]) {
     }
 }
 
-/// Runs two futures at once. `first` is polled first.
+/// Runs two futures concurrently. `first` is polled first.
 async fn both<A, B>(first: impl Future<Output = A>, second: impl Future<Output = B>) -> (A, B) {
     let (mut first, mut second, mut outputs) = (pin!(first), pin!(second), (None, None));
     std::future::poll_fn(|cx| {

@@ -1,4 +1,5 @@
-//! The response: encoded fields with slices of the log between them. The generated codec takes a partition's records in one piece.
+//! Encodes the ShareFetch response by hand, with zero-copy slices of the log. The generated codec needs a
+//! partition's records in one buffer.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,7 @@ use uuid::Uuid;
 use crate::api::k79_share_acknowledge::{Acknowledged, Leaders, grouped, lock_timeout_ms};
 use crate::api::{Frame, Reply, Request, RequestError};
 
-/// What the response says about one partition.
+/// One partition of the response.
 #[derive(Default)]
 struct Partition {
     index: i32,
@@ -117,7 +118,8 @@ fn write(
     Ok(())
 }
 
-/// Returns the position of its records. As in Kafka, only the error of the acknowledgements has a message.
+/// Writes one partition, and returns the position of its records. As in Kafka, only the acknowledgement error
+/// has a message.
 fn write_partition(out: &mut Writer<'_>, partition: &Partition) -> Result<usize, EncodeError> {
     let failure = partition.acknowledge_failure.as_ref();
     out.i32(partition.index);

@@ -1,7 +1,8 @@
 //! CreateTopics, CreatePartitions and DeleteTopics: the same requests on every control plane.
 //!
-//! Standalone and with ZooKeeper they get the same responses. Under KRaft the controller decides, in its own words, and each of
-//! those responses is in the transcript that `tests/controller-model` has recorded of Kafka 4.4.0.
+//! Standalone and with ZooKeeper they get the same responses. Under KRaft the controller decides and has its
+//! own error messages; each of those responses is in the transcript of Kafka 4.4.0 in
+//! `tests/controller-model`.
 
 use kafka_protocol::error::ResponseError::{self, *};
 use kafka_protocol::messages::create_partitions_request::{
@@ -107,7 +108,7 @@ fn creations(mode: Mode) -> Vec<Row<CreatableTopic>> {
         name("t/partitions", "Topic name \"t/partitions\" is illegal", invalid),
         name(&"x".repeat(250), "Topic name is illegal, it can't be longer", invalid),
         same(topic("__cluster_metadata", 1, 1), InvalidRequest, "Creation of internal topic"),
-        // With two mistakes, the error code is that of Kafka 4.4.0.
+        // If a topic has two errors, the error code is the one that Kafka 4.4.0 reports.
         same(topic("a/b", 1, 3), InvalidTopicException, "Topic name"),
         same(
             configured("x", "nope", Some("1")).with_replication_factor(3),
@@ -193,7 +194,7 @@ fn creations(mode: Mode) -> Vec<Row<CreatableTopic>> {
 }
 
 #[test]
-fn create_topics_is_validated_alike() {
+fn create_topics_is_validated_the_same_in_every_mode() {
     in_each_mode(|rig, mode| {
         for validate_only in [true, false] {
             assert_topics(rig, mode, &[("a.b", 1), ("t", 2)]);
@@ -289,7 +290,7 @@ fn expansions(mode: Mode) -> Vec<Row<CreatePartitionsTopic>> {
 }
 
 #[test]
-fn create_partitions_is_validated_alike() {
+fn create_partitions_is_validated_the_same_in_every_mode() {
     in_each_mode(|rig, mode| {
         rig.create("__consumer_offsets", 1);
         for validate_only in [true, false] {
@@ -311,7 +312,7 @@ pub(super) fn by_name(name: &str) -> DeleteTopicState {
 }
 
 #[test]
-fn delete_topics_is_validated_alike() {
+fn delete_topics_is_validated_the_same_in_every_mode() {
     in_each_mode(|rig, mode| {
         let id = |name: &str| rig.brokers[0].metadata.image().topic(name).unwrap().id;
         let by_id = |id: Uuid| DeleteTopicState::default().with_topic_id(id);
@@ -371,7 +372,7 @@ fn a_request_sees_the_result_of_the_one_before_even_without_a_timeout() {
 }
 
 #[test]
-fn only_a_zookeeper_cluster_takes_an_assignment_with_a_broker_that_has_never_run() {
+fn only_a_zookeeper_cluster_accepts_an_assignment_with_a_broker_that_has_never_run() {
     let create = |rig: &Rig| {
         let request = CreateTopicsRequest::default().with_topics(vec![assigned("x", &[(0, &[2, 1])])]);
         rig.ask(7, request).topics[0].error_code

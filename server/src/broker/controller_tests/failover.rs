@@ -1,4 +1,4 @@
-//! One controller after another: epochs, fenced writes, and what the next one makes of what the last one has left.
+//! Controller failover: epochs, fenced writes, and how the new controller handles the state that the old one has left.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::DeleteTopicsRequest;
@@ -18,7 +18,7 @@ fn a_controller_resigns_when_its_node_is_deleted_and_the_next_has_a_higher_epoch
     assert_eq!(rig.data(path::CONTROLLER_EPOCH).unwrap(), b"2");
 }
 
-/// Broker 7 is elected, and the event does not reach broker 1.
+/// Broker 7 is elected controller, and broker 1 misses the watch event.
 fn deposed() -> Rig {
     let rig = Rig::new(Mode::ZooKeeper);
     rig.create("t", 1);
@@ -61,7 +61,7 @@ fn a_deposed_controller_changes_nothing() {
 
 /// The leader has its epoch from the next controller, and would give up on FENCED_LEADER_EPOCH (KAFKA-14154).
 #[test]
-fn a_deposed_controller_sends_a_leader_with_a_newer_epoch_to_the_next_one() {
+fn a_deposed_controller_returns_not_controller_to_a_leader_with_a_newer_epoch() {
     let rig = deposed();
     assert_eq!(rig.alter(rig.broker_epoch() - 1, 1, 1, &[1]), ResponseError::StaleBrokerEpoch.code());
     assert_eq!(rig.alter(rig.broker_epoch(), 1, 1, &[1]), ResponseError::NotController.code());
@@ -85,7 +85,7 @@ fn the_next_controller_notices_a_restart_that_came_just_before_the_last_write() 
     assert_eq!(rig.state("t").leader_epoch, 1, "a restart is handled once");
 }
 
-/// Kafka's controller does not write which registrations it knows.
+/// Kafka's controller does not store which broker registrations it has seen.
 #[test]
 fn a_leader_that_registered_after_kafkas_last_write_gets_a_new_epoch() {
     let rig = Rig::new(Mode::ZooKeeper);
@@ -112,7 +112,7 @@ fn the_controller_epoch_outlives_the_sessions_of_all_brokers() {
 }
 
 #[test]
-fn requests_that_wait_when_the_controller_resigns_are_answered_with_not_controller() {
+fn pending_requests_get_not_controller_when_the_controller_resigns() {
     let rig = Rig::new(Mode::ZooKeeper);
     let controller = cluster(&rig.brokers[0].lifecycle).active().unwrap();
     let io = rig.runner.io(1).clone();
@@ -165,7 +165,7 @@ fn a_partition_whose_creation_was_interrupted_goes_online() {
 }
 
 #[test]
-fn a_topic_that_gets_its_id_during_a_reassignment_goes_on_moving() {
+fn a_reassignment_continues_when_its_topic_gets_an_id() {
     let mut rig = Rig::new(Mode::ZooKeeper);
     let mut nodes = old_topic("t", &[1], Some(&led_by(1)));
     let moving =
@@ -178,7 +178,7 @@ fn a_topic_that_gets_its_id_during_a_reassignment_goes_on_moving() {
 }
 
 #[test]
-fn the_next_controller_takes_up_elections_deletions_and_events_that_were_left() {
+fn the_next_controller_resumes_pending_elections_deletions_and_events() {
     let mut rig = Rig::with(Mode::ZooKeeper, &[("auto.leader.rebalance.enable", "false")]);
     rig.write(&[old_topic("t", &[2, 1], None), old_topic("gone", &[1], None)].concat());
     rig.add_broker(Mode::ZooKeeper);
@@ -194,7 +194,7 @@ fn the_next_controller_takes_up_elections_deletions_and_events_that_were_left() 
     assert!(left.iter().all(|(path, _)| rig.data(path).is_none()));
 }
 
-/// The count of offline partitions comes from what a broker knows of topics.
+/// The count of offline partitions is computed from the broker's metadata, so the topic must not be in it.
 #[test]
 fn a_topic_that_is_being_deleted_does_not_count_as_offline() {
     let rig = Rig::new(Mode::ZooKeeper);

@@ -1,4 +1,4 @@
-//! Metrics under Kafka's names in each mode, and the controller's among them.
+//! Metrics under Kafka's names in each mode, including the controller's.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,8 @@ fn shape(series: &str) -> Shape<'_> {
     (name, labels.split(',').filter_map(|label| Some(label.split_once('=')?.0)).collect())
 }
 
-/// The recordings are those of real brokers with the JMX exporter. Under KRaft they have nothing of the controller.
+/// The expected names were recorded from real brokers with the JMX exporter. Under KRaft they include no
+/// controller metrics.
 #[test]
 fn names_and_labels_are_those_of_kafka_in_each_mode() {
     for (mode, recording) in [
@@ -58,7 +59,7 @@ fn names_and_labels_are_those_of_kafka_in_each_mode() {
         assert_eq!(ours.difference(&recorded).next(), None, "{mode:?}");
         let missing =
             recorded.iter().map(|(name, _)| *name).filter(|name| ours.iter().all(|(own, _)| own != name));
-        // A kernel may lack the accounting of I/O.
+        // The kernel may lack I/O accounting.
         let missing: Vec<&str> = missing.filter(|name| !name.contains("linux_disk")).collect();
         assert!(missing.is_empty(), "{mode:?}: {missing:?}");
         let unique: BTreeSet<&str> = scraped.series().map(|(series, _)| series).collect();
@@ -67,7 +68,7 @@ fn names_and_labels_are_those_of_kafka_in_each_mode() {
 }
 
 #[test]
-fn the_page_on_metrics_lists_kafka_names() {
+fn the_metrics_documentation_lists_kafka_names() {
     let page = include_str!("../../../../docs/metrics.md").lines();
     let rows = page.filter(|row| row.starts_with("| `kafka_") || row.starts_with("| `process_"));
     let documented = rows.flat_map(|row| {
@@ -125,7 +126,7 @@ fn only_the_active_zookeeper_controller_counts_offline_partitions_and_not_those_
     assert_eq!(rig.scrape(1).all(["offlinepartitionscount", "preferredreplicaimbalancecount"]), [0, 1]);
 }
 
-/// Its metadata names it as the controller until the successor has sent any.
+/// The old controller's metadata still names it as the controller until its successor sends an update.
 #[test]
 fn a_replaced_controller_is_not_active() {
     let rig = Rig::with_kafka_names(Mode::ZooKeeper);

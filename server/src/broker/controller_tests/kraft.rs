@@ -1,4 +1,4 @@
-//! Admin requests while the KRaft controllers are in trouble.
+//! Admin requests while the KRaft controllers are unavailable or have lost state.
 
 use kafka_protocol::error::ResponseError::RequestTimedOut;
 use kafka_protocol::messages::FindCoordinatorRequest;
@@ -34,7 +34,7 @@ fn a_topic_that_the_quorum_cannot_commit_is_neither_acknowledged_nor_shown() {
     assert_eq!(rig.topics(), [("t".to_owned(), 1)]);
 }
 
-/// That is what a snapshot of a quorum that was formatted again looks like.
+/// A snapshot from a reformatted quorum looks like this.
 #[test]
 fn an_image_without_this_brokers_registration_deletes_no_log() {
     let rig = Rig::new(Mode::KRaft);

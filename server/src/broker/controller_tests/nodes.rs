@@ -1,4 +1,4 @@
-//! What the controller does with nodes that tools, operators and other controllers write to ZooKeeper.
+//! How the controller handles nodes that tools, operators and other controllers write to ZooKeeper.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -35,7 +35,7 @@ fn topics_without_an_id_get_one_that_they_keep() {
 }
 
 #[test]
-fn topic_ids_replay_from_the_seed() {
+fn topic_ids_are_deterministic_for_a_seed() {
     let id = || {
         let rig = Rig::new(Mode::ZooKeeper);
         rig.create("t", 1);
@@ -117,7 +117,7 @@ fn preferred_leaders_are_elected_on_a_plan_and_periodically() {
     assert_eq!(rig.leader("u"), Some(2));
 }
 
-/// Broker 1 leads `t` and `u`, which prefer broker 2. That one is in sync.
+/// Broker 1 leads `t` and `u`, whose preferred replica, broker 2, is in sync.
 fn imbalanced(settings: &[(&'static str, &'static str)]) -> Rig {
     let mut rig = Rig::with(Mode::ZooKeeper, settings);
     rig.write(&["t", "u"].map(|name| old_topic(name, &[2, 1], None)).concat());
@@ -182,7 +182,7 @@ fn nodes_that_cannot_be_parsed_are_left_alone_and_stop_no_other_topic() {
 }
 
 #[test]
-fn unclean_leader_election_enable_is_read_in_any_case() {
+fn unclean_leader_election_enable_is_case_insensitive() {
     let rig = Rig::new(Mode::ZooKeeper);
     let config = r#"{"version":1,"config":{"unclean.leader.election.enable":"TRUE"}}"#;
     rig.zookeeper.change(&[Op::create(path::topic_config("t"), config)]);
@@ -191,9 +191,9 @@ fn unclean_leader_election_enable_is_read_in_any_case() {
 }
 
 #[test]
-fn a_topic_that_zookeeper_cannot_hold_is_refused_and_leaves_nothing() {
+fn a_topic_too_large_for_zookeeper_is_refused_and_leaves_no_nodes() {
     let rig = Rig::new(Mode::ZooKeeper);
-    // Its replicas are down and have long ids, so that the node is full without a log being created.
+    // The replicas are offline brokers with long ids, so that the node is full without a log being created.
     let replicas: Vec<i32> = (1_000_000_000..).take(TOPIC_NODES_BYTES_MAX / 11 - 100).collect();
     let full = TopicNode::new(Uuid::from_u128(500), &[vec![2], replicas]);
     rig.write(&[Op::create(path::topic("full"), node::write(&full))]);

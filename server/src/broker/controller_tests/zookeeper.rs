@@ -1,4 +1,4 @@
-//! ZooKeeper as tests read and change it.
+//! Test helpers that read and change ZooKeeper.
 
 use thalweg_protocol::control::{AlterPartitionRequest, PartitionAlteration, TopicAlteration};
 use thalweg_zookeeper::testing::node::{self, StateNode, TopicNode, path};
@@ -16,7 +16,7 @@ impl Rig {
         self.zookeeper.tree.borrow().get(path).map(|(data, _)| data.to_vec())
     }
 
-    /// A node and all below it.
+    /// A node and all its descendants.
     pub(super) fn dump(&self, path: &str) -> Vec<(String, Vec<u8>)> {
         let children = self.zookeeper.tree.borrow().children(path);
         let below = children.iter().flat_map(|child| self.dump(&format!("{path}/{child}")));
@@ -31,12 +31,12 @@ impl Rig {
         self.node::<TopicNode>(&path::topic(topic)).partitions[&index.to_string()].clone()
     }
 
-    /// The leader of a topic's first partition that clients of broker 1 are told.
+    /// The leader of a topic's first partition, as broker 1 reports it to clients.
     pub(super) fn leader(&self, topic: &str) -> Option<i32> {
         Some(self.brokers[0].metadata.image().topic(topic)?.state(0)?.leader)
     }
 
-    /// Changes ZooKeeper without an event for those who watch.
+    /// Changes ZooKeeper without triggering watches.
     pub(super) fn write_unnoticed(&self, ops: &[Op]) {
         let mut tree = self.zookeeper.tree.borrow_mut();
         tree.multi(i64::MAX, ops).unwrap();

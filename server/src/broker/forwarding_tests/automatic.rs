@@ -4,7 +4,7 @@ use thalweg_metadata::{Caller, CreationFault, TopicSpec};
 
 use super::*;
 
-/// Starts to create the topic `t`. The result is the fault.
+/// Starts to create the topic `t`. The task returns the error, if any.
 fn create(rig: &Rc<Rig>, user: &str, replication_factor: i16) -> Task<Option<CreationFault>> {
     let (principal, address) = (format!("User:{user}"), "127.0.0.1".parse().unwrap());
     let caller = Caller { principal, is_delegated: false, address, client_id: String::new() };
@@ -19,7 +19,7 @@ fn create(rig: &Rc<Rig>, user: &str, replication_factor: i16) -> Task<Option<Cre
 
 /// The model has no ACLs, so too many replicas stand in for a missing permission.
 #[test]
-fn a_client_does_not_get_the_refusal_of_another_clients_attempt() {
+fn a_client_does_not_get_the_error_of_another_clients_attempt() {
     run(async |rig| {
         let (first, same, other) = (create(&rig, "a", 5), create(&rig, "a", 5), create(&rig, "b", 1));
         let refusal = first.await;

@@ -1,4 +1,4 @@
-//! A topic's durability takes a second write, which may fail or outlast the client.
+//! Storing a new topic's `durability` takes a second metadata write, which may fail or outlast the client's connection.
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::log::Durability;

@@ -1,4 +1,4 @@
-//! What clients see of a broker that forwards admin requests to the model of a KRaft quorum.
+//! Client-visible behavior of a broker that forwards admin requests to the model of a KRaft quorum.
 
 mod automatic;
 mod durability;
@@ -27,7 +27,7 @@ use super::Broker;
 use super::rig::open_shard;
 use super::services::ShardServices;
 
-/// Virtual time that anything may take.
+/// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(600);
 
 const SETTINGS: [(&str, &str); 7] = [
@@ -95,7 +95,7 @@ impl Rig {
         Peer::connect(&self.io, &self.shard.connector, &at, "test", LIMIT).await.unwrap()
     }
 
-    /// On a connection of its own.
+    /// Sends a request on a new connection.
     async fn ask<R: Request>(&self, version: i16, request: R) -> R::Response {
         self.connect().await.client_request(R::KEY, version, &request).await.unwrap()
     }
@@ -111,13 +111,13 @@ impl Rig {
         self.io.spawn("client", async move { rig.ask(7, request).await.topics[0].error_code })
     }
 
-    /// With automatic creation.
+    /// Requests a topic's metadata, with automatic creation allowed.
     async fn metadata(&self, name: &'static str) -> MetadataResponse {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(name.into())));
         self.ask(12, MetadataRequest::default().with_topics(Some(vec![topic]))).await
     }
 
-    /// What `work` returns, and the whole seconds of virtual time that it took.
+    /// The output of `work`, and the whole seconds of virtual time that it took.
     async fn timed<T>(&self, work: impl Future<Output = T>) -> (T, u64) {
         let began = self.io.now();
         (work.await, self.io.now().since(began).as_secs())

@@ -36,9 +36,10 @@ fn a_request_follows_the_active_controller() {
     }
 }
 
-/// Its fetches succeed and bring nothing, but the heartbeats time out and find the successor.
+/// The observer's fetches from the partitioned leader succeed and are empty, but the heartbeats time out and
+/// find the successor.
 #[test]
-fn the_observer_leaves_a_leader_that_is_cut_off() {
+fn the_observer_leaves_a_leader_that_is_partitioned_from_its_quorum() {
     run(async |rig| {
         rig.quorum.depose(Failover::IsCutOff);
         rig.quorum.elect();
@@ -74,7 +75,7 @@ fn a_slow_request_does_not_delay_the_next() {
 }
 
 #[test]
-fn a_request_beyond_the_memory_bound_fails_at_once_and_the_room_is_released() {
+fn a_request_beyond_the_memory_bound_fails_at_once_and_the_memory_is_released() {
     run(async |rig| {
         rig.quorum.depose(Failover::Crashes);
         rig.quorum.elect();
@@ -98,7 +99,7 @@ fn a_request_beyond_the_memory_bound_fails_at_once_and_the_room_is_released() {
     });
 }
 
-/// The client's records wait behind its Metadata request.
+/// The wait must be rare, because the client's Produce requests queue behind its Metadata request.
 #[test]
 fn only_the_first_requests_for_a_missing_topic_wait_for_a_quorum_that_is_down() {
     run(async |rig| {

@@ -1,4 +1,4 @@
-//! The APIs, features and brokers that clients are told of.
+//! The APIs, features and brokers that a forwarding broker advertises to clients.
 
 use kafka_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, ApiVersionsRequest, BrokerId,

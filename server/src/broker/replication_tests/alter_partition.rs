@@ -1,4 +1,4 @@
-//! How a leader changes its ISR: when it asks the controller, and what it makes of each response.
+//! How a leader changes its ISR: when it sends AlterPartition, and how it handles each response.
 
 use kafka_protocol::error::ResponseError::{
     ClusterAuthorizationFailed, FencedLeaderEpoch, InvalidRequest, InvalidUpdateVersion, NotController,
@@ -19,7 +19,7 @@ async fn propose_expansion(broker: &Fixture) -> Proposal {
     broker.controller.next().await
 }
 
-/// The leader proposes to go on without broker 2, which lacks the one record.
+/// The leader proposes to remove broker 2, which lacks the one record.
 async fn propose_shrink(broker: &Fixture) -> Proposal {
     broker.assign(leader(5, &[1, 2])).await;
     broker.append(1).await;
@@ -66,7 +66,8 @@ fn a_follower_joins_only_at_the_high_watermark_and_the_start_of_the_epoch() {
     });
 }
 
-/// The high watermark has to wait for it. Otherwise it is behind again with every fetch, for as long as producers write.
+/// The high watermark must wait for the joining follower. Otherwise the follower is behind again at every
+/// fetch, for as long as producers write.
 #[test]
 fn a_follower_that_keeps_pace_with_a_busy_leader_joins() {
     for isr in [&[1][..], &[1, 3]] {
@@ -136,9 +137,9 @@ fn a_member_leaves_if_it_never_fetches_or_never_catches_up_but_not_for_being_idl
     }
 }
 
-/// KAFKA-14010.
+/// See KAFKA-14010.
 #[test]
-fn a_proposal_is_repeated_after_every_failure_of_its_request() {
+fn a_proposal_is_retried_after_every_failure_of_its_request() {
     run(async |broker| {
         let mut proposal = propose_expansion(&broker).await;
         let first = proposal.request.clone();
@@ -146,7 +147,7 @@ fn a_proposal_is_repeated_after_every_failure_of_its_request() {
         let of_partition = [NotLeaderOrFollower, UnknownServerError];
         let responses = of_request.map(|error| Some((error.code(), None))).into_iter();
         let responses = responses.chain(of_partition.map(|error| Some((0, Some(error.code())))));
-        // A response without the partition, and a lost connection.
+        // Also test a response without the partition, and a lost connection.
         for response in responses.chain([Some((0, None)), None]) {
             match response {
                 Some((error_code, of_partitions)) => proposal.respond(error_code, of_partitions),
@@ -163,7 +164,7 @@ fn a_proposal_is_repeated_after_every_failure_of_its_request() {
 
 /// An earlier attempt may have succeeded (KAFKA-14144), or the controller may be a deposed one (KAFKA-14154). Kafka 3.2.0 gives up.
 #[test]
-fn a_proposal_that_is_refused_as_stale_goes_on_counting_and_is_repeated() {
+fn a_proposal_that_is_refused_as_stale_stays_pending_and_is_retried() {
     for error in [FencedLeaderEpoch, InvalidUpdateVersion, UnknownTopicOrPartition, InvalidRequest] {
         run(async move |broker| {
             propose_expansion(&broker).await.refuse_partitions(error);
@@ -210,7 +211,7 @@ fn a_partition_has_one_proposal_at_a_time() {
 }
 
 #[test]
-fn a_broker_has_one_request_in_flight_and_the_next_has_all_that_waits() {
+fn a_broker_has_one_request_in_flight_and_batches_the_waiting_proposals() {
     run(async |broker| {
         let first = propose_expansion(&broker).await;
         broker.assign(LeaderAndIsrPartition { index: 1, ..leader(5, &[1]) }).await;
@@ -228,7 +229,7 @@ fn a_broker_has_one_request_in_flight_and_the_next_has_all_that_waits() {
 fn a_response_from_before_a_new_leader_epoch_changes_nothing() {
     run(async |broker| {
         let proposal = propose_shrink(&broker).await;
-        // Not even by its partition epoch is the response older.
+        // Use a partition epoch by which the response does not look stale, so only the leader epoch can reveal it.
         broker.assign(LeaderAndIsrPartition { partition_epoch: 50, ..leader(6, &[1, 2]) }).await;
         proposal.accept();
         assert!(broker.controller.is_idle().await);
@@ -236,7 +237,7 @@ fn a_response_from_before_a_new_leader_epoch_changes_nothing() {
     });
 }
 
-/// A response has one entry for each partition, which both proposals would take for their own.
+/// A response has one entry per partition, so two proposals in one request would both match it.
 #[test]
 fn a_proposal_of_a_new_epoch_replaces_the_one_that_is_being_retried() {
     run(async |broker| {
@@ -253,7 +254,7 @@ fn a_proposal_of_a_new_epoch_replaces_the_one_that_is_being_retried() {
 }
 
 #[test]
-fn a_former_leader_does_not_repeat_a_proposal_that_was_refused() {
+fn a_former_leader_does_not_retry_a_proposal_that_was_refused() {
     for error in [FencedLeaderEpoch, UnknownServerError] {
         run(async move |broker| {
             let proposal = propose_expansion(&broker).await;
@@ -264,7 +265,7 @@ fn a_former_leader_does_not_repeat_a_proposal_that_was_refused() {
     }
 }
 
-/// KIP-704.
+/// See KIP-704.
 #[test]
 fn a_leader_that_was_elected_uncleanly_reports_that_it_has_recovered() {
     run(async |broker| {

@@ -47,7 +47,7 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    /// By a follower or a [`CONSUMER`], without epochs and without waiting.
+    /// A fetch by a follower or a [`CONSUMER`], without epochs and without waiting.
     pub(super) fn by(replica: i32, offset: i64) -> Fetch {
         Fetch {
             version: 13,
@@ -121,7 +121,7 @@ pub(super) fn offsets(data: &PartitionData) -> Vec<i64> {
 }
 
 impl<R: 'static, C: 'static> Fixture<R, C> {
-    /// Returns the response with its header.
+    /// Sends a request, and returns the response with its header.
     pub(super) async fn exchange<Q: Request>(&self, version: i16, body: &[u8]) -> Bytes {
         let socket = self.shard.io.connect(address(1)).await.unwrap();
         let header = RequestHeader::default().with_request_api_key(Q::KEY).with_request_api_version(version);
@@ -168,7 +168,7 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
         outcome(response.error_code).map(|()| response.base_offset)
     }
 
-    /// Produces so many batches of one record with `acks=1`.
+    /// Produces `count` batches of one record with `acks=1`.
     pub(super) async fn append(&self, count: usize) {
         for _ in 0..count {
             self.produce(1).await.unwrap();
@@ -188,7 +188,7 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
         self.log().end_transaction(marker).await.unwrap();
     }
 
-    /// The offset, and its leader epoch.
+    /// Sends ListOffsets, and returns the offset and its leader epoch.
     pub(super) async fn list_offsets(&self, asked: ListOffsets) -> Outcome<(i64, i32)> {
         let partition = ListOffsetsPartition::default().with_timestamp(asked.timestamp);
         let partitions = vec![partition.with_current_leader_epoch(asked.leader_epoch)];
@@ -200,7 +200,7 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
         outcome(found.error_code).map(|()| (found.offset, found.leader_epoch))
     }
 
-    /// OffsetForLeaderEpoch: an epoch, and its end offset.
+    /// Sends OffsetForLeaderEpoch, and returns an epoch and its end offset.
     pub(super) async fn end_of_epoch(&self, epoch: i32, current_leader_epoch: i32) -> Outcome<(i32, i64)> {
         let partition = OffsetForLeaderPartition::default().with_leader_epoch(epoch);
         let partitions = vec![partition.with_current_leader_epoch(current_leader_epoch)];
@@ -210,7 +210,7 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
         outcome(found.error_code).map(|()| (found.leader_epoch, found.end_offset))
     }
 
-    /// Returns the new log start offset.
+    /// Sends DeleteRecords, and returns the new log start offset.
     pub(super) async fn delete_records(&self, offset: i64) -> Outcome<i64> {
         let partitions = vec![DeleteRecordsPartition::default().with_offset(offset)];
         let topic = DeleteRecordsTopic::default().with_name(name()).with_partitions(partitions);

@@ -17,7 +17,7 @@ const STALL: u64 = 20;
 /// Kafka's `zookeeper.session.timeout.ms`, in seconds.
 const SESSION_TIMEOUT: u64 = 18;
 
-/// Starts a write with `acks=all` whose commit takes so many seconds.
+/// Starts a write with `acks=all` whose journal commit takes `seconds`.
 async fn stalled_write(broker: &Rc<Fixture>, seconds: u64) -> Waiting<Outcome<i64>> {
     let stall = Fault::stall(Duration::from_secs(seconds)).on(OpKind::Write).path("thalweg-journal");
     let fault = broker.world.inject(stall);
@@ -26,14 +26,14 @@ async fn stalled_write(broker: &Rc<Fixture>, seconds: u64) -> Waiting<Outcome<i6
     write
 }
 
-/// Leads in epoch 5 with one record, which all of `isr` have.
+/// Makes the broker the leader in epoch 5, with one record that all of `isr` have.
 async fn lead(broker: &Fixture, isr: &[i32]) {
     broker.assign(leader(5, isr)).await;
     broker.append(1).await;
     for follower in &isr[1..] {
         broker.replicate(*follower, 1).await;
     }
-    // Until the journal has attested that commit.
+    // Wait until the journal has recorded that this commit is complete.
     broker.pause(2).await;
 }
 

@@ -1,4 +1,4 @@
-//! What leader and follower serve to a fetch, and what ends its wait.
+//! What leaders and followers return to a fetch, and which events complete a waiting fetch.
 
 use kafka_protocol::error::ResponseError::{
     FencedLeaderEpoch, NotLeaderOrFollower, OffsetOutOfRange, UnknownTopicId,
@@ -40,7 +40,7 @@ fn the_high_watermark_does_not_fall_when_a_follower_fetches_further_back() {
 }
 
 #[test]
-fn a_fetch_that_fails_or_diverges_is_no_progress_of_the_follower() {
+fn a_failed_or_diverging_fetch_does_not_count_as_follower_progress() {
     run(async |broker| {
         broker.assign(leader(5, &[1, 2])).await;
         broker.append(3).await;
@@ -76,7 +76,7 @@ fn each_partition_of_a_fetch_has_its_own_outcome() {
 }
 
 #[test]
-fn read_committed_waits_until_the_marker_is_replicated_and_is_told_of_an_abort() {
+fn read_committed_waits_until_the_marker_is_replicated_and_gets_the_aborted_transaction() {
     for commits in [true, false] {
         run(async move |broker| {
             broker.assign(leader(5, &[1, 2])).await;
@@ -96,7 +96,7 @@ fn read_committed_waits_until_the_marker_is_replicated_and_is_told_of_an_abort()
     }
 }
 
-/// Answering for each change would double the followers' fetches (KAFKA-9731).
+/// Responding to each high watermark change would double the followers' fetches (KAFKA-9731).
 #[test]
 fn a_waiting_follower_is_woken_by_records_and_not_by_the_high_watermark() {
     run(async |broker| {
@@ -152,7 +152,7 @@ fn a_waiting_fetch_without_an_epoch_outlasts_a_new_one() {
     });
 }
 
-/// KIP-392 and KAFKA-14334.
+/// See KIP-392 and KAFKA-14334.
 #[test]
 fn a_follower_serves_new_consumers_up_to_its_high_watermark_and_wakes_them_when_that_moves() {
     run(async |broker| {

@@ -1,4 +1,4 @@
-//! The replica fetcher: what a follower asks its leader for, and what it does with each response.
+//! The replica fetcher: the requests that a follower sends to its leader, and how it handles each response.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use thalweg_protocol::control::LeaderAndIsrPartition;
 use super::client::batches;
 use super::fixture::{Fixture, PARTITION, Setup, TOPIC_ID, follower, leader, run, run_with};
 
-/// The leader's log becomes one with these epochs, and the follower has time to react.
+/// Replaces the mock leader's log by one with these epochs, and gives the follower time to react.
 async fn lead_with(broker: &Fixture, epochs: &[i32]) {
     broker.leader.log(0).epochs = epochs.to_vec();
     broker.pause(2).await;
@@ -93,8 +93,8 @@ fn a_follower_takes_the_leaders_log_start_offset_and_reports_it() {
     });
 }
 
-/// The follower reported the start that it had stored before the truncation, DeleteRecords was acknowledged on that, and a power
-/// loss brought the records back.
+/// If the follower reported the log start offset from before the truncation, DeleteRecords would be
+/// acknowledged too early, and a power loss would bring the records back.
 #[test]
 fn a_follower_reports_only_a_stored_log_start_offset_after_a_truncation_has_lowered_it() {
     run(async |broker| {
@@ -174,7 +174,7 @@ fn a_diverging_follower_truncates_to_where_the_logs_agree_and_no_further() {
 }
 
 #[test]
-fn a_former_leader_drops_what_it_wrote_alone_and_an_epoch_without_records() {
+fn a_former_leader_truncates_unreplicated_records_and_an_epoch_without_records() {
     for written in [0, 2] {
         run(async move |broker| {
             follow_with(&broker, &[1, 1]).await;
@@ -187,7 +187,8 @@ fn a_former_leader_drops_what_it_wrote_alone_and_an_epoch_without_records() {
     }
 }
 
-/// It fetched below the batch, skipped the new leader's batch at that offset as a duplicate, and appended the next one.
+/// Otherwise it would fetch from below that batch, skip the new leader's batch at that offset as a duplicate,
+/// and append the next one.
 #[test]
 fn a_former_leader_drops_a_batch_that_its_slow_disk_commits_after_the_failover() {
     run(async |broker| {
@@ -282,7 +283,7 @@ fn a_corrupt_batch_is_fetched_again_and_does_not_hold_up_other_partitions() {
 }
 
 #[test]
-fn a_follower_reconnects_until_its_leader_answers() {
+fn a_follower_reconnects_until_its_leader_responds() {
     run(async |broker| {
         follow_with(&broker, &[1]).await;
         broker.leader.disconnects.set(true);
@@ -294,7 +295,7 @@ fn a_follower_reconnects_until_its_leader_answers() {
     });
 }
 
-/// A healthy leader had closed an idle connection. The follower took that for a failure, warned, and backed off.
+/// A healthy leader may close an idle connection. The follower must not treat that as a failure, warn and back off.
 #[test]
 fn a_follower_replaces_a_closed_connection_without_a_backoff() {
     let setup = Setup { broker: &[("replica.fetch.backoff.ms", "60000")], ..Setup::default() };
@@ -311,7 +312,7 @@ fn a_follower_replaces_a_closed_connection_without_a_backoff() {
 
 #[test]
 fn a_response_that_arrives_after_a_role_change_is_ignored() {
-    // Records, a divergence, and an offset out of range.
+    // The cases are responses with records, with a diverging epoch, and with OFFSET_OUT_OF_RANGE.
     for (theirs, ignores_epochs) in [(&[1, 1, 1][..], false), (&[1], false), (&[1], true)] {
         for change in ["follow", "lead", "stop"] {
             run(async move |broker| {
@@ -319,7 +320,7 @@ fn a_response_that_arrives_after_a_role_change_is_ignored() {
                 broker.leader.delay.set(Duration::from_secs(5));
                 broker.leader.log(0).ignores_epochs = ignores_epochs;
                 lead_with(&broker, theirs).await;
-                // From here on nothing can repair the log.
+                // Fail all further fetches, so that they cannot repair the log.
                 broker.leader.log(0).fetch_error = Some(UnknownLeaderEpoch);
                 match change {
                     "follow" => broker.assign(follower(10)).await,

@@ -55,17 +55,17 @@ pub(super) fn follower(leader_epoch: i32) -> LeaderAndIsrPartition {
     LeaderAndIsrPartition { leader: 2, ..leader(leader_epoch, &[1, 2]) }
 }
 
-/// What differs from the defaults.
+/// A test's overrides of the default setup.
 #[derive(Default)]
 pub(super) struct Setup {
     pub world: Option<SimWorld>,
     pub broker: &'static [(&'static str, &'static str)],
     pub zookeeper: &'static [(&'static str, &'static str)],
-    /// The members of a JSON object.
+    /// The topic's settings, as the members of a JSON object.
     pub topic: &'static str,
 }
 
-/// See the module. `kraft` has another rig and controller.
+/// The broker under test with its mock controller and mock leader. The `kraft` tests use another rig and controller.
 pub(super) struct Fixture<R = Rig, C = MockController> {
     pub rig: R,
     pub shard: Rc<ShardServices>,
@@ -104,7 +104,7 @@ impl Fixture {
         self.update_metadata_with_live(state, &[1, 2, 3, 7]).await;
     }
 
-    /// As [`update_metadata`](Self::update_metadata), with only the brokers `live`.
+    /// Like [`update_metadata`](Self::update_metadata), with only the brokers in `live`.
     pub(super) async fn update_metadata_with_live(&self, state: &LeaderAndIsrPartition, live: &[i32]) {
         let mut request: UpdateMetadataRequest = self.metadata(1, &[TOPIC]);
         for partition in &mut request.topics[0].partitions {
@@ -129,7 +129,7 @@ impl Fixture {
         request
     }
 
-    /// The error of the request, or else of its first partition.
+    /// Sends LeaderAndIsr, and returns the top-level error or else that of the first partition.
     pub(super) async fn send_leader_and_isr(&self, request: &LeaderAndIsrRequest) -> Outcome {
         let response = self.connect().await.request(request).await.unwrap();
         outcome(response.error_code)?;
@@ -155,7 +155,7 @@ impl Fixture {
         }
     }
 
-    /// The error of the request, or else of its first partition.
+    /// Sends StopReplica, and returns the top-level error or else that of the first partition.
     pub(super) async fn send_stop_replica(&self, request: &StopReplicaRequest) -> Outcome {
         let response = self.connect().await.request(request).await.unwrap();
         outcome(response.error_code)?;
@@ -207,7 +207,7 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
     }
 }
 
-/// A request whose timeout is much longer than the second of virtual time that each of these methods gives it.
+/// A pending request. Its timeout is much longer than the second of virtual time that each of these methods waits.
 pub(super) struct Waiting<T> {
     io: Io,
     task: Task<T>,

@@ -68,7 +68,7 @@ fn a_replica_that_is_being_added_does_not_make_its_partition_under_replicated() 
 }
 
 #[test]
-fn what_followers_fetch_is_replication_and_a_wait_for_them_is_no_failure() {
+fn follower_fetches_count_as_replication_and_waiting_for_them_is_not_a_failure() {
     run(async |broker| {
         let bytes = batch(0, -1).len() as u64;
         broker.assign(leader(5, &[1, 2])).await;
@@ -89,7 +89,7 @@ fn what_followers_fetch_is_replication_and_a_wait_for_them_is_no_failure() {
 }
 
 #[test]
-fn a_follower_counts_what_it_fetches_and_leaves_the_isr_to_its_leader() {
+fn a_follower_reports_fetched_bytes_but_no_isr_metrics() {
     run(async |broker| {
         broker.leader.log(0).epochs = vec![1; 3];
         broker.assign(follower(5)).await;
@@ -151,9 +151,9 @@ fn beyond_the_limit_unhealthy_partitions_keep_their_series_and_sums_stay_right()
     });
 }
 
-/// Anybody who may write to ZooKeeper can create it.
+/// Anyone with write access to ZooKeeper can create a topic with such a name.
 #[test]
-fn a_topic_name_stays_a_label_value() {
+fn a_topic_name_is_escaped_in_a_label_value() {
     run(async |broker| {
         let topic = ("a\"} 1\nb\\", 6, 1);
         broker.store(topic, "");

@@ -1,4 +1,5 @@
-//! The rules of replication under a KRaft controller. The test writes the metadata log, and a model answers the broker's requests.
+//! The rules of replication under a KRaft controller. The test writes the metadata log, and a model responds
+//! to the broker's requests.
 
 mod fixture;
 mod isr;

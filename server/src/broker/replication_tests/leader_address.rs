@@ -1,4 +1,4 @@
-//! Where a follower looks for its leader.
+//! How a follower finds its leader's address.
 
 use super::fixture::{follower, run};
 

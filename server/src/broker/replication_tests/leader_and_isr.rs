@@ -24,8 +24,9 @@ fn only_a_newer_leader_epoch_changes_the_role() {
     });
 }
 
-/// A broker was removed from the replicas while it had no session, so it got neither LeaderAndIsr nor StopReplica. As the only member
-/// of its old ISR it acknowledged records that nobody replicated, and its consumers never looked for the new leader.
+/// A broker that is removed from the replicas while it has no session gets neither LeaderAndIsr nor
+/// StopReplica. As the only member of its old ISR it would acknowledge unreplicated records, and its
+/// consumers would never look for the new leader.
 #[test]
 fn a_leader_resigns_when_the_metadata_has_another_one_in_a_later_epoch() {
     let elsewhere = LeaderAndIsrPartition { replicas: vec![2, 3], isr: vec![2], ..follower(6) };
@@ -106,7 +107,7 @@ fn leader_and_follower_store_the_topic_id() {
     }
 }
 
-/// Kafka answers INCONSISTENT_TOPIC_ID, after which no controller elects another leader.
+/// Kafka returns INCONSISTENT_TOPIC_ID, after which no controller elects another leader.
 #[test]
 fn a_role_with_another_topic_id_is_refused_and_leaves_the_log_alone() {
     run(async |broker| {
@@ -149,7 +150,7 @@ fn a_follower_of_a_leader_that_is_not_live_creates_its_log_and_does_not_fetch() 
     });
 }
 
-/// Its fetch would bring it back into the ISR (KAFKA-14140).
+/// A fetch would bring the stopping broker back into the ISR (KAFKA-14140).
 #[test]
 fn a_broker_in_controlled_shutdown_does_not_fetch_from_its_successor() {
     run(async |broker| {
@@ -161,7 +162,7 @@ fn a_broker_in_controlled_shutdown_does_not_fetch_from_its_successor() {
     });
 }
 
-/// Nobody fetches for an id outside the assignment (KAFKA-9672).
+/// A broker outside the assignment never fetches, so waiting for it would block writes (KAFKA-9672).
 #[test]
 fn an_isr_member_outside_the_assignment_does_not_hold_up_writes() {
     run(async |broker| {

@@ -45,16 +45,17 @@ fn the_current_leader_epoch_is_checked_first_and_then_the_role() {
     }
 }
 
-/// KAFKA-13837 and KAFKA-14078.
+/// See KAFKA-13837 and KAFKA-14078.
 #[test]
-fn a_fetch_by_a_broker_that_is_no_replica_is_an_error_after_the_epoch_check() {
+fn a_fetch_by_a_non_replica_broker_fails_after_the_epoch_check() {
     run(async |broker| {
         broker.assign(leader(5, &[1])).await;
         broker.append(1).await;
         for (leader_epoch, error) in
             [(4, FencedLeaderEpoch), (5, NotLeaderOrFollower), (6, UnknownLeaderEpoch)]
         {
-            // In range, out of range, and diverging: the last two would make it truncate.
+            // Fetch in range, out of range, and with a diverging epoch. The last two would make the fetching
+            // broker truncate.
             for (offset, last_fetched_epoch) in [(0, -1), (9, -1), (9, 5)] {
                 let fetch = Fetch { leader_epoch, last_fetched_epoch, ..Fetch::by(9, offset) };
                 assert_eq!(broker.fetch(fetch).await.err(), Some(error), "{fetch:?}");
@@ -72,7 +73,7 @@ async fn lead_several_epochs(broker: &Fixture) {
 }
 
 #[test]
-fn a_leader_stamps_its_epoch_and_knows_where_each_one_ends() {
+fn a_leader_stamps_batches_with_its_epoch_and_reports_each_epochs_end_offset() {
     run(async |broker| {
         lead_several_epochs(&broker).await;
         let records = broker.fetch(Fetch::by(CONSUMER, 0)).await.unwrap().records.unwrap();
@@ -95,7 +96,7 @@ async fn divergence(broker: &Fixture, last_fetched_epoch: i32, offset: i64) -> O
 }
 
 #[test]
-fn a_fetch_from_another_history_is_told_where_the_logs_diverge() {
+fn a_fetch_from_a_diverged_log_gets_the_diverging_epoch() {
     run(async |broker| {
         lead_several_epochs(&broker).await;
         for (epoch, offset, expected) in [

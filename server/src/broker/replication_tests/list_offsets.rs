@@ -1,4 +1,4 @@
-//! What ListOffsets shows of a log that is not fully replicated.
+//! ListOffsets on a log that is not fully replicated.
 
 use bytes::{Buf, BufMut, BytesMut};
 use kafka_protocol::error::ResponseError::{LeaderNotAvailable, OffsetNotAvailable};
@@ -79,7 +79,7 @@ async fn take_over(broker: &Fixture) {
     broker.assign(leader(5, &[1, 3])).await;
 }
 
-/// KIP-207.
+/// See KIP-207.
 #[test]
 fn a_new_leader_withholds_offsets_from_consumers_until_its_high_watermark_has_caught_up() {
     run(async |broker| {
@@ -106,7 +106,7 @@ fn a_new_leader_withholds_offsets_from_consumers_until_its_high_watermark_has_ca
     });
 }
 
-/// Kafka leaves version 0 out of KIP-207.
+/// Kafka exempts version 0 from KIP-207.
 #[test]
 fn version_0_gets_the_high_watermark_from_a_new_leader() {
     run(async |broker| {
@@ -119,7 +119,7 @@ fn version_0_gets_the_high_watermark_from_a_new_leader() {
         request.put_i64(LATEST);
         request.put_i32(1);
         let mut response = broker.exchange::<ListOffsetsRequest>(0, &request).await;
-        // Correlation id, one topic with its name, one partition with its index.
+        // Skip the correlation id, one topic with its name, and one partition with its index.
         response.advance(4 + 4 + 2 + TOPIC.0.len() + 4 + 4);
         assert_eq!(outcome(response.get_i16()), Ok(()));
         assert_eq!((response.get_i32(), response.get_i64()), (1, 2));

@@ -1,4 +1,5 @@
-//! A broker puts the transactions of many producers into one request, and sends the next only after the response.
+//! Transaction markers and replication. A broker batches the transactions of many producers into one request,
+//! and sends the next only after the response.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub(super) async fn coordinate(broker: &Fixture, settings: &str) {
     broker.tell_roles(1, TRANSACTIONS).await;
 }
 
-/// Partition 0 has one replica in sync, and needs two. Partition 1 has them.
+/// Makes the broker lead both partitions. Partition 0 has one in-sync replica but needs two; partition 1 has two.
 async fn lead_both(broker: &Fixture) {
     broker.assign(leader(5, &[1])).await;
     broker.assign(LeaderAndIsrPartition { index: 1, ..leader(5, &[1, 2]) }).await;

@@ -1,4 +1,4 @@
-//! The brokers that the one under test connects to, on the simulated network: a leader, and the controller.
+//! Mocks of the brokers that the broker under test connects to on the simulated network: a leader, and the controller.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
@@ -32,7 +32,7 @@ use thalweg_protocol::control::{
 
 use super::fixture::{TOPIC, TOPIC_ID};
 
-/// Not so old that retention deletes the records.
+/// A record timestamp that is late enough for retention not to delete the records.
 pub(super) const TIMESTAMP: i64 = 4_000_000_000_000;
 
 pub(super) fn port(broker: i32) -> u16 {
@@ -43,7 +43,7 @@ pub(super) fn address(broker: i32) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port(broker)))
 }
 
-/// None: the connection has ended.
+/// Reads one frame; None if the connection has closed.
 pub(super) async fn read_frame(socket: &Socket) -> Option<Bytes> {
     let read = async |bytes: usize| {
         let mut buffer = BytesMut::with_capacity(bytes);
@@ -89,7 +89,7 @@ fn listen(io: &Io, broker: i32, respond: impl AsyncFn(RequestHeader, Bytes) -> O
     io.spawn("mock listener", accept).detach();
 }
 
-/// The batch of one record that every log has at this offset, if it has it from this epoch.
+/// The deterministic one-record batch for this offset and leader epoch.
 pub(super) fn batch(offset: i64, epoch: i32) -> Vec<u8> {
     BatchBuilder::new()
         .base_offset(offset)
@@ -109,9 +109,9 @@ pub(super) struct MockLog {
     pub list_offsets_error: Option<ResponseError>,
     /// The batch at this offset is sent with a wrong checksum.
     pub corrupt_offset: Option<i64>,
-    /// It does not look at the last fetched epoch, as a leader whose log has no epochs.
+    /// Ignores the last fetched epoch, like a leader whose log has no epochs.
     pub ignores_epochs: bool,
-    /// What was asked for, in order.
+    /// The fetches received, in order.
     pub fetches: Vec<FetchPartition>,
 }
 
@@ -147,25 +147,25 @@ impl MockLog {
     }
 }
 
-/// Broker 2. It answers Fetch and ListOffsets from logs that the test edits.
+/// A mock of broker 2. It serves Fetch and ListOffsets from logs that the test edits.
 #[derive(Default)]
 pub(super) struct MockLeader {
     logs: RefCell<[MockLog; 2]>,
-    /// How long a response that is built from now on takes to arrive, unless it is empty.
+    /// The delay of non-empty responses that are built from now on.
     pub delay: Cell<Duration>,
-    /// It closes the connection instead of answering.
+    /// Closes the connection instead of responding.
     pub disconnects: Cell<bool>,
-    /// The same for the next request only.
+    /// Closes the connection on the next request only.
     pub disconnects_once: Cell<bool>,
-    /// Only the first partition with records gets any, as when that one fills the response.
+    /// Only the first partition with records gets any, as if that partition filled the response.
     pub serves_one_partition: Cell<bool>,
     /// Each partition gets another record with each fetch.
     pub is_under_load: Cell<bool>,
     pub last_fetch: RefCell<Option<(i16, FetchRequest)>>,
     pub offset_requests: RefCell<Vec<ListOffsetsRequest>>,
-    /// The brokers in its Metadata responses.
+    /// The brokers that the mock lists in Metadata responses.
     pub live_brokers: RefCell<Vec<i32>>,
-    /// Its answer to Produce, whose records it does not keep.
+    /// The error of the mock's Produce responses. It discards the records.
     pub produce_error: Cell<Option<ResponseError>>,
     pub last_produce: RefCell<Option<ProduceRequest>>,
 }
@@ -208,7 +208,7 @@ impl MockLeader {
         RefMut::map(self.logs.borrow_mut(), |logs| &mut logs[index as usize])
     }
 
-    /// Also returns whether a real leader would have waited for records.
+    /// Builds a Fetch response. It also returns whether a real leader would have waited for records.
     fn fetch(&self, request: &FetchRequest) -> (FetchResponse, bool) {
         if self.is_under_load.get() {
             self.logs.borrow_mut().iter_mut().for_each(|log| log.epochs.push(0));
@@ -246,7 +246,7 @@ impl MockLeader {
     }
 }
 
-/// Broker 7. It hands each AlterPartition request to the test.
+/// A mock controller, broker 7. It hands each AlterPartition request to the test.
 pub(super) struct MockController {
     io: Io,
     received: RefCell<VecDeque<Proposal>>,
@@ -289,7 +289,7 @@ impl MockController {
         controller
     }
 
-    /// The next request, if one comes within so many seconds.
+    /// The next request, if one arrives within `seconds`.
     pub(super) async fn within(&self, seconds: u64) -> Option<Proposal> {
         for _ in 0..20 * seconds {
             if let Some(proposal) = self.received.borrow_mut().pop_front() {
@@ -314,7 +314,7 @@ impl Proposal {
         &self.request.topics[0].partitions
     }
 
-    /// Of the only partition.
+    /// The proposed ISR of the request's only partition.
     pub(super) fn isr(&self) -> &[i32] {
         let [partition] = self.partitions() else { panic!("{:?}", self.request) };
         &partition.new_isr
@@ -328,7 +328,7 @@ impl Proposal {
         self.respond(0, Some(error.code()));
     }
 
-    /// `of_partitions`: None leaves them out.
+    /// Sends the response. `of_partitions` is the error code of each partition; None omits the partitions.
     pub(super) fn respond(self, error_code: i16, of_partitions: Option<i16>) {
         let partitions = self.partitions().iter().filter_map(|asked| {
             Some(AlteredPartition {

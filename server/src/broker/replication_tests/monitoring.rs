@@ -37,7 +37,7 @@ impl Fixture {
         self.commit(1, 20).await;
     }
 
-    /// The same after a first scrape and the round that it starts.
+    /// Like `coordinate`, followed by a first scrape and the round of lag measurements that it starts.
     async fn coordinate_and_measure(&self) {
         self.coordinate().await;
         assert_eq!(self.lag().await, (None, 2));
@@ -196,14 +196,14 @@ fn a_former_coordinator_stops_reporting_at_once() {
     });
 }
 
-/// The controller cannot tell a broker without a session that another one coordinates its groups now.
+/// The controller cannot notify a broker without a session that another broker now coordinates its groups.
 #[test]
 fn a_broker_that_is_not_ready_reports_lag_only_while_the_others_list_it() {
     run(async |broker| {
         broker.coordinate_and_measure().await;
         for (listed, expected) in [(vec![1, 2], (Some(170), 0)), (vec![2], (None, 2))] {
             broker.leader.live_brokers.replace(listed);
-            // The control plane resets it whenever it hears from ZooKeeper.
+            // Keep setting the readiness, because the control plane resets it on every ZooKeeper event.
             for _ in 0..100 * ROUND {
                 broker.shard.metrics.set_not_ready(Some(readiness::NO_SESSION));
                 broker.shard.io.sleep(Duration::from_millis(10)).await;

@@ -1,4 +1,4 @@
-//! What the versions of Kafka 4.4.0 add to the APIs that work on partitions.
+//! The features that Kafka 4.4.0's API versions add to the APIs that work on partitions.
 
 use kafka_protocol::error::ResponseError::{InvalidProducerEpoch, InvalidReplicaAssignment, InvalidRequest};
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -26,7 +26,7 @@ async fn list_offsets(broker: &Fixture, timestamps: &[i64]) -> Vec<Outcome<i64>>
 }
 
 #[test]
-fn list_offsets_11_has_no_pending_upload_and_answers_a_repeated_partition_once() {
+fn list_offsets_11_has_no_pending_upload_and_lists_a_duplicate_partition_once() {
     run(async |broker| {
         broker.assign(leader(5, &[1])).await;
         broker.append(2).await;

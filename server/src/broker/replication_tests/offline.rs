@@ -43,9 +43,10 @@ fn an_isr_member_without_its_log_creates_none_unless_it_was_elected_uncleanly() 
     });
 }
 
-/// Either response may go to a request that the controller has given up on. It then kept a healthy replica out of the ISR.
+/// The controller may have given up on the request that got either response. It would then keep a healthy
+/// replica out of the ISR.
 #[test]
-fn the_controller_is_made_to_ask_again_when_a_replica_goes_offline_and_when_it_returns() {
+fn the_broker_triggers_a_new_leader_and_isr_when_a_replica_goes_offline_and_when_it_returns() {
     run(async |broker| {
         let lost = LeaderAndIsrPartition { is_new: false, ..follower(5) };
         assert_eq!(broker.try_assign(lost.clone()).await, Err(KafkaStorageError));
@@ -74,8 +75,8 @@ fn a_leader_with_a_full_disk_refuses_its_role_only_if_another_replica_can_lead()
     }
 }
 
-/// The truncation holds the partition's lock until there is room for its checkpoint. The request waited for that lock, and the
-/// controller's later requests to this broker waited behind it.
+/// The truncation holds the partition's lock until there is space for its checkpoint. If the request waited
+/// for that lock, the controller's later requests to this broker would queue behind it.
 #[test]
 fn a_truncation_that_waits_for_disk_space_does_not_block_a_role_change() {
     run(async |broker| {
@@ -98,7 +99,7 @@ fn a_truncation_that_waits_for_disk_space_does_not_block_a_role_change() {
     });
 }
 
-/// There is no other broker for the client to look for.
+/// A standalone broker does not return NOT_LEADER_OR_FOLLOWER, because the client has no other broker to try.
 #[test]
 fn a_missing_log_of_a_standalone_broker_is_a_storage_error_for_every_consumer() {
     let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));

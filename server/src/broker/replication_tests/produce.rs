@@ -35,7 +35,7 @@ fn acks_all_waits_for_every_isr_member_and_acks_1_for_none() {
 }
 
 #[test]
-fn other_acks_are_refused() {
+fn an_invalid_acks_value_is_refused() {
     run(async |broker| {
         broker.assign(leader(5, &[1, 2, 3])).await;
         assert_eq!((broker.produce(2).await, broker.log().end()), (Err(InvalidRequiredAcks), 0));
@@ -96,7 +96,8 @@ fn waiting_writes_fail_when_the_broker_stops_leading() {
     }
 }
 
-/// A closed log ends each wait at once. Waiting again and again held the shard's thread, and virtual time with it.
+/// A closed log ends each wait at once, so waiting again in a loop would block the shard's thread, and
+/// virtual time with it.
 #[test]
 fn a_waiting_write_fails_when_the_log_closes_at_shutdown() {
     run(async |broker| {
@@ -119,9 +120,9 @@ fn a_duplicate_waits_until_its_original_is_replicated() {
     });
 }
 
-/// By it a producer tells lost records from ones that retention has deleted.
+/// A producer uses the log start offset to distinguish lost records from ones that retention has deleted.
 #[test]
-fn an_out_of_order_sequence_is_answered_with_the_log_start_offset() {
+fn an_out_of_order_sequence_error_includes_the_log_start_offset() {
     run(async |broker| {
         broker.assign(leader(5, &[1])).await;
         broker.append(2).await;

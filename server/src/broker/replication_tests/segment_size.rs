@@ -1,4 +1,5 @@
-//! A Kafka follower gives up a partition if one response has more than `segment.bytes` for it.
+//! Tests the `segment.bytes` limit on batches and responses. A Kafka follower fails a partition if one
+//! response has more than that for it.
 
 use kafka_protocol::error::ResponseError::{MessageTooLarge, RecordListTooLarge};
 use thalweg_coordinator::transaction::{TransactionError, initialize};

@@ -163,7 +163,7 @@ fn a_replica_is_deleted_in_the_epoch_of_the_role_that_it_has_refused() {
     });
 }
 
-/// The log would come back with the directory, and be in the way of the next topic of that name.
+/// The log would reappear with its directory, and conflict with the next topic of that name.
 #[test]
 fn a_replica_that_may_be_in_a_directory_that_was_offline_at_the_start_is_not_reported_as_deleted() {
     let world = SimWorld::new(SimOptions::new(1));

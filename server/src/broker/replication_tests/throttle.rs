@@ -1,11 +1,11 @@
-//! Replication throttles (KIP-73) apply to replicas that catch up, and to nobody else.
+//! Replication throttles (KIP-73) apply only to replicas that are catching up.
 
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch, offsets};
 use super::fixture::{Setup, follower, leader, run_with};
 
-/// One batch is worth more than a minute at these rates.
+/// At these rates, one batch uses more than a minute of quota.
 fn throttled(topic: &'static str) -> Setup {
     const RATES: &str = r#"{"version":1,"config":{"leader.replication.throttled.rate":"1","follower.replication.throttled.rate":"1"}}"#;
     let zookeeper = &[("/config", ""), ("/config/brokers", ""), ("/config/brokers/1", RATES)];

@@ -44,7 +44,7 @@ async fn stored(broker: &Fixture, offset: i64) -> Vec<u8> {
 
 /// Produces a message of format 0 or 1 with Produce version 2.
 async fn produce_old(broker: &Fixture, set: &[u8]) {
-    // acks, timeout and the number of topics.
+    // The body begins with acks, the timeout and the number of topics.
     let mut body = vec![0, 1, 0, 0, 0, 100, 0, 0, 0, 1];
     body.put_i16(TOPIC.0.len() as i16);
     body.put_slice(TOPIC.0.as_bytes());
@@ -71,7 +71,7 @@ fn old_message(format: i8, timestamp: i64, codec: Codec, value: &[u8]) -> Vec<u8
 }
 
 #[test]
-fn each_direction_has_its_own_limit_or_else_the_difference() {
+fn past_and_future_timestamps_have_separate_limits_that_default_to_the_difference_setting() {
     const HOURS: [i64; 6] = [-30, -10, -2, 2, 10, 30];
     let cases: [(&str, &[i32]); 6] = [
         ("", &[]),
@@ -121,7 +121,7 @@ fn the_range_includes_its_ends_and_each_refused_record_gets_kafkas_message() {
 }
 
 #[test]
-fn no_timestamp_passes_and_extreme_ones_do_not_overflow() {
+fn a_missing_timestamp_is_accepted_and_extreme_ones_do_not_overflow() {
     lead(r#""message.timestamp.before.max.ms":"3600000""#, async |broker, now_ms| {
         let response =
             broker.produce_batch(1, batch_at([now_ms, NO_TIMESTAMP, -2, i64::MAX, i64::MIN])).await;
@@ -161,7 +161,7 @@ fn a_missing_key_is_reported_too_and_the_timestamp_decides_the_error() {
     );
 }
 
-/// Retention goes by the header, so its segment would never expire.
+/// Retention uses the header's maximum timestamp, so an uncorrected batch would keep its segment forever.
 #[test]
 fn a_header_with_a_later_maximum_than_its_records_is_corrected() {
     lead(AFTER_AN_HOUR, async |broker, now_ms| {
@@ -187,7 +187,7 @@ fn format_1_is_checked_and_format_0_has_no_timestamp() {
 }
 
 #[test]
-fn a_follower_copies_what_it_would_refuse_as_a_leader() {
+fn a_follower_replicates_batches_that_it_would_refuse_as_a_leader() {
     let topic = r#""message.timestamp.before.max.ms":"0","message.timestamp.after.max.ms":"0""#;
     run_with(Setup { topic, ..Setup::default() }, async move |broker| {
         broker.assign(follower(1)).await;
@@ -207,7 +207,7 @@ fn text() -> Vec<u8> {
     (0..2_000).map(line).collect::<String>().into_bytes()
 }
 
-/// The size of what the topic stores of an uncompressed batch, which must decompress to the same records.
+/// The stored size of an uncompressed batch in this topic. The stored batch must decompress to the same records.
 fn stored_bytes(topic: String) -> usize {
     let bytes = Rc::new(Cell::new(0));
     let result = Rc::clone(&bytes);

@@ -20,7 +20,7 @@ fn describe(record: Record<'_>) -> String {
     format!("{} {} {}", text(record.key), record.value.map_or(0, <[u8]>::len), headers.join("|"))
 }
 
-/// What is in partition 0 of `topic`, once any retry has had its time.
+/// The records in partition 0 of `topic`, after waiting for any retry.
 pub(super) async fn letters(rig: &Rig, topic: &str) -> Vec<String> {
     rig.pause(DEAD_LETTER_BACKOFF_MAX.as_secs() + 1).await;
     let request = ReadRequest { offset: 0, max_bytes: 1 << 20, at_least_one: true, once: false };
@@ -34,7 +34,7 @@ pub(super) async fn letters(rig: &Rig, topic: &str) -> Vec<String> {
 }
 
 #[test]
-fn rejected_and_used_up_records_get_letters_with_kafkas_headers() {
+fn rejected_records_and_those_at_the_delivery_limit_get_dead_letters_with_kafkas_headers() {
     run(async |rig| {
         rig.create_topic("dlq.work", &[(ENABLE, "true")]).await;
         rig.set_group(TOPIC, "dlq.work").await;
@@ -57,7 +57,7 @@ fn rejected_and_used_up_records_get_letters_with_kafkas_headers() {
 }
 
 #[test]
-fn copies_come_from_compressed_batches_and_only_if_they_fit() {
+fn dead_letters_copy_records_from_compressed_batches_and_only_if_they_fit() {
     run(async |rig| {
         rig.create_topic("dlq.work", &[(ENABLE, "true"), ("max.message.bytes", "1000")]).await;
         rig.set_group(TOPIC, "dlq.work").await;
@@ -78,9 +78,9 @@ fn copies_come_from_compressed_batches_and_only_if_they_fit() {
     });
 }
 
-/// Kafka archives the record when the letter fails.
+/// Kafka, in contrast, archives the record when writing its dead letter fails.
 #[test]
-fn a_record_waits_for_a_topic_that_takes_its_letter_also_across_a_crash() {
+fn a_record_is_not_archived_until_its_dead_letter_is_stored_also_across_a_crash() {
     let crashed = crash_after(async |rig| {
         rig.create_topic("other", &[(ENABLE, "true")]).await;
         rig.create_topic("dlq.closed", &[]).await;

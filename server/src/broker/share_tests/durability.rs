@@ -1,4 +1,4 @@
-//! What survives a power loss, a slow or failing disk, and a change of the group's offsets.
+//! The share state after a power loss, with a slow or failing disk, and after a change of the group's offsets.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn slow_down_disk(rig: &Rig) {
 }
 
 #[test]
-fn after_a_power_loss_only_what_was_not_accepted_is_delivered_again() {
+fn after_a_power_loss_only_unaccepted_records_are_redelivered() {
     for is_piggybacked in [false, true] {
         let crashed = crash_after(async move |rig| {
             rig.produce(4).await;
@@ -63,7 +63,7 @@ fn an_acknowledgement_that_cannot_be_stored_fails() {
 }
 
 #[test]
-fn an_acceptance_that_waits_for_the_disk_passes_its_locks_on_at_once() {
+fn an_acceptance_that_waits_for_the_disk_frees_its_record_locks_at_once() {
     run(async |rig| {
         rig.set_group("share.partition.max.record.locks", "100").await;
         rig.produce(20).await;

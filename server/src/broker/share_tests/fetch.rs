@@ -1,4 +1,4 @@
-//! What a fetch returns, and when.
+//! Which records a ShareFetch returns, and when.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -22,7 +22,7 @@ fn bases(response: &ShareFetchResponse) -> Vec<i64> {
 }
 
 #[test]
-fn a_response_has_only_the_batches_of_what_it_acquires() {
+fn a_response_has_only_the_batches_of_the_acquired_records() {
     run(async |rig| {
         rig.produce(4).await;
         let mut member = rig.member("a").await;
@@ -113,7 +113,7 @@ fn a_fetch_waits_for_min_bytes_without_holding_up_one_that_wants_less() {
 }
 
 #[test]
-fn an_expired_lock_wakes_a_waiting_fetch_and_a_renewal_puts_that_off() {
+fn an_expired_lock_wakes_a_waiting_fetch_and_a_renewal_delays_the_expiry() {
     run(async |rig| {
         rig.produce(1).await;
         let (mut slow, mut other) = (rig.member("a").await, rig.member("b").await);
@@ -220,7 +220,7 @@ fn a_throttled_fetch_locks_nothing_and_counts_no_delivery() {
 }
 
 #[test]
-fn an_idle_share_partition_leaves_the_memory_and_comes_back() {
+fn an_idle_share_partition_is_evicted_and_reloaded() {
     run(async |rig| {
         rig.produce(2).await;
         let mut member = rig.member("a").await;

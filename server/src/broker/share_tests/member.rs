@@ -31,7 +31,7 @@ pub(crate) fn error(code: i16) -> Option<ResponseError> {
     ResponseError::try_from_code(code)
 }
 
-/// What a response has acquired, in all its partitions.
+/// The record ranges that a response has acquired, in all its partitions.
 pub(crate) fn got(response: &ShareFetchResponse) -> Got {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let acquired = partitions.flat_map(|partition| &partition.acquired_records);
@@ -43,7 +43,8 @@ impl Member {
         Member { peer, id, topic, partitions: vec![0], epoch: 0 }
     }
 
-    /// The next request of its session, which waits for a second. `batch` acknowledges records of its first partition.
+    /// The next request of the member's session, with a wait of one second. `batch` acknowledges records of
+    /// the first partition.
     pub(crate) fn request(&mut self, max_records: i32, batch: Option<(i64, i64, i8)>) -> ShareFetchRequest {
         let partition = |index: &i32| FetchPartition { partition_index: *index, ..Default::default() };
         let mut partitions: Vec<_> = self.partitions.iter().map(partition).collect();
@@ -68,7 +69,7 @@ impl Member {
         self.peer.client_request(78, 2, request).await.unwrap()
     }
 
-    /// Sends its next request, after `change` has seen it.
+    /// Sends the member's next request, after `change` has modified it.
     pub(crate) async fn fetch_with(
         &mut self,
         change: impl FnOnce(&mut ShareFetchRequest),
@@ -89,7 +90,7 @@ impl Member {
         got(&response)
     }
 
-    /// Returns the error of the request, or else of the partition.
+    /// Sends ShareAcknowledge, and returns the top-level error or else that of the partition.
     pub(crate) async fn acknowledge(
         &mut self,
         first_offset: i64,
@@ -109,7 +110,7 @@ impl Member {
         error(response.error_code).or_else(|| error(response.responses[0].partitions[0].error_code))
     }
 
-    /// Closes its session. Its next fetch opens another.
+    /// Closes the member's session. Its next fetch opens another.
     pub(crate) async fn close(&mut self) {
         assert_eq!(self.send_acknowledge(-1, Vec::new(), false).await.error_code, 0);
         self.epoch = 0;

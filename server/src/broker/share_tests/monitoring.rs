@@ -1,4 +1,4 @@
-//! What the metrics say about share groups.
+//! The metrics of share groups.
 
 use super::member::{ACCEPT, RELEASE};
 use super::rig::{Rig, run, run_with};

@@ -7,7 +7,7 @@ use super::dead_letters::{COPY, ENABLE, TOPIC, letters};
 use super::member::{REJECT, got};
 use super::rig::{Rig, run};
 
-/// With `inside`, a compressed message of the messages at those offsets.
+/// A message in an old format. With `inside`, it is a compressed wrapper of messages at those offsets.
 fn message(format: i8, offset: i64, inside: &[i64]) -> Vec<u8> {
     let set: Vec<u8> = inside.iter().flat_map(|offset| message(format, *offset, &[])).collect();
     let (codec, value) = match u8::try_from(set.len()).unwrap() {
@@ -44,7 +44,7 @@ async fn store(rig: &Rig) {
     rig.pause(1).await;
 }
 
-/// Bytes of the timestamp were taken for the number of records, and a message shorter than a batch header for no batch.
+/// Old formats have no record count where a v2 batch has one, and a message may be shorter than a batch header.
 #[test]
 fn every_record_of_an_old_format_is_delivered_in_its_message() {
     run(async |rig| {

@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::member::{GROUP, Member};
 use crate::broker::{Broker, ShardServices};
 
-/// Virtual time that anything may take.
+/// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(3600);
 
 const SETTINGS: [(&str, &str); 7] = [
@@ -42,7 +42,7 @@ const SETTINGS: [(&str, &str); 7] = [
     ("group.share.max.size", "4"),
 ];
 
-/// See the module.
+/// A simulated standalone broker with two shards.
 #[derive(Clone)]
 pub(super) struct Rig {
     pub world: SimWorld,
@@ -58,7 +58,7 @@ pub(super) fn run_with(settings: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 
     run_on(&SimWorld::new(SimOptions::new(1)), settings, test);
 }
 
-/// Cuts the power when `test` returns, and returns the machine as it then starts again.
+/// Cuts the power when `test` returns, and returns the machine's state at the next boot.
 pub(super) fn crash_after(test: impl AsyncFnOnce(Rig) + 'static) -> SimWorld {
     let world = SimWorld::new(SimOptions::new(1));
     run_on(&world, &[], test);
@@ -181,14 +181,14 @@ impl Rig {
         self.with_log(("work", index), async |log| log.append(Bytes::from(batch)).await.unwrap()).await;
     }
 
-    /// Appends so many batches of ten records to partition 0.
+    /// Appends `batches` batches of ten records to partition 0.
     pub(super) async fn produce(&self, batches: usize) {
         for _ in 0..batches {
             self.append(0, batch(self.io.wall_clock_ms(), 10, b"value").build()).await;
         }
     }
 
-    /// The sum of one figure over the shards.
+    /// The sum of one statistic over the shards.
     pub(super) fn total(&self, figure: fn(ShareStatistics) -> u64) -> u64 {
         self.shards.iter().map(|shard| figure(shard.share_partitions.statistics())).sum()
     }

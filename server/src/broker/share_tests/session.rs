@@ -87,7 +87,7 @@ fn a_session_beyond_the_limit_is_refused_after_the_wait() {
 }
 
 #[test]
-fn mistaken_requests_get_kafkas_errors() {
+fn invalid_requests_get_kafkas_errors() {
     run(async |rig| {
         let mut member = rig.member("a").await;
         let mistakes: [(fn(&mut ShareFetchRequest), _); 8] = [

@@ -1,4 +1,5 @@
-//! With a `durability` below `disk` an acceptance can outlive its record, whose offset the next record then gets.
+//! Share state after the log has lost records. With a `durability` below `disk`, an acceptance can outlive
+//! its record, whose offset the next record then gets.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -27,7 +27,7 @@ fn client() -> Rc<Client> {
     })
 }
 
-/// The body of the response that says REQUEST_TIMED_OUT.
+/// The body of an error response with REQUEST_TIMED_OUT.
 fn timed_out(key: i16, version: i16, frame: Bytes) -> Bytes {
     let (api, client_id, received) = (find(key).unwrap(), Bytes::new(), Default::default());
     let request =
@@ -38,7 +38,7 @@ fn timed_out(key: i16, version: i16, frame: Bytes) -> Bytes {
     frame.pieces[0].slice(8 + usize::from(api.is_flexible(version))..)
 }
 
-/// Checks every version that the codec has, and returns the key.
+/// Checks every version that `kafka-protocol` supports, and returns the API key.
 fn has_the_error<R: Encodable + Message, A: Decodable + std::fmt::Debug>(
     key: i16,
     request: impl Fn(i16) -> R,
@@ -100,7 +100,7 @@ fn every_forwarded_request_can_fail_in_every_version() {
     assert_eq!(checked.to_vec(), FORWARDED.iter().map(|(api, _)| api.key).collect::<Vec<_>>());
 }
 
-/// A controller of Kafka 3.9 still has them.
+/// A Kafka 3.9 controller still supports these versions.
 #[test]
 fn the_versions_that_kafka_4_has_dropped_can_fail_too() {
     let response = |key, body: &'static [u8]| timed_out(key, 0, Bytes::from_static(body));

@@ -1,4 +1,4 @@
-//! `kafka.controller`. A broker under KRaft controllers has none of it: they export their own.
+//! The `kafka.controller` metrics. A broker under KRaft controllers has none of them: the controllers export their own.
 
 use thalweg_replication::ReplicaStatus;
 
@@ -8,7 +8,7 @@ use crate::metrics::view::View;
 
 pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     let Some(controller) = samples(view).find_map(|sample| sample.controller) else { return };
-    // A standalone broker stays the leader of the logs in a directory that fails while it runs.
+    // A standalone broker stays the leader of the logs in a directory that fails at runtime, so count those separately.
     let replicas = samples(view).filter(|sample| sample.is_standalone).flat_map(|sample| &sample.replicas);
     let failed = replicas.filter(|replica| replica.status == ReplicaStatus::Offline).count();
     for (name, help, value) in [

@@ -14,7 +14,7 @@ const STARTING: u8 = 1;
 const RUNNING: u8 = 3;
 const SHUTTING_DOWN: u8 = 7;
 
-/// What needs no sample.
+/// Writes the metrics that need no sample from the shards.
 pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     let state = match view.is_serving {
         true => RUNNING,
@@ -44,7 +44,7 @@ fn idle_time(out: &mut Exposition, view: &View<'_>) {
         "Fraction of the time since the start in which the shards ran no task.",
         mean(|sample| sample.idle_since_start),
     );
-    // By Strimzi's rules, and by the exporter's examples.
+    // Write the name of Strimzi's rules and that of the JMX exporter's example rules.
     for name in [
         "kafka_network_socketserver_networkprocessoravgidle_percent",
         "kafka_network_socketserver_networkprocessoravgidlepercent",
@@ -76,7 +76,7 @@ fn connections(out: &mut Exposition, view: &View<'_>) {
     }
 }
 
-/// What the kernel does not tell is left out.
+/// Writes the process metrics. Any that the kernel does not provide are omitted.
 fn kernel(out: &mut Exposition) {
     if let Some((read, written)) = process::disk_bytes() {
         out.gauge("kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from storage devices.", read);

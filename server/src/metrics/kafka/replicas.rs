@@ -10,7 +10,7 @@ use super::{ReplicaSample, samples};
 use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::view::View;
 
-/// A replica of a partition that the metadata has.
+/// A local replica of a partition that is in the metadata.
 struct Replica<'a> {
     topic: &'a str,
     sample: &'a ReplicaSample,
@@ -137,7 +137,7 @@ fn replication(out: &mut Exposition, view: &View<'_>, replicas: &[Replica<'_>]) 
 struct PartitionGauge {
     name: &'static str,
     help: &'static str,
-    /// Its sum means something, so the partitions beyond the limit share one series without labels.
+    /// Whether the gauge can be summed. If so, the partitions beyond the limit share one series without labels.
     is_additive: bool,
     value: fn(&Replica<'_>) -> i128,
 }
@@ -205,7 +205,7 @@ const PARTITION_GAUGES: [PartitionGauge; 10] = [
     },
 ];
 
-/// At most `max` partitions are named: those that lack replicas, then the largest.
+/// Writes the per-partition series for at most `max` partitions: first those that lack replicas, then the largest.
 fn partitions(out: &mut Exposition, mut replicas: Vec<Replica<'_>>, max: usize) {
     replicas.sort_unstable_by_key(|replica| {
         let urgency = (replica.is_under_min_isr(), replica.is_under_replicated(), replica.sample.size_bytes);

@@ -9,7 +9,7 @@ use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::view::View;
 use crate::statistics::{RequestCounts, RequestKind};
 
-/// With the exporter's spelling of the label.
+/// The quantiles, each with the JMX exporter's spelling of its label.
 const QUANTILES: [(&str, f64); 6] =
     [("0.50", 0.5), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
 

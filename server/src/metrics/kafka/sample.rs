@@ -1,4 +1,4 @@
-//! The part of a shard's sample that only Kafka's names need.
+//! The part of a shard's sample that only Kafka's metric names need.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,9 +20,9 @@ use crate::statistics::{RequestTable, Statistics, TopicTable};
 /// Kafka's default `metrics.sample.window.ms`. A recent rate covers at least one window.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// See the module.
+/// One shard's values for Kafka's metric names.
 pub(in crate::metrics) struct KafkaSample {
-    /// On the controller shard of a broker that can be a controller.
+    /// Present only on the controller shard of a broker that can be a controller.
     pub controller: Option<ControllerStatistics>,
     pub is_standalone: bool,
     pub quorum: Quorum,
@@ -32,7 +32,7 @@ pub(in crate::metrics) struct KafkaSample {
     pub replication: ReplicationTotals,
     pub topics: TopicTable,
     pub requests: RequestTable,
-    /// By listener.
+    /// The open connections by listener name.
     pub connections: BTreeMap<String, usize>,
     /// The fraction of the time in which the shard ran no task.
     pub idle_since_start: f64,
@@ -66,7 +66,7 @@ impl ReplicaSample {
     }
 }
 
-/// How long a shard had been busy at some moment.
+/// A shard's cumulative busy time at one moment.
 #[derive(Clone, Copy)]
 struct Reading {
     at: Monotonic,

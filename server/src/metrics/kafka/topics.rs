@@ -14,7 +14,7 @@ use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::view::View;
 use crate::statistics::TopicCounts;
 
-/// What the logs and the request handlers have counted.
+/// The counts of the logs and of the request handlers.
 #[derive(Default)]
 struct Activity {
     logs: Traffic,
@@ -85,7 +85,8 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     );
 }
 
-/// The topics that exist, by name. Beyond the limit, those with failed requests are named first, then the busiest.
+/// The existing topics that get their own series, sorted by name. If there are too many, those with failed
+/// requests come first, then the busiest.
 fn named_topics<'a>(view: &'a View<'_>, by_topic: HashMap<Uuid, Activity>) -> Vec<(&'a str, Activity)> {
     let existing = by_topic
         .into_iter()

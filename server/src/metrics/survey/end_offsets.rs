@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::{Findings, Peers, is_recent};
 use crate::bounds::SURVEY_PARTITIONS_PER_TURN;
 
-/// The first flexible version.
+/// ListOffsets in its first flexible version.
 const LIST_OFFSETS: (i16, i16) = (ApiKey::ListOffsets as i16, 6);
 /// A consumer gets the high watermark, whereas a replica would get the log end offset.
 const CONSUMER: BrokerId = BrokerId(-1);
@@ -28,10 +28,10 @@ const LATEST: i64 = -1;
 
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
-/// By group and partition. A topic that is created again has another id, so it inherits nothing.
+/// The measurements by group and partition. A re-created topic has another id, so it inherits none.
 pub(in crate::metrics) type Measurements = HashMap<String, HashMap<PartitionId, Measurement>>;
 
-/// What is known of one group on one partition.
+/// The lag measurement of one group on one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::metrics) enum Measurement {
     Taken {
@@ -44,7 +44,7 @@ pub(in crate::metrics) enum Measurement {
 }
 
 impl Findings {
-    /// None if the survey has not covered this group and partition yet.
+    /// The latest measurement; None if no round has covered this group and partition yet.
     pub(in crate::metrics) fn measurement(&self, group: &str, partition: PartitionId) -> Option<Measurement> {
         Some(match *self.measurements.get(group)?.get(&partition)? {
             Measurement::Taken { at, .. } if !is_recent(at, self.now) => Measurement::Failed,
@@ -63,7 +63,8 @@ struct Plan {
     by_leader: BTreeMap<i32, Partitions>,
 }
 
-/// One round. Where it fails, as during a leader change, the `previous` measurement stays until it is too old.
+/// Runs one round of measurements. Where one fails, as during a leader change, the `previous` one stays until
+/// it is too old.
 pub(super) async fn measure(peers: &Peers<'_>, previous: &Measurements) -> Measurements {
     let (io, image) = (&peers.surveyor.io, peers.surveyor.metadata.snapshot());
     if image.brokers().keys().all(|id| *id == image.broker.id) {
@@ -138,7 +139,7 @@ fn request(image: &MetadataImage, partitions: impl Iterator<Item = (Uuid, i32)>)
     let mut topics: Vec<ListOffsetsTopic> = Vec::new();
     for (id, index) in partitions {
         let Some(topic) = image.topic_by_id(id) else { continue };
-        // With the epoch, a broker whose role differs from this broker's metadata refuses.
+        // Send the leader epoch, so that a broker whose role differs from this broker's metadata returns an error.
         let partition = ListOffsetsPartition::default()
             .with_partition_index(index)
             .with_current_leader_epoch(topic.state(index).map_or(-1, |state| state.leader_epoch))
@@ -166,7 +167,7 @@ fn high_watermarks<'a>(
     })
 }
 
-/// Other errors pass by themselves; this one needs the operator.
+/// Warns about an authorization failure. Other errors are transient, but this one needs the operator.
 fn warn_if_denied(io: &Io, leader: i32, response: &ListOffsetsResponse) {
     let denied = ResponseError::TopicAuthorizationFailed.code();
     let topic =

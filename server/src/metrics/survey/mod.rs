@@ -1,8 +1,8 @@
-//! Collects in the background what only other brokers know: the end offsets of the partitions that they lead, the controller's
-//! reassignments, and whether they still count this broker as alive.
+//! The survey: polls other brokers in the background for the end offsets of the partitions that they lead,
+//! for the controller's reassignments, and for whether they still list this broker as alive.
 //!
-//! Invariants: it sends nothing unless metrics or the status page are being read; a sample takes the latest findings and never
-//! waits for new ones; findings older than [`SURVEY_AGE_MAX`] are not used.
+//! Invariants: it sends nothing unless metrics or the status page are being read; a sample takes the latest
+//! results and never waits for new ones; results older than [`SURVEY_AGE_MAX`] are not used.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -28,10 +28,10 @@ mod reassignments;
 pub(super) use end_offsets::{Measurement, Measurements};
 pub(super) use reassignments::Reassignments;
 
-/// The first flexible version.
+/// Metadata in its first flexible version.
 const METADATA: (i16, i16) = (ApiKey::Metadata as i16, 9);
 
-/// The survey of one shard.
+/// Polls other brokers for the metrics of one shard.
 pub(crate) struct Surveyor {
     pub io: Io,
     pub config: Arc<BrokerConfig>,
@@ -51,13 +51,13 @@ pub(crate) struct Latest {
     confirmed_at: Cell<Option<Monotonic>>,
 }
 
-/// What a sample has of the survey.
+/// The results of polling other brokers, as included in a sample.
 #[derive(Default)]
 pub(super) struct Findings {
     /// When the sample was taken.
     now: Monotonic,
     measurements: Arc<Measurements>,
-    /// Only on shard 0, as is the next field.
+    /// The ongoing reassignments. This field and the next are filled only on shard 0.
     pub reassignments: Reassignments,
     /// This broker is not ready, but the other brokers list it as alive, so it has not been replaced as a coordinator.
     pub is_confirmed_alive: bool,
@@ -79,7 +79,7 @@ impl Surveyor {
         }
     }
 
-    /// Runs until the shard stops.
+    /// Polls other brokers on demand, until the shard stops.
     pub(super) async fn run(&self) {
         first_of(self.survey_lag(), self.survey_reassignments()).await;
     }
@@ -138,7 +138,8 @@ impl<'a> Peers<'a> {
         response.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Whether some other broker responds, and all that do have this one in their metadata. True if there is no other.
+    /// Whether at least one other broker responds, and all that respond have this broker in their metadata.
+    /// True if there is no other broker.
     async fn list_this_broker(&self) -> bool {
         let image = self.surveyor.metadata.snapshot();
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));

@@ -1,5 +1,5 @@
-//! Asks the controller for the reassignments in progress. The metadata that it sends to brokers does not have them. Under KRaft
-//! controllers it does, and the control plane lists them.
+//! Requests the reassignments in progress from the controller, because a ZooKeeper controller's metadata does
+//! not include them. Under KRaft controllers the metadata does, and the control plane lists them.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::Peers;
 
 const LIST_PARTITION_REASSIGNMENTS: (i16, i16) = (ApiKey::ListPartitionReassignments as i16, 0);
 
-/// What this broker knows of the cluster's reassignments.
+/// The cluster's reassignments, as last reported to this broker.
 #[derive(Debug, Clone, Default)]
 pub(in crate::metrics) enum Reassignments {
     /// There is no recent response yet.

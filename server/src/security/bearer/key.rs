@@ -14,9 +14,9 @@ use thalweg_net::token::{BASE64, Token};
 use crate::bounds::TOKEN_KEYS_MAX;
 
 pub(super) struct Key {
-    /// `kid`
+    /// The key id (`kid`).
     id: Option<String>,
-    /// `alg`: the one that it is for, if that is said.
+    /// The algorithm that the key is restricted to (`alg`), if any.
     algorithm: Option<String>,
     public: Public,
 }
@@ -26,17 +26,17 @@ enum Public {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// With the curve's only algorithm.
+    /// An elliptic curve key, with the only algorithm of its curve.
     Point {
         algorithm: &'static str,
         point: Vec<u8>,
     },
 }
 
-/// The keys of a set that tokens can be checked with, which may be none.
+/// Parses a key set, and returns the keys that can verify tokens. There may be none.
 ///
 /// # Errors
-/// Why the text is no key set.
+/// If the text is not a key set.
 pub(super) fn parse_set(json: &str) -> Result<Vec<Key>, String> {
     let set: Value =
         serde_json::from_str(json).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
@@ -71,14 +71,14 @@ impl Key {
         Some(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), public })
     }
 
-    /// Whether a token that names this key, or none, may be signed with it.
+    /// Whether this key is a candidate for the token, because the token names this key or none.
     pub(super) fn is_for(&self, token: &Token<'_>) -> bool {
         let id = token.header.get("kid").and_then(Value::as_str);
         id.is_none_or(|id| self.id.as_deref() == Some(id))
             && self.algorithm.as_deref().is_none_or(|algorithm| algorithm == token.algorithm())
     }
 
-    /// Whether the token's signature is made with this key.
+    /// Whether the token's signature verifies with this key.
     pub(super) fn has_signed(&self, token: &Token<'_>) -> bool {
         let message = token.signed.as_bytes();
         match &self.public {
@@ -115,7 +115,7 @@ fn curve(algorithm: &str) -> &'static EcdsaVerificationAlgorithm {
     }
 }
 
-/// As it is encoded without compression; numbers have their full length there.
+/// Encodes a curve point in uncompressed form, with both coordinates padded to their full length.
 fn point(length: usize, x: Vec<u8>, y: Vec<u8>) -> Option<Vec<u8>> {
     let mut point = vec![4];
     for number in [x, y] {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_keys_own_signature_is_right() {
+    fn only_a_signature_by_the_key_verifies() {
         let (ours, theirs) = (pair(), pair());
         let keys = set(&ours, json!({}));
         let is_right = |text: &str| keys[0].has_signed(&Token::parse(text).ok().unwrap());
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_which_key_it_is_signed_with() {
+    fn a_tokens_key_id_selects_the_key() {
         let pair = pair();
         let fits = |key: Value, header: Value| {
             set(&pair, key)[0].is_for(&Token::parse(&signed(&pair, header)).ok().unwrap())

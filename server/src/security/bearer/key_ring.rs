@@ -29,12 +29,12 @@ pub struct KeyRingError {
 pub(crate) struct KeyRing {
     listener: String,
     keys: ArcSwap<Vec<Key>>,
-    /// Has them read again.
+    /// Triggers a reload of the keys.
     wanted: SyncSender<()>,
 }
 
 impl KeyRing {
-    /// None for a listener without signed tokens.
+    /// Loads a listener's keys. Returns None for a listener without signed tokens.
     ///
     /// # Errors
     /// If its keys cannot be read.
@@ -62,7 +62,7 @@ impl KeyRing {
         Ok(ring)
     }
 
-    /// Whether a token is signed with one of the keys.
+    /// Verifies that a token is signed with one of the keys.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -73,7 +73,7 @@ impl KeyRing {
         let keys = self.keys.load();
         let mut fitting = keys.iter().filter(|key| key.is_for(token)).peekable();
         if fitting.peek().is_none() {
-            // If they are already being read, these will be the new ones.
+            // Request a reload. If one is pending already, it will load the new keys.
             let _is_asked = self.wanted.try_send(());
             return Err(
                 "no key from sasl.oauthbearer.jwks.endpoint.url matches the token's key id and algorithm (kid, alg)".into()
@@ -88,14 +88,14 @@ impl KeyRing {
 
 const NO_KEYS: &str = "contains no RSA, P-256 or P-384 public key for signatures";
 
-/// Until the ring is gone.
+/// Reloads the keys periodically and on request, until the ring is dropped.
 fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
     while !matches!(asked.recv_timeout(source.refresh), Err(RecvTimeoutError::Disconnected)) {
         let read = persist(source);
         let Some(ring) = ring.upgrade() else { return };
         match read {
             Ok(keys) => {
-                // An empty set counts too: that is how a provider withdraws its only key.
+                // An empty set is applied too, because that is how a provider revokes its only key.
                 if keys.is_empty() {
                     tracing::warn!(
                         "Listener {} rejects all tokens: the key set at sasl.oauthbearer.jwks.endpoint.url {NO_KEYS}",
@@ -116,7 +116,7 @@ fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
     }
 }
 
-/// Tries for as long as Kafka does.
+/// Reads the keys, retrying for as long as Kafka does.
 fn persist(source: &KeySource) -> Result<Vec<Key>, String> {
     let (began, mut rest) = (Instant::now(), source.retry_backoff);
     loop {

@@ -1,16 +1,17 @@
-//! A client's first message: `n,[a=AUTHORIZATION ID],` and pairs of names and values, each followed by a byte 1, one of them
-//! `auth=Bearer TOKEN`; a byte 1 ends it (RFC 7628, 3.1).
+//! Parses a client's first OAUTHBEARER message (RFC 7628, section 3.1): `n,[a=AUTHORIZATION ID],` and
+//! key-value pairs, each followed by a 0x01 byte. One pair is `auth=Bearer TOKEN`. A further 0x01 byte ends
+//! the message.
 
 const SEPARATOR: char = '\x01';
 
 pub(super) struct Message<'a> {
-    /// Who the client wants to be; empty if it does not say.
+    /// The authorization id; empty if the client sends none.
     pub authorization: String,
     pub token: &'a str,
 }
 
 impl Message<'_> {
-    /// None for what Kafka does not take either.
+    /// Parses a message. Returns None for one that Kafka rejects too.
     pub(super) fn parse(message: &[u8]) -> Option<Message<'_>> {
         let text = std::str::from_utf8(message).ok()?;
         let (authorization, rest) = text.strip_prefix("n,")?.split_once(',')?;
@@ -19,7 +20,7 @@ impl Message<'_> {
             id => id.strip_prefix("a=").filter(|id| !id.is_empty())?.replace("=2C", ",").replace("=3D", "="),
         };
         let pairs = rest.strip_prefix(SEPARATOR)?.strip_suffix(SEPARATOR)?;
-        // Of these each one ends with a separator too.
+        // The last pair has its own trailing separator, in addition to the message's.
         let pairs = pairs.strip_suffix(SEPARATOR)?;
         let mut auth = None;
         for pair in pairs.split(SEPARATOR) {
@@ -30,7 +31,7 @@ impl Message<'_> {
             if !value.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t' | b'\r' | b'\n')) {
                 return None;
             }
-            // Others are extensions, of which no handler of Kafka's makes anything.
+            // Other keys are SASL extensions, which Kafka's built-in handlers ignore.
             auth = if name == "auth" { Some(value) } else { auth };
         }
         let (scheme, token) = auth?.split_once(' ')?;
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_the_mechanism_is_no_message() {
+    fn a_malformed_message_is_rejected() {
         for wrong in [
             "",
             "\x01",

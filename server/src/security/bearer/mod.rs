@@ -22,7 +22,7 @@ use thalweg_security::Denied;
 
 use super::User;
 
-/// Whom a token vouches for.
+/// The identity that a valid token proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TokenIdentity {
     pub user: User,
@@ -30,19 +30,19 @@ pub(crate) struct TokenIdentity {
     pub until_ms: i64,
 }
 
-/// A token that is not taken.
+/// The rejection of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    /// For operators.
+    /// The reason, which is logged and not sent to the client.
     pub why: String,
-    /// Whom the token names, unverified; empty if it cannot be read.
+    /// The user that the token claims, unverified. Empty if it cannot be read.
     pub user: User,
-    /// What the client would need.
+    /// The scope that the token lacks, if that is the reason.
     scope: Option<String>,
 }
 
 impl Refusal {
-    /// What the client is told, as Kafka writes it.
+    /// The error message for the client, in Kafka's format.
     pub(crate) fn answer(&self) -> String {
         match &self.scope {
             Some(scope) => format!("{{\"status\":\"insufficient_scope\", \"scope\":\"{scope}\"}}"),
@@ -98,7 +98,7 @@ pub(crate) fn validate(
     Ok(identity)
 }
 
-/// Any bytes as a client's message, and as keys.
+/// For the fuzz target: parses arbitrary bytes as a client's message and as a key set.
 pub(super) fn parse(bytes: &[u8]) {
     use thalweg_config::UnsecuredRules;
     let rules = UnsecuredRules {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_is_told_is_json_without_the_reason() {
+    fn the_error_for_the_client_is_json_without_the_reason() {
         assert!(key::parse_set(A_KEY).is_ok());
         assert_eq!(told("it was signed by eve".into()), serde_json::json!({"status": "invalid_token"}));
         let lacks = Refusal { scope: Some("[read, write]".to_owned()), .."".into() };

@@ -6,6 +6,8 @@ use thalweg_net::token::Token;
 
 use super::{Refusal, TokenIdentity};
 
+/// Validates the claims of a signed token, and returns its identity.
+///
 /// # Errors
 /// [`Refusal`].
 pub(super) fn validate(
@@ -20,7 +22,7 @@ pub(super) fn validate(
     {
         return Err("the token issuer (iss) does not match sasl.oauthbearer.expected.issuer".into());
     }
-    // Whatever claim says who the client is, this one has to be there.
+    // The `sub` claim is required even if another claim names the principal.
     token.text("sub")?.ok_or("the token has no subject claim (sub)")?;
     check_scopes(token, &rules.scope)?;
     let user = token.text(&rules.principal)?.map(str::trim).filter(|user| !user.is_empty());
@@ -29,7 +31,7 @@ pub(super) fn validate(
     Ok(TokenIdentity { user: user.to_owned(), until_ms })
 }
 
-/// In whole seconds, as the library computes.
+/// Validates the time claims and returns the expiry time. Like Kafka's JWT library, it computes in whole seconds.
 fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i64, Refusal> {
     let (now, skew) = (now_ms / 1000, rules.clock_skew.as_secs() as i64);
     let seconds = |name| Ok::<_, Refusal>(token.seconds(name)?.map(|seconds| seconds as i64));
@@ -50,7 +52,7 @@ fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i6
     Ok(expires.saturating_mul(1000))
 }
 
-/// A token with an audience is rejected by other audiences, even if none is configured.
+/// Validates the audience. By default, a token that has an audience is rejected if none is configured.
 fn check_audience(token: &Token<'_>, rules: &SignedRules) -> Result<(), Refusal> {
     if rules.allows_any_audience && rules.audiences.is_empty() {
         return Ok(());
@@ -104,7 +106,7 @@ mod tests {
         }
     }
 
-    /// At second 1000, with these claims beside sound ones.
+    /// Validates a token at second 1000. `claims` override those of a valid token.
     fn judged(rules: &SignedRules, claims: Value) -> Result<TokenIdentity, Refusal> {
         let mut all = json!({"sub": "al", "iat": 900, "exp": 1100});
         all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_valid_now_is_taken() {
+    fn only_a_currently_valid_token_is_accepted() {
         let any = rules(&[], None);
         assert_eq!(judged(&any, json!({})), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 }));
         assert!(judged(&any, json!({"exp": 971, "nbf": 1030})).is_err(), "it ends before it begins");
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_meant_for_this_broker_is_taken() {
+    fn only_a_token_intended_for_this_broker_is_accepted() {
         let (any, ours, theirs) = (rules(&[], None), rules(&["kafka", "logs"], None), rules(&[], Some("us")));
         assert!(
             judged(&ours, json!({"aud": ["web", "kafka"]})).is_ok()
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn another_claim_may_say_who_it_is() {
+    fn another_claim_may_name_the_principal() {
         let rules = SignedRules { principal: "client_id".to_owned(), ..rules(&[], None) };
         assert_eq!(judged(&rules, json!({"client_id": " app"})).unwrap().user, "app");
         assert!(judged(&rules, json!({})).is_err());

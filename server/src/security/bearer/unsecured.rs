@@ -6,6 +6,8 @@ use thalweg_net::token::Token;
 
 use super::{Refusal, TokenIdentity};
 
+/// Validates the claims of an unsigned token, and returns its identity.
+///
 /// # Errors
 /// [`Refusal`].
 pub(super) fn validate(
@@ -71,7 +73,7 @@ mod tests {
     const INVALID: &str = r#"{"status":"invalid_token"}"#;
 
     #[test]
-    fn time_is_reckoned_as_by_kafka() {
+    fn time_claims_are_validated_as_in_kafka() {
         let until = |exp: f64, iat: f64| judge_with(&[], &json!({"sub": "al", "exp": exp, "iat": iat}));
         assert_eq!(until(1001.5, 999.0), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_001_500 }));
         assert!(until(998.1, 990.0).is_ok(), "within the skew of the clocks");
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_told_which_scope_it_lacks() {
+    fn the_error_names_the_missing_scope() {
         let judged =
             |scope: Value| judge_with(&["a", "b"], &json!({"sub": "al", "exp": 2000, "scope": scope}));
         assert!(judged(json!(["b", " a", "c"])).is_ok());
@@ -91,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_nobody_or_is_signed_is_refused() {
+    fn a_token_without_a_principal_or_with_a_signature_is_refused() {
         for claims in [
             json!({}),
             json!({"sub": "al"}),

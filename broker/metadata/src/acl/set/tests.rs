@@ -21,7 +21,7 @@ fn binding(fields: &[&str]) -> Binding {
 }
 
 #[test]
-fn decisions_are_those_of_kafka() {
+fn authorization_matches_kafka() {
     let (mut acls, mut questions) = (Acls::default(), 0);
     for (line, id) in KAFKAS.lines().zip(1..).filter(|(line, _)| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split(' ').collect();
@@ -49,7 +49,7 @@ fn decisions_are_those_of_kafka() {
 }
 
 #[test]
-fn all_names_that_a_name_begins_with_are_found() {
+fn all_prefixes_of_a_name_are_found() {
     let names = ["", "a", "ab", "abc", "abd", "ac", "b", "\u{e9}"].map(|name| (name.to_owned(), name.len()));
     let names = BTreeMap::from(names);
     let found = |name: &str| prefixes(&names, name).copied().collect::<Vec<_>>();
@@ -61,7 +61,7 @@ fn all_names_that_a_name_begins_with_are_found() {
 }
 
 #[test]
-fn what_is_removed_counts_no_more_and_nothing_is_there_twice() {
+fn a_removed_acl_has_no_effect_and_duplicates_are_not_added() {
     let one = binding(&["Topic", "Literal", "t", "User:a", "*", "Read", "Allow"]);
     let other = binding(&["Topic", "Prefixed", "t", "User:a", "*", "Read", "Allow"]);
     let mut acls = Acls::default();
@@ -75,7 +75,7 @@ fn what_is_removed_counts_no_more_and_nothing_is_there_twice() {
 }
 
 #[test]
-fn an_acl_belongs_to_the_first_filter_that_finds_it() {
+fn an_acl_belongs_to_the_first_filter_that_matches_it() {
     use crate::acl::PatternFilter;
 
     let bindings = [

@@ -1,4 +1,4 @@
-//! From the generated records of KRaft controllers to the types that all control planes replay.
+//! Converts the generated record types of KRaft controllers to the types that all control planes replay.
 
 use thalweg_engine::format::metadata_record::{
     AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, PartitionChangeRecord,
@@ -11,7 +11,7 @@ use thalweg_security::scram::Credential;
 
 use crate::broker::Broker;
 
-/// The leader recovery state of a change that keeps it.
+/// The value of the leader recovery state that means "no change".
 const NO_RECOVERY_CHANGE: i8 = -1;
 
 pub(super) fn broker(record: &kraft::RegisterBrokerRecord) -> Broker {

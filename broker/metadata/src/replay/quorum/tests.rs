@@ -1,4 +1,4 @@
-//! Rules that the recorded logs of real controllers, in the tests of the KRaft control plane, do not show.
+//! Tests of replay rules that the recorded logs of real controllers (in the KRaft control plane's tests) do not cover.
 
 use kraft::*;
 use thalweg_engine::log::Durability;
@@ -56,7 +56,7 @@ fn level(name: &'static str, feature_level: i16) -> Record {
 }
 
 #[test]
-fn a_change_that_moves_only_the_partition_epoch_is_in_the_delta() {
+fn a_change_of_only_the_partition_epoch_is_in_the_delta() {
     let records = [kraft::PartitionChangeRecord { leader_recovery_state: 1, ..change(TOPIC, 1) }.into()];
     let (image, delta) = replay(&with_topic(), &records).unwrap();
     let after = &image.topic("t").unwrap().partitions[1];
@@ -137,7 +137,7 @@ fn a_topic_name_that_is_a_path_is_an_error() {
 }
 
 #[test]
-fn the_levels_decide_what_clients_may_use() {
+fn feature_levels_determine_the_enabled_features() {
     let offered = |image: &MetadataImage| {
         let features = image.features();
         (features.consumer_groups, features.share_groups, image.allows_dead_letters())
@@ -152,7 +152,7 @@ fn the_levels_decide_what_clients_may_use() {
     assert_eq!((offered(&image), image.feature_levels().unwrap().len()), ((false, true, true), 2));
 }
 
-/// KAFKA-15583.
+/// See KAFKA-15583.
 #[test]
 fn the_minimum_isr_is_at_most_the_number_of_replicas() {
     let min_isr = |value| {
@@ -176,7 +176,7 @@ fn a_single_kraft_node_lowers_the_minimum_isr_and_another_standalone_broker_does
     assert_eq!(["broker,controller", ""].map(min_isr), [2, 3]);
 }
 
-/// A Kafka 3.9 broker beside this one accepts any timestamp, and one of Kafka 4 does not.
+/// A Kafka 3.9 broker in the same cluster accepts any timestamp by default, and a Kafka 4 broker does not.
 #[test]
 fn the_default_timestamp_limit_follows_the_metadata_version() {
     let limit = |image: &MetadataImage| image.topic("t").unwrap().config.append.timestamp_after_max_ms;
@@ -209,7 +209,7 @@ fn a_setting_that_cannot_be_used_never_lets_a_default_delete_records() {
 }
 
 #[test]
-fn settings_that_are_stored_before_their_topic_apply_to_it_and_go_with_it() {
+fn settings_stored_before_their_topic_exists_apply_to_it_and_are_deleted_with_it() {
     let retention = |image: &MetadataImage| image.topic("t").unwrap().config.log.retention_ms;
     let image = empty().after_quorum(&[setting(2, "t", "retention.ms", Some("-1")), topic("t", TOPIC)]);
     assert_eq!(retention(&image), None);
@@ -218,7 +218,7 @@ fn settings_that_are_stored_before_their_topic_apply_to_it_and_go_with_it() {
 }
 
 #[test]
-fn a_durability_key_is_a_setting_of_its_topic_and_none_of_the_broker() {
+fn a_durability_key_is_a_topic_setting_and_not_a_broker_setting() {
     let key = |value| setting(4, "", &durability_key::of(TOPIC), value);
     let durability = |image: &MetadataImage| image.topic("t").unwrap().config.log.durability;
     let (image, delta) =
@@ -243,7 +243,7 @@ fn a_config_record_sets_no_credential() {
 }
 
 #[test]
-fn an_acl_for_two_phase_commit_closes_its_resource_and_an_unknown_one_is_an_error() {
+fn a_two_phase_commit_acl_restricts_its_resource_and_an_unknown_acl_is_an_error() {
     let acl = |operation| {
         let (resource_name, principal, host) = ("id".into(), "User:a".into(), "*".into());
         let codes = AccessControlEntryRecord {

@@ -1,4 +1,4 @@
-//! A kernel in miniature: what it makes of the keys (Linux, net/tls/tls_sw.c) is held against the TLS library.
+//! Tests the exported keys against the TLS library, with a small model of kernel TLS (Linux, net/tls/tls_sw.c).
 
 use std::collections::HashSet;
 use std::io::{Read, Write};
@@ -23,12 +23,12 @@ fn algorithm(cipher: TlsCipher) -> &'static Algorithm {
     }
 }
 
-/// Whether records carry a part of their nonce.
+/// Whether records carry an explicit nonce.
 fn tells_nonce(key: &TlsKey) -> bool {
     key.version == TlsVersion::Tls12 && key.cipher != TlsCipher::Chacha20Poly1305
 }
 
-/// The nonce of the next record, and what is signed along with `length` bytes of it.
+/// The nonce and the additional authenticated data of the next record, which has `length` bytes.
 fn next(key: &TlsKey, length: usize) -> ([u8; 12], Vec<u8>) {
     let mut nonce = key.nonce;
     if !tells_nonce(key) {
@@ -87,7 +87,7 @@ fn hear(client: &mut ClientConnection, record: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_kernel_goes_on_where_the_library_ended_with_every_cipher() {
+fn kernel_tls_continues_the_session_with_every_cipher() {
     let mut seen = Vec::new();
     for suite in suites() {
         let (mut client, mut server) = sides(suite);
@@ -95,7 +95,7 @@ fn the_kernel_goes_on_where_the_library_ended_with_every_cipher() {
             decrypt(&mut server, &pending(&mut client), |_| ()).unwrap();
             decrypt(&mut client, &pending(&mut server), |_| ()).unwrap();
         }
-        // Some records more, so that both directions are at numbers of their own.
+        // Send a few more records, so that the two directions have different sequence numbers.
         for text in ["a", "b", "c"] {
             server.writer().write_all(text.as_bytes()).unwrap();
             assert_eq!(hear(&mut client, &pending(&mut server)), text.as_bytes());
@@ -114,10 +114,10 @@ fn the_kernel_goes_on_where_the_library_ended_with_every_cipher() {
     assert_eq!(seen.iter().map(|seen| format!("{seen:?}")).collect::<HashSet<_>>().len(), 6, "{seen:?}");
 }
 
-/// With AES-GCM whoever sees two records with one nonce can forge others. The library combines its first nonce with the numbers of
-/// records, and the kernel counts on from what it is given.
+/// With AES-GCM, an attacker who sees two records with the same nonce can forge others. The library XORs its
+/// first nonce with the sequence number, whereas the kernel increments the nonce that it is given.
 #[test]
-fn no_nonce_comes_twice() {
+fn no_nonce_is_reused() {
     for low in [0_u64, 1, 2, 5, 0xfe, 0xff, u64::MAX - 3, u64::MAX] {
         let mut first = [9; 12];
         first[4..].copy_from_slice(&low.to_be_bytes());

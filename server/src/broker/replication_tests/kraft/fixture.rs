@@ -28,7 +28,7 @@ use super::super::mock::{MockLeader, port};
 use crate::broker::Broker;
 use crate::broker::rig::open_shard;
 
-/// Of the registrations of brokers 2 and 3.
+/// The broker epoch of brokers 2 and 3.
 pub(super) const BROKER_EPOCH: i64 = 1_000;
 /// The id of the log directory that works.
 pub(super) const DIRECTORY: Uuid = Uuid::from_u128(1_001);
@@ -46,12 +46,13 @@ const SETTINGS: [(&str, &str); 7] = [
 
 pub(super) type Fixture = fixture::Fixture<Rc<Broker>, SimulatedQuorum>;
 
-/// What differs from the defaults.
+/// A test's overrides of the default setup.
 #[derive(Default)]
 pub(super) struct Setup {
     pub world: Option<SimWorld>,
     pub broker: &'static [(&'static str, &'static str)],
-    /// In the log before the broker registers. Its registration changes no partition, unless the controller `notices_restart`.
+    /// Records that are in the metadata log before the broker registers. Its registration changes no
+    /// partition, unless the controller `notices_restart`.
     pub records: Vec<Record>,
     pub notices_restart: bool,
     pub stop: StopRequest,
@@ -197,7 +198,7 @@ impl Fixture {
         outcome(self.call(version, &request).await.responses[0].partitions[0].error_code)
     }
 
-    /// The same in the current incarnation.
+    /// Like [`fetch_as`](Self::fetch_as), with the follower's current broker epoch.
     pub(super) async fn report(&self, follower: i32, offset: i64) {
         self.fetch_as(18, (follower, BROKER_EPOCH), offset).await.unwrap();
     }

@@ -51,7 +51,7 @@ fn records_stay_invisible_below_the_minimum_isr_until_a_follower_has_joined() {
 }
 
 #[test]
-fn a_changed_minimum_applies_to_the_high_watermark_at_once() {
+fn a_changed_minimum_isr_applies_to_the_high_watermark_at_once() {
     run(async |broker| {
         broker.write(topic(partition(1, &[1]), &[])).await;
         broker.append(1).await;
@@ -64,7 +64,7 @@ fn a_changed_minimum_applies_to_the_high_watermark_at_once() {
 }
 
 #[test]
-fn the_minimum_is_at_most_the_number_of_replicas() {
+fn the_minimum_isr_is_at_most_the_number_of_replicas() {
     run(async |broker| {
         broker.write(topic(partition(1, &[1, 2, 3]), &[(MIN_ISR, "5")])).await;
         let write = broker.start_waiting(async |broker| broker.produce(-1).await).await;
@@ -74,9 +74,9 @@ fn the_minimum_is_at_most_the_number_of_replicas() {
     });
 }
 
-/// The controller computes the eligible leader replicas from the cluster's record, which is 1 here.
+/// The controller computes the eligible leader replicas from the cluster-wide `min.insync.replicas`, which is 1 here.
 #[test]
-fn with_eligible_leader_replicas_the_minimum_of_server_properties_does_not_count() {
+fn with_eligible_leader_replicas_the_static_minimum_isr_is_ignored() {
     run_with(Setup { broker: &[(MIN_ISR, "2")], ..Setup::default() }, async |broker| {
         broker.write(topic(partition(1, &[1]), &[])).await;
         assert_eq!(broker.produce(-1).await, Ok(0));
@@ -84,7 +84,7 @@ fn with_eligible_leader_replicas_the_minimum_of_server_properties_does_not_count
 }
 
 #[test]
-fn a_fetch_of_an_earlier_incarnation_is_refused_and_counts_for_nothing() {
+fn a_fetch_with_a_stale_broker_epoch_is_refused_and_not_counted_as_progress() {
     for version in [15, 17, 18] {
         run(async move |broker| {
             broker.write(topic(partition(1, &[1, 2]), &[])).await;
@@ -178,7 +178,7 @@ fn a_late_copy_of_a_refused_proposal_admits_no_follower() {
 }
 
 #[test]
-fn a_proposed_member_counts_for_as_long_as_the_answer_is_unknown() {
+fn a_proposed_member_counts_for_the_high_watermark_while_the_outcome_is_unknown() {
     run(async |broker| {
         broker.write(topic(partition(1, &[1]), &[])).await;
         broker.controller.stall_commits();
@@ -207,7 +207,7 @@ fn a_lagging_follower_is_removed_and_stays_an_eligible_leader() {
     });
 }
 
-/// The image in which broker 2 leads is published, and its roles are not applied yet.
+/// The image in which broker 2 leads is published, but its roles are not applied yet.
 #[test]
 fn delete_records_fails_when_the_replica_that_it_waits_for_is_elected() {
     run(async |broker| {

@@ -23,7 +23,7 @@ fn disk_after_a_crash() -> Option<SimWorld> {
     Some(world.power_loss())
 }
 
-/// On brokers 1 and 2 only, with broker 1's replica in `directory`.
+/// A partition on brokers 1 and 2 only, with broker 1's replica in `directory`.
 fn pair(leader: i32, isr: &[i32], directory: Uuid) -> PartitionRecord {
     PartitionRecord {
         replicas: vec![1, 2],
@@ -32,9 +32,10 @@ fn pair(leader: i32, isr: &[i32], directory: Uuid) -> PartitionRecord {
     }
 }
 
-/// KAFKA-18106. Broker 2 may have batches of epoch 5 that the crash took from broker 1, even if it has left the ISR since.
+/// See KAFKA-18106. Broker 2 may have batches of epoch 5 that broker 1 lost in the crash, even if broker 2
+/// has left the ISR since.
 #[test]
-fn a_restarted_leader_never_leads_on_in_its_epoch() {
+fn a_restarted_leader_never_resumes_its_old_epoch() {
     for (isr, next_leader) in [(&[1, 2][..], 2), (&[1], 1)] {
         let setup = Setup {
             world: disk_after_a_crash(),
@@ -53,7 +54,7 @@ fn a_restarted_leader_never_leads_on_in_its_epoch() {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_makes_way_only_if_another_replica_can_lead() {
+fn a_leader_with_a_full_disk_resigns_only_if_another_replica_can_lead() {
     for (isr, next_leader) in [(&[1, 2][..], 2), (&[1], 1)] {
         run(async move |broker| {
             broker.write(topic(partition(1, isr), &[])).await;
@@ -135,7 +136,8 @@ fn under_older_controllers_a_new_disk_is_reported_only_after_the_eligible_replic
     });
 }
 
-/// An operator has removed the partition's directory after a clean shutdown, so the controller still credits it with all records.
+/// An operator has removed the partition's directory after a clean shutdown, so the controller still assumes
+/// that the replica has all records.
 #[test]
 fn an_eligible_leader_replica_without_its_log_is_not_electable_until_it_is_in_the_isr() {
     let state = PartitionRecord { eligible_leader_replicas: Some(vec![1]), ..pair(2, &[2], DIRECTORY) };
@@ -170,7 +172,7 @@ fn a_half_rebuilt_log_leads_after_a_restart_only_if_no_replica_has_more() {
     }
 }
 
-/// Its log could not be created, for example, and the operator has restarted the broker after the repair.
+/// For example, the log could not be created, and the operator has restarted the broker after the repair.
 #[test]
 fn the_only_replica_leads_again_after_a_restart_while_it_was_marked_lost() {
     for world in [None, disk_after_a_crash()] {
@@ -189,7 +191,7 @@ fn the_only_replica_leads_again_after_a_restart_while_it_was_marked_lost() {
     }
 }
 
-/// KAFKA-16234
+/// See KAFKA-16234.
 #[test]
 fn no_log_is_created_for_a_replica_whose_directory_may_be_offline() {
     for (directory, is_created) in [(Uuid::from_u128(999), false), (DIRECTORY, true), (UNASSIGNED, true)] {
@@ -206,8 +208,9 @@ fn no_log_is_created_for_a_replica_whose_directory_may_be_offline() {
     }
 }
 
-/// The controller removes the replica from the ISR once. A leader that got another fetch would add it again, and on an idle partition
-/// keep it. The periodic disk check stops the replica too, so the directory fails at two points of its interval.
+/// The controller removes the replica from the ISR once. A leader that got another fetch would add it again,
+/// and on an idle partition keep it. The periodic disk check stops the replica too, so the test fails the
+/// directory at two points of that interval.
 #[test]
 fn a_follower_stops_fetching_as_soon_as_its_directory_fails() {
     for delay_ms in [0, 500] {

@@ -55,7 +55,7 @@ fn restart((world, broker_epoch): (SimWorld, i64)) -> Setup {
 }
 
 #[test]
-fn after_a_clean_shutdown_it_leads_with_all_its_records() {
+fn after_a_clean_shutdown_the_replica_leads_with_all_its_records() {
     run_with(restart(first_run(true)), async |broker| {
         broker.until(|| broker.is_leader()).await;
         assert_eq!(broker.log().end(), 1);
@@ -63,7 +63,7 @@ fn after_a_clean_shutdown_it_leads_with_all_its_records() {
 }
 
 #[test]
-fn after_a_crash_it_is_no_longer_eligible() {
+fn after_a_crash_the_replica_is_no_longer_eligible() {
     run_with(restart(first_run(false)), async |broker| {
         broker.pause(30).await;
         let state = broker.state();
@@ -73,7 +73,7 @@ fn after_a_crash_it_is_no_longer_eligible() {
 
 /// The broker registers as after any clean shutdown, so that its other replicas stay eligible.
 #[test]
-fn with_a_log_that_was_damaged_after_a_clean_shutdown_it_is_never_elected() {
+fn a_replica_whose_log_was_damaged_after_a_clean_shutdown_is_never_elected() {
     let (world, broker_epoch) = first_run(true);
     world.put_file("/data/orders-0/00000000000000000000.log", &[]).unwrap();
     run_with(restart((world, broker_epoch)), async |broker| {

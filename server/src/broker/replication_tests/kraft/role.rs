@@ -77,9 +77,9 @@ fn a_replica_is_deleted_when_one_batch_removes_it_and_then_its_topic() {
     });
 }
 
-/// KAFKA-14616, KAFKA-14894
+/// See KAFKA-14616 and KAFKA-14894.
 #[test]
-fn a_topic_that_is_created_again_starts_empty_also_when_a_snapshot_brings_the_news() {
+fn a_recreated_topic_starts_empty_also_when_the_change_arrives_in_a_snapshot() {
     for is_snapshot in [false, true] {
         run(async move |broker| {
             broker.write(topic(partition(1, &[1]), &[])).await;
@@ -98,7 +98,7 @@ fn a_topic_that_is_created_again_starts_empty_also_when_a_snapshot_brings_the_ne
 }
 
 #[test]
-fn a_failed_deletion_is_repeated_and_the_next_topic_of_that_name_gets_its_log() {
+fn a_failed_deletion_is_retried_and_the_next_topic_of_that_name_gets_its_log() {
     run(async |broker| {
         broker.write(topic(partition(1, &[1]), &[])).await;
         broker.append(2).await;
@@ -111,9 +111,9 @@ fn a_failed_deletion_is_repeated_and_the_next_topic_of_that_name_gets_its_log() 
     });
 }
 
-/// The second attempt runs beside the publisher, which finds no log to reconfigure yet.
+/// The retry runs concurrently with the publisher, which finds no log to reconfigure yet.
 #[test]
-fn a_log_gets_the_settings_that_have_changed_while_its_creation_was_repeated() {
+fn a_log_gets_the_settings_that_have_changed_while_its_creation_was_retried() {
     run(async |broker| {
         let fault = broker.world.inject(Fault::error(Errno::EACCES).on(OpKind::MakeDir).path("orders-0"));
         broker.write(topic(partition(2, &[2]), &[("retention.ms", "1000")])).await;
@@ -128,7 +128,7 @@ fn a_log_gets_the_settings_that_have_changed_while_its_creation_was_repeated() {
 }
 
 #[test]
-fn a_stopping_broker_follows_until_it_has_left_the_isr_and_goes_on_applying_records() {
+fn a_stopping_broker_follows_until_it_has_left_the_isr_and_keeps_applying_metadata() {
     run(async |broker| {
         broker.write(topic(partition(2, &[2, 1]), &[])).await;
         broker.shard.replicas.membership().unwrap().begin_stopping();
