@@ -41,7 +41,7 @@ async fn echo(socket: Socket, request_bytes: usize, served: Rc<Cell<u64>>) {
     }
 }
 
-async fn ask(io: Io, socket: Socket, request: Bytes, until: thalweg_engine::io::Monotonic) {
+async fn send_requests(io: Io, socket: Socket, request: Bytes, until: thalweg_engine::io::Monotonic) {
     let mut buf = BytesMut::with_capacity(64 << 10);
     while io.now() < until {
         if socket.send_all(vec![request.clone()], false).await.is_err() {
@@ -97,24 +97,24 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (connections, bytes, seconds) = (number(0, 64), number(1, 1024) as usize, number(2, 3));
     let duration = Duration::from_secs(seconds);
     let cpus = allowed_cpus()?;
-    let (tell, told) = mpsc::channel();
-    let server = spawn_shard("echo", cpus.first().copied(), move || serve(tell, bytes, duration))?;
-    let address = told.recv()?;
+    let (address_sender, address_receiver) = mpsc::channel();
+    let server = spawn_shard("echo", cpus.first().copied(), move || serve(address_sender, bytes, duration))?;
+    let address = address_receiver.recv()?;
     let client = spawn_shard("clients", cpus.last().copied(), move || {
         let io = reactor();
         let until = io.now().after(duration + Duration::from_secs(1));
-        let asking: Vec<_> = (0..connections)
+        let clients: Vec<_> = (0..connections)
             .filter_map(|_| std::net::TcpStream::connect(address).ok())
             .map(|stream| {
                 let nodelay = stream.set_nodelay(true);
                 assert!(nodelay.is_ok());
                 let socket = io.adopt(SocketId(stream.into_raw_fd()));
-                io.spawn("ask", ask(io.clone(), socket, Bytes::from(vec![7; bytes]), until))
+                io.spawn("ask", send_requests(io.clone(), socket, Bytes::from(vec![7; bytes]), until))
             })
             .collect();
         let done = io.block_on(async move {
-            for ask in asking {
-                ask.await;
+            for client in clients {
+                client.await;
             }
         });
         io.shutdown();

@@ -219,7 +219,7 @@ fn encode_partition(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
         encode_producer(out, producer);
     }
     encode_transactions(out, partition);
-    out.extend_from_slice(&partition.told.unwrap_or(NOT_TOLD).to_le_bytes());
+    out.extend_from_slice(&partition.told.unwrap_or(NO_HIGH_WATERMARK).to_le_bytes());
     partition.cut_below.iter().for_each(|below| out.extend_from_slice(&below.to_le_bytes()));
 }
 
@@ -237,7 +237,7 @@ fn encode_identity(out: &mut Vec<u8>, identity: &LogIdentity) {
 const NO_ANCHOR: Anchor = Anchor { position: 0, base_offset: -1, crc: 0 };
 
 /// Encodes a missing high watermark.
-const NOT_TOLD: i64 = -1;
+const NO_HIGH_WATERMARK: i64 = -1;
 
 fn encode_transactions(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
     let markers = partition.producers.iter().filter_map(|p| Some((p.producer_id, p.marker?)));
@@ -379,7 +379,7 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
     }
     let (mut told, mut cut_below) = (None, [0, 0]);
     if version >= 7 {
-        told = Some(reader.i64()?).filter(|told| *told != NOT_TOLD);
+        told = Some(reader.i64()?).filter(|told| *told != NO_HIGH_WATERMARK);
         cut_below = [reader.u64()?, reader.u64()?];
     }
     Ok(PartitionCheckpoint {

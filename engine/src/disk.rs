@@ -33,7 +33,7 @@ pub struct FailedMark {
     has_failed: Arc<AtomicBool>,
     /// Whether the directory has recent appends, which its shards also share.
     pub(crate) producers: ProducerActivity,
-    /// The ledgers and the offline links are shared by all directories of a broker.
+    /// The claimed disk space of each file system. It is shared by all log directories, like `offline_links`.
     pub(crate) ledgers: Ledgers,
     pub(crate) offline_links: OfflineLinks,
 }
@@ -92,7 +92,7 @@ pub struct DiskRoom {
     free_bytes: Cell<u64>,
     total_bytes: Cell<u64>,
     /// When an append last triggered a query of the free space. `refreshed` is the last query for any reason.
-    looked: Cell<Option<Monotonic>>,
+    requested: Cell<Option<Monotonic>>,
     refreshed: Cell<Option<Monotonic>>,
     query: RefCell<Option<PendingQuery>>,
     account: Account,
@@ -133,7 +133,7 @@ impl DiskRoom {
             dir: dir.to_path_buf(),
             free_bytes: Cell::new(0),
             total_bytes: Cell::new(0),
-            looked: Cell::new(None),
+            requested: Cell::new(None),
             refreshed: Cell::new(None),
             query: RefCell::new(None),
             account: Account::new(ledger),
@@ -150,7 +150,7 @@ impl DiskRoom {
     /// # Errors
     /// [`AppendError::NoSpace`].
     pub fn check(&self) -> Result<(), AppendError> {
-        self.look();
+        self.update_sample();
         let (reserve_bytes, free_bytes) = (self.reserve_bytes(), self.free_bytes());
         // Hysteresis: appends resume only with a margin above the reserve, so that the state does not flap.
         let enough = if self.short.get() { reserve_bytes + reserve_bytes / 4 } else { reserve_bytes };
@@ -198,7 +198,7 @@ impl DiskRoom {
         match claim {
             Claim::Spare => self.check(),
             Claim::Reserve => {
-                self.look();
+                self.update_sample();
                 let (kept, free_bytes) = (self.reserve_bytes() / 2, self.free_bytes());
                 if self.is_full() || free_bytes < kept.saturating_add(bytes) {
                     return Err(AppendError::NoSpace {
@@ -235,7 +235,7 @@ impl DiskRoom {
 
     /// Bytes that may be taken without touching the reserve.
     pub fn spare_bytes(&self) -> u64 {
-        self.look();
+        self.update_sample();
         self.free_bytes().saturating_sub(self.reserve_bytes())
     }
 
@@ -253,14 +253,14 @@ impl DiskRoom {
 
     /// Free and total bytes of the file system in the last sample; None if that query failed.
     pub fn space(&self) -> Option<(u64, u64)> {
-        self.look();
+        self.update_sample();
         (!self.is_unknown.get()).then(|| (self.free_bytes.get(), self.total_bytes.get()))
     }
 
-    fn look(&self) {
-        if self.is_due(self.looked.get()) {
-            self.looked.set(Some(self.io.recent()));
-            self.ask();
+    fn update_sample(&self) {
+        if self.is_due(self.requested.get()) {
+            self.requested.set(Some(self.io.recent()));
+            self.start_query();
         }
         self.take_result();
     }
@@ -270,7 +270,7 @@ impl DiskRoom {
         self.account.release_credit();
         self.account.settle();
         if self.is_due(self.refreshed.get()) {
-            self.ask();
+            self.start_query();
         }
         self.take_result();
         if self.full.get().is_some_and(|at| self.io.recent().since(at) > DISK_FULL_FOR) {
@@ -285,7 +285,7 @@ impl DiskRoom {
     }
 
     /// Starts a query of the free space unless one is in flight, so that a hung file system blocks only one thread.
-    fn ask(&self) {
+    fn start_query(&self) {
         self.account.settle();
         let settled_bytes = self.account.ledger.settled();
         if self.refreshed.replace(Some(self.io.recent())).is_none() {
@@ -383,7 +383,7 @@ impl DiskRoom {
         if self.is_full() == was_full {
             return;
         }
-        self.looked.set(None);
+        self.requested.set(None);
         let dir = self.dir.display();
         if was_full {
             tracing::info!("Log directory {dir} has free space again. Accepting appends");

@@ -148,10 +148,10 @@ struct Part {
     /// Bytes copied to the segment's file.
     copied: u64,
     /// Bytes of whole batches that were read back and verified. `end_offset` is the offset after them.
-    proven: u64,
+    verified: u64,
     end_offset: i64,
     /// The segment is closed, and its indexes are copied too.
-    is_whole: bool,
+    is_complete: bool,
 }
 
 /// The copy of a log in the target directory.
@@ -187,8 +187,8 @@ impl Copy {
     /// The first failed step. The copy is unusable then.
     pub async fn follow(&mut self, log: &Log) -> Result<(), RelocationError> {
         for segment in log.written_segments() {
-            let is_whole = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_whole);
-            if !is_whole {
+            let is_complete = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_complete);
+            if !is_complete {
                 self.copy_segment(log, &segment).await?;
             }
             if self.unsynced.len() >= RELOCATION_SYNCS_MAX {
@@ -219,7 +219,7 @@ impl Copy {
             // checkpoint.
             self.copy_files(log, base, &[FileKind::TransactionIndex]).await?;
         }
-        let mut part = known.unwrap_or(Part { copied: 0, proven: 0, end_offset: base, is_whole: false });
+        let mut part = known.unwrap_or(Part { copied: 0, verified: 0, end_offset: base, is_complete: false });
         if known.is_some() && part.copied == segment.bytes && !segment.is_closed {
             return Ok(());
         }
@@ -248,14 +248,14 @@ impl Copy {
                     pace.slice(RELOCATION_WINDOW_BYTES).await;
                 }
             }
-            self.prove(&to, &mut part).await?;
+            self.verify(&to, &mut part).await?;
             self.parts.insert(base, part);
             self.relocation.bytes.set(self.bytes());
             self.relocation.end_offset.set(part.end_offset);
         }
-        if part.proven < segment.bytes && !self.rest_is_blank(&to, &part).await? {
+        if part.verified < segment.bytes && !self.rest_is_blank(&to, &part).await? {
             let what = "expected a complete batch. The partition is not moved".to_owned();
-            let (position, offset) = (part.proven, part.end_offset);
+            let (position, offset) = (part.verified, part.end_offset);
             return Err(Corruption { path: from, position, offset, what }.into());
         }
         if segment.is_closed {
@@ -267,7 +267,7 @@ impl Copy {
                 &[FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot, FileKind::TransactionIndex],
             )
             .await?;
-            part.is_whole = true;
+            part.is_complete = true;
         }
         self.unsynced.push((to, target));
         self.parts.insert(base, part);
@@ -290,19 +290,19 @@ impl Copy {
     }
 
     /// Reads back the newly copied batches and verifies their CRCs.
-    async fn prove(&self, path: &Path, part: &mut Part) -> Result<(), IoFailure> {
+    async fn verify(&self, path: &Path, part: &mut Part) -> Result<(), IoFailure> {
         let mut scan = SegmentScan::open_at(&self.io, path, part.copied).await?;
-        scan.position = part.proven;
+        scan.position = part.verified;
         let mut found = LogSeed { end_offset: part.end_offset, ..LogSeed::default() };
         scan.run(&mut found).await?;
-        (part.proven, part.end_offset) = (scan.position, found.end_offset);
+        (part.verified, part.end_offset) = (scan.position, found.end_offset);
         Ok(())
     }
 
     /// Whether only zeros follow the verified batches, as in a segment that Kafka has preallocated.
     async fn rest_is_blank(&self, path: &Path, part: &Part) -> Result<bool, IoFailure> {
         let mut scan = SegmentScan::open_at(&self.io, path, part.copied).await?;
-        scan.position = part.proven;
+        scan.position = part.verified;
         scan.rest_is_blank().await
     }
 

@@ -27,12 +27,12 @@ pub async fn replace_file(io: &Io, path: &Path, content: Bytes) -> Result<(), Io
 /// # Errors
 /// The error of the step that failed. The file keeps its old content.
 pub(crate) async fn rename_into_place(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".tmp");
-    let beside = Path::new(&beside);
-    let file = create_with(io, beside, content).await?;
-    file.sync().await.map_err(|error| IoFailure::new("sync", beside, error))?;
-    io.rename(beside, path).await.map_err(|error| IoFailure::new("rename", beside, error))
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    let temporary = Path::new(&temporary);
+    let file = create_with(io, temporary, content).await?;
+    file.sync().await.map_err(|error| IoFailure::new("sync", temporary, error))?;
+    io.rename(temporary, path).await.map_err(|error| IoFailure::new("rename", temporary, error))
 }
 
 /// Writes a file without syncing it, for data that can be rebuilt.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::slab::{Home, Pool, REGION_BYTES_MAX};
+use super::slab::{PoolSlot, Pool, REGION_BYTES_MAX};
 
 /// Alignment and granularity of direct I/O, bytes. A multiple of every logical block size in use (512, 4096).
 pub const PAGE_BYTES: usize = 4096;
@@ -21,14 +21,14 @@ thread_local! {
 }
 
 /// Enables prefaulting for this thread's buffer pool; see [`Pool::enable_prefault`].
-pub(super) fn keep_ahead() {
-    POOL.with(|pool| pool.keep_ahead());
+pub(super) fn enable_prefault() {
+    POOL.with(|pool| pool.enable_prefault());
 }
 
-/// Returns some of this thread's unused pooled memory to the kernel. With `is_idle`, recently used memory is
+/// Returns some of this thread's unused pooled memory to the kernel. With `is_shard_idle`, recently used memory is
 /// returned too. See [`Pool::trim`].
-pub fn trim_recycled(rests: bool) {
-    POOL.with(|pool| pool.trim(rests));
+pub fn trim_recycled(is_shard_idle: bool) {
+    POOL.with(|pool| pool.trim(is_shard_idle));
 }
 
 /// Initialised memory whose address and size are multiples of [`PAGE_BYTES`].
@@ -36,7 +36,7 @@ struct Region {
     start: NonNull<u8>,
     bytes: usize,
     /// The pool slot that the region is returned to. None if it was allocated from the heap.
-    home: Option<Home>,
+    slot: Option<PoolSlot>,
 }
 
 // SAFETY: a Region is plain memory with a unique owner. Its wrappers below control the access to its bytes.
@@ -58,7 +58,7 @@ impl Region {
         // SAFETY: the layout has a non-zero size.
         let start = unsafe { alloc_zeroed(layout) };
         let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
-        Region { start, bytes, home: None }
+        Region { start, bytes, slot: None }
     }
 
     /// Like `zeroed`, but rounded up to a power of two, and the memory may still hold an earlier user's bytes.
@@ -68,7 +68,7 @@ impl Region {
             return Region::zeroed(bytes);
         }
         match POOL.with(|pool| pool.take_if_busy(bytes)) {
-            Some((start, home)) => Region { start, bytes, home: Some(home) },
+            Some((start, slot)) => Region { start, bytes, slot: Some(slot) },
             None => Region::zeroed(bytes),
         }
     }
@@ -76,7 +76,7 @@ impl Region {
 
 impl Drop for Region {
     fn drop(&mut self) {
-        if self.home.is_some() {
+        if self.slot.is_some() {
             return;
         }
         // SAFETY: allocated in `zeroed` with this very layout, and freed once.

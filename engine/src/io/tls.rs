@@ -70,7 +70,7 @@ impl KernelTls {
         let ciphers = [TlsCipher::Aes128Gcm, TlsCipher::Aes256Gcm, TlsCipher::Chacha20Poly1305];
         let versions = [TlsVersion::Tls12, TlsVersion::Tls13];
         let all = versions.into_iter().flat_map(|version| ciphers.map(|cipher| (version, cipher)));
-        KernelTls(all.filter(|(version, cipher)| try_out(*version, *cipher).is_ok()).collect())
+        KernelTls(all.filter(|(version, cipher)| probe(*version, *cipher).is_ok()).collect())
     }
 
     /// Whether the kernel supports this version with this cipher.
@@ -86,7 +86,7 @@ impl KernelTls {
 
 /// Probes a cipher on a loopback connection. Only setting a key reveals whether it is supported, and a
 /// connection whose key is refused is unusable.
-fn try_out(version: TlsVersion, cipher: TlsCipher) -> io::Result<()> {
+fn probe(version: TlsVersion, cipher: TlsCipher) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let socket = TcpStream::connect(listener.local_addr()?)?;
     let key = TlsKey { version, cipher, key: vec![0; cipher.key_bytes()], nonce: [0; 12], sequence: 0 };
@@ -101,14 +101,14 @@ pub(super) fn offer(socket: &impl AsFd) -> io::Result<()> {
 
 /// See [`Driver::encrypt`](super::Driver::encrypt).
 pub(super) fn encrypt(socket: &impl AsFd, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
-    setsockopt(socket, TcpTlsTx, &sends.as_kernel_has_it()?)?;
+    setsockopt(socket, TcpTlsTx, &sends.to_crypto_info()?)?;
     // TLS_RX_EXPECT_NO_PAD would save a copy, but Java pads its records, which would then be decrypted twice.
-    Ok(setsockopt(socket, TcpTlsRx, &receives.as_kernel_has_it()?)?)
+    Ok(setsockopt(socket, TcpTlsRx, &receives.to_crypto_info()?)?)
 }
 
 impl TlsKey {
     /// The key in the kernel's format; see linux/tls.h.
-    fn as_kernel_has_it(&self) -> io::Result<TlsCryptoInfo> {
+    fn to_crypto_info(&self) -> io::Result<TlsCryptoInfo> {
         let version = match self.version {
             TlsVersion::Tls12 => libc::TLS_1_2_VERSION,
             TlsVersion::Tls13 => libc::TLS_1_3_VERSION,

@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn every_bit_flip_is_detected() {
+    fn no_flipped_bit_goes_unnoticed() {
         let (bytes, header, journal) = encoded(&[entry(0, 5), entry(1, 6)]);
         for bit in 0..header.used_bytes as usize * 8 {
             let mut damaged = bytes.to_vec();

@@ -26,7 +26,7 @@ pub trait CommitObserver {
 struct TicketState {
     outcome: Option<Result<(), IoFailure>>,
     /// The error for callers that accept a timeout. The commit itself is still pending.
-    given_up: Option<IoFailure>,
+    timed_out: Option<IoFailure>,
     waiting: Vec<Waker>,
 }
 
@@ -52,13 +52,13 @@ impl CommitTicket {
         self.wait(false).await
     }
 
-    async fn wait(&self, gives_up: bool) -> Result<(), IoFailure> {
+    async fn wait(&self, may_time_out: bool) -> Result<(), IoFailure> {
         poll_fn(|context| {
             let mut state = self.0.borrow_mut();
             if let Some(outcome) = &state.outcome {
                 return Poll::Ready(outcome.clone());
             }
-            if let Some(failure) = state.given_up.as_ref().filter(|_| gives_up) {
+            if let Some(failure) = state.timed_out.as_ref().filter(|_| may_time_out) {
                 return Poll::Ready(Err(failure.clone()));
             }
             if !state.waiting.last().is_some_and(|last| last.will_wake(context.waker())) {
@@ -69,10 +69,10 @@ impl CommitTicket {
         .await
     }
 
-    fn give_up(&self, failure: &IoFailure) {
+    fn time_out(&self, failure: &IoFailure) {
         let waiting = {
             let mut state = self.0.borrow_mut();
-            state.given_up = Some(failure.clone());
+            state.timed_out = Some(failure.clone());
             std::mem::take(&mut state.waiting)
         };
         waiting.into_iter().for_each(Waker::wake);
@@ -127,8 +127,8 @@ impl Group {
 
     /// Fails the callers that accept a timeout, because the commit may take long. The group is still
     /// committed once there is space.
-    pub fn give_up(&self, failure: &IoFailure) {
-        self.ticket.give_up(failure);
+    pub fn time_out(&self, failure: &IoFailure) {
+        self.ticket.time_out(failure);
         for (observer, _) in &self.observers {
             Rc::clone(observer).delayed();
         }

@@ -16,7 +16,7 @@ pub mod commit;
 mod demand;
 mod expectation;
 pub mod file;
-mod gathering;
+mod cached_size;
 mod group;
 pub mod held;
 mod overflow;

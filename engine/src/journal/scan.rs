@@ -48,7 +48,7 @@ pub struct Scan {
     /// Sorted by sequence.
     pub commits: Vec<FoundCommit>,
     /// File and position of pages with the remnant of a commit, in which not even the generation can be trusted.
-    ruins: Vec<(usize, u64)>,
+    remnants: Vec<(usize, u64)>,
     /// The newest generation of any commit seen.
     pub newest_generation: u64,
 }
@@ -83,27 +83,27 @@ impl Scan {
         let mut scan = Scan::default();
         // Each file is read sequentially, so several are scanned concurrently to keep the disk busy.
         let (slots, spawner) = (Semaphore::new(JOURNAL_SCANS_MAX), io);
-        let looks: Vec<_> = ids
+        let scans: Vec<_> = ids
             .iter()
             .enumerate()
             .map(|(index, id)| {
                 let (io, path, id, slots) = (io.clone(), dir.join(id.file_name()), *id, slots.clone());
                 let observer = Rc::clone(&observer);
-                let look = async move {
+                let task = async move {
                     let _slot = slots.acquire(1).await;
                     let file = ScannedFile::open(&io, path, id).await?;
-                    let looked = file.commits(index, journal, &observer).await?;
-                    Ok::<_, IoFailure>((file, looked))
+                    let scanned = file.commits(index, journal, &observer).await?;
+                    Ok::<_, IoFailure>((file, scanned))
                 };
-                spawner.spawn("journal scan", look)
+                spawner.spawn("journal scan", task)
             })
             .collect();
-        for look in looks {
-            let (file, (found, ruins)) = look.await?;
-            scan.ruins.extend(ruins);
+        for task in scans {
+            let (file, (found, remnants)) = task.await?;
+            scan.remnants.extend(remnants);
             let others =
                 found.iter().filter(|it| it.damage.is_some() && it.header.id.generation != generation);
-            scan.ruins.extend(others.map(|it| (it.file, it.position)));
+            scan.remnants.extend(others.map(|it| (it.file, it.position)));
             let newest = found.iter().map(|found| found.header.id.generation).max();
             scan.newest_generation = scan.newest_generation.max(newest.unwrap_or(0));
             scan.commits.extend(found.into_iter().filter(|found| found.header.id.generation == generation));
@@ -134,7 +134,7 @@ impl Scan {
                 found.position
             );
             let place = (found.file, found.position);
-            self.ruins.retain(|ruin| *ruin != place);
+            self.remnants.retain(|remnant| *remnant != place);
             self.commits.retain(|other| (other.file, other.position) != place);
             let at = self.commits.partition_point(|other| other.header.id < found.header.id);
             self.commits.insert(at, found);
@@ -186,7 +186,7 @@ impl Scan {
     /// The valid commits from sequence `needed` on, in order, with their bytes.
     pub fn sound_from<'s>(&'s self, io: &'s Io, needed: u64) -> SoundCommits<'s> {
         let from = self.commits.partition_point(|found| found.header.id.sequence < needed);
-        SoundCommits { scan: self, io, next: from, coming: VecDeque::new(), coming_bytes: 0 }
+        SoundCommits { scan: self, io, next: from, prefetched: VecDeque::new(), prefetched_bytes: 0 }
     }
 
     /// The highest sequence up to which a valid commit records all commits as durable.
@@ -211,7 +211,7 @@ impl Scan {
     /// The remnant of a commit where the one after `last` would be. In a durable journal it may have been
     /// acknowledged. A remnant elsewhere is from an earlier use of its file.
     pub fn ruin_behind(&self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> {
-        let (file, position) = self.ruins.iter().find(|(file, position)| follows(last, *file, *position))?;
+        let (file, position) = self.remnants.iter().find(|(file, position)| follows(last, *file, *position))?;
         Some((self.files[*file].path.as_path(), *position))
     }
 
@@ -221,7 +221,7 @@ impl Scan {
         let after = (last.file, last.position + last.header.padded_bytes());
         let is_damaged =
             |found: &FoundCommit| found.damage.is_some() && (found.file, found.position) == after;
-        self.ruins.contains(&after) || self.commits.iter().any(is_damaged)
+        self.remnants.contains(&after) || self.commits.iter().any(is_damaged)
     }
 
     /// The bytes that may belong to the remnant of a commit, limited to the size of one read.
@@ -276,8 +276,8 @@ pub struct SoundCommits<'s> {
     io: &'s Io,
     /// Index of the first commit that is not being read yet.
     next: usize,
-    coming: VecDeque<(&'s FoundCommit, Task<Result<Bytes, IoFailure>>)>,
-    coming_bytes: usize,
+    prefetched: VecDeque<(&'s FoundCommit, Task<Result<Bytes, IoFailure>>)>,
+    prefetched_bytes: usize,
 }
 
 impl<'s> SoundCommits<'s> {
@@ -285,9 +285,9 @@ impl<'s> SoundCommits<'s> {
     /// When the next commit cannot be read.
     pub async fn next(&mut self) -> Result<Option<(&'s FoundCommit, Bytes)>, IoFailure> {
         self.read_ahead();
-        let Some((found, reading)) = self.coming.pop_front() else { return Ok(None) };
+        let Some((found, reading)) = self.prefetched.pop_front() else { return Ok(None) };
         let bytes = reading.await?;
-        self.coming_bytes -= padded_len(found);
+        self.prefetched_bytes -= padded_len(found);
         let bytes = match &found.repaired {
             Some(header) => Bytes::from([&header[..], &bytes[header.len()..]].concat()),
             None => bytes,
@@ -296,7 +296,7 @@ impl<'s> SoundCommits<'s> {
     }
 
     fn read_ahead(&mut self) {
-        while self.coming.is_empty() || self.coming_bytes < JOURNAL_AHEAD_BYTES {
+        while self.prefetched.is_empty() || self.prefetched_bytes < JOURNAL_AHEAD_BYTES {
             let Some(found) = self.scan.commits.get(self.next) else { return };
             self.next += 1;
             if found.damage.is_some() {
@@ -305,8 +305,8 @@ impl<'s> SoundCommits<'s> {
             let (file, position, len) =
                 (self.scan.files[found.file].clone(), found.position, padded_len(found));
             let reading = async move { file.read(position, len).await };
-            self.coming.push_back((found, self.io.spawn("journal read", reading)));
-            self.coming_bytes += len;
+            self.prefetched.push_back((found, self.io.spawn("journal read", reading)));
+            self.prefetched_bytes += len;
         }
     }
 }
@@ -329,7 +329,7 @@ pub(super) async fn read_padded(
 }
 
 /// The result of scanning one file: its commits, and the positions of remnants.
-type Looked = (Vec<FoundCommit>, Vec<(usize, u64)>);
+type FileScan = (Vec<FoundCommit>, Vec<(usize, u64)>);
 
 impl ScannedFile {
     async fn open(io: &Io, path: PathBuf, id: JournalFileId) -> Result<ScannedFile, IoFailure> {
@@ -351,8 +351,8 @@ impl ScannedFile {
         index: usize,
         journal: Uuid,
         observer: &TableObserver,
-    ) -> Result<Looked, IoFailure> {
-        let (mut found, mut ruins) = (Vec::new(), Vec::new());
+    ) -> Result<FileScan, IoFailure> {
+        let (mut found, mut remnants) = (Vec::new(), Vec::new());
         let mut position = FIRST_COMMIT;
         let mut window = Window { start: 0, bytes: Bytes::new() };
         while position + PAGE_BYTES as u64 <= self.bytes {
@@ -360,7 +360,7 @@ impl ScannedFile {
             let available = self.bytes - position;
             let Ok(header) = commit::decode_header(page, journal, available) else {
                 if commit::is_ruin(page, journal) {
-                    ruins.push((index, position));
+                    remnants.push((index, position));
                 }
                 position += PAGE_BYTES as u64;
                 continue;
@@ -373,7 +373,7 @@ impl ScannedFile {
             // The length in a damaged header is not trusted.
             position += if sound { header.padded_bytes() } else { PAGE_BYTES as u64 };
         }
-        Ok((found, ruins))
+        Ok((found, remnants))
     }
 }
 

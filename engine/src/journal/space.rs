@@ -22,7 +22,7 @@ use super::appender::JournalSettings;
 use super::demand::Demand;
 use super::expectation::Expectations;
 use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
-use super::gathering::Gathering;
+use super::cached_size::CachedSize;
 use super::overflow::Overflow;
 use crate::bounds::{
     CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
@@ -62,7 +62,7 @@ pub(super) struct Space {
     shard: ShardId,
     lane: Lane,
     demand: Demand,
-    gathering: Gathering,
+    cached_size: CachedSize,
     overflow: Overflow,
     checkpoint_wanted: Notify,
     room: Rc<DiskRoom>,
@@ -92,7 +92,7 @@ impl Space {
             shard: settings.shard,
             lane: settings.lane,
             demand: Demand::new(settings.bytes_max),
-            gathering: Gathering::new(settings.bytes_max),
+            cached_size: CachedSize::new(settings.bytes_max),
             overflow: Overflow::default(),
             checkpoint_wanted: settings.checkpoint_wanted.clone(),
             room: Rc::clone(&settings.room),
@@ -255,7 +255,7 @@ impl Space {
                 return Some(index);
             }
             let (io, expectations) = (self.io.clone(), Rc::clone(&self.expectations));
-            let shared = self.take_out(files, index);
+            let shared = self.detach_file(files, index);
             // If the deletion fails, no harm is done: none of the file's commits is needed.
             let delete =
                 async move { expectations.remove(shared.id).await && io.unlink(&*shared.path).await.is_ok() };
@@ -312,8 +312,8 @@ impl Space {
 
     /// Deletes one file of a cached journal that has grown, once flushes keep up again or its overflow has ended.
     pub async fn shrink(&self) {
-        self.gathering.relax();
-        let has_grown = self.lane == Lane::Cached && self.total_bytes() > self.gathering.bytes();
+        self.cached_size.decay();
+        let has_grown = self.lane == Lane::Cached && self.total_bytes() > self.cached_size.bytes();
         let has_overflowed = self.total_bytes() > self.bytes_max() + self.next_file_bytes();
         let idle = if has_grown && (has_overflowed || !self.is_pressed()) { self.drop_idle() } else { None };
         if let Some(idle) = idle
@@ -333,11 +333,11 @@ impl Space {
         let is_spare = |file: &JournalFile| file.last_sequence == 0 && !(is_only && file.bytes == most);
         let idle = files.iter().enumerate().filter(|(_, file)| is_spare(file));
         let (index, _) = idle.max_by_key(|(_, file)| file.bytes)?;
-        Some(self.take_out(&mut files, index))
+        Some(self.detach_file(&mut files, index))
     }
 
     /// Removes a file from the list. It must not be the active one.
-    fn take_out(&self, files: &mut Vec<JournalFile>, index: usize) -> JournalFile {
+    fn detach_file(&self, files: &mut Vec<JournalFile>, index: usize) -> JournalFile {
         if let Some((active, position)) = self.active.get().filter(|(active, _)| *active > index) {
             self.active.set(Some((active - 1, position)));
         }
@@ -352,7 +352,7 @@ impl Space {
         let most = match self.lane {
             Lane::Durable => JOURNAL_FILE_BYTES,
             // Cached files need no pre-writing, and small ones can be reused sooner.
-            Lane::Cached => (self.gathering.bytes_max() / CACHED_JOURNAL_FILES).max(2 * PAGE_BYTES as u64),
+            Lane::Cached => (self.cached_size.bytes_max() / CACHED_JOURNAL_FILES).max(2 * PAGE_BYTES as u64),
         };
         bytes.clamp(JOURNAL_FIRST_FILE_BYTES.min(most), most).next_multiple_of(PAGE_BYTES as u64)
     }
@@ -361,7 +361,7 @@ impl Space {
     fn bytes_max(&self) -> u64 {
         match self.lane {
             Lane::Durable => self.demand.bytes_max(),
-            Lane::Cached => self.gathering.bytes_max().max(self.overflow.bytes_max()),
+            Lane::Cached => self.cached_size.bytes_max().max(self.overflow.bytes_max()),
         }
     }
 
@@ -423,7 +423,7 @@ impl Space {
             self.expectations.add_unsynced(id);
             // If flushes lag, the next release syncs the directory instead. On a stalled disk, that sync
             // would block the creation of the next file: ext4 locks a directory block while it is written.
-            if self.used_bytes() <= self.gathering.bytes() {
+            if self.used_bytes() <= self.cached_size.bytes() {
                 self.expectations.sync_in_background();
             }
             return Ok(JournalFile { id, file, path, bytes, last_sequence: 0 });
@@ -504,7 +504,7 @@ impl Space {
 
     /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file.
     pub fn gathered(&self, logs: usize, bytes: u64) {
-        self.gathering.gathered(logs, bytes);
+        self.cached_size.gathered(logs, bytes);
     }
 
     /// Whether a checkpoint would free a file at once.
@@ -516,14 +516,14 @@ impl Space {
 
     /// Whether the journal is full enough that its oldest records should be flushed to segments now.
     pub fn is_pressed(&self) -> bool {
-        if self.gathering.has_grown() {
+        if self.cached_size.has_grown() {
             // This uses the target size, not the size of the existing files: the journal adds a file only
             // when all are in use.
-            return self.uses_more_than(GATHERING_PRESSED_PERCENT, self.gathering.bytes());
+            return self.uses_more_than(GATHERING_PRESSED_PERCENT, self.cached_size.bytes());
         }
         let capacity_bytes = match self.lane {
             Lane::Durable => self.capacity_bytes(),
-            Lane::Cached => self.capacity_bytes().min(self.gathering.bytes()),
+            Lane::Cached => self.capacity_bytes().min(self.cached_size.bytes()),
         };
         self.uses_more_than(JOURNAL_PRESSED_PERCENT, capacity_bytes)
     }
@@ -532,7 +532,7 @@ impl Space {
     pub fn is_short(&self) -> bool {
         // The cached lane creates files almost instantly, so its limit counts as its capacity.
         let capacity_bytes =
-            if self.lane == Lane::Cached { self.gathering.bytes_max() } else { self.capacity_bytes() };
+            if self.lane == Lane::Cached { self.cached_size.bytes_max() } else { self.capacity_bytes() };
         self.uses_more_than(JOURNAL_SHORT_PERCENT, capacity_bytes)
     }
 

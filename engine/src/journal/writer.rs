@@ -28,12 +28,12 @@ pub(super) struct CommitWriter {
     /// The highest sequence up to which a durable commit records all commits as durable.
     attested: u64,
     /// Sequence of the last durable commit with batches in it.
-    carried: u64,
+    last_with_batches: u64,
 }
 
 impl CommitWriter {
     pub fn new(journal: Rc<Journal>) -> CommitWriter {
-        CommitWriter { journal, window: Window::default(), previous_crc: 0, attested: 0, carried: 0 }
+        CommitWriter { journal, window: Window::default(), previous_crc: 0, attested: 0, last_with_batches: 0 }
     }
 
     /// Writes commits until the journal closes and all queued ones have ended.
@@ -47,7 +47,7 @@ impl CommitWriter {
                 if self.journal.closing.get() {
                     break;
                 }
-                self.rest().await;
+                self.wait_for_work().await;
             }
         }
         self.attest().await;
@@ -125,16 +125,16 @@ impl CommitWriter {
         let journal = Rc::clone(&self.journal);
         let mut place = pin!(journal.space.take(bytes, sequence));
         let slot = loop {
-            let patience = Duration::from_millis(COMMIT_PATIENCE_MS);
-            match journal.io.timeout(patience, place.as_mut()).await {
+            let timeout = Duration::from_millis(COMMIT_PATIENCE_MS);
+            match journal.io.timeout(timeout, place.as_mut()).await {
                 Ok(slot) => break slot,
                 // Shutdown must not hang. It is unclean then, and the acknowledged records are recovered from
                 // the journal.
-                Err(_) if journal.closing.get() => break Err(self.no_place()),
+                Err(_) if journal.closing.get() => break Err(self.no_space_error()),
                 Err(_) => {
-                    let failure = self.no_place();
-                    group.give_up(&failure);
-                    journal.queue.borrow().iter().for_each(|queued| queued.give_up(&failure));
+                    let failure = self.no_space_error();
+                    group.time_out(&failure);
+                    journal.queue.borrow().iter().for_each(|queued| queued.time_out(&failure));
                     journal.stuck.replace(Some(failure));
                 }
             }
@@ -146,7 +146,7 @@ impl CommitWriter {
         }
     }
 
-    fn no_place(&self) -> IoFailure {
+    fn no_space_error(&self) -> IoFailure {
         let error = io::Error::from_raw_os_error(Errno::ENOSPC as i32);
         IoFailure::new("allocate journal space in", self.journal.dir(), error)
     }
@@ -178,7 +178,7 @@ impl CommitWriter {
             self.window
                 .groups()
                 .chain(self.journal.queue.borrow().iter())
-                .for_each(|group| group.give_up(&failure));
+                .for_each(|group| group.time_out(&failure));
         }
     }
 
@@ -195,7 +195,7 @@ impl CommitWriter {
                 self.journal.committed_sequence.set(group.sequence);
                 self.attested = self.attested.max(attests);
                 if !group.entries.is_empty() {
-                    self.carried = group.sequence;
+                    self.last_with_batches = group.sequence;
                 }
             }
             Err(failure) => self.journal.fail(failure),
@@ -204,7 +204,7 @@ impl CommitWriter {
     }
 
     /// Waits for work. If none arrives soon, it writes an empty commit to record that the last ones are durable.
-    async fn rest(&mut self) {
+    async fn wait_for_work(&mut self) {
         let work = self.journal.work.notified();
         if self.is_attested() {
             work.await;
@@ -217,7 +217,7 @@ impl CommitWriter {
     /// a power loss.
     fn is_attested(&self) -> bool {
         let needs_none = self.journal.lane() == Lane::Cached;
-        needs_none || self.attested >= self.carried || self.journal.failure.borrow().is_some()
+        needs_none || self.attested >= self.last_with_batches || self.journal.failure.borrow().is_some()
     }
 
     /// Writes an empty commit, which records that all earlier commits are durable. No commit may be queued or

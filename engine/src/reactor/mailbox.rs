@@ -106,7 +106,7 @@ impl<M> Mailbox<M> {
         // A swap, as in `open`: either this shard sees the gate, or the receiver sees the delivery.
         address.has_mail.swap(true, Ordering::AcqRel);
         if let Some(gate) = address.gate.get() {
-            gate.knock();
+            gate.wake_if_parked();
         }
     }
 

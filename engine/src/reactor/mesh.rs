@@ -153,7 +153,7 @@ struct Call {
 
 enum CallState {
     Waiting(Option<Waker>),
-    Answered(Result<Output, ShardGone>),
+    Completed(Result<Output, ShardGone>),
     Abandoned,
 }
 
@@ -225,29 +225,29 @@ impl<C> Attached<C> {
         for message in delivery.messages.drain(..) {
             match message {
                 Message::Request(request) => request.start(self),
-                Message::Reply(call, output) => self.answer(call, Ok(output)),
+                Message::Reply(call, output) => self.complete_call(call, Ok(output)),
             }
         }
         if delivery.is_last {
-            self.give_up(delivery.from);
+            self.fail_calls_to(delivery.from);
         }
     }
 
     /// Fails the pending calls to a shard that has stopped, because it will never reply.
-    fn give_up(&self, shard: ShardId) {
+    fn fail_calls_to(&self, shard: ShardId) {
         self.target(shard).is_gone.set(true);
-        let is_open = |call: &Call| call.target == shard && !matches!(call.state, CallState::Answered(_));
+        let is_open = |call: &Call| call.target == shard && !matches!(call.state, CallState::Completed(_));
         let open: Vec<_> =
             self.calls.borrow().iter().filter(|(_, call)| is_open(call)).map(|(key, _)| key).collect();
-        open.into_iter().for_each(|key| self.answer(key, Err(ShardGone)));
+        open.into_iter().for_each(|key| self.complete_call(key, Err(ShardGone)));
     }
 
-    fn answer(&self, key: CallKey, output: Result<Output, ShardGone>) {
-        let before = std::mem::replace(&mut self.calls.borrow_mut()[key].state, CallState::Answered(output));
+    fn complete_call(&self, key: CallKey, output: Result<Output, ShardGone>) {
+        let before = std::mem::replace(&mut self.calls.borrow_mut()[key].state, CallState::Completed(output));
         match before {
             CallState::Waiting(waker) => waker.into_iter().for_each(Waker::wake),
             CallState::Abandoned => drop(end_call(&self.calls, key)),
-            CallState::Answered(_) => panic!("a call was answered twice"),
+            CallState::Completed(_) => panic!("a call was answered twice"),
         }
     }
 }
@@ -292,7 +292,7 @@ impl Future for Arrival<'_> {
             return Poll::Pending;
         }
         self.arrived = true;
-        let CallState::Answered(output) = end_call(self.calls, self.call) else {
+        let CallState::Completed(output) = end_call(self.calls, self.call) else {
             unreachable!("its caller is here")
         };
         Poll::Ready(output)
@@ -305,7 +305,7 @@ impl Drop for Arrival<'_> {
             return;
         }
         let before = std::mem::replace(&mut self.calls.borrow_mut()[self.call].state, CallState::Abandoned);
-        if matches!(before, CallState::Answered(_)) {
+        if matches!(before, CallState::Completed(_)) {
             end_call(self.calls, self.call);
         }
     }

@@ -35,7 +35,7 @@ impl Gate {
     }
 
     /// Wakes the reactor if it may be parked. Call it after the message is visible in its queue.
-    pub(super) fn knock(&self) {
+    pub(super) fn wake_if_parked(&self) {
         fence(Ordering::SeqCst);
         if self.parked.load(Ordering::Relaxed) && self.parked.swap(false, Ordering::AcqRel) {
             self.doorbell.ring();
@@ -79,12 +79,12 @@ impl RunQueue {
 
     pub(super) fn push(&self, task: Runnable<TaskName>) {
         self.ready().push_back(task);
-        self.knock_if_foreign();
+        self.wake_if_remote();
     }
 
-    fn knock_if_foreign(&self) {
+    fn wake_if_remote(&self) {
         if thread_mark() != self.owner {
-            self.gate.knock();
+            self.gate.wake_if_parked();
         }
     }
 
@@ -117,6 +117,6 @@ impl Wake for Root {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.0.root_woken.store(true, Ordering::Release);
-        self.0.knock_if_foreign();
+        self.0.wake_if_remote();
     }
 }

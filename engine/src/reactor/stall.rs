@@ -28,15 +28,15 @@ pub(super) struct StallDetector {
     seen: Cell<Stalls>,
     busy: Cell<Duration>,
     /// The time of the last sample, and the thread's total wait for a CPU at that moment.
-    asked: Cell<(Monotonic, Duration)>,
+    last_sample: Cell<(Monotonic, Duration)>,
 }
 
 impl StallDetector {
     /// Starts a loop turn, and periodically samples the thread's wait for a CPU.
     #[inline]
     pub(super) fn begin_turn(&self, now: Monotonic, driver: &dyn Driver) {
-        if now.since(self.asked.get().0) >= CPU_WAIT_EVERY {
-            self.asked.set((now, driver.cpu_wait()));
+        if now.since(self.last_sample.get().0) >= CPU_WAIT_EVERY {
+            self.last_sample.set((now, driver.cpu_wait()));
         }
     }
 
@@ -51,13 +51,13 @@ impl StallDetector {
     #[inline]
     pub(super) fn observe(&self, name: &'static str, took: Duration, driver: &dyn Driver) {
         if took > STALL_WARN {
-            self.judge(name, took, driver.cpu_wait());
+            self.record(name, took, driver.cpu_wait());
         }
     }
 
     #[cold]
-    fn judge(&self, name: &'static str, took: Duration, cpu_wait: Duration) {
-        let waited = cpu_wait.saturating_sub(self.asked.get().1);
+    fn record(&self, name: &'static str, took: Duration, cpu_wait: Duration) {
+        let waited = cpu_wait.saturating_sub(self.last_sample.get().1);
         let held = took.saturating_sub(waited);
         if held <= STALL_WARN {
             return;
@@ -91,10 +91,10 @@ mod tests {
     #[test]
     fn only_long_polls_count_and_the_longest_is_named() {
         let detector = StallDetector::default();
-        detector.judge("short", STALL_WARN, Duration::ZERO);
+        detector.record("short", STALL_WARN, Duration::ZERO);
         assert_eq!(detector.seen(), Stalls::default());
-        detector.judge("long", 2 * STALL_WARN, Duration::ZERO);
-        detector.judge("middle", STALL_WARN + Duration::from_millis(1), Duration::ZERO);
+        detector.record("long", 2 * STALL_WARN, Duration::ZERO);
+        detector.record("middle", STALL_WARN + Duration::from_millis(1), Duration::ZERO);
         let seen = detector.seen();
         assert_eq!((seen.over_warn, seen.longest_name), (2, "long"));
     }
@@ -102,11 +102,11 @@ mod tests {
     #[test]
     fn waiting_for_a_cpu_does_not_count_as_a_stall() {
         let detector = StallDetector::default();
-        detector.asked.set((Monotonic(0), Duration::from_secs(7)));
+        detector.last_sample.set((Monotonic(0), Duration::from_secs(7)));
         let waited = Duration::from_secs(7) + 10 * STALL_WARN;
-        detector.judge("preempted", 11 * STALL_WARN, waited);
+        detector.record("preempted", 11 * STALL_WARN, waited);
         assert_eq!(detector.seen(), Stalls::default());
-        detector.judge("both", 12 * STALL_WARN, waited);
+        detector.record("both", 12 * STALL_WARN, waited);
         assert_eq!((detector.seen().over_warn, detector.seen().longest), (1, 2 * STALL_WARN));
     }
 }

@@ -72,9 +72,9 @@ impl Tasks {
                 return;
             }
             wakers.into_iter().for_each(Waker::wake);
-            let mut doomed = std::mem::take(&mut *batch.borrow_mut());
-            queue.take(&mut doomed);
-            drop(doomed);
+            let mut cancelled = std::mem::take(&mut *batch.borrow_mut());
+            queue.take(&mut cancelled);
+            drop(cancelled);
         }
     }
 }

@@ -57,7 +57,7 @@ struct Reactor {
     zero_copy: Rc<Cell<ZeroCopyStats>>,
     stepping: Cell<bool>,
     /// The most recent clock reading.
-    looked: Cell<Monotonic>,
+    last_now: Cell<Monotonic>,
 }
 
 impl Drop for Reactor {
@@ -102,7 +102,7 @@ impl Io {
             stalls: StallDetector::default(),
             zero_copy: Rc::default(),
             stepping: Cell::new(false),
-            looked: Cell::new(Monotonic(0)),
+            last_now: Cell::new(Monotonic(0)),
         }))
     }
 
@@ -273,7 +273,7 @@ impl Io {
     /// The driver's monotonic clock.
     pub fn now(&self) -> Monotonic {
         let now = self.0.driver.now();
-        self.0.looked.set(now);
+        self.0.last_now.set(now);
         now
     }
 
@@ -281,7 +281,7 @@ impl Io {
     /// poll. It is for timeouts, where that precision is enough and reading the clock for each request would
     /// cost too much.
     pub fn recent(&self) -> Monotonic {
-        self.0.looked.get()
+        self.0.last_now.get()
     }
 
     /// Milliseconds since the Unix epoch. May jump.

@@ -28,9 +28,9 @@ pub(crate) struct WriteBehind {
     queue: RefCell<Queue>,
     open_files: Rc<Cell<usize>>,
     /// Counts calls of `forget`. A file that was opened before the count changed may have been renamed or removed.
-    forgets: Cell<u64>,
+    invalidations: Cell<u64>,
     /// How long the range that was last written back had been dirty.
-    kept: Cell<Duration>,
+    last_dirty_time: Cell<Duration>,
     /// Until this time, the disk's queue counts as filled by other writes.
     queued_until: Cell<Monotonic>,
     added: Notify,
@@ -39,7 +39,7 @@ pub(crate) struct WriteBehind {
 /// A file that is open for buffered writes.
 pub(crate) struct OpenBehind {
     pub file: File,
-    forgets: u64,
+    invalidations: u64,
 }
 
 /// The dirty ranges by file. The kernel may write one file after the other, and memory should be freed as
@@ -70,7 +70,7 @@ struct Range {
     offset: u64,
     len: u64,
     /// When the range was written to the page cache.
-    given: Monotonic,
+    dirty_since: Monotonic,
     room: Vec<OwnedPermit>,
 }
 
@@ -80,7 +80,7 @@ impl Range {
     }
 
     /// Whether `next` starts where this range ends, or overlaps it, as a write that repeats the last page does.
-    fn goes_on_in(&self, next: &Range) -> bool {
+    fn is_continued_by(&self, next: &Range) -> bool {
         self.file.id() == next.file.id() && (self.offset..=self.offset + self.len).contains(&next.offset)
     }
 
@@ -111,7 +111,7 @@ impl Queue {
         file.is_awaited = true;
         let mut range = file.ranges.pop_front()?;
         while let Some(next) =
-            file.ranges.pop_front_if(|next| range.len + next.len <= bytes_max && range.goes_on_in(next))
+            file.ranges.pop_front_if(|next| range.len + next.len <= bytes_max && range.is_continued_by(next))
         {
             range.join(next);
         }
@@ -141,8 +141,8 @@ impl WriteBehind {
             files_max,
             queue: RefCell::default(),
             open_files: Rc::default(),
-            forgets: Cell::new(0),
-            kept: Cell::new(Duration::ZERO),
+            invalidations: Cell::new(0),
+            last_dirty_time: Cell::new(Duration::ZERO),
             queued_until: Cell::default(),
             added: Notify::new(),
         }
@@ -151,7 +151,7 @@ impl WriteBehind {
     /// Whether the disk lags: many bytes are dirty, or writeback takes long.
     pub fn lags(&self) -> bool {
         let bytes = self.bytes_max - self.room.available();
-        bytes > self.bytes_max / WRITE_BEHIND_LAG_SHARE || bytes > 0 && self.kept.get() > WRITE_BEHIND_LAG
+        bytes > self.bytes_max / WRITE_BEHIND_LAG_SHARE || bytes > 0 && self.last_dirty_time.get() > WRITE_BEHIND_LAG
     }
 
     /// Whether the limit on dirty bytes is nearly reached, or the limit on files is reached.
@@ -172,7 +172,7 @@ impl WriteBehind {
     /// # Errors
     /// As open(2), with the path.
     pub async fn open(&self, io: &Io, path: &Path) -> Result<OpenBehind, IoFailure> {
-        let forgets = self.forgets.get();
+        let invalidations = self.invalidations.get();
         let there = self.queue.borrow().files.get(path).and_then(|file| file.file.clone());
         let file = match there {
             Some(file) => file,
@@ -181,12 +181,12 @@ impl WriteBehind {
                 opened.map_err(|error| IoFailure::new("open", path, error))?
             }
         };
-        Ok(OpenBehind { file, forgets })
+        Ok(OpenBehind { file, invalidations })
     }
 
     /// Stops reusing the descriptors of a file, or of all files below a directory, after a rename or removal.
     pub fn forget(&self, path: &Path) {
-        self.forgets.set(self.forgets.get() + 1);
+        self.invalidations.set(self.invalidations.get() + 1);
         let mut queue = self.queue.borrow_mut();
         queue.files.iter_mut().filter(|(of, _)| of.starts_with(path)).for_each(|(_, file)| file.file = None);
     }
@@ -197,9 +197,9 @@ impl WriteBehind {
     }
 
     /// Records that a range of a file was written to the page cache.
-    pub fn add(&self, open: OpenBehind, path: &Path, offset: u64, room: OwnedPermit, given: Monotonic) {
-        let is_current = open.forgets == self.forgets.get();
-        let range = Range { file: open.file, offset, len: room.permits() as u64, given, room: vec![room] };
+    pub fn add(&self, open: OpenBehind, path: &Path, offset: u64, room: OwnedPermit, dirty_since: Monotonic) {
+        let is_current = open.invalidations == self.invalidations.get();
+        let range = Range { file: open.file, offset, len: room.permits() as u64, dirty_since, room: vec![room] };
         let mut queue = self.queue.borrow_mut();
         queue.add(path, range, is_current);
         self.open_files.set(queue.files.len());
@@ -241,7 +241,7 @@ impl WriteBehind {
         let written = range.file.write_back(range.offset, range.len).await;
         let outcome = written.map_err(|error| IoFailure::new("write", &path, error));
         let now = io.now();
-        self.kept.set(now.since(range.given));
+        self.last_dirty_time.set(now.since(range.dirty_since));
         if now.since(began) >= WRITE_BACK_QUEUED {
             self.queued_until.set(now.after(WRITE_BACK_QUEUED));
         }

@@ -10,25 +10,25 @@ use crate::reactor::Io;
 /// The fraction of the last milliseconds in which the shard's thread was running or runnable.
 pub(super) struct CoreUse {
     /// The time of the last sample, and the thread's total runnable time at that moment.
-    looked: Cell<(Monotonic, Duration)>,
+    last_sample: Cell<(Monotonic, Duration)>,
     share: Cell<f64>,
 }
 
 impl CoreUse {
     pub fn new() -> CoreUse {
-        CoreUse { looked: Cell::new((Monotonic(0), Duration::ZERO)), share: Cell::new(0.0) }
+        CoreUse { last_sample: Cell::new((Monotonic(0), Duration::ZERO)), share: Cell::new(0.0) }
     }
 
     /// Takes a sample if one is due. Call it often.
-    pub fn look(&self, io: &Io) {
-        let (before, had_wanted) = self.looked.get();
+    pub fn sample(&self, io: &Io) {
+        let (before, had_wanted) = self.last_sample.get();
         let now = io.recent();
         let passed = now.since(before);
         if passed < CORE_LOOK_EVERY {
             return;
         }
         let wanted = io.driver().cpu_wanted();
-        self.looked.set((now, wanted));
+        self.last_sample.set((now, wanted));
         let share = wanted.saturating_sub(had_wanted).as_secs_f64() / passed.as_secs_f64();
         let weight = (passed.as_secs_f64() / CORE_MEMORY.as_secs_f64()).min(1.0);
         self.share.set(self.share.get() + (share - self.share.get()) * weight);

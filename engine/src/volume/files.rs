@@ -31,7 +31,7 @@ impl Opened {
 }
 
 /// Closes the least recently used eighth of the files. Evicting one at a time would scan all entries for each.
-fn close_some(opened: &mut HashMap<PathBuf, Opened>) {
+fn evict_oldest(opened: &mut HashMap<PathBuf, Opened>) {
     let mut used: Vec<u64> = opened.values().map(|entry| entry.used).collect();
     let last = used.len() / 8;
     let (_, last, _) = used.select_nth_unstable(last);
@@ -43,27 +43,27 @@ pub struct SegmentFiles {
     io: Io,
     opened_max: usize,
     /// The number of segment files that are open outside this cache, for write-behind.
-    beside: Rc<Cell<usize>>,
+    open_elsewhere: Rc<Cell<usize>>,
     opened: RefCell<HashMap<PathBuf, Opened>>,
     descriptors: Cell<usize>,
     clock: Cell<u64>,
     /// Counts calls of `forget`. An open that began before the count changed may refer to a removed file, and
     /// is not cached.
-    forgets: Cell<u64>,
+    invalidations: Cell<u64>,
 }
 
 impl SegmentFiles {
     /// Caches up to `opened_max` open files, minus the `open_elsewhere` that are kept open outside this
     /// cache. Evicted files stay open while they are in use.
-    pub fn new(io: &Io, opened_max: usize, beside: Rc<Cell<usize>>) -> SegmentFiles {
+    pub fn new(io: &Io, opened_max: usize, open_elsewhere: Rc<Cell<usize>>) -> SegmentFiles {
         SegmentFiles {
             io: io.clone(),
             opened_max,
-            beside,
+            open_elsewhere,
             opened: RefCell::default(),
             descriptors: Cell::new(0),
             clock: Cell::new(0),
-            forgets: Cell::new(0),
+            invalidations: Cell::new(0),
         }
     }
 
@@ -102,10 +102,10 @@ impl SegmentFiles {
         if let Some(file) = self.lookup(path, mode) {
             return Ok(file);
         }
-        let forgets = self.forgets.get();
+        let invalidations = self.invalidations.get();
         let opened = self.io.open(path, mode).await;
         let file = opened.map_err(|error| IoFailure::new("open", path, error))?;
-        if forgets == self.forgets.get() {
+        if invalidations == self.invalidations.get() {
             self.keep(path, mode, &file);
         }
         Ok(file)
@@ -134,8 +134,8 @@ impl SegmentFiles {
 
     fn keep(&self, path: &Path, mode: OpenMode, file: &File) {
         let mut opened = self.opened.borrow_mut();
-        while !opened.is_empty() && self.descriptors.get() + self.beside.get() >= self.opened_max {
-            close_some(&mut opened);
+        while !opened.is_empty() && self.descriptors.get() + self.open_elsewhere.get() >= self.opened_max {
+            evict_oldest(&mut opened);
             self.descriptors.set(opened.values().map(Opened::descriptors).sum());
         }
         let entry = opened.entry(path.to_path_buf()).or_default();
@@ -153,7 +153,7 @@ impl SegmentFiles {
 
     /// Evicts a file, or all files below a directory, after a rename or removal.
     pub fn forget(&self, path: &Path) {
-        self.forgets.set(self.forgets.get() + 1);
+        self.invalidations.set(self.invalidations.get() + 1);
         let mut opened = self.opened.borrow_mut();
         let gone = opened.extract_if(|opened, _| opened.starts_with(path));
         self.descriptors.set(self.descriptors.get() - gone.map(|(_, it)| it.descriptors()).sum::<usize>());
@@ -184,6 +184,6 @@ mod tests {
         runner.run(0, Duration::from_secs(60), used).unwrap();
         let opened = files.opened.borrow();
         let gone: Vec<_> = (0..=MAX).filter(|n| !opened.contains_key(&path(*n))).collect();
-        assert_eq!(gone, [1, 2, 3], "an eighth, and those used since are there");
+        assert_eq!(gone, [1, 2, 3], "the least recently used eighth is closed");
     }
 }

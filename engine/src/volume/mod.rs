@@ -404,7 +404,7 @@ impl Volume {
 
     /// Frees space for a checkpoint of `bytes` on a full disk. Returns whether anything was freed.
     pub(crate) async fn make_room(&self, bytes: usize) -> bool {
-        if self.reserve_file.give_up(bytes as u64).await {
+        if self.reserve_file.release(bytes as u64).await {
             return true;
         }
         for journal in self.journals() {
@@ -417,13 +417,13 @@ impl Volume {
 
     /// Frees the whole reserve file, for the final writes to this volume.
     pub(crate) async fn release_reserve_file(&self) {
-        self.reserve_file.give_up(u64::MAX / 2).await;
+        self.reserve_file.release(u64::MAX / 2).await;
     }
 
     /// Allocates or refills the reserve file for checkpoints, if the disk has space.
     pub(crate) async fn allocate_reserve_file(&self) {
         let bytes = if self.is_in_use() { BALLAST_BYTES } else { BALLAST_UNUSED_BYTES };
-        self.reserve_file.take_on(&self.room, bytes).await;
+        self.reserve_file.allocate(&self.room, bytes).await;
     }
 
     /// Whether the log directory itself was removed, so that writes go to unlinked files.
@@ -516,7 +516,7 @@ impl Volume {
     /// Whether the disk lags so much that appends with `durability=os` or `memory` would have to wait. A full
     /// journal on a CPU-bound shard does not count, because direct I/O costs the least CPU.
     pub(crate) fn disk_lags(&self) -> bool {
-        self.core_use.look(&self.io);
+        self.core_use.sample(&self.io);
         let is_short = self.cached.get().is_some_and(|journal| journal.is_short());
         self.behind.lags() || is_short && !self.core_use.is_busy()
     }
@@ -524,7 +524,7 @@ impl Volume {
     /// Lets the cached journal overflow if it is filling up because flushes are stalled. If they are limited by the core or by the
     /// disk's bandwidth instead, a full journal is the backpressure that producers need.
     pub(crate) fn absorb_stall(&self) {
-        self.core_use.look(&self.io);
+        self.core_use.sample(&self.io);
         let Some(journal) = self.cached.get().filter(|journal| journal.is_short()) else { return };
         if !self.core_use.is_busy() && !self.behind.is_exhausted() {
             let share = self.limits.write_behind_bytes / JOURNAL_OVERFLOW_SHARE;

@@ -46,7 +46,7 @@ impl ReserveFile {
     /// Grows the file to `wanted` bytes if that fits without using the disk's reserve. Released space is
     /// allocated again as soon as it fits, before other files take it: a checkpoint frees the space of the
     /// one that it replaces.
-    pub async fn take_on(&self, room: &DiskRoom, wanted: u64) {
+    pub async fn allocate(&self, room: &DiskRoom, wanted: u64) {
         let growth = (wanted > self.full_bytes.get()).then(|| room.claim_spare(wanted)).flatten();
         let bytes = if growth.is_some() { wanted } else { self.full_bytes.get() };
         if self.bytes.get() == bytes {
@@ -70,7 +70,7 @@ impl ReserveFile {
     }
 
     /// Releases enough space for a file of `bytes`, or all that is left. Returns whether any was released.
-    pub async fn give_up(&self, bytes: u64) -> bool {
+    pub async fn release(&self, bytes: u64) -> bool {
         let before = self.bytes.get();
         let Some(file) = self.file.borrow().clone().filter(|_| before > 0) else { return false };
         // Directory entries and metadata need some space too.

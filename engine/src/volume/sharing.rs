@@ -28,9 +28,9 @@ pub enum SharedSyncs {
 #[derive(Clone, Copy)]
 enum Stage {
     /// Each log syncs separately, and no trial starts before this time.
-    Apart(Monotonic),
+    Separate(Monotonic),
     /// Shared syncs are on trial. The value is the durable throughput without them, bytes per second.
-    Tried(f64),
+    Trial(f64),
     Shared(Monotonic),
 }
 
@@ -60,13 +60,13 @@ pub(crate) struct Sharing {
 
 impl Sharing {
     pub fn new(rule: SharedSyncs) -> Sharing {
-        let stage = Cell::new(Stage::Apart(Monotonic(0)));
+        let stage = Cell::new(Stage::Separate(Monotonic(0)));
         Sharing { rule, stage, window: RefCell::default(), number: Cell::new(1) }
     }
 
     pub fn is_on(&self) -> bool {
         match self.rule {
-            SharedSyncs::WhereFaster => !matches!(self.stage.get(), Stage::Apart(_)),
+            SharedSyncs::WhereFaster => !matches!(self.stage.get(), Stage::Separate(_)),
             rule => rule == SharedSyncs::Always,
         }
     }
@@ -104,7 +104,7 @@ impl Sharing {
             return false;
         }
         let had_shared = self.is_on();
-        self.stage.set(self.judge(window, now));
+        self.stage.set(self.next_stage(window, now));
         let changes = self.is_on() != had_shared;
         if changes {
             tracing::debug!("Logs {} their syncs", if self.is_on() { "share" } else { "no longer share" });
@@ -112,14 +112,14 @@ impl Sharing {
         changes
     }
 
-    fn judge(&self, window: &Window, now: Monotonic) -> Stage {
+    fn next_stage(&self, window: &Window, now: Monotonic) -> Stage {
         let rate = window.durable_bytes as f64 / now.since(window.began).as_secs_f64();
-        let has_company = window.load_bytes >= DIRECT_BYTES_MIN;
+        let has_enough_load = window.load_bytes >= DIRECT_BYTES_MIN;
         match self.stage.get() {
-            Stage::Apart(until) if now >= until && has_company && window.is_slow() => Stage::Tried(rate),
-            Stage::Tried(apart) if rate > apart * SHARING_WORTH => Stage::Shared(now.after(SHARING_KEPT)),
-            Stage::Tried(_) => Stage::Apart(now.after(SHARING_AGAIN)),
-            Stage::Shared(until) if now >= until || !has_company => Stage::Apart(now),
+            Stage::Separate(until) if now >= until && has_enough_load && window.is_slow() => Stage::Trial(rate),
+            Stage::Trial(apart) if rate > apart * SHARING_WORTH => Stage::Shared(now.after(SHARING_KEPT)),
+            Stage::Trial(_) => Stage::Separate(now.after(SHARING_AGAIN)),
+            Stage::Shared(until) if now >= until || !has_enough_load => Stage::Separate(now),
             stage => stage,
         }
     }

@@ -36,12 +36,12 @@ impl Volume {
     /// # Errors
     /// The error of the step that failed. The segment is unchanged.
     pub(crate) async fn open_copy(&self, path: &Path, kept: u64) -> Result<File, IoFailure> {
-        let (file, beside) = (self.files.open(path).await?, path.with_added_extension(UNSHARED_EXTENSION));
-        let replaced = self.replace_with_copy(&file, path, &beside, kept).await;
+        let (file, temporary) = (self.files.open(path).await?, path.with_added_extension(UNSHARED_EXTENSION));
+        let replaced = self.replace_with_copy(&file, path, &temporary, kept).await;
         self.forget_files(path);
         if replaced.is_err() {
             // If the temporary file remains, the next start removes it.
-            let _ = self.io.unlink(beside).await;
+            let _ = self.io.unlink(temporary).await;
         }
         replaced?;
         self.files.open(path).await
@@ -66,18 +66,18 @@ impl Volume {
         &self,
         source: &File,
         path: &Path,
-        beside: &Path,
+        temporary: &Path,
         bytes: u64,
     ) -> Result<(), IoFailure> {
-        let failed = |action| move |error| IoFailure::new(action, beside, error);
-        let copy = self.io.open(beside, OpenMode::DirectCreate).await.map_err(failed("create"))?;
+        let failed = |action| move |error| IoFailure::new(action, temporary, error);
+        let copy = self.io.open(temporary, OpenMode::DirectCreate).await.map_err(failed("create"))?;
         let mut copied = 0;
         while copied < bytes {
-            copied = copy_window((source, path), (&copy, beside), copied, bytes).await?;
+            copied = copy_window((source, path), (&copy, temporary), copied, bytes).await?;
         }
         copy.truncate(bytes).await.map_err(failed("truncate"))?;
         copy.sync().await.map_err(failed("sync"))?;
-        self.io.rename(beside, path).await.map_err(failed("rename"))?;
+        self.io.rename(temporary, path).await.map_err(failed("rename"))?;
         let directory = path.parent().unwrap_or(Path::new("."));
         let synced = self.io.sync_dir(directory).await;
         // A failure fences the volume: later writes would go to a file whose rename a power loss may undo.

@@ -12,10 +12,10 @@ use bytes::Bytes;
 
 use super::backend::Backend;
 use super::blocking::{self, monotonic};
-use super::crowding::Manner;
+use super::contention::SchedulingMode;
 use super::doorbell::EventDoorbell;
 use super::isolation::{Class, Isolation};
-use super::linger::Linger;
+use super::busy_poll::BusyPoll;
 use super::offload::Offload;
 use super::scheduling::Scheduling;
 use crate::bounds::{UNPOLLED_WRITE_BYTES, WRITE_YIELDS_MAX};
@@ -29,7 +29,7 @@ pub(super) struct EventLoop<B: Backend> {
     pub doorbell: Arc<EventDoorbell>,
     pub isolation: Isolation,
     pub offload: Offload,
-    pub linger: Linger,
+    pub busy_poll: BusyPoll,
     pub scheduling: Scheduling,
     /// The latest buffered write while it is in flight, and how often the CPU was yielded to it.
     buffered_write: Option<(OpId, u32)>,
@@ -43,7 +43,7 @@ impl<B: Backend> EventLoop<B> {
             isolation: Isolation::new(capabilities.buffered_dirs.clone()),
             offload: Offload::new(Arc::clone(&doorbell)),
             doorbell,
-            linger: Linger::new(Duration::ZERO),
+            busy_poll: BusyPoll::new(Duration::ZERO),
             scheduling: Scheduling::new(),
             buffered_write: None,
         })
@@ -51,7 +51,7 @@ impl<B: Backend> EventLoop<B> {
 
     pub fn submit(&mut self, id: OpId, op: Op) {
         if is_bulk(&op) {
-            self.linger.give_up(monotonic());
+            self.busy_poll.suspend(monotonic());
         }
         match self.isolation.submit(id, op) {
             Some(on_socket) => self.backend.submit(id, on_socket),
@@ -106,12 +106,12 @@ impl<B: Backend> EventLoop<B> {
     /// Waits for a completion, the doorbell, or the end of `park`. It busy-polls first if that is likely to pay off.
     fn wait(&mut self, park: Park) -> io::Result<()> {
         let begun = monotonic();
-        let found = self.scheduling.manner() == Manner::Bound
+        let found = self.scheduling.scheduling_mode() == SchedulingMode::Pinned
             && (B::POLLS_BESIDE_THREADS || self.offload.in_flight() == 0)
-            && self.linger.is_worth_it(begun, || self.scheduling.times().waited)
-            && self.look(park)?;
+            && self.busy_poll.should_poll(begun, || self.scheduling.times().waited)
+            && self.poll_for_work(park)?;
         let entered = if found { self.backend.collect() } else { self.sleep(park) };
-        self.linger.waited(monotonic().since(begun));
+        self.busy_poll.waited(monotonic().since(begun));
         entered
     }
 
@@ -125,14 +125,14 @@ impl<B: Backend> EventLoop<B> {
     }
 
     /// Submits, and busy-polls for work. Returns whether there is any.
-    fn look(&mut self, park: Park) -> io::Result<bool> {
+    fn poll_for_work(&mut self, park: Park) -> io::Result<bool> {
         self.backend.enter(Park::Poll)?;
         let deadline = match park {
             Park::Until(deadline) => Some(deadline),
             Park::Poll | Park::Forever => None,
         };
         let (backend, doorbell) = (&mut self.backend, &self.doorbell);
-        Ok(self.linger.look(deadline, monotonic, || backend.has_work() || doorbell.take_rung()))
+        Ok(self.busy_poll.poll_for_work(deadline, monotonic, || backend.has_work() || doorbell.take_rung()))
     }
 
     /// Cancels all operations, and waits until the kernel has released their memory. Returns false after a timeout.

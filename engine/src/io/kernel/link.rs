@@ -91,9 +91,9 @@ pub(super) fn create(path: &Path, open: impl Fn(&Path, c_int) -> io::Result<File
         // The file is shared, or the name is a dangling symbolic link.
         _ => (),
     }
-    let beside = path.with_added_extension(crate::io::UNSHARED_EXTENSION);
+    let temporary = path.with_added_extension(crate::io::UNSHARED_EXTENSION);
     // A crash may have left the temporary file.
-    let _ = fs::remove_file(&beside);
-    let file = create_new(&beside)?;
-    fs::rename(&beside, path).map(|()| file)
+    let _ = fs::remove_file(&temporary);
+    let file = create_new(&temporary)?;
+    fs::rename(&temporary, path).map(|()| file)
 }

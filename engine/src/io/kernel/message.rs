@@ -52,12 +52,12 @@ impl Message {
     /// The header for a send of a prefix of `data`. It is valid as long as the message and the bytes stay where they are.
     pub fn describe(&mut self, data: &[Bytes], record: Option<RecordType>) -> *const libc::msghdr {
         self.point_to(data);
-        self.announce(record.filter(|record| *record != RecordType::DATA));
+        self.set_record_type(record.filter(|record| *record != RecordType::DATA));
         &raw const self.header
     }
 
     /// Sets the TLS record type. None means application data.
-    fn announce(&mut self, record: Option<RecordType>) {
+    fn set_record_type(&mut self, record: Option<RecordType>) {
         let (control, length) = match record {
             Some(RecordType(record_type)) => {
                 self.control.record_type = record_type;

@@ -6,13 +6,13 @@
 
 pub(super) mod backend;
 pub(super) mod blocking;
-mod crowding;
+mod contention;
 pub(super) mod doorbell;
 mod event_loop;
 pub(super) mod file_call;
 mod free_space;
 pub(super) mod isolation;
-mod linger;
+mod busy_poll;
 mod link;
 mod mapped;
 pub(super) mod message;
@@ -33,9 +33,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::backend::Backend;
-use self::crowding::Manner;
+use self::contention::SchedulingMode;
 use self::event_loop::EventLoop;
-use self::linger::Linger;
+use self::busy_poll::BusyPoll;
 use self::mapped::MappedFiles;
 use self::page_cache::PageCache;
 use super::{
@@ -62,7 +62,7 @@ impl<B: Backend> KernelDriver<B> {
     /// As eventfd(2), and io_uring_setup(2) or epoll_create1(2); the probe has reported the usual reasons before.
     pub fn new(capabilities: &Capabilities) -> io::Result<Self> {
         let event_loop = EventLoop::new(capabilities)?;
-        buf::keep_ahead();
+        buf::enable_prefault();
         Ok(KernelDriver {
             doorbell: Arc::clone(&event_loop.doorbell) as Arc<dyn Doorbell>,
             event_loop: RefCell::new(event_loop),
@@ -75,7 +75,7 @@ impl<B: Backend> KernelDriver<B> {
 
     /// Makes the driver busy-poll for up to `window_max` before its thread sleeps, as long as that pays off.
     pub fn lingering(self, window_max: Duration) -> Self {
-        self.event_loop.borrow_mut().linger = Linger::new(window_max);
+        self.event_loop.borrow_mut().busy_poll = BusyPoll::new(window_max);
         self
     }
 
@@ -183,7 +183,7 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn is_crowded(&self) -> bool {
-        self.event_loop.borrow().scheduling.manner() == Manner::Yielding
+        self.event_loop.borrow().scheduling.scheduling_mode() == SchedulingMode::Yielding
     }
 
     fn yield_cpu(&self) {

@@ -13,7 +13,7 @@ use nix::libc;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::{Pid, getpid};
 
-use super::crowding::{CpuTimes, Crowding, Manner};
+use super::contention::{CpuTimes, Contention, SchedulingMode};
 use crate::io::Monotonic;
 
 const THIS_THREAD: Pid = Pid::from_raw(0);
@@ -23,7 +23,7 @@ pub(super) struct Scheduling {
     schedstat: Option<File>,
     /// The CPUs that the thread may use. None if its scheduling is never changed.
     cpus: Option<Cpus>,
-    crowding: Crowding,
+    contention: Contention,
 }
 
 struct Cpus {
@@ -34,7 +34,7 @@ struct Cpus {
 impl Scheduling {
     pub fn new() -> Scheduling {
         let schedstat = File::open("/proc/thread-self/schedstat").ok();
-        Scheduling { schedstat, cpus: None, crowding: Crowding::default() }
+        Scheduling { schedstat, cpus: None, contention: Contention::default() }
     }
 
     /// Allows the thread to move from its current CPU to `cpus` while it is contended.
@@ -45,8 +45,8 @@ impl Scheduling {
         Ok(())
     }
 
-    pub fn manner(&self) -> Manner {
-        self.crowding.manner()
+    pub fn scheduling_mode(&self) -> SchedulingMode {
+        self.contention.scheduling_mode()
     }
 
     /// The three numbers of /proc/PID/task/TID/schedstat (proc(5), Linux 2.6.9). Zeros if the kernel does not
@@ -59,37 +59,37 @@ impl Scheduling {
     pub fn adapt(&mut self, now: impl FnOnce() -> Monotonic) {
         let Some(cpus) = &self.cpus else { return };
         let now = now();
-        if !self.crowding.is_due(now) {
+        if !self.contention.is_due(now) {
             return;
         }
-        let before = self.manner();
-        let manner = self.crowding.decide(now, self.times());
-        if manner != before && !cpus.change(before, manner) {
+        let before = self.scheduling_mode();
+        let scheduling_mode = self.contention.decide(now, self.times());
+        if scheduling_mode != before && !cpus.change(before, scheduling_mode) {
             tracing::debug!(
                 "The scheduling of the shard thread was changed externally or cannot be set. No longer adjusting it"
             );
-            (self.cpus, self.crowding) = (None, Crowding::default());
+            (self.cpus, self.contention) = (None, Contention::default());
         }
     }
 }
 
 impl Cpus {
-    fn of(&self, manner: Manner) -> &CpuSet {
-        if manner == Manner::Bound { &self.own } else { &self.all }
+    fn of(&self, scheduling_mode: SchedulingMode) -> &CpuSet {
+        if scheduling_mode == SchedulingMode::Pinned { &self.own } else { &self.all }
     }
 
     /// Switches the scheduling mode, and returns whether that succeeded. If not, the settings that the
     /// operator has not changed are reset to their initial values.
-    fn change(&self, from: Manner, to: Manner) -> bool {
+    fn change(&self, from: SchedulingMode, to: SchedulingMode) -> bool {
         let has_cpus = sched_getaffinity(THIS_THREAD).as_ref() == Ok(self.of(from));
         let has_policy = policy() == policy_of(from);
-        let set = |manner| {
-            let is_placed = has_cpus && sched_setaffinity(THIS_THREAD, self.of(manner)).is_ok();
-            has_policy && set_policy(policy_of(manner)).is_ok() && is_placed
+        let set = |scheduling_mode| {
+            let is_placed = has_cpus && sched_setaffinity(THIS_THREAD, self.of(scheduling_mode)).is_ok();
+            has_policy && set_policy(policy_of(scheduling_mode)).is_ok() && is_placed
         };
         let is_done = has_cpus && has_policy && set(to);
         if !is_done {
-            set(Manner::Bound);
+            set(SchedulingMode::Pinned);
         }
         is_done
     }
@@ -105,16 +105,16 @@ fn read_times(schedstat: &File) -> Option<CpuTimes> {
 }
 
 /// A thread with SCHED_BATCH gets its normal share of CPU time, but preempts no other thread when it wakes (sched(7)).
-fn policy_of(manner: Manner) -> libc::c_long {
-    if manner == Manner::Yielding { libc::SCHED_BATCH } else { libc::SCHED_OTHER }.into()
+fn policy_of(scheduling_mode: SchedulingMode) -> libc::c_long {
+    if scheduling_mode == SchedulingMode::Yielding { libc::SCHED_BATCH } else { libc::SCHED_OTHER }.into()
 }
 
 /// Resets a thread that a shard has started to the CPU affinity and policy of the process, instead of those
 /// inherited from the shard. Errors are ignored.
 pub(super) fn leave_shard() {
     let _ = sched_getaffinity(getpid()).and_then(|cpus| sched_setaffinity(THIS_THREAD, &cpus));
-    let usual = policy_of(Manner::Bound);
-    if policy() == policy_of(Manner::Yielding) && policy_of_thread(getpid()) == usual {
+    let usual = policy_of(SchedulingMode::Pinned);
+    if policy() == policy_of(SchedulingMode::Yielding) && policy_of_thread(getpid()) == usual {
         let _ = set_policy(usual);
     }
 }
@@ -147,7 +147,7 @@ mod tests {
             policy()
         };
         let shard = move || {
-            set_policy(policy_of(Manner::Yielding)).unwrap();
+            set_policy(policy_of(SchedulingMode::Yielding)).unwrap();
             std::thread::spawn(started).join().unwrap()
         };
         assert_eq!(std::thread::spawn(shard).join().unwrap(), policy_of_thread(getpid()));
@@ -173,11 +173,11 @@ mod tests {
     #[test]
     fn each_scheduling_mode_sets_its_affinity_and_policy() {
         on_a_shard(|cpus, all| {
-            assert!(cpus.change(Manner::Bound, Manner::Yielding));
+            assert!(cpus.change(SchedulingMode::Pinned, SchedulingMode::Yielding));
             assert_eq!(seen(), (all.clone(), libc::SCHED_BATCH));
-            assert!(cpus.change(Manner::Yielding, Manner::Unbound));
+            assert!(cpus.change(SchedulingMode::Yielding, SchedulingMode::Unpinned));
             assert_eq!(seen(), (all.clone(), libc::SCHED_OTHER));
-            assert!(cpus.change(Manner::Unbound, Manner::Bound));
+            assert!(cpus.change(SchedulingMode::Unpinned, SchedulingMode::Pinned));
             assert_eq!(seen(), (vec![all[0]], libc::SCHED_OTHER));
         });
     }
@@ -185,9 +185,9 @@ mod tests {
     #[test]
     fn a_scheduling_policy_set_by_the_operator_is_not_overridden() {
         on_a_shard(|cpus, all| {
-            assert!(cpus.change(Manner::Bound, Manner::Unbound));
+            assert!(cpus.change(SchedulingMode::Pinned, SchedulingMode::Unpinned));
             set_policy(libc::SCHED_BATCH.into()).unwrap();
-            assert!(!cpus.change(Manner::Unbound, Manner::Bound));
+            assert!(!cpus.change(SchedulingMode::Unpinned, SchedulingMode::Pinned));
             assert_eq!(seen(), (vec![all[0]], libc::SCHED_BATCH));
         });
     }
@@ -195,11 +195,11 @@ mod tests {
     #[test]
     fn a_cpu_affinity_set_by_the_operator_is_not_overridden() {
         on_a_shard(|cpus, all| {
-            assert!(cpus.change(Manner::Bound, Manner::Yielding));
+            assert!(cpus.change(SchedulingMode::Pinned, SchedulingMode::Yielding));
             let (mut chosen, last) = (CpuSet::new(), all[all.len() - 1]);
             chosen.set(last).unwrap();
             sched_setaffinity(THIS_THREAD, &chosen).unwrap();
-            assert_eq!(cpus.change(Manner::Yielding, Manner::Unbound), all.len() == 1);
+            assert_eq!(cpus.change(SchedulingMode::Yielding, SchedulingMode::Unpinned), all.len() == 1);
             assert_eq!(seen(), (vec![last], libc::SCHED_OTHER));
         });
     }

@@ -41,7 +41,7 @@ impl SimClient {
             connection.to_client.take(now, max, |bytes| taken.extend_from_slice(bytes));
         }
         if !taken.is_empty() {
-            world.look_soon(self.id);
+            world.schedule_poll(self.id);
         }
         taken
     }

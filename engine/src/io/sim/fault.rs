@@ -186,7 +186,7 @@ impl FaultPlan {
         self.rules.clear();
     }
 
-    pub(super) fn strike(&mut self, kind: OpKind, path: Option<&Path>, prng: &mut Prng) -> Option<Hit> {
+    pub(super) fn evaluate(&mut self, kind: OpKind, path: Option<&Path>, prng: &mut Prng) -> Option<Hit> {
         let rules = self.rules.iter_mut().map(|rule| &mut rule.1);
         rules.filter(|rule| rule.matches(kind, path)).find_map(|rule| rule.fires(prng).then_some(rule.hit))
     }
@@ -201,14 +201,14 @@ mod tests {
         let (mut plan, mut prng) = (FaultPlan::default(), Prng::new(1));
         let id = plan.add(Fault::error(Errno::EIO).on(OpKind::Sync).path("journal").nth(2));
         let journal = Some(Path::new("/data/journal-0"));
-        let mut strike = |kind, path| plan.strike(kind, path, &mut prng);
-        assert_eq!(strike(OpKind::Write, journal), None);
-        assert_eq!(strike(OpKind::Sync, Some(Path::new("/data/a.log"))), None);
-        assert_eq!(strike(OpKind::Sync, journal), None);
-        assert_eq!(strike(OpKind::Sync, journal), Some(Hit::Error(Errno::EIO)));
-        assert_eq!(strike(OpKind::Sync, journal), None);
+        let mut evaluate = |kind, path| plan.evaluate(kind, path, &mut prng);
+        assert_eq!(evaluate(OpKind::Write, journal), None);
+        assert_eq!(evaluate(OpKind::Sync, Some(Path::new("/data/a.log"))), None);
+        assert_eq!(evaluate(OpKind::Sync, journal), None);
+        assert_eq!(evaluate(OpKind::Sync, journal), Some(Hit::Error(Errno::EIO)));
+        assert_eq!(evaluate(OpKind::Sync, journal), None);
         plan.add(Fault::stall(Duration::from_secs(1)));
         plan.lift(id);
-        assert_eq!(plan.strike(OpKind::Recv, None, &mut prng), Some(Hit::Stall(Duration::from_secs(1))));
+        assert_eq!(plan.evaluate(OpKind::Recv, None, &mut prng), Some(Hit::Stall(Duration::from_secs(1))));
     }
 }

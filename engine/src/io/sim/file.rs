@@ -101,7 +101,7 @@ impl SimFile {
         }
         if durable {
             self.pin_size_for(end);
-            self.fold();
+            self.apply_pinned();
         }
     }
 
@@ -153,7 +153,7 @@ impl SimFile {
         let shrinks = len < self.live.len();
         self.live.set_len(len);
         if shrinks {
-            self.extents.cut(len);
+            self.extents.truncate(len);
         }
         self.push(false, Change::Size { len, shrinks });
     }
@@ -172,7 +172,7 @@ impl SimFile {
         for effect in self.pending.iter_mut().filter(|effect| effect.seq < mark) {
             effect.pinned = true;
         }
-        self.fold();
+        self.apply_pinned();
     }
 
     /// Simulates a failed sync: any of its data may be dropped permanently, so that later syncs do not write
@@ -194,7 +194,7 @@ impl SimFile {
     }
 
     /// Moves effects that must survive into the stable image as far as their order allows.
-    fn fold(&mut self) {
+    fn apply_pinned(&mut self) {
         while let Some(effect) = self.pending.pop_front_if(|effect| effect.pinned) {
             effect.change.apply(&mut self.stable);
         }

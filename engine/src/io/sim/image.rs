@@ -44,9 +44,9 @@ impl SparseImage {
     }
 
     fn forget_from(&mut self, offset: u64) {
-        let cut = self.pages.split_off(&(offset / PAGE));
+        let removed = self.pages.split_off(&(offset / PAGE));
         let within = (offset % PAGE) as usize;
-        if let Some(page) = cut.get(&(offset / PAGE)).filter(|_| within > 0) {
+        if let Some(page) = removed.get(&(offset / PAGE)).filter(|_| within > 0) {
             let mut kept = ZEROS;
             kept[..within].copy_from_slice(&page[..within]);
             self.pages.insert(offset / PAGE, Rc::new(kept));
@@ -155,7 +155,7 @@ impl Extents {
     }
 
     /// Removes the pages that lie wholly at or past byte position `bytes`.
-    pub(super) fn cut(&mut self, bytes: u64) {
+    pub(super) fn truncate(&mut self, bytes: u64) {
         let end = bytes.div_ceil(PAGE);
         let past = self.ranges.split_off(&end);
         self.pages -= past.iter().map(|(from, to)| to - from).sum::<u64>();
@@ -202,7 +202,7 @@ mod tests {
             for _ in 0..12 {
                 let (offset, len) = (prng.below(40 * PAGE), prng.below(8 * PAGE));
                 if prng.chance(0.2) {
-                    extents.cut(offset);
+                    extents.truncate(offset);
                     model.retain(|page| *page < offset.div_ceil(PAGE));
                 } else {
                     let touched = if len == 0 { 0..0 } else { offset / PAGE..(offset + len).div_ceil(PAGE) };

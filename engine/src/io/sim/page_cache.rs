@@ -104,7 +104,7 @@ impl World {
         assert!(zeroed.is_empty(), "simulation, seed {seed}: pages in a socket were zeroed by a truncation");
         self.page_cache.held.retain(|held| held.inode != inode || held.range.start < len);
         if let Some(pages) = self.page_cache.pages.get_mut(&inode) {
-            pages.cut(len);
+            pages.truncate(len);
         }
     }
 
@@ -181,10 +181,10 @@ impl World {
         connection.send_ready().ok_or(Errno::EAGAIN)??;
         let len = self.shortened_stream(connection.send_room().min((range.end - range.start) as usize));
         let bytes = self.contents(inode, &(range.start..range.start + len as u64));
-        let (len, arrival) = (bytes.len(), self.look_soon(socket.0));
+        let (len, arrival) = (bytes.len(), self.schedule_poll(socket.0));
         let pipe = &mut self.network.connections.get_mut(&socket.0).ok_or(Errno::EBADF)?.to_client;
         let (arrival, stream_end) = (pipe.push(arrival, Bytes::from(bytes)), pipe.pushed());
-        self.look_at(socket.0, arrival);
+        self.schedule_poll_at(socket.0, arrival);
         self.release_taken();
         let range = range.start..range.start + len as u64;
         self.page_cache.held.push(Held { inode, range, socket: socket.0, stream_end });

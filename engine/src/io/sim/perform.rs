@@ -25,7 +25,7 @@ impl World {
     pub(super) fn complete(&mut self, key: u64) {
         let Some(mut flight) = self.in_flight.remove(&key) else { return };
         self.dequeue_stream_op(key, &flight.op);
-        let result = match flight.verdict {
+        let result = match flight.forced_error {
             Some(errno) => {
                 self.fail(&flight, errno);
                 if let Op::Send { socket, .. } = flight.op {
@@ -195,7 +195,7 @@ impl World {
         self.prng.shuffle(&mut flights);
         for mut flight in flights {
             let is_open = matches!(flight.op, Op::Open { .. });
-            if flight.verdict.is_some() || (is_open && self.prng.chance(0.5)) {
+            if flight.forced_error.is_some() || (is_open && self.prng.chance(0.5)) {
                 continue;
             }
             if matches!(flight.op, Op::Write { .. }) && self.prng.chance(0.7) {

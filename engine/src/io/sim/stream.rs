@@ -69,8 +69,8 @@ impl World {
             self.reset_connection(connection);
         }
         for key in listener.accepts {
-            if let Some(flight) = self.in_flight.get_mut(&key).filter(|flight| flight.verdict.is_none()) {
-                flight.verdict = Some(Errno::ECANCELED);
+            if let Some(flight) = self.in_flight.get_mut(&key).filter(|flight| flight.forced_error.is_none()) {
+                flight.forced_error = Some(Errno::ECANCELED);
                 self.clock.schedule(Duration::ZERO, Event::Complete(key), &mut self.prng);
             }
         }
@@ -92,7 +92,7 @@ impl World {
         let connection = Connection::new(client, process, there.to_client_bytes_max);
         self.network.connections.insert(id, connection);
         self.note(format_args!("client {id} connects to {address}"));
-        self.look_soon(listener);
+        self.schedule_poll(listener);
         Ok(id)
     }
 
@@ -126,10 +126,10 @@ impl World {
         if let Some(peer) = self.network.connections.get_mut(&to) {
             if !bytes.is_empty() {
                 peer.to_server.push(now, Bytes::from(bytes));
-                self.look_soon(to);
+                self.schedule_poll(to);
             }
             if reset {
-                self.break_off(from, to);
+                self.reset_peer(from, to);
             } else if ended {
                 self.client_goes(to);
             }
@@ -137,7 +137,7 @@ impl World {
     }
 
     /// Propagates the reset of `from` to its peer `to`, and unlinks them so that it happens only once.
-    fn break_off(&mut self, from: i32, to: i32) {
+    fn reset_peer(&mut self, from: i32, to: i32) {
         for id in [from, to] {
             if let Some(connection) = self.network.connections.get_mut(&id) {
                 connection.peer = None;
@@ -148,13 +148,13 @@ impl World {
     }
 
     /// Schedules a poll of a connection or listener after one network delay. Returns the time of the poll.
-    pub(super) fn look_soon(&mut self, id: i32) -> crate::io::Monotonic {
+    pub(super) fn schedule_poll(&mut self, id: i32) -> crate::io::Monotonic {
         let delay = self.delay_of(OpKind::Recv);
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
         self.clock.now().after(delay)
     }
 
-    pub(super) fn look_at(&mut self, id: i32, when: crate::io::Monotonic) {
+    pub(super) fn schedule_poll_at(&mut self, id: i32, when: crate::io::Monotonic) {
         let delay = when.since(self.clock.now());
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
     }
@@ -162,7 +162,7 @@ impl World {
     pub(super) fn reset_connection(&mut self, id: i32) {
         if let Some(connection) = self.network.connections.get_mut(&id) {
             connection.reset = true;
-            self.look_soon(id);
+            self.schedule_poll(id);
         }
     }
 
@@ -174,7 +174,7 @@ impl World {
             return false;
         };
         let arrival = connection.to_server.push(arrival, data);
-        self.look_at(id, arrival);
+        self.schedule_poll_at(id, arrival);
         true
     }
 
@@ -184,7 +184,7 @@ impl World {
         let Some(connection) = self.network.connections.get_mut(&id) else { return };
         connection.client_closed |= both;
         let arrival = connection.to_server.end(arrival);
-        self.look_at(id, arrival);
+        self.schedule_poll_at(id, arrival);
     }
 
     /// Closes a connection because its client was dropped.
@@ -242,7 +242,7 @@ impl World {
         connection.to_client.end(arrival);
         let process = connection.process;
         self.descriptor_closed(process);
-        self.look_at(socket.0, arrival);
+        self.schedule_poll_at(socket.0, arrival);
     }
 
     /// Completes the pending operations of a connection or listener that are ready.
@@ -254,10 +254,10 @@ impl World {
         self.acknowledge(id);
         let Some(connection) = self.network.connections.get(&id) else { return };
         let (recv, send) = (connection.recv, connection.send);
-        if let Some(key) = recv.filter(|key| self.may_look(*key)) {
+        if let Some(key) = recv.filter(|key| self.may_attempt(*key)) {
             self.serve_recv(id, key);
         }
-        if let Some(key) = send.filter(|key| self.may_look(*key)) {
+        if let Some(key) = send.filter(|key| self.may_attempt(*key)) {
             self.serve_send(id, key);
         }
         if self.network.connections.get(&id).is_some_and(Connection::is_over) {
@@ -265,8 +265,8 @@ impl World {
         }
     }
 
-    fn may_look(&self, key: u64) -> bool {
-        let due = |flight: &InFlight| flight.verdict.is_none() && flight.not_before <= self.clock.now();
+    fn may_attempt(&self, key: u64) -> bool {
+        let due = |flight: &InFlight| flight.forced_error.is_none() && flight.not_before <= self.clock.now();
         self.in_flight.get(&key).is_some_and(due)
     }
 
@@ -275,7 +275,7 @@ impl World {
             let (Some(&key), Some(&connection)) = (listener.accepts.front(), listener.backlog.front()) else {
                 return;
             };
-            if !self.may_look(key) {
+            if !self.may_attempt(key) {
                 return;
             }
             let result = self.accept(id, connection);
@@ -296,7 +296,7 @@ impl World {
     }
 
     /// Resets the connection with probability `connection_drop`.
-    fn drops(&mut self, id: i32) {
+    fn maybe_reset(&mut self, id: i32) {
         if self.prng.chance(self.options.connection_drop) {
             self.note(format_args!("connection {id} drops"));
             self.reset_connection(id);
@@ -315,7 +315,7 @@ impl World {
         if self.network.connections[&id].recv_ready(now).is_none() {
             return;
         }
-        self.drops(id);
+        self.maybe_reset(id);
         let Some(mut flight) = self.in_flight.remove(&key) else { return };
         self.dequeue_stream_op(key, &flight.op);
         let Op::Recv { buf, max, .. } = &mut flight.op else { unreachable!("queued as a receive") };
@@ -329,7 +329,7 @@ impl World {
                 let count = connection.to_server.take(now, wanted, |bytes| buf.extend_from_slice(bytes));
                 if let Some(peer) = connection.peer {
                     // There is room again for what the other socket has sent.
-                    self.look_soon(peer);
+                    self.schedule_poll(peer);
                 }
                 Ok(Outcome::Count(count))
             }
@@ -341,7 +341,7 @@ impl World {
         if self.network.connections[&id].send_ready().is_none() {
             return;
         }
-        self.drops(id);
+        self.maybe_reset(id);
         let Some(flight) = self.in_flight.remove(&key) else { return };
         self.dequeue_stream_op(key, &flight.op);
         let Op::Send { data, .. } = &flight.op else { unreachable!("queued as a send") };
@@ -366,7 +366,7 @@ impl World {
             }
         };
         self.zero_copy_sent(key, id, if result.is_ok() { wanted } else { 0 });
-        self.look_at(id, arrival);
+        self.schedule_poll_at(id, arrival);
         self.finish(flight, result);
     }
 }

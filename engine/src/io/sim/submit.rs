@@ -46,7 +46,7 @@ pub(super) struct InFlight {
     /// For a sync, the mark before which effects become durable.
     pub(super) mark: u64,
     /// The error that the operation will fail with, if that is already decided.
-    pub(super) verdict: Option<Errno>,
+    pub(super) forced_error: Option<Errno>,
     /// A socket operation is not attempted before this time.
     pub(super) not_before: Monotonic,
 }
@@ -98,7 +98,7 @@ impl World {
             return;
         }
         let kind = OpKind::of(&op);
-        let (target, mut verdict) = match self.find_target(driver, &op) {
+        let (target, mut forced_error) = match self.find_target(driver, &op) {
             Ok(target) => (target, self.refuse(driver, &op)),
             Err(errno) => (Target::Named, Some(errno)),
         };
@@ -107,9 +107,9 @@ impl World {
             _ => path_of(&op).map(Path::to_path_buf),
         };
         let mut delay = self.delay_of(kind);
-        match self.faults.strike(kind, path.as_deref(), &mut self.prng) {
+        match self.faults.evaluate(kind, path.as_deref(), &mut self.prng) {
             // close(2) of a socket releases the descriptor whatever it returns.
-            Some(Hit::Error(errno)) if kind != OpKind::CloseSocket => verdict = verdict.or(Some(errno)),
+            Some(Hit::Error(errno)) if kind != OpKind::CloseSocket => forced_error = forced_error.or(Some(errno)),
             Some(Hit::Stall(time)) => delay += time,
             Some(Hit::Error(_)) | None => (),
         }
@@ -121,7 +121,7 @@ impl World {
             Target::Named => 0,
         };
         let not_before = self.clock.now().after(delay);
-        self.start(InFlight { driver, id, op, target, mark, verdict, not_before }, delay);
+        self.start(InFlight { driver, id, op, target, mark, forced_error, not_before }, delay);
     }
 
     /// Puts the operation in flight, and schedules its completion or first attempt.
@@ -134,7 +134,7 @@ impl World {
             Target::File(handle) => self.disk.hold(handle.inode),
             Target::Named | Target::Dir(_) => (),
         }
-        let refused = flight.verdict.is_some();
+        let refused = flight.forced_error.is_some();
         let waits_for_peer = if refused { None } else { self.enqueue_stream_op(key, &flight.op) };
         let event = waits_for_peer.unwrap_or(Event::Complete(key));
         if matches!(flight.op, Op::Write { .. }) && self.prng.chance(self.options.early_landing) {
@@ -278,10 +278,10 @@ impl World {
         let Some((&key, flight)) = self.in_flight.iter_mut().find(|entry| is_it(entry.1)) else { return };
         let waits =
             matches!(flight.op, Op::Accept { .. } | Op::Connect { .. } | Op::Recv { .. } | Op::Send { .. });
-        if !waits || flight.verdict.is_some() {
+        if !waits || flight.forced_error.is_some() {
             return;
         }
-        flight.verdict = Some(Errno::ECANCELED);
+        flight.forced_error = Some(Errno::ECANCELED);
         let delay = self.delay_of(OpKind::Recv);
         self.clock.schedule(delay, Event::Complete(key), &mut self.prng);
     }

@@ -58,7 +58,7 @@ struct State {
 /// Tracks how many idle slabs were not needed recently.
 #[derive(Default)]
 struct Demand {
-    looks: u32,
+    trims: u32,
     /// The lowest number of idle slabs during the current window of trims.
     idle_min: usize,
     /// The number of slabs that the next trims return to the kernel.
@@ -73,13 +73,13 @@ impl Demand {
     }
 
     /// Counts one trim with `idle` idle slabs. Returns how many of them to release now.
-    fn look(&mut self, idle: usize, rests: bool) -> usize {
-        self.looks += 1;
-        if rests {
+    fn trim(&mut self, idle: usize, is_shard_idle: bool) -> usize {
+        self.trims += 1;
+        if is_shard_idle {
             self.surplus = idle;
-        } else if self.looks >= SLABS_LOOKS {
+        } else if self.trims >= SLABS_LOOKS {
             self.surplus = self.idle_min.saturating_sub(SLABS_KEPT);
-            (self.looks, self.idle_min) = (0, idle);
+            (self.trims, self.idle_min) = (0, idle);
         }
         let now = self.surplus.min(SLABS_RELEASED_AT_ONCE).min(idle);
         self.surplus -= now;
@@ -96,7 +96,7 @@ struct Slab {
 }
 
 /// The slot of a region in its pool. Dropping it returns the region.
-pub(super) struct Home {
+pub(super) struct PoolSlot {
     pool: Arc<Pool>,
     slab: usize,
     index: u16,
@@ -108,7 +108,7 @@ impl Pool {
     }
 
     /// From now on, while several slabs are in use, a thread with this thread's CPU affinity prefaults further ones.
-    pub(super) fn keep_ahead(&self) {
+    pub(super) fn enable_prefault(&self) {
         self.state().may_prefault = true;
     }
 
@@ -122,7 +122,7 @@ impl Pool {
     }
 
     /// Like [`take`](Self::take), but None for the first [`SLABS_AFTER_BYTES`].
-    pub(super) fn take_if_busy(self: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
+    pub(super) fn take_if_busy(self: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, PoolSlot)> {
         let mut state = self.state();
         if state.declined_bytes < SLABS_AFTER_BYTES {
             state.declined_bytes += bytes;
@@ -133,7 +133,7 @@ impl Pool {
 
     /// A region of `bytes`, a power of two from [`PAGE_BYTES`] to [`REGION_BYTES_MAX`], with unspecified
     /// contents. None when the kernel gives no more memory.
-    fn take(self: &Arc<Pool>, mut state: MutexGuard<'_, State>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
+    fn take(self: &Arc<Pool>, mut state: MutexGuard<'_, State>, bytes: usize) -> Option<(NonNull<u8>, PoolSlot)> {
         let class = class_of(bytes);
         let slab = match state.partial[class].last() {
             Some(slab) => *slab,
@@ -143,22 +143,22 @@ impl Pool {
                 state.open(class, memory)
             }
         };
-        let (start, index) = state.cut(slab);
+        let (start, index) = state.allocate(slab);
         if state.may_prefault
             && state.slabs_in_use() >= SLABS_AHEAD_FROM
             && let Some(prefault_thread) = self.prefault_thread.get_or_init(PrefaultThread::start)
         {
-            prefault_thread.ask(SLABS_AHEAD.saturating_sub(state.idle.len()));
+            prefault_thread.request(SLABS_AHEAD.saturating_sub(state.idle.len()));
         }
-        Some((start, Home { pool: Arc::clone(self), slab, index }))
+        Some((start, PoolSlot { pool: Arc::clone(self), slab, index }))
     }
 
-    /// Returns a few idle slabs that have been unused for a while to the kernel. With `is_idle`, recently
+    /// Returns a few idle slabs that have been unused for a while to the kernel. With `is_shard_idle`, recently
     /// used ones qualify too. Call it periodically.
-    pub(super) fn trim(&self, rests: bool) {
+    pub(super) fn trim(&self, is_shard_idle: bool) {
         let mut state = self.state();
         let idle = state.idle.len();
-        let surplus = state.demand.look(idle, rests);
+        let surplus = state.demand.trim(idle, is_shard_idle);
         // The oldest slabs are released, because the others are more likely to be in the CPU's caches.
         let given_back: Vec<_> = state.idle.drain(..surplus).collect();
         if !given_back.is_empty() && state.idle.is_empty() && state.slabs_in_use() == 0 {
@@ -167,7 +167,7 @@ impl Pool {
         drop(state);
         // The pages are released outside the lock.
         drop(given_back);
-        if rests {
+        if is_shard_idle {
             drop(self.prefault_thread().map(PrefaultThread::withdraw));
         }
     }
@@ -207,7 +207,7 @@ impl State {
         at
     }
 
-    fn cut(&mut self, at: usize) -> (NonNull<u8>, u16) {
+    fn allocate(&mut self, at: usize) -> (NonNull<u8>, u16) {
         let slab = &mut self.slabs[at];
         let (Some(index), Some(mapping)) = (slab.free.pop(), &slab.mapping) else {
             unreachable!("a partial slab has a free region")
@@ -239,7 +239,7 @@ impl State {
     }
 }
 
-impl Drop for Home {
+impl Drop for PoolSlot {
     fn drop(&mut self) {
         self.pool.put(self.slab, self.index);
     }
@@ -267,7 +267,7 @@ mod tests {
         pool.state().slabs_in_use()
     }
 
-    fn take(pool: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
+    fn take(pool: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, PoolSlot)> {
         pool.take(pool.state(), bytes)
     }
 
@@ -317,7 +317,7 @@ mod tests {
         assert_eq!((slabs(&pool), pool.state().idle.len()), (1, 0));
         drop(pages);
         assert_eq!((slabs(&pool), pool.state().idle.len()), (0, 1));
-        let (again, _home) = take(&pool, 64 << 10).unwrap();
+        let (again, _slot) = take(&pool, 64 << 10).unwrap();
         assert_eq!(again, before);
         assert_eq!((slabs(&pool), pool.state().idle.len()), (1, 0));
     }
@@ -325,8 +325,8 @@ mod tests {
     #[test]
     fn a_region_dropped_by_another_thread_returns_to_its_pool() {
         let pool = Pool::new();
-        let (_, home) = take(&pool, PAGE_BYTES).unwrap();
-        std::thread::scope(|scope| scope.spawn(move || drop(home)).join()).unwrap();
+        let (_, slot) = take(&pool, PAGE_BYTES).unwrap();
+        std::thread::scope(|scope| scope.spawn(move || drop(slot)).join()).unwrap();
         assert_eq!((slabs(&pool), pool.state().idle.len()), (0, 1));
         pool.trim(true);
         assert!(pool.state().idle.is_empty());
@@ -358,18 +358,18 @@ mod tests {
     #[test]
     fn slabs_come_from_a_prefault_thread_once_several_are_in_use() {
         let pool = Pool::new();
-        pool.keep_ahead();
+        pool.enable_prefault();
         let _few: Vec<_> = (1..SLABS_AHEAD_FROM).map(|_| take(&pool, REGION_BYTES_MAX).unwrap()).collect();
         assert!(pool.prefault_thread().is_none());
         let first = take(&pool, REGION_BYTES_MAX).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
-        let brought = loop {
+        let prefaulted = loop {
             if let Some(mapping) = pool.prefault_thread().unwrap().take() {
                 break mapping;
             }
             assert!(Instant::now() < deadline, "no slab within 30 s");
             std::thread::sleep(Duration::from_millis(1));
         };
-        assert_ne!(brought.start(), first.0);
+        assert_ne!(prefaulted.start(), first.0);
     }
 }

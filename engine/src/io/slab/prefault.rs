@@ -14,17 +14,17 @@ use super::arena::Mapping;
 use crate::bounds::SLABS_AHEAD;
 
 /// A flag in a slot's address: the shard has requested that this slab be prefaulted.
-const ASKED: usize = 1;
+const REQUESTED: usize = 1;
 /// A flag in a slot's address: the prefault thread is touching this slab, so it must not be taken.
-const TOUCHED_NOW: usize = 2;
+const IN_PROGRESS: usize = 2;
 
-const _: () = assert!(SLAB_BYTES > ASKED | TOUCHED_NOW);
+const _: () = assert!(SLAB_BYTES > REQUESTED | IN_PROGRESS);
 
 /// The slabs of one shard that are ready, or about to be.
 #[derive(Default)]
 pub(super) struct Ahead {
     /// Each slot is empty (0), or has the address of a slab with its flags.
-    places: [AtomicUsize; SLABS_AHEAD],
+    slots: [AtomicUsize; SLABS_AHEAD],
     closed: AtomicBool,
 }
 
@@ -51,8 +51,8 @@ impl PrefaultThread {
     }
 
     /// Requests slabs until `wanted` are prefaulted or pending.
-    pub(super) fn ask(&self, wanted: usize) {
-        if self.ahead.ask(wanted) {
+    pub(super) fn request(&self, wanted: usize) {
+        if self.ahead.request(wanted) {
             self.thread.unpark();
         }
     }
@@ -64,7 +64,7 @@ impl PrefaultThread {
 
     /// Takes back every slab but the one that is being touched.
     pub(super) fn withdraw(&self) -> Vec<Mapping> {
-        std::iter::from_fn(|| self.ahead.take(0).or_else(|| self.ahead.take(ASKED))).collect()
+        std::iter::from_fn(|| self.ahead.take(0).or_else(|| self.ahead.take(REQUESTED))).collect()
     }
 }
 
@@ -77,49 +77,49 @@ impl Drop for PrefaultThread {
 
 impl Ahead {
     /// Fills empty slots until `wanted` are in use. Returns whether it has added a request.
-    fn ask(&self, wanted: usize) -> bool {
-        let there = self.places.iter().filter(|place| place.load(Ordering::Relaxed) != 0).count();
-        let empty = self.places.iter().filter(|place| place.load(Ordering::Relaxed) == 0);
-        let mut asked = false;
+    fn request(&self, wanted: usize) -> bool {
+        let there = self.slots.iter().filter(|slot| slot.load(Ordering::Relaxed) != 0).count();
+        let empty = self.slots.iter().filter(|slot| slot.load(Ordering::Relaxed) == 0);
+        let mut requested = false;
         // Only the shard fills slots, so an empty one cannot be filled concurrently.
-        for place in empty.take(wanted.saturating_sub(there)) {
+        for slot in empty.take(wanted.saturating_sub(there)) {
             let Some(mapping) = Mapping::new() else { break };
-            place.store(mapping.into_address() | ASKED, Ordering::Release);
-            asked = true;
+            slot.store(mapping.into_address() | REQUESTED, Ordering::Release);
+            requested = true;
         }
-        asked
+        requested
     }
 
     /// Takes a slab whose flags are exactly `mark`.
     fn take(&self, mark: usize) -> Option<Mapping> {
-        self.places.iter().find_map(|place| {
-            let held = place.load(Ordering::Relaxed);
-            if held == 0 || held & (ASKED | TOUCHED_NOW) != mark {
+        self.slots.iter().find_map(|slot| {
+            let held = slot.load(Ordering::Relaxed);
+            if held == 0 || held & (REQUESTED | IN_PROGRESS) != mark {
                 return None;
             }
-            place.compare_exchange(held, 0, Ordering::Acquire, Ordering::Relaxed).ok()?;
+            slot.compare_exchange(held, 0, Ordering::Acquire, Ordering::Relaxed).ok()?;
             // SAFETY: `request` stored the address, and the exchange has just removed it from its slot.
-            unsafe { Mapping::from_address(held & !(ASKED | TOUCHED_NOW)) }
+            unsafe { Mapping::from_address(held & !(REQUESTED | IN_PROGRESS)) }
         })
     }
 
     /// Prefaults all requested slabs. It runs on the prefault thread.
     fn touch_all(&self) {
-        for place in &self.places {
-            let held = place.load(Ordering::Relaxed);
-            if held & ASKED == 0 {
+        for slot in &self.slots {
+            let held = slot.load(Ordering::Relaxed);
+            if held & REQUESTED == 0 {
                 continue;
             }
-            let address = held & !ASKED;
+            let address = held & !REQUESTED;
             let mine =
-                place.compare_exchange(held, address | TOUCHED_NOW, Ordering::Acquire, Ordering::Relaxed);
+                slot.compare_exchange(held, address | IN_PROGRESS, Ordering::Acquire, Ordering::Relaxed);
             if mine.is_err() {
                 continue;
             }
             // SAFETY: `request` stored the address, and the `IN_PROGRESS` flag keeps the shard from taking it.
             if let Some(mapping) = unsafe { Mapping::from_address(address) } {
                 mapping.touch();
-                place.store(mapping.into_address(), Ordering::Release);
+                slot.store(mapping.into_address(), Ordering::Release);
             }
         }
     }
@@ -128,7 +128,7 @@ impl Ahead {
 impl Drop for Ahead {
     fn drop(&mut self) {
         // Both the shard and the prefault thread have dropped their references.
-        for mark in [0, ASKED] {
+        for mark in [0, REQUESTED] {
             while let Some(mapping) = self.take(mark) {
                 drop(mapping);
             }
@@ -155,35 +155,35 @@ mod tests {
     #[test]
     fn only_prefaulted_slabs_are_handed_out() {
         let ahead = Ahead::default();
-        assert!(ahead.ask(SLABS_AHEAD));
-        assert!(!ahead.ask(SLABS_AHEAD), "what was asked for counts");
+        assert!(ahead.request(SLABS_AHEAD));
+        assert!(!ahead.request(SLABS_AHEAD), "what was asked for counts");
         assert!(ahead.take(0).is_none());
         ahead.touch_all();
         let taken: Vec<_> = std::iter::from_fn(|| ahead.take(0)).collect();
         assert_eq!(taken.len(), SLABS_AHEAD);
-        assert!(ahead.ask(1) && !ahead.ask(1));
+        assert!(ahead.request(1) && !ahead.request(1));
     }
 
     #[test]
     fn a_slab_cannot_be_taken_while_it_is_being_prefaulted() {
         let ahead = Ahead::default();
-        ahead.ask(1);
-        let held = ahead.places[0].fetch_xor(ASKED | TOUCHED_NOW, Ordering::Relaxed);
-        assert!(ahead.take(0).is_none() && ahead.take(ASKED).is_none());
-        ahead.places[0].store(held, Ordering::Relaxed);
-        assert!(ahead.take(ASKED).is_some());
+        ahead.request(1);
+        let held = ahead.slots[0].fetch_xor(REQUESTED | IN_PROGRESS, Ordering::Relaxed);
+        assert!(ahead.take(0).is_none() && ahead.take(REQUESTED).is_none());
+        ahead.slots[0].store(held, Ordering::Relaxed);
+        assert!(ahead.take(REQUESTED).is_some());
     }
 
     #[test]
     fn the_thread_prefaults_a_requested_slab() {
         let prefault_thread = PrefaultThread::start().unwrap();
-        prefault_thread.ask(1);
+        prefault_thread.request(1);
         let deadline = Instant::now() + Duration::from_secs(30);
         while prefault_thread.take().is_none() {
             assert!(Instant::now() < deadline, "no slab within 30 s");
             std::thread::sleep(Duration::from_millis(1));
         }
-        prefault_thread.ask(SLABS_AHEAD);
+        prefault_thread.request(SLABS_AHEAD);
         drop(prefault_thread.withdraw());
     }
 }

@@ -287,7 +287,7 @@ fn receive(io: &Io, socket: &Socket) -> BytesMut {
 }
 
 /// Starts a receive that times out, so that the driver registers the empty socket.
-fn wait_in_vain(io: &Io, socket: &Socket) {
+fn time_out_a_receive(io: &Io, socket: &Socket) {
     let receiving = io.timeout(Duration::from_millis(1), socket.recv(BytesMut::with_capacity(64), 64));
     assert!(io.block_on(receiving).unwrap().is_err());
     while io.operations_in_flight() > 0 {
@@ -299,7 +299,7 @@ fn a_connection_moves_to_another_driver_and_back_and_does_not_wake_the_one_it_le
     let (mut here, mut there) = (reactor::<B>(), reactor::<B>());
     let (mut socket, mut client) = connected(&here);
     for _ in 0..3 {
-        wait_in_vain(&here, &socket);
+        time_out_a_receive(&here, &socket);
         socket = there.adopt(socket.into_id());
         client.write_all(b"moved").unwrap();
         // This turn consumes any pending wake-up from the doorbell.
@@ -318,7 +318,7 @@ fn a_connection_moves_to_another_driver_and_back_and_does_not_wake_the_one_it_le
 fn a_reused_descriptor_number_is_treated_as_a_new_socket<B: Backend>() {
     let io = reactor::<B>();
     let ((first, _first_client), (second, mut client)) = (connected(&io), connected(&io));
-    wait_in_vain(&io, &first);
+    time_out_a_receive(&io, &first);
     let number = first.into_id();
     // SAFETY: the socket has given the descriptor up. This closes it, and gives its number to the second connection.
     let mut descriptor = ManuallyDrop::new(unsafe { OwnedFd::from_raw_fd(number.0) });
@@ -326,7 +326,7 @@ fn a_reused_descriptor_number_is_treated_as_a_new_socket<B: Backend>() {
     nix::unistd::dup2(blocking::connection(second), &mut descriptor).unwrap();
     blocking::close(second.0);
     let socket = io.adopt(number);
-    wait_in_vain(&io, &socket);
+    time_out_a_receive(&io, &socket);
     client.write_all(b"second").unwrap();
     assert_eq!(receive(&io, &socket), "second");
 }
@@ -334,7 +334,7 @@ fn a_reused_descriptor_number_is_treated_as_a_new_socket<B: Backend>() {
 fn the_end_of_the_stream_is_detected_after_a_short_read<B: Backend>() {
     let io = reactor::<B>();
     let (socket, mut client) = connected(&io);
-    wait_in_vain(&io, &socket);
+    time_out_a_receive(&io, &socket);
     client.write_all(b"last").unwrap();
     drop(client);
     assert_eq!([receive(&io, &socket), receive(&io, &socket)], ["last", ""]);
@@ -344,7 +344,7 @@ fn bytes_after_urgent_data_are_received_after_a_short_read<B: Backend>() {
     let io = reactor::<B>();
     let (socket, mut client) = connected(&io);
     client.set_nodelay(true).unwrap();
-    wait_in_vain(&io, &socket);
+    time_out_a_receive(&io, &socket);
     nix::sys::socket::send(client.as_raw_fd(), b"before!", MsgFlags::MSG_OOB).unwrap();
     client.write_all(b"behind").unwrap();
     assert_eq!([receive(&io, &socket), receive(&io, &socket)], ["before", "behind"]);

@@ -44,7 +44,7 @@ fn a_wake_up_during_busy_polling_ends_only_that_poll<B: Backend>() {
     let driver = driver::<B>().lingering(Duration::from_millis(1));
     let mut none = Vec::new();
     driver.turn(Park::Poll, &mut none).unwrap();
-    driver.event_loop.borrow_mut().linger.waited(Duration::from_micros(900));
+    driver.event_loop.borrow_mut().busy_poll.waited(Duration::from_micros(900));
     driver.doorbell().ring();
     driver.turn(Park::Forever, &mut none).unwrap();
     assert_undisturbed(&driver, Duration::from_millis(20));

@@ -10,18 +10,18 @@ use std::cell::Cell;
 
 use crate::bounds::{CACHED_JOURNAL_CALM_BYTES, CACHED_JOURNAL_ROOM, WRITE_WORTH_BYTES};
 
-pub(super) struct Gathering {
+pub(super) struct CachedSize {
     bytes_max: u64,
     bytes: Cell<u64>,
     /// No file was freed since the last call of `decay`.
     is_idle: Cell<bool>,
 }
 
-impl Gathering {
+impl CachedSize {
     /// `bytes_max` is the journal's hard limit.
-    pub fn new(bytes_max: u64) -> Gathering {
-        let bytes = Cell::new(calm_bytes(bytes_max));
-        Gathering { bytes_max, bytes, is_idle: Cell::new(true) }
+    pub fn new(bytes_max: u64) -> CachedSize {
+        let bytes = Cell::new(base_bytes(bytes_max));
+        CachedSize { bytes_max, bytes, is_idle: Cell::new(true) }
     }
 
     /// The target size, which the journal stays within while flushes keep up.
@@ -31,7 +31,7 @@ impl Gathering {
 
     /// Whether many logs have raised the target size above its base value.
     pub fn has_grown(&self) -> bool {
-        self.bytes.get() > calm_bytes(self.bytes_max)
+        self.bytes.get() > base_bytes(self.bytes_max)
     }
 
     /// The size that the journal may reach while flushes lag.
@@ -49,14 +49,14 @@ impl Gathering {
     }
 
     /// Halves the target size, down to its base value, if no file was freed since the last call. Call it periodically.
-    pub fn relax(&self) {
+    pub fn decay(&self) {
         if self.is_idle.replace(true) {
-            self.bytes.set((self.bytes.get() / 2).max(calm_bytes(self.bytes_max)));
+            self.bytes.set((self.bytes.get() / 2).max(base_bytes(self.bytes_max)));
         }
     }
 }
 
-fn calm_bytes(bytes_max: u64) -> u64 {
+fn base_bytes(bytes_max: u64) -> u64 {
     CACHED_JOURNAL_CALM_BYTES.min(bytes_max / CACHED_JOURNAL_ROOM)
 }
 
@@ -66,21 +66,21 @@ mod tests {
 
     #[test]
     fn small_flushes_grow_the_cached_journal_and_idle_periods_shrink_it() {
-        let gathering = Gathering::new(256 << 20);
-        let calm = gathering.bytes();
-        assert_eq!(gathering.bytes_max(), CACHED_JOURNAL_ROOM * calm);
-        gathering.gathered(10, 10 * WRITE_WORTH_BYTES);
-        gathering.gathered(0, 0);
-        assert_eq!(gathering.bytes(), calm, "nothing small was written");
-        assert!(!gathering.has_grown());
-        gathering.gathered(10, 10 * WRITE_WORTH_BYTES - 1);
-        assert_eq!(gathering.bytes(), 2 * calm);
-        assert!(gathering.has_grown());
-        (0..10).for_each(|_| gathering.gathered(2_000, 8 << 20));
-        assert_eq!((gathering.bytes(), gathering.bytes_max()), (256 << 20, 256 << 20));
-        gathering.relax();
-        assert_eq!(gathering.bytes(), 256 << 20, "there was work");
-        (0..10).for_each(|_| gathering.relax());
-        assert_eq!(gathering.bytes(), calm);
+        let cached_size = CachedSize::new(256 << 20);
+        let base = cached_size.bytes();
+        assert_eq!(cached_size.bytes_max(), CACHED_JOURNAL_ROOM * base);
+        cached_size.gathered(10, 10 * WRITE_WORTH_BYTES);
+        cached_size.gathered(0, 0);
+        assert_eq!(cached_size.bytes(), base, "nothing small was written");
+        assert!(!cached_size.has_grown());
+        cached_size.gathered(10, 10 * WRITE_WORTH_BYTES - 1);
+        assert_eq!(cached_size.bytes(), 2 * base);
+        assert!(cached_size.has_grown());
+        (0..10).for_each(|_| cached_size.gathered(2_000, 8 << 20));
+        assert_eq!((cached_size.bytes(), cached_size.bytes_max()), (256 << 20, 256 << 20));
+        cached_size.decay();
+        assert_eq!(cached_size.bytes(), 256 << 20, "there was work");
+        (0..10).for_each(|_| cached_size.decay());
+        assert_eq!(cached_size.bytes(), base);
     }
 }

@@ -20,10 +20,10 @@ const WINDOW_MIN: Duration = Duration::from_micros(20);
 const PREEMPTED: Duration = Duration::from_micros(50);
 
 /// The initial time for which polling stops after other threads have needed the core.
-const GIVEN_UP: Duration = Duration::from_millis(10);
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
 
 /// The maximum of that backoff, which doubles while the core stays contended.
-const GIVEN_UP_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// How often the thread's wait for a CPU is sampled.
 const CPU_WAIT_EVERY: Duration = Duration::from_millis(10);
@@ -41,70 +41,70 @@ const IDLE_PERIOD_WINDOWS: u32 = 4;
 const WAITS_AFTER_IDLE_PERIOD: u32 = 16;
 
 /// Polls between two clock readings.
-const LOOKS: usize = 16;
+const POLLS_PER_CLOCK_READ: usize = 16;
 
-pub(super) struct Linger {
+pub(super) struct BusyPoll {
     window: Duration,
     window_max: Duration,
     /// Waits that are left before polling resumes after an idle period.
     unpolled_waits: u32,
     /// There is no polling until this time, because the core is contended or polling gains nothing.
-    given_up_until: Monotonic,
+    suspended_until: Monotonic,
     /// The length of the last backoff.
-    given_up_for: Duration,
+    backoff: Duration,
     /// The time of the last sample, and the thread's total wait for a CPU at that moment.
     cpu_wait: (Monotonic, Duration),
 }
 
-impl Linger {
+impl BusyPoll {
     /// A `window_max` of zero disables busy polling.
-    pub(super) fn new(window_max: Duration) -> Linger {
-        Linger {
+    pub(super) fn new(window_max: Duration) -> BusyPoll {
+        BusyPoll {
             window: Duration::ZERO,
             window_max,
             unpolled_waits: 0,
-            given_up_until: Monotonic(0),
-            given_up_for: Duration::ZERO,
+            suspended_until: Monotonic(0),
+            backoff: Duration::ZERO,
             cpu_wait: (Monotonic(0), Duration::ZERO),
         }
     }
 
     /// Whether to poll before the next sleep. `cpu_wait` returns the thread's total wait for a CPU. The delay
     /// that polling causes other threads is not visible, but on a contended core this thread waits too.
-    pub(super) fn is_worth_it(&mut self, now: Monotonic, cpu_wait: impl FnOnce() -> Duration) -> bool {
-        if self.window.is_zero() || self.unpolled_waits > 0 || now < self.given_up_until {
+    pub(super) fn should_poll(&mut self, now: Monotonic, cpu_wait: impl FnOnce() -> Duration) -> bool {
+        if self.window.is_zero() || self.unpolled_waits > 0 || now < self.suspended_until {
             return false;
         }
-        let (asked, before) = self.cpu_wait;
-        let passed = now.since(asked);
+        let (sampled_at, before) = self.cpu_wait;
+        let passed = now.since(sampled_at);
         if passed < CPU_WAIT_EVERY {
             return true;
         }
         let waited = cpu_wait();
         self.cpu_wait = (now, waited);
         // A value below the previous one means that the statistics could not be read, and counts as no wait.
-        let is_wanted = passed < CPU_WAIT_STALE && waited.saturating_sub(before) * CPU_WAIT_PARTS > passed;
-        if is_wanted {
-            self.give_way(now);
+        let is_contended = passed < CPU_WAIT_STALE && waited.saturating_sub(before) * CPU_WAIT_PARTS > passed;
+        if is_contended {
+            self.back_off(now);
         }
-        !is_wanted
+        !is_contended
     }
 
     /// Stops polling for a while. A reader of uncached data has several reads in flight, and gains nothing
     /// from a completion that arrives microseconds earlier.
-    pub(super) fn give_up(&mut self, now: Monotonic) {
-        self.given_up_until = now.after(GIVEN_UP);
+    pub(super) fn suspend(&mut self, now: Monotonic) {
+        self.suspended_until = now.after(BACKOFF_MIN);
     }
 
     /// Stops polling because the core is contended. The backoff doubles if the previous one has only just ended.
-    fn give_way(&mut self, now: Monotonic) {
-        let again = now.since(self.given_up_until) < self.given_up_for;
-        self.given_up_for = if again { (self.given_up_for * 2).min(GIVEN_UP_MAX) } else { GIVEN_UP };
-        self.given_up_until = now.after(self.given_up_for);
+    fn back_off(&mut self, now: Monotonic) {
+        let again = now.since(self.suspended_until) < self.backoff;
+        self.backoff = if again { (self.backoff * 2).min(BACKOFF_MAX) } else { BACKOFF_MIN };
+        self.suspended_until = now.after(self.backoff);
     }
 
     /// Polls until `has_work` returns true, or the window or `deadline` has passed. Returns whether there is work.
-    pub(super) fn look(
+    pub(super) fn poll_for_work(
         &mut self,
         deadline: Option<Monotonic>,
         now: impl Fn() -> Monotonic,
@@ -115,7 +115,7 @@ impl Linger {
         let until = deadline.map_or(until, |deadline| deadline.min(until));
         let mut seen = begun;
         while seen < until {
-            for _ in 0..LOOKS {
+            for _ in 0..POLLS_PER_CLOCK_READ {
                 if has_work() {
                     return true;
                 }
@@ -123,7 +123,7 @@ impl Linger {
             }
             let before = std::mem::replace(&mut seen, now());
             if seen.since(before) >= PREEMPTED {
-                self.give_way(seen);
+                self.back_off(seen);
                 break;
             }
         }
@@ -163,31 +163,31 @@ mod tests {
     }
 
     /// The CPU wait of a thread that never had to wait for its core.
-    fn unhindered() -> Duration {
+    fn no_cpu_wait() -> Duration {
         Duration::ZERO
     }
 
     #[test]
     fn short_sleeps_grow_the_polling_window_and_long_ones_shrink_it() {
         let now = Monotonic(0);
-        let mut linger = Linger::new(MAX);
-        assert!(!linger.is_worth_it(now, unhindered));
-        (0..4).for_each(|_| linger.waited(Duration::from_micros(90)));
-        assert_eq!(linger.window, MAX);
-        linger.waited(Duration::from_micros(60));
-        assert_eq!(linger.window, MAX, "what the window covers changes nothing");
-        (0..4).for_each(|_| linger.waited(2 * MAX));
-        assert!(!linger.is_worth_it(now, unhindered));
-        let mut off = Linger::new(Duration::ZERO);
+        let mut busy_poll = BusyPoll::new(MAX);
+        assert!(!busy_poll.should_poll(now, no_cpu_wait));
+        (0..4).for_each(|_| busy_poll.waited(Duration::from_micros(90)));
+        assert_eq!(busy_poll.window, MAX);
+        busy_poll.waited(Duration::from_micros(60));
+        assert_eq!(busy_poll.window, MAX, "what the window covers changes nothing");
+        (0..4).for_each(|_| busy_poll.waited(2 * MAX));
+        assert!(!busy_poll.should_poll(now, no_cpu_wait));
+        let mut off = BusyPoll::new(Duration::ZERO);
         off.waited(Duration::from_nanos(1));
-        assert!(!off.is_worth_it(now, unhindered));
+        assert!(!off.should_poll(now, no_cpu_wait));
     }
 
     /// How many of these waits, in microseconds, begin with polling.
-    fn polls(linger: &mut Linger, waits: &[u64]) -> usize {
+    fn polls(busy_poll: &mut BusyPoll, waits: &[u64]) -> usize {
         let is_polled = |micros: &&u64| {
-            let is_polled = linger.is_worth_it(Monotonic(0), unhindered);
-            linger.waited(Duration::from_micros(**micros));
+            let is_polled = busy_poll.should_poll(Monotonic(0), no_cpu_wait);
+            busy_poll.waited(Duration::from_micros(**micros));
             is_polled
         };
         waits.iter().filter(is_polled).count()
@@ -197,76 +197,76 @@ mod tests {
     fn isolated_requests_do_not_start_busy_polling() {
         // The idle period, the rest of the request, its commit and its send.
         let request = [2_000, 5, 90, 30];
-        assert_eq!(polls(&mut Linger::new(MAX), &request.repeat(100)), 0);
+        assert_eq!(polls(&mut BusyPoll::new(MAX), &request.repeat(100)), 0);
     }
 
     #[test]
     fn polling_resumes_under_continuous_load() {
-        let mut linger = Linger::new(MAX);
-        assert_eq!(polls(&mut linger, &[2_000]), 0);
-        assert_eq!(polls(&mut linger, &[50; 100]), 100 - WAITS_AFTER_IDLE_PERIOD as usize);
+        let mut busy_poll = BusyPoll::new(MAX);
+        assert_eq!(polls(&mut busy_poll, &[2_000]), 0);
+        assert_eq!(polls(&mut busy_poll, &[50; 100]), 100 - WAITS_AFTER_IDLE_PERIOD as usize);
     }
 
     #[test]
     fn a_write_longer_than_the_polling_window_is_not_an_idle_period() {
-        let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
-        assert_eq!(polls(&mut linger, &[300, 30, 60].repeat(100)), 300);
+        let mut busy_poll = BusyPoll { window: MAX, ..BusyPoll::new(MAX) };
+        assert_eq!(polls(&mut busy_poll, &[300, 30, 60].repeat(100)), 300);
     }
 
     #[test]
     fn polling_stops_at_work_or_the_end_of_the_window_or_the_deadline() {
-        let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
-        let mut looks = 0;
-        assert!(linger.look(None, clock(1_000), || {
-            looks += 1;
-            looks == 40
+        let mut busy_poll = BusyPoll { window: MAX, ..BusyPoll::new(MAX) };
+        let mut attempts = 0;
+        assert!(busy_poll.poll_for_work(None, clock(1_000), || {
+            attempts += 1;
+            attempts == 40
         }));
-        let counted = |linger: &mut Linger, deadline| {
-            let mut looks = 0;
-            assert!(!linger.look(deadline, clock(1_000), || {
-                looks += 1;
+        let counted = |busy_poll: &mut BusyPoll, deadline| {
+            let mut attempts = 0;
+            assert!(!busy_poll.poll_for_work(deadline, clock(1_000), || {
+                attempts += 1;
                 false
             }));
-            looks / LOOKS
+            attempts / POLLS_PER_CLOCK_READ
         };
-        assert_eq!(counted(&mut linger, None), 100);
-        assert_eq!(counted(&mut linger, Some(Monotonic(11_000))), 10);
+        assert_eq!(counted(&mut busy_poll, None), 100);
+        assert_eq!(counted(&mut busy_poll, Some(Monotonic(11_000))), 10);
     }
 
     #[test]
     fn polling_backs_off_after_a_preemption() {
-        let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
-        assert!(!linger.look(None, clock(60_000), || false));
-        assert!(!linger.is_worth_it(Monotonic(200_000), unhindered));
-        assert!(linger.is_worth_it(Monotonic(200_000).after(GIVEN_UP), unhindered));
-        linger.give_up(Monotonic(0));
-        assert!(!linger.is_worth_it(Monotonic(200_000), unhindered));
+        let mut busy_poll = BusyPoll { window: MAX, ..BusyPoll::new(MAX) };
+        assert!(!busy_poll.poll_for_work(None, clock(60_000), || false));
+        assert!(!busy_poll.should_poll(Monotonic(200_000), no_cpu_wait));
+        assert!(busy_poll.should_poll(Monotonic(200_000).after(BACKOFF_MIN), no_cpu_wait));
+        busy_poll.suspend(Monotonic(0));
+        assert!(!busy_poll.should_poll(Monotonic(200_000), no_cpu_wait));
     }
 
     #[test]
     fn missing_scheduler_statistics_do_not_stop_polling() {
-        let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
+        let mut busy_poll = BusyPoll { window: MAX, ..BusyPoll::new(MAX) };
         let at = |ms| Monotonic(0).after(Duration::from_millis(ms));
-        assert!(linger.is_worth_it(at(1_000), || Duration::from_secs(5)));
-        assert!(linger.is_worth_it(at(1_010), || Duration::ZERO));
+        assert!(busy_poll.should_poll(at(1_000), || Duration::from_secs(5)));
+        assert!(busy_poll.should_poll(at(1_010), || Duration::ZERO));
     }
 
     #[test]
     fn polling_backs_off_exponentially_on_a_contended_core() {
-        let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
-        let (mut now, mut waited, mut looks) = (Monotonic(1), Duration::ZERO, Vec::new());
+        let mut busy_poll = BusyPoll { window: MAX, ..BusyPoll::new(MAX) };
+        let (mut now, mut waited, mut attempts) = (Monotonic(1), Duration::ZERO, Vec::new());
         for _ in 0..2_000 {
             now = now.after(Duration::from_millis(1));
             waited += Duration::from_micros(100);
-            looks.push(linger.is_worth_it(now, || waited));
+            attempts.push(busy_poll.should_poll(now, || waited));
         }
-        let looked = |part: &[bool]| part.iter().filter(|looked| **looked).count();
-        assert_eq!(looked(&looks[..5]), 5, "it has not found out yet");
-        assert!(looked(&looks[1_000..]) <= 20, "{} looks in a second", looked(&looks[1_000..]));
+        let polled = |part: &[bool]| part.iter().filter(|polled| **polled).count();
+        assert_eq!(polled(&attempts[..5]), 5, "contention is not detected yet");
+        assert!(polled(&attempts[1_000..]) <= 20, "{} polls in a second", polled(&attempts[1_000..]));
         for _ in 0..2_000 {
             now = now.after(Duration::from_millis(1));
-            looks.push(linger.is_worth_it(now, || waited));
+            attempts.push(busy_poll.should_poll(now, || waited));
         }
-        assert_eq!(looked(&looks[3_100..]), 900, "nobody wants the core any more");
+        assert_eq!(polled(&attempts[3_100..]), 900, "the contention has ended");
     }
 }

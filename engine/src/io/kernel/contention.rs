@@ -1,9 +1,9 @@
 //! Scheduling policy for a CPU-contended shard: one that competes for its core with local clients or kernel workers.
 //!
-//! Shards wait for each other's responses. A shard pinned to an occupied core keeps the others idle, and one
-//! that preempts its neighbour for each message spends its time on context switches. So a contended shard
-//! runs on any CPU and lets its neighbours finish first, which also yields larger batches. That is wrong
-//! beside a neighbour that never finishes, which is detected by long waits.
+//! Shards wait for each other's responses. A shard that is pinned to a busy core keeps the others idle, and
+//! one that preempts another thread for each message spends its time on context switches. So a contended
+//! shard runs on any of the shards' CPUs and lets the running thread finish first, which also yields larger
+//! batches. That does not work next to a CPU-bound thread, which is detected by long waits.
 //!
 //! This module is pure: `scheduling` makes the system calls.
 
@@ -23,24 +23,24 @@ const WAITED_PARTS: u32 = 8;
 const STILL_WAITED_PARTS: u32 = 32;
 
 /// After this long without contention, the shard is pinned to its own core again.
-const CALM: Duration = Duration::from_millis(500);
+const REPIN_AFTER: Duration = Duration::from_millis(500);
 
 /// A mean wait of this length shows that the other threads on the core run until they are preempted.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// After such long waits, the shard stops yielding for a backoff between these bounds, which quadruples after
 /// each failed attempt.
-const WARY_MIN: Duration = Duration::from_millis(100);
-const WARY_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// How a shard's thread is scheduled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum SchedulingMode {
     /// Pinned to its own core.
     #[default]
-    Bound,
+    Pinned,
     /// Allowed on any of the shards' cores.
-    Unbound,
+    Unpinned,
     /// Allowed on any of the shards' cores, and without preempting the thread that runs there (SCHED_BATCH).
     Yielding,
 }
@@ -56,18 +56,18 @@ pub(super) struct CpuTimes {
 }
 
 #[derive(Default)]
-pub(super) struct Crowding {
-    manner: Manner,
+pub(super) struct Contention {
+    scheduling_mode: SchedulingMode,
     /// The time and the statistics at the start of the current window.
     began: (Monotonic, CpuTimes),
-    unbound_until: Monotonic,
-    wary_until: Monotonic,
-    wary_for: Duration,
+    unpinned_until: Monotonic,
+    backoff_until: Monotonic,
+    backoff: Duration,
 }
 
-impl Crowding {
-    pub fn manner(&self) -> Manner {
-        self.manner
+impl Contention {
+    pub fn scheduling_mode(&self) -> SchedulingMode {
+        self.scheduling_mode
     }
 
     pub fn is_due(&self, now: Monotonic) -> bool {
@@ -75,38 +75,38 @@ impl Crowding {
     }
 
     /// Ends a window, and chooses the scheduling mode for the next.
-    pub fn decide(&mut self, now: Monotonic, times: CpuTimes) -> Manner {
+    pub fn decide(&mut self, now: Monotonic, times: CpuTimes) -> SchedulingMode {
         let (began, before) = std::mem::replace(&mut self.began, (now, times));
         let passed = now.since(began);
         let (ran, waited) =
             (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));
         let timeslices =
             u32::try_from(times.timeslices.saturating_sub(before.timeslices)).unwrap_or(u32::MAX);
-        if self.manner == Manner::Yielding {
-            self.judge_neighbours(now, waited / timeslices.max(1));
+        if self.scheduling_mode == SchedulingMode::Yielding {
+            self.update_backoff(now, waited / timeslices.max(1));
         }
-        let parts = if self.manner == Manner::Yielding { STILL_WAITED_PARTS } else { WAITED_PARTS };
-        let is_crowded = ran * RAN_PARTS > passed && waited * parts > passed;
-        if is_crowded {
-            self.unbound_until = now.after(CALM);
+        let parts = if self.scheduling_mode == SchedulingMode::Yielding { STILL_WAITED_PARTS } else { WAITED_PARTS };
+        let is_contended = ran * RAN_PARTS > passed && waited * parts > passed;
+        if is_contended {
+            self.unpinned_until = now.after(REPIN_AFTER);
         }
-        self.manner = if is_crowded && now >= self.wary_until {
-            Manner::Yielding
-        } else if now < self.unbound_until {
-            Manner::Unbound
+        self.scheduling_mode = if is_contended && now >= self.backoff_until {
+            SchedulingMode::Yielding
+        } else if now < self.unpinned_until {
+            SchedulingMode::Unpinned
         } else {
-            Manner::Bound
+            SchedulingMode::Pinned
         };
-        self.manner
+        self.scheduling_mode
     }
 
-    fn judge_neighbours(&mut self, now: Monotonic, mean_wait: Duration) {
+    fn update_backoff(&mut self, now: Monotonic, mean_wait: Duration) {
         if mean_wait < WAIT_MAX {
-            self.wary_for = self.wary_for * 7 / 8;
+            self.backoff = self.backoff * 7 / 8;
             return;
         }
-        self.wary_for = (self.wary_for * 4).clamp(WARY_MIN, WARY_MAX);
-        self.wary_until = now.after(self.wary_for);
+        self.backoff = (self.backoff * 4).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        self.backoff_until = now.after(self.backoff);
     }
 }
 
@@ -116,51 +116,51 @@ mod tests {
 
     #[derive(Default)]
     struct Shard {
-        crowding: Crowding,
+        contention: Contention,
         now: Monotonic,
         times: CpuTimes,
     }
 
     impl Shard {
         /// Simulates a window in which the shard ran and waited for these percentages of the time.
-        fn window(&mut self, ran: u32, waited: u32, timeslices: u64) -> Manner {
+        fn window(&mut self, ran: u32, waited: u32, timeslices: u64) -> SchedulingMode {
             self.now = self.now.after(WINDOW);
             self.times.ran += WINDOW * ran / 100;
             self.times.waited += WINDOW * waited / 100;
             self.times.timeslices += timeslices;
-            assert!(self.crowding.is_due(self.now));
-            self.crowding.decide(self.now, self.times)
+            assert!(self.contention.is_due(self.now));
+            self.contention.decide(self.now, self.times)
         }
 
         /// Simulates `windows` windows with 50 % waiting, and counts those in which the shard yields.
         fn yielding(&mut self, windows: usize, timeslices: u64) -> usize {
-            (0..windows).filter(|_| self.window(40, 50, timeslices) == Manner::Yielding).count()
+            (0..windows).filter(|_| self.window(40, 50, timeslices) == SchedulingMode::Yielding).count()
         }
     }
 
     #[test]
     fn a_shard_stays_pinned_unless_it_is_both_busy_and_contended() {
         let mut shard = Shard::default();
-        assert_eq!(shard.window(95, 5, 50), Manner::Bound);
-        assert_eq!(shard.window(10, 50, 50), Manner::Bound);
-        assert_eq!(shard.window(40, 30, 50), Manner::Yielding);
-        assert_eq!(shard.window(95, 5, 50), Manner::Yielding);
+        assert_eq!(shard.window(95, 5, 50), SchedulingMode::Pinned);
+        assert_eq!(shard.window(10, 50, 50), SchedulingMode::Pinned);
+        assert_eq!(shard.window(40, 30, 50), SchedulingMode::Yielding);
+        assert_eq!(shard.window(95, 5, 50), SchedulingMode::Yielding);
     }
 
     #[test]
     fn without_contention_a_shard_stops_yielding_at_once_and_is_pinned_again_later() {
         let mut shard = Shard::default();
         assert_eq!(shard.yielding(100, 50), 100);
-        let manners: Vec<_> = (0..30).map(|_| shard.window(90, 0, 50)).collect();
-        assert_eq!((manners[0], manners[20], manners[29]), (Manner::Unbound, Manner::Unbound, Manner::Bound));
+        let modes: Vec<_> = (0..30).map(|_| shard.window(90, 0, 50)).collect();
+        assert_eq!((modes[0], modes[20], modes[29]), (SchedulingMode::Unpinned, SchedulingMode::Unpinned, SchedulingMode::Pinned));
     }
 
     #[test]
     fn a_shard_rarely_yields_to_a_cpu_bound_thread() {
         let mut shard = Shard::default();
         assert!(shard.yielding(10_000, 3) < 10);
-        assert_eq!(shard.crowding.manner(), Manner::Unbound);
-        assert!(shard.yielding(4_000, 50) >= 1_000, "it has gone");
+        assert_eq!(shard.contention.scheduling_mode(), SchedulingMode::Unpinned);
+        assert!(shard.yielding(4_000, 50) >= 1_000, "the CPU-bound thread has gone");
         shard.window(40, 50, 3);
         assert!(shard.yielding(100, 50) > 90, "one long wait is soon forgotten");
     }
@@ -169,6 +169,6 @@ mod tests {
     fn missing_scheduler_statistics_do_not_count_as_contention() {
         let mut shard = Shard::default();
         shard.window(95, 5, 50);
-        assert_eq!(shard.crowding.decide(shard.now.after(WINDOW), CpuTimes::default()), Manner::Bound);
+        assert_eq!(shard.contention.decide(shard.now.after(WINDOW), CpuTimes::default()), SchedulingMode::Pinned);
     }
 }
