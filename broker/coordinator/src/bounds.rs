@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A batch is closed at this size, or at `max.message.bytes` if that is smaller.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 
-/// An upper bound of what a record takes in a batch besides its key and value: lengths, attributes and deltas.
+/// An upper bound of a record's size in a batch besides its key and value: lengths, attributes and deltas.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 40;
 
 /// The size of one read while a partition loads.
@@ -29,26 +29,29 @@ pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 /// How many groups a scan visits before it yields to other tasks.
 pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 
-/// How long a batch of `__consumer_offsets` waits for the records of heartbeats that are deferred on its shard.
+/// How long a batch of `__consumer_offsets` lingers for the records of heartbeats that its shard has deferred
+/// behind other tasks.
 pub(crate) const DEFERRED_LINGER_MAX: Duration = Duration::from_millis(3);
 
 pub(crate) const GROUPS_PER_SHARD_MAX: usize = 200_000;
 
 pub(crate) use thalweg_config::bounds::GROUP_MEMBERS_MAX;
 
-/// The memory of all members of one group.
+/// The memory limit for all members of one group.
 pub(crate) const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
 
-/// The topics that a member of a consumer group may name. A classic group with more is treated as subscribed to all.
+/// The most topics that a member of a consumer group may subscribe to by name. A classic group with more is
+/// treated as subscribed to all topics.
 pub(crate) const SUBSCRIBED_TOPICS_MAX: usize = 100_000;
 
-/// The ids and names in a heartbeat of a consumer group. A string in a record's key has a 16-bit length.
+/// The maximum length of the ids and names in a ConsumerGroupHeartbeat, because a string in a record's key
+/// has a 16-bit length.
 pub(crate) const MEMBER_TEXT_BYTES_MAX: usize = 32_767;
 
-/// The distinct regular expressions of one consumer group.
+/// The most distinct regular expressions in one consumer group.
 pub(crate) const GROUP_REGEXES_MAX: usize = 100;
 
-/// The text of a regular expression, its compiled form, and how deeply its groups and repetitions nest.
+/// The limits of a regular expression: its length, its compiled size, and how deeply its groups and repetitions nest.
 pub(crate) const REGEX_BYTES_MAX: usize = 4096;
 pub(crate) const REGEX_PROGRAM_BYTES_MAX: usize = 256 << 10;
 pub(crate) const REGEX_DEPTH_MAX: u32 = 100;
@@ -56,7 +59,7 @@ pub(crate) const REGEX_DEPTH_MAX: u32 = 100;
 /// A consumer group resolves its regular expressions at most this often.
 pub(crate) const REGEX_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// How long a consumer group waits before it computes a target assignment again that has exceeded a limit.
+/// How long a consumer group waits before it recomputes a target assignment that has exceeded a limit.
 pub(crate) const ASSIGNMENT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The resolution of a regular expression yields to other tasks after this many topics, or after this time.
@@ -70,19 +73,20 @@ pub(crate) const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60)
 pub(crate) const GROUP_TICK_MEMBERS: usize = 100;
 pub(crate) const GROUP_TICK_MS: u64 = 100;
 
-/// What one shard adds to a response about several groups. The group that crosses the limit is returned whole.
+/// The most bytes that one shard adds to a response about several groups. The group that crosses the limit is
+/// returned whole.
 pub const GROUPS_RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// The committed offsets and groups of one shard that metrics and the status page show.
+/// The most committed offsets and groups of one shard that metrics and the status page show.
 pub(crate) const GROUP_POSITIONS_MAX: usize = 100_000;
 
-/// Of the members of a group that time out together, the log names this many and counts the rest.
+/// When many members of a group time out together, this many are logged individually, and the rest only counted.
 pub(crate) const REMOVED_MEMBERS_LOGGED_MAX: usize = 20;
 
-/// How much of a name from a client goes into a log line.
+/// Names that come from a client are truncated to this length in log messages.
 pub(crate) const LOGGED_BYTES_MAX: usize = 120;
 
-/// The length of a log line about a consumer group or a share group.
+/// The maximum length of a log message about a consumer group or a share group.
 pub(crate) const NOTICE_BYTES_MAX: usize = 500;
 
 /// How often a consumer group with a missed deadline checks whether its feature is enabled again.
@@ -93,14 +97,16 @@ pub(crate) const RELOAD_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
 
-/// For how long, and after what backoff, a leader asks another broker again to add a partition after CONCURRENT_TRANSACTIONS.
+/// How long, and with what backoff, a leader retries AddPartitionsToTxn at another broker after
+/// CONCURRENT_TRANSACTIONS.
 pub(crate) const CONCURRENT_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) const CONCURRENT_TRANSACTION_BACKOFF: Duration = Duration::from_millis(20);
 
-/// How long after a transaction's decision another broker's request still waits for its markers.
+/// How long after a transaction's commit or abort decision another broker's request still waits for the
+/// markers to be written.
 pub(crate) const MARKERS_LATE_AFTER: Duration = Duration::from_millis(100);
 
-/// The share groups that one request deletes at the same time.
+/// How many share groups one request deletes concurrently.
 pub(crate) const SHARE_GROUP_DELETIONS_AT_ONCE: usize = 64;
 
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.

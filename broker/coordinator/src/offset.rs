@@ -16,23 +16,24 @@ pub type Commit = (StrBytes, i32, CommittedOffset);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub offset: i64,
-    /// -1 if the client sent none.
+    /// The leader epoch of the offset, or -1 if the client sent none.
     pub leader_epoch: i32,
     pub metadata: StrBytes,
-    /// Milliseconds since the epoch.
+    /// The commit time, in milliseconds since the Unix epoch.
     pub commit_ms: i64,
-    /// When it expires, regardless of the broker's retention. Only OffsetCommit versions 2 to 4 can set this.
+    /// When the offset expires, regardless of the broker's retention. Only OffsetCommit versions 2 to 4 can set this.
     pub expire_ms: Option<i64>,
 }
 
-/// The memory of an offset whose metadata is shorter than this.
+/// The memory charged for an offset whose metadata is shorter than this many bytes.
 const OFFSET_BYTES: usize = 256;
 
 /// The memory of a topic's tree node, without the topic's name.
 const TOPIC_BYTES: usize = 1024;
 
 impl CommittedOffset {
-    /// Its memory. It grows in steps, so that metadata of a slightly different length needs no more.
+    /// The memory charged for the offset. It grows in steps, so that metadata of a slightly different length
+    /// needs no more.
     pub(crate) fn bytes(&self) -> usize {
         (1 + self.metadata.len() / OFFSET_BYTES) * OFFSET_BYTES
     }
@@ -41,7 +42,7 @@ impl CommittedOffset {
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Slot {
     committed: Option<CommittedOffset>,
-    /// The log offset of its batch; -1 if it was loaded.
+    /// The log offset of the batch that holds the commit; -1 if it was loaded from the log.
     at: i64,
     /// The number of writes in flight.
     pending: u32,
@@ -53,14 +54,14 @@ impl Slot {
     }
 }
 
-/// See the module.
+/// The committed offsets of one group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Offsets {
     topics: BTreeMap<StrBytes, BTreeMap<i32, Slot>>,
     count: usize,
     /// The memory of the topics, and of stored offsets beyond [`OFFSET_BYTES`] each.
     extra_bytes: usize,
-    /// The surcharge per offset for a long group id, which every record and tombstone repeats.
+    /// The extra bytes charged per offset for a long group id, which every record and tombstone repeats.
     name_bytes: usize,
 }
 
@@ -94,7 +95,7 @@ impl Offsets {
         commits.iter().map(of_offset).chain(new_topics.map(|topic| TOPIC_BYTES + topic.len())).sum()
     }
 
-    /// Call this before the offsets are first charged.
+    /// Sets the extra bytes per offset for a long group id. Call this before the offsets are first charged.
     pub(crate) fn set_group_name_bytes(&mut self, bytes: usize) {
         self.name_bytes = occupancy::long_bytes(bytes);
     }
@@ -112,8 +113,8 @@ impl Offsets {
         })
     }
 
-    /// The offsets that have outlived their retention and have no write in flight. `retention_start` says since when the retention
-    /// of an offset counts; None keeps it.
+    /// The offsets whose retention has expired and that have no write in flight. `retention_start` returns
+    /// when an offset's retention started, or None if it never expires.
     pub(crate) fn expired(
         &self,
         now_ms: i64,

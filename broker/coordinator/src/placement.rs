@@ -1,7 +1,7 @@
 //! Which partition of an internal topic stores a group or a transactional id.
 
-/// The index of the partition that stores `key`, a group id or transactional id. The hash is Kafka's, so that either broker finds
-/// what the other has written.
+/// The index of the partition that stores `key`, a group id or transactional id. The hash is Kafka's, so that
+/// Kafka and Thalweg find each other's records.
 pub fn partition_of(key: &str, partitions: usize) -> i32 {
     let hash = java_hash(key);
     // As `Utils.abs`: the absolute value, but 0 for `i32::MIN`.
@@ -10,7 +10,7 @@ pub fn partition_of(key: &str, partitions: usize) -> i32 {
     i32::try_from(magnitude % count).unwrap_or(0)
 }
 
-/// `String.hashCode`: over UTF-16 units.
+/// Java's `String.hashCode`, over UTF-16 units.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_java() {
+    fn hashes_match_javas() {
         assert_eq!(java_hash(""), 0);
         assert_eq!(java_hash("hello"), 99_162_322);
         assert_eq!(java_hash("polygenelubricants"), i32::MIN);

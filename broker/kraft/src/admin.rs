@@ -1,4 +1,5 @@
-//! The admin operations of a broker under KRaft controllers: changes are [forwarded](crate::forward), and the image answers the rest.
+//! The admin operations of a broker under KRaft controllers: changes are [forwarded](crate::forward), and
+//! reads are served from the image.
 
 use std::time::Duration;
 

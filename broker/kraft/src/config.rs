@@ -13,7 +13,7 @@ const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 /// See [`KEYS`] for the meaning of each setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KraftConfig {
-    /// The controllers of a static quorum, by node id. This or `bootstrap` has an entry.
+    /// The controllers of a static quorum, by node id. Either this or `bootstrap` is non-empty.
     pub voters: Vec<(i32, Endpoint)>,
     pub bootstrap: Vec<Endpoint>,
     /// The first of `controller.listener.names`, in upper case.
@@ -28,10 +28,10 @@ pub(crate) struct KraftConfig {
 }
 
 impl KraftConfig {
-    /// It reads no key store and looks up no name.
+    /// Parses the settings, without reading key stores or resolving host names.
     ///
     /// # Errors
-    /// If the controllers are not named, or their listener's security settings cannot be obeyed.
+    /// If no controllers are configured, or their listener's security settings are not supported.
     pub(crate) fn resolve(config: &BrokerConfig) -> Result<KraftConfig, ConfigError> {
         let voters = voters(config)?;
         let bootstrap = list(config, BOOTSTRAP, "HOST:PORT", endpoint)?;
@@ -56,7 +56,7 @@ impl KraftConfig {
         })
     }
 
-    /// The configured addresses of controllers, each once.
+    /// The configured controller addresses, without duplicates.
     pub(crate) fn addresses(&self) -> Vec<Endpoint> {
         distinct(self.bootstrap.iter().chain(self.voters.iter().map(|(_, at)| at)))
     }
@@ -109,7 +109,7 @@ fn invalid(config: &BrokerConfig, key: &str, allowed: String) -> InvalidValue {
     InvalidValue { key: key.to_owned(), value, allowed }
 }
 
-/// `HOST:PORT`. Like Kafka, it accepts a listener's name in front and brackets around the host.
+/// Parses `HOST:PORT`. Like Kafka, it accepts a listener name in front and brackets around the host.
 fn endpoint(text: &str) -> Option<Endpoint> {
     let text = text.trim();
     let (host, port) = text.split_once("://").map_or(text, |(_, rest)| rest).rsplit_once(':')?;
@@ -146,7 +146,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_static_and_a_dynamic_quorum_are_read_as_people_write_them() {
+    fn static_and_dynamic_quorums_are_parsed_in_their_common_spellings() {
         assert_eq!(addresses(&[(VOTERS, " 1@a:1 , 2@[::1]:2,")]), ["a:1", "[::1]:2"]);
         assert_eq!(addresses(&[(VOTERS, ""), (BOOTSTRAP, "CONTROLLER://b:3, c:4")]), ["b:3", "c:4"]);
         assert_eq!(addresses(&[(BOOTSTRAP, "b:3,a:9093")]), ["b:3", "a:9093"]);

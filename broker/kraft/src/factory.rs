@@ -1,4 +1,4 @@
-//! This control plane before the shards run: the checks that only read, and the state that all shards share.
+//! The KRaft control plane before the shards start: read-only checks, and the state that all shards share.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -23,16 +23,16 @@ use crate::member::{Incarnation, Member};
 use crate::plane::Kraft;
 use crate::quorum::{Access, Quorum};
 
-/// See the module.
+/// Runs the preflight checks, and builds the KRaft control plane on each shard.
 pub(crate) struct KraftFactory {
     access: Arc<Access>,
     incarnation: Arc<Incarnation>,
-    /// That of the first log directory.
+    /// The origin of the first log directory.
     origin: Option<Origin>,
 }
 
 impl KraftFactory {
-    /// It reads the key stores of the controller listener.
+    /// Creates the factory, and reads the key stores of the controller listener.
     pub(crate) fn new(config: &BrokerConfig, identity: &Identity) -> Result<KraftFactory, FatalError> {
         KraftFactory::with_origin(config, identity, identity.dirs.first().and_then(|dir| Origin::of(dir)))
     }
@@ -65,13 +65,14 @@ impl ControlPlaneFactory for KraftFactory {
         Handover::KRaft
     }
 
-    /// They are in the metadata log, which is read after recovery. So the listeners of the file have to be usable.
+    /// Dynamic listener settings are in the metadata log, which is read after recovery. So the listeners in
+    /// `server.properties` must be usable without them.
     fn may_have_listener_settings(&self, _context: &BrokerContext) -> Result<bool, FatalError> {
         Ok(false)
     }
 
-    /// Refuses another cluster, or unsupported feature levels, while the directories are untouched. It does not wait for a
-    /// controller that is down: the registration checks both again.
+    /// Refuses a different cluster id or unsupported feature levels before the directories are modified. It
+    /// does not wait for a controller that is down: the registration checks both again.
     fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
         with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &context.identity.dirs).await?;
@@ -91,7 +92,7 @@ impl ControlPlaneFactory for KraftFactory {
     }
 }
 
-/// Asks all configured controllers at once, and goes by the first that answers.
+/// Queries all configured controllers concurrently, and uses the first response.
 async fn check_cluster(quorum: &Quorum) -> Result<(), FatalError> {
     let (refusal, is_answered) = (Cell::new(None), Latch::new());
     let ask = async |at| {

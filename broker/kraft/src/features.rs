@@ -1,5 +1,5 @@
-//! The feature levels that this broker supports (KIP-584). The controller refuses a registration whose ranges do not hold the
-//! cluster's levels, and refuses to raise a level beyond the range of a registered broker.
+//! The feature levels that this broker supports (KIP-584). The controller rejects a registration whose ranges
+//! do not include the cluster's levels, and refuses to raise a level beyond the range of a registered broker.
 
 use std::ops::RangeInclusive;
 
@@ -24,13 +24,14 @@ pub fn supported(name: &str) -> Option<RangeInclusive<i16>> {
     SUPPORTED.iter().find(|(known, ..)| *known == name).map(|(_, min, max)| *min..=*max)
 }
 
-/// The ranges that this broker registers with, given the cluster's `level` of each feature. Streams groups are not served, so that
-/// feature is named only while the cluster has it on. Otherwise the registration keeps it off.
+/// The ranges that this broker registers with, given the cluster's `level` of each feature. Streams groups
+/// are not supported, so that feature is listed only if the cluster has already enabled it. Otherwise the
+/// registration prevents enabling it.
 pub fn announced(level: impl Fn(&str) -> i16) -> Vec<FeatureRange> {
     SUPPORTED.into_iter().filter(|(name, ..)| *name != STREAMS || level(STREAMS) > 0).collect()
 }
 
-/// The cluster's level of a feature, as a controller's ApiVersions response has it.
+/// The cluster's finalized level of a feature, from a controller's ApiVersions response.
 pub(crate) fn finalized(versions: &ApiVersionsResponse, name: &str) -> i16 {
     let feature = versions.finalized_features.iter().find(|feature| *feature.name == *name);
     feature.map_or(0, |feature| feature.max_version_level)
@@ -90,7 +91,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn streams_groups_are_announced_only_where_they_are_on() {
+    fn streams_groups_are_announced_only_if_the_cluster_has_enabled_them() {
         let names: Vec<_> = announced(|_| 0).into_iter().map(|(name, ..)| name).collect();
         assert!(!names.contains(&STREAMS) && names.contains(&GROUP) && names.contains(&SHARE));
     }
@@ -106,7 +107,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_levels_of_a_controller_that_is_still_loading_prove_nothing() {
+    fn a_controller_that_is_still_loading_is_not_reported_as_incompatible() {
         assert_eq!(incompatibility(&cluster(&[(METADATA, 1)]).with_finalized_features_epoch(-1)), None);
     }
 }

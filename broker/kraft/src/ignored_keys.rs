@@ -1,10 +1,10 @@
-//! Settings of `server.properties` that take effect in the other modes, and that a broker under KRaft controllers does not decide.
+//! Settings of `server.properties` that take effect in the other modes, but not on a broker under KRaft controllers.
 //!
-//! Kafka's broker starts with them and ignores them too, so they cause a warning and no refusal.
+//! A Kafka broker ignores them too, so they cause a warning and do not prevent startup.
 
 use thalweg_config::Properties;
 
-/// The controllers read these from their own files.
+/// Keys that the controllers read from their own configuration files.
 const OF_CONTROLLERS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "controller.quota.window.num",
@@ -18,7 +18,7 @@ const OF_CONTROLLERS: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// No node of a KRaft cluster reads these, or `zookeeper.*`.
+/// Keys that no node of a KRaft cluster reads, in addition to `zookeeper.*`.
 const OF_OTHER_MODES: &[&str] = &[
     "broker.id.generation.enable",
     "cluster.controller.enable",
@@ -26,7 +26,7 @@ const OF_OTHER_MODES: &[&str] = &[
     "reserved.broker.max.id",
 ];
 
-/// At most one line for each remedy. They have no values.
+/// The warnings about ignored keys: one line for each kind of fix, with the keys' names but not their values.
 pub(crate) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
     let line = |is_ignored: fn(&str) -> bool, text: &str| {
         let names: Vec<&str> =
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_this_broker_does_not_decide_are_named_in_one_line_for_each_remedy() {
+    fn ignored_keys_are_listed_in_one_warning_per_kind_of_fix() {
         let keys = [
             "delegation.token.max.lifetime.ms",
             "delete.topic.enable",

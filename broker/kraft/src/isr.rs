@@ -1,11 +1,13 @@
 //! Sends ISR proposals to the active controller: one AlterPartition request at a time, with the proposals of all shards.
 //!
-//! On the controller shard. Each proposal gets one outcome, and its leader decides whether to repeat it.
+//! Runs on the controller shard. Each proposal gets one outcome, and the partition's leader decides whether
+//! to retry it.
 //!
-//! A request without a response may still reach the controller, even after a repetition was refused. It could then admit a follower
-//! that was fenced in between, and that the high watermark has passed. So such a refusal does not end the proposal: its members go on
-//! counting until the partition has a later epoch, which [`Directories::raise_partition_epoch`] brings about. A partition with
-//! eligible leader replicas needs none of this, because its high watermark stands still.
+//! A request that got no response may still reach the controller, even after its retry was rejected. It could
+//! then admit a follower that was fenced in between, and that has fallen behind the high watermark. So such a
+//! rejection does not end the proposal: its members count for the high watermark until the partition has a
+//! later epoch, which [`Directories::raise_partition_epoch`] forces. A partition with eligible leader
+//! replicas needs none of this, because its high watermark cannot advance.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -115,7 +117,8 @@ async fn send(
     (response, copies.get())
 }
 
-/// A controller that is behind the leader has been replaced, and says so only for the partition (KAFKA-14154).
+/// The response's error code. A stale controller that is behind the partition's leader returns NOT_CONTROLLER
+/// only for that partition (KAFKA-14154).
 fn error_code(response: &AlterPartitionResponse) -> i16 {
     let not_controller = ResponseError::NotController.code();
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -133,7 +136,7 @@ fn request(broker_id: i32, broker_epoch: i64, batch: &Batch) -> AlterPartitionRe
             let epoch = if *member == broker_id { broker_epoch } else { *epoch };
             BrokerState::default().with_broker_id(BrokerId(*member)).with_broker_epoch(epoch)
         });
-        // The recovery state stays 0, "recovered": a leader has nothing to recover (KIP-704).
+        // The leader recovery state stays 0 (RECOVERED), because a leader has nothing to recover (KIP-704).
         let partition = PartitionData::default()
             .with_partition_index(id.index)
             .with_leader_epoch(proposal.leader_epoch)
@@ -178,7 +181,8 @@ fn outcome(response: &alter_partition_response::PartitionData) -> IsrOutcome {
     use ResponseError as E;
     match ResponseError::try_from_code(response.error_code) {
         None => IsrOutcome::Current(response.isr.iter().map(|id| id.0).collect(), response.partition_epoch),
-        // The controller checks the members after the epochs, so no earlier attempt has succeeded so far.
+        // The controller checks the members after the epochs, so these errors prove that no earlier attempt
+        // has succeeded yet.
         Some(E::IneligibleReplica | E::OperationNotAttempted) => IsrOutcome::NotAttempted,
         Some(
             E::FencedLeaderEpoch
@@ -223,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refusal_of_the_members_proves_that_nothing_has_changed() {
+    fn only_a_rejection_of_the_isr_members_proves_that_nothing_has_changed() {
         let expected = [
             (&[107, 55][..], IsrOutcome::NotAttempted),
             (&[95, 74, 108, 100, 3, 42], IsrOutcome::Stale),
@@ -236,7 +240,7 @@ mod tests {
         assert_eq!(outcome(&accepted), IsrOutcome::Current(vec![1], 8));
     }
 
-    /// KAFKA-14154
+    /// See KAFKA-14154.
     #[test]
     fn a_controller_that_is_behind_on_one_partition_counts_as_replaced() {
         let response = |code| {

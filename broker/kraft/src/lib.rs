@@ -8,8 +8,9 @@
 //!                         channel, quorum                connections to the active controller
 //! ```
 //!
-//! Invariants: the broker never votes and keeps no copy of the metadata log. All connections to controllers live on the controller
-//! shard, one for each purpose, so that none waits for another. No listener opens before the first image is published.
+//! Invariants: the broker never votes and keeps no copy of the metadata log. All connections to controllers
+//! live on the controller shard, one for each purpose, so that none blocks another. No listener opens before
+//! the first image is published.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -1,7 +1,8 @@
 //! Turns committed batches of the metadata log, and its snapshots, into images. No I/O.
 //!
-//! Invariants: an image never shows a part of a transaction (KIP-868) or of a snapshot. A record that changes nothing, such as a
-//! NoOp, only moves the offset and copies no image. A record that is not understood is an error, never skipped.
+//! Invariants: an image never contains only part of a transaction (KIP-868) or of a snapshot. A record that
+//! changes nothing, such as a NoOp, only advances the offset and copies no image. An unknown record is an
+//! error, and is never skipped.
 
 mod control;
 #[cfg(test)]
@@ -43,19 +44,19 @@ pub(crate) enum LoadFault {
     Transaction,
 }
 
-/// See the module.
+/// Replays metadata records, and builds images from them.
 pub(crate) struct Loader {
     state: Replay,
     /// The records of the open transaction, with their offsets.
     transaction: Option<Vec<(i64, Record)>>,
     /// The offset of the next record.
     end_offset: i64,
-    /// The last offset that the image reflects. It stands still during a transaction.
+    /// The last offset that the image reflects. It does not advance during a transaction.
     offset: i64,
     change: Change,
 }
 
-/// What has happened since the last image was taken.
+/// The kind of change since the last image was taken.
 #[derive(PartialEq)]
 enum Change {
     None,
@@ -70,15 +71,15 @@ pub(crate) struct Snapshot {
     has_footer: bool,
 }
 
-/// What the records of a log or of a snapshot add up to.
+/// The state that results from replaying the records of a log or a snapshot.
 struct Replay {
     builder: ImageBuilder,
-    /// The members of a dynamic quorum, if they have changed since they were taken.
+    /// The members of a dynamic quorum, if they have changed since the last `take_voters`.
     voters: Option<Vec<Voter>>,
 }
 
 impl Loader {
-    /// Begins at offset 0, for the broker of `image`.
+    /// Creates a loader at offset 0, for the broker of `image`.
     pub(crate) fn new(image: &MetadataImage) -> Loader {
         let state = Replay { builder: ImageBuilder::new(image.for_quorum()), voters: None };
         Loader { state, transaction: None, end_offset: 0, offset: -1, change: Change::None }
@@ -116,7 +117,7 @@ impl Loader {
         Snapshot { state: Replay { builder, voters: None }, end_offset, has_footer: false }
     }
 
-    /// Replaces everything by a complete snapshot.
+    /// Replaces the whole state with a complete snapshot.
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
         (self.state, self.transaction, self.change) = (snapshot.state, None, Change::Snapshot);
         self.advance(snapshot.end_offset - 1);
@@ -126,12 +127,12 @@ impl Loader {
         self.state.voters.take()
     }
 
-    /// This broker's dynamic settings, if the next image resolves them.
+    /// This broker's dynamic settings, if they have to be resolved for the next image.
     pub(crate) fn unresolved_broker_settings(&self) -> Option<&DynamicConfig> {
         self.state.builder.unresolved_broker_settings()
     }
 
-    /// The next image and its difference from `published`, which is the one that was taken last. None if nothing has changed.
+    /// The next image and its delta from `published`, which is the previous result. None if nothing has changed.
     pub(crate) fn take(
         &mut self,
         published: &MetadataImage,

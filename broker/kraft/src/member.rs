@@ -17,22 +17,22 @@ use crate::channel::Channel;
 use crate::config::KraftConfig;
 use crate::quorum::{Access, Quorum};
 
-/// This run of the broker, as the controller knows it. All shards share it.
+/// This incarnation of the broker, as it is registered with the controller. All shards share it.
 #[derive(Default)]
 pub(crate) struct Incarnation {
     id: OnceLock<Uuid>,
-    /// It never changes: a broker that loses its registration shuts down.
+    /// The broker epoch. It never changes: a broker that loses its registration shuts down.
     epoch: OnceLock<i64>,
 }
 
-/// See the module.
+/// The per-shard base service of the KRaft control plane.
 pub(crate) struct Member {
     shard: Rc<Shard>,
     pub context: Arc<BrokerContext>,
     pub config: Arc<BrokerConfig>,
     pub kraft: Arc<KraftConfig>,
     pub metadata: Arc<Metadata>,
-    /// Only that of the controller shard knows the leader.
+    /// Only the controller shard's instance tracks the quorum's leader.
     pub quorum: Rc<Quorum>,
     incarnation: Arc<Incarnation>,
     replicas: OnceCell<Weak<ReplicaManager>>,
@@ -82,7 +82,7 @@ impl Member {
         &self.context.identity.cluster_id
     }
 
-    /// Random, and new with each start.
+    /// The incarnation id, which is random and new at each start.
     pub(crate) fn incarnation_id(&self) -> Uuid {
         *self.incarnation.id.get_or_init(|| {
             let bits = Uuid::from_u64_pair(self.io.random(), self.io.random());
@@ -90,23 +90,25 @@ impl Member {
         })
     }
 
-    /// None before the registration, which precedes the first role.
+    /// The broker epoch, or None before the registration. The broker registers before it takes any role.
     pub(crate) fn broker_epoch(&self) -> Option<i64> {
         self.incarnation.epoch.get().copied()
     }
 
-    /// The first call counts. The registration's response and its record race to make it.
+    /// Sets the broker epoch. Only the first call has an effect: the registration's response and its metadata
+    /// record race to make it.
     pub(crate) fn set_broker_epoch(&self, epoch: i64) {
         self.incarnation.epoch.get_or_init(|| epoch);
     }
 
-    /// This incarnation's registration. Only the incarnation id identifies it: the epoch is not its record's offset.
+    /// This incarnation's registration. Only the incarnation id identifies it, because the broker epoch is
+    /// not the record's offset.
     pub(crate) fn registration<'a>(&self, image: &'a MetadataImage) -> Option<&'a Broker> {
         let broker: &Broker = image.brokers().get(&self.broker_id())?;
         (broker.incarnation_id == self.incarnation_id()).then_some(broker)
     }
 
-    /// A connection of its own to the active controller, made at the first call. For use on the controller shard.
+    /// A dedicated channel to the active controller, which connects on first use. For use on the controller shard.
     pub(crate) fn channel(&self, purpose: &'static str) -> Channel {
         Channel::new(&self.quorum, purpose)
     }
@@ -115,7 +117,7 @@ impl Member {
         assert!(self.replicas.set(Rc::downgrade(replicas)).is_ok(), "a shard has one replica manager");
     }
 
-    /// None once the broker has shut down.
+    /// The replica manager, or None once the broker has shut down.
     pub(crate) fn replicas(&self) -> Option<Rc<ReplicaManager>> {
         self.replicas.get()?.upgrade()
     }
@@ -124,7 +126,7 @@ impl Member {
         assert!(self.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
     }
 
-    /// None once the broker has shut down.
+    /// The server, or None once the broker has shut down.
     pub(crate) fn host(&self) -> Option<Rc<dyn Host>> {
         self.host.get()?.upgrade()
     }
@@ -138,7 +140,7 @@ impl Member {
         self.published.notify_all();
     }
 
-    /// Shuts the broker down. The first error counts.
+    /// Shuts the broker down. Only the first error is kept.
     pub(crate) fn fail(&self, error: FatalError) {
         self.failure.borrow_mut().get_or_insert(error);
         self.has_failed.set();

@@ -1,5 +1,5 @@
-//! Follows the metadata log as an observer of the quorum (KIP-595), and hands each new image to the publisher. On the controller
-//! shard.
+//! Follows the metadata log as an observer of the quorum (KIP-595), and hands each new image to the
+//! publisher. Runs on the controller shard.
 //!
 //! ```text
 //! source (which controller, retries) -> wire (Fetch, FetchSnapshot) -> state (what is committed) -> loader -> publish
@@ -69,7 +69,8 @@ async fn follow(
     }
 }
 
-/// Sends one request and applies its response. Returns only fatal errors; after others the next request goes elsewhere.
+/// Sends one request and applies its response. Returns only fatal errors; after any other, the next request
+/// goes to another controller.
 async fn advance(observer: &mut Observer, source: &mut Source) -> Result<(), ObserverError> {
     let outcome = match observer.request() {
         Request::Fetch(fetch) => source.fetch(&fetch).await.map(|response| observer.fetched(&response)),
@@ -105,8 +106,8 @@ fn set_voters(member: &Member, voters: Vec<Voter>) {
     member.quorum.set_voters(voters.into_iter().filter_map(address).collect());
 }
 
-/// Learns the high watermark for those who wait in [`Progress::catch_up`]. It has a connection of its own, because the leader may be
-/// holding the observer's fetch.
+/// Fetches the high watermark for the callers of [`Progress::catch_up`]. It uses its own connection, because
+/// the observer's fetch may be waiting in a long poll.
 async fn probe(member: &Member, progress: &Progress) {
     let mut source = Source::new(&member.quorum, "high watermark");
     loop {
@@ -122,7 +123,8 @@ async fn probe(member: &Member, progress: &Progress) {
     }
 }
 
-/// One line for each image. Only the controller has seen the request that created a topic.
+/// Warns of a topic setting that this broker supports only with limits, at most once per image. This cannot
+/// happen at topic creation, because only the controller sees that request.
 fn warn_of_limited_settings(image: &MetadataImage, delta: &MetadataDelta) {
     let mut topics = delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
     let first = topics.find_map(|topic| {
@@ -134,7 +136,7 @@ fn warn_of_limited_settings(image: &MetadataImage, delta: &MetadataDelta) {
     }
 }
 
-/// One line for each image, and without values, which may be secrets.
+/// Warns of unusable settings, in one line per image. Values are not logged, because they may be secrets.
 fn warn_of_unusable_settings(image: &MetadataImage, delta: &MetadataDelta) {
     let topics = delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
     let of_topics = topics

@@ -18,7 +18,7 @@ use crate::member::Member;
 const ALLOCATE: Api =
     Api { name: "AllocateProducerIds", key: ApiKey::AllocateProducerIds as i16, min: 0, max: 0 };
 
-/// See the module.
+/// Allocates producer ids from blocks that the controller assigns.
 pub(crate) struct ProducerIds {
     member: Rc<Member>,
     lease: ProducerIdLease,
@@ -48,14 +48,14 @@ impl ProducerIds {
         })
     }
 
-    /// An id that no other producer has. The error tells the client to retry.
+    /// Returns a unique producer id. The error is retriable for the client.
     pub(crate) async fn next(self: &Rc<Self>) -> Result<i64, ChangeError> {
         let next = self.lease.next_id(async |count| {
             let ids =
                 detached_call_on(self, CONTROLLER_SHARD, move |there| async move { there.take(count).await });
             ids.await.ok().flatten().ok_or(ChangeError::Closing)
         });
-        // Requests queue for the lease, so each needs a bound of its own.
+        // Requests queue for the lease, so each needs its own timeout.
         self.io.timeout(PRODUCER_ID_WAIT_MAX * 2, next).await.unwrap_or(Err(ChangeError::Closing))
     }
 
@@ -71,7 +71,8 @@ impl ProducerIds {
         take_producer_ids(&self.block, count)
     }
 
-    /// A block whose response is lost stays unused, so the request may be repeated.
+    /// Requests a block from the controller. Retrying is safe, because a block whose response is lost just
+    /// stays unused.
     async fn allocate(&self) -> Result<(i64, i64), String> {
         let epoch = self.member.broker_epoch().ok_or("this broker is not registered yet")?;
         let request = |_| {
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_successful_response_with_valid_ids_is_a_block() {
+    fn only_a_successful_response_with_valid_ids_yields_a_block() {
         let response = |start: i64, length| {
             AllocateProducerIdsResponse::default()
                 .with_producer_id_start(start.into())

@@ -1,7 +1,8 @@
-//! Makes each image take effect on this broker: its settings, its logs' options, its roles and the offsets of deleted topics.
+//! Applies each image to this broker: its settings, its logs' options, its roles and the offsets of deleted topics.
 //!
-//! On the controller shard, one image at a time. Invariant: only an image with this incarnation's registration touches a log.
-//! Any other may come from a controller that is cut off or has lost its data, and lack topics that exist.
+//! Runs on the controller shard, one image at a time. Invariant: only an image with this incarnation's
+//! registration affects a log. Any other may come from a controller that is partitioned or has lost its data,
+//! and may lack existing topics.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -16,12 +17,12 @@ use thalweg_replication::ReplicaManager;
 use crate::member::Member;
 use crate::{forward, role, stray};
 
-/// See the module.
+/// Applies images to this broker, one at a time.
 pub(crate) struct Publisher {
     member: Rc<Member>,
-    /// Whether the first image has taken effect, so that later ones are applied as differences.
+    /// Whether the first image has been applied, so that later ones are applied as deltas.
     is_active: Cell<bool>,
-    /// Held while an image takes effect.
+    /// Held while an image is applied.
     lock: Semaphore,
 }
 
@@ -52,7 +53,8 @@ impl Publisher {
         let (member, image) = (&self.member, self.member.metadata.snapshot());
         warn_of_streams_groups(&image);
         stray::set_aside(member, &image).await;
-        // Before retention and compaction start, so that no log is cleaned by the broker's defaults.
+        // Apply the topics' settings before retention and compaction start, so that no log is cleaned with
+        // the broker's defaults.
         let topics = image.topics().map(Arc::clone).collect();
         reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
         host.start_services().await;
@@ -61,7 +63,7 @@ impl Publisher {
         member.notify_published();
     }
 
-    /// Waits for the image that is taking effect. No other one follows while the result is held.
+    /// Waits until the current image is applied, and blocks further ones while the returned permit is held.
     pub(crate) async fn pause(&self) -> OwnedPermit {
         self.lock.acquire(1).await
     }
@@ -86,7 +88,8 @@ impl Publisher {
         role::apply(replicas, before, &image, delta).await;
     }
 
-    /// Not awaited: the tombstones wait for replicas, and so perhaps for an ISR change in a later image.
+    /// Deletes the committed offsets of deleted topics in the background. The tombstones wait for
+    /// replication, which may depend on an ISR change in a later image.
     fn delete_offsets(&self, host: &Rc<dyn Host>, delta: &MetadataDelta) {
         let topics: HashSet<String> = delta.removed.values().map(|topic| topic.name.clone()).collect();
         if !topics.is_empty() {
@@ -99,7 +102,8 @@ impl Publisher {
     }
 }
 
-/// Such an image may be that of a quorum that was formatted again, and applying it would delete every log.
+/// The fatal error for an image without this broker's registration. It may come from a reformatted quorum,
+/// and applying it would delete every log.
 fn registration_lost(id: i32) -> FatalError {
     let message = format!(
         "the metadata log no longer has this run of broker {id}: another process has registered with node.id={id}, the broker was \

@@ -1,8 +1,9 @@
-//! What this broker knows of the controller quorum: its members' addresses, its epoch and its leader, the active controller.
+//! This broker's view of the controller quorum: its members' addresses, its epoch and its leader, the active
+//! controller.
 //!
-//! The observer and the channels report what controllers tell them. On the controller shard. Invariants: the epoch never falls, and
-//! it is one that has had a leader. A voter of Kafka 3.9 that is cut off from the others counts up epochs on its own, and the
-//! active controller would refuse every fetch in such an epoch.
+//! The observer and the channels update it from the controllers' responses, on the controller shard.
+//! Invariants: the epoch never decreases, and it is always one that has had a leader. A partitioned Kafka 3.9
+//! voter keeps bumping its own epoch, and the active controller would reject every fetch in such an epoch.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -29,9 +30,9 @@ pub(crate) struct Access {
     pub connector: Arc<Connector>,
     pub cluster_id: String,
     pub broker_id: i32,
-    /// From the latest connection to any controller.
+    /// The ApiVersions response from the latest connection to any controller.
     versions: Mutex<Option<Arc<ApiVersionsResponse>>>,
-    /// The epoch whose leader the log has named.
+    /// The last epoch whose leader has been logged.
     logged_epoch: AtomicI32,
 }
 
@@ -49,7 +50,7 @@ impl Access {
     }
 }
 
-/// See the module.
+/// This broker's view of the controller quorum.
 pub(crate) struct Quorum {
     pub io: Io,
     pub access: Arc<Access>,
@@ -63,17 +64,17 @@ impl Quorum {
         Quorum { io: io.clone(), access: Arc::clone(access), view, changed: Notify::new() }
     }
 
-    /// None while an election seems to be under way, or the leader's address is unknown.
+    /// The active controller. None while an election seems to be in progress, or the leader's address is unknown.
     pub(crate) fn leader(&self) -> Option<Leader> {
         self.view.borrow().leader()
     }
 
-    /// The latest epoch whose leader a controller has named.
+    /// The latest epoch for which a controller has reported a leader.
     pub(crate) fn epoch(&self) -> i32 {
         self.view.borrow().epoch
     }
 
-    /// Takes a controller's word for the epoch, its leader and that leader's address.
+    /// Records the epoch, the leader and the leader's address that a controller has reported.
     pub(crate) fn observe(&self, epoch: i32, leader: Option<i32>, at: Option<Endpoint>) {
         self.update(|view| view.observe(epoch, leader, at));
     }
@@ -88,7 +89,8 @@ impl Quorum {
         self.view.borrow().voter(id).cloned()
     }
 
-    /// The next controller to ask for the leader: each configured address and each known voter in turn.
+    /// The next controller at which to look up the leader, round-robin over the configured addresses and the
+    /// known voters.
     pub(crate) fn next_address(&self) -> Option<Endpoint> {
         self.view.borrow_mut().next_address()
     }
@@ -98,7 +100,7 @@ impl Quorum {
         self.changed.notified()
     }
 
-    /// What a controller has last answered to ApiVersions. On any shard.
+    /// The latest ApiVersions response of any controller. Available on every shard.
     pub(crate) fn controller_versions(&self) -> Option<Arc<ApiVersionsResponse>> {
         self.access.versions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -131,9 +133,9 @@ struct View {
     voters: Vec<(i32, Endpoint)>,
     epoch: i32,
     leader: Option<i32>,
-    /// The leader's address, if a controller has named it.
+    /// The leader's address, if a controller has reported it.
     named: Option<Endpoint>,
-    /// A controller has reported a later epoch without a leader, and none has named this leader since.
+    /// A controller has reported a later epoch without a leader, and none has confirmed this leader since.
     is_disputed: bool,
     turn: usize,
 }
@@ -164,7 +166,8 @@ impl View {
                 (self.epoch, self.leader, self.is_disputed) = (epoch, Some(id), false);
             }
             Some(_) => (),
-            // An epoch has one leader, even if some voter has not heard of it.
+            // Only a later epoch casts doubt on the leader: an epoch keeps its leader, even if some voter has
+            // not learned of it.
             None => self.is_disputed |= epoch > self.epoch,
         }
     }
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_never_falls_and_keeps_its_leader() {
+    fn the_epoch_never_decreases_and_keeps_its_leader() {
         let mut view = view();
         view.observe(5, Some(2), None);
         view.observe(4, Some(1), Some(at("old")));
@@ -204,7 +207,7 @@ mod tests {
 
     /// The observer would fetch in the voter's epoch, and get UNKNOWN_LEADER_EPOCH from the leader until that voter is back.
     #[test]
-    fn the_epoch_of_a_voter_that_is_cut_off_is_not_adopted() {
+    fn the_epoch_of_a_partitioned_voter_is_not_adopted() {
         let mut view = view();
         for _ in 0..2 {
             view.observe(50, None, None);
@@ -215,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_that_a_controller_names_holds_for_its_epoch_only() {
+    fn a_reported_leader_address_is_valid_only_for_its_epoch() {
         let mut view = view();
         view.observe(1, Some(2), Some(at("named")));
         view.observe(1, Some(2), None);
@@ -226,9 +229,9 @@ mod tests {
         assert_eq!(view.leader().unwrap().at, at("c"));
     }
 
-    /// KAFKA-19354: an observer kept asking bootstrap servers that had left the quorum.
+    /// KAFKA-19354: an observer kept retrying bootstrap servers that had left the quorum.
     #[test]
-    fn configured_addresses_and_later_voters_are_all_asked_in_turn() {
+    fn configured_addresses_and_later_voters_are_tried_round_robin() {
         let mut view = view();
         view.voters = vec![(2, at("b")), (3, at("c"))];
         let asked: Vec<_> = (0..4).map(|_| view.next_address().unwrap().host).collect();

@@ -1,7 +1,8 @@
-//! Turns images into this broker's roles. On the controller shard, after the image is published.
+//! Derives this broker's replica roles from each image. Runs on the controller shard, after the image is published.
 //!
-//! This module decides which replicas an image concerns, and in which order. Each replica then reads its state from the published
-//! image on its owning shard. A role that cannot be taken is logged, reported and tried again there, so nothing fails here.
+//! This module decides which replicas an image affects, and in which order. Each replica then reads its state
+//! from the published image on its owning shard. A role that cannot be taken is logged, reported and retried
+//! there, so nothing fails here.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,13 +11,14 @@ use thalweg_engine::id::PartitionId;
 use thalweg_metadata::{MetadataDelta, MetadataImage, Topic};
 use thalweg_replication::{Arrival, ReplicaManager, RoleChange};
 
-/// Takes on all replicas of the first image that has this broker's registration. It deletes nothing: other logs are strays.
+/// Applies the roles of all replicas in the first image that has this broker's registration. It deletes
+/// nothing: other logs are strays.
 pub(crate) async fn apply_first(replicas: &Rc<ReplicaManager>, image: &MetadataImage) {
     let ids = image.topics().flat_map(|topic| hosted(topic, image.broker.id));
     update(replicas, ids, Arrival::AtStart).await;
 }
 
-/// Applies the step from `before` to `image`, which may span any number of records, or a snapshot.
+/// Applies the changes from `before` to `image`, which may span any number of records, or a snapshot.
 pub(crate) async fn apply(
     replicas: &Rc<ReplicaManager>,
     before: &MetadataImage,
@@ -24,13 +26,13 @@ pub(crate) async fn apply(
     delta: &MetadataDelta,
 ) {
     let Plan { changed, removed, added } = Plan::new(before, image, delta);
-    // Elections come first, because clients wait for them and they need no disk.
+    // Apply leader changes first, because clients wait for them and they need no disk I/O.
     update(replicas, changed, Arrival::Changed).await;
     let brokers: BTreeSet<i32> = delta.registered.union(&delta.unregistered).copied().collect();
     if !brokers.is_empty() {
         replicas.update_brokers(brokers).await;
     }
-    // A topic that was created again needs the directories of its predecessor out of the way.
+    // Delete before creating: a recreated topic needs the directory names of the deleted one.
     let stops = removed.into_iter().map(|id| RoleChange::Stop { id, leader_epoch: -1, deletes: true });
     replicas.apply_all(stops.collect()).await;
     update(replicas, added, Arrival::Added).await;
@@ -51,10 +53,12 @@ struct Plan {
 impl Plan {
     fn new(before: &MetadataImage, image: &MetadataImage, delta: &MetadataDelta) -> Plan {
         let broker_id = image.broker.id;
-        // A topic's configuration has the minimum ISR, and says whether it is tiered.
+        // A configuration change affects all of a topic's replicas, because it includes the minimum ISR and
+        // tiered storage.
         let whole_topics =
             delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
-        // The last state of a deleted topic may lack a replica that was removed in the same step.
+        // Take deleted topics from the previous image: their last state may lack a replica that was removed
+        // in the same delta.
         let deleted_topics = delta.removed.keys().filter_map(|id| before.topic_by_id(*id));
         let of_topics = whole_topics.chain(deleted_topics).flat_map(|topic| hosted(topic, broker_id));
         let concerned: BTreeSet<PartitionId> = of_topics.chain(delta.partitions.keys().copied()).collect();

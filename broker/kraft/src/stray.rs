@@ -1,7 +1,9 @@
-//! Strays: logs on disk that the first image does not give to this broker, as when their topic was deleted while it was down.
+//! Stray logs: logs on disk that the first image does not assign to this broker, for example because their
+//! topic was deleted while it was down.
 //!
-//! Invariants: a stray is renamed and never deleted, because the image may be that of a quorum that has lost its data. Strays are set
-//! aside before any role is applied, so a topic that was recreated finds its directory names free (KAFKA-14616).
+//! Invariants: a stray is renamed and never deleted, because the image may come from a quorum that has lost
+//! its data. Strays are renamed before any role is applied, so that a recreated topic can use their directory
+//! names (KAFKA-14616).
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,7 +48,7 @@ pub(crate) async fn set_aside(member: &Rc<Member>, image: &Arc<MetadataImage>) {
     .await;
 }
 
-/// None for a log that is one of this broker's replicas.
+/// Why a log is a stray, or None if it is one of this broker's replicas.
 fn reason(image: &MetadataImage, id: PartitionId, name: &TopicPartition) -> Option<Reason> {
     let Some(topic) = image.topic_by_id(id.topic) else {
         // The engine derives an id from the name if the log has none (KAFKA-16814).
@@ -65,7 +67,7 @@ fn reason(image: &MetadataImage, id: PartitionId, name: &TopicPartition) -> Opti
     (!replicas.contains(&image.broker.id)).then(|| Reason::NotAssigned(replicas.clone()))
 }
 
-/// A stray that cannot be renamed stays without a role, so nothing serves or cleans it.
+/// Renames a stray. If that fails, the log gets no role, so it is neither served nor cleaned.
 async fn rename(member: &Member, log: Rc<Log>, reason: Reason) {
     let directory = log.directory();
     match member.storage.mark_stray(log.id()).await {
@@ -93,7 +95,7 @@ mod tests {
 
     const ORDERS: Uuid = Uuid::from_u128(1_000);
 
-    /// On broker 1, which has partition 0 of `orders` and not partition 1.
+    /// Classifies a log on broker 1, which has partition 0 of `orders` but not partition 1.
     fn reason_for(topic: &str, topic_id: Uuid, index: i32) -> Option<Reason> {
         let partition = |partition_id, replicas: [i32; 2]| {
             let (replicas, isr) = (replicas.to_vec(), vec![2]);
@@ -113,19 +115,19 @@ mod tests {
         )
     }
 
-    /// KAFKA-13127.
+    /// See KAFKA-13127.
     #[test]
     fn a_replica_is_no_stray_even_outside_the_isr() {
         assert_eq!(reason_for("orders", ORDERS, 0), None);
     }
 
-    /// KAFKA-14616.
+    /// See KAFKA-14616.
     #[test]
     fn the_log_of_a_topic_that_was_recreated_is_a_stray() {
         assert!(matches!(reason_for("orders", Uuid::from_u128(2_000), 0), Some(Reason::UnknownTopic(_))));
     }
 
-    /// KAFKA-16814.
+    /// See KAFKA-16814.
     #[test]
     fn a_log_without_a_topic_id_is_a_stray() {
         assert_eq!(reason_for("orders", topic_id::of_name("orders"), 0), Some(Reason::NoTopicId));

@@ -21,8 +21,8 @@ pub fn factory(config: &BrokerConfig, identity: &Identity) -> Box<dyn ControlPla
     }
 }
 
-/// Applies a metadata log as if all of it were committed, whatever its checksums say, and takes an image after each batch.
-/// Returns the last image before the end of the log or its first fault.
+/// Replays a metadata log as if all of it were committed, ignoring checksums, and takes an image after each
+/// batch. Returns the last image before the end of the log or the first error.
 pub fn load(log: &[u8]) -> MetadataImage {
     static EMPTY: LazyLock<MetadataImage> = LazyLock::new(|| MetadataImage::sample(1, &[]));
     let mut image = EMPTY.clone();

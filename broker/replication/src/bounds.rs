@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// How long a partition counts as active after it has received records. At least twice `replica.fetch.wait.max.ms` applies.
+/// How long a partition counts as active after it has received records. It is raised to twice
+/// `replica.fetch.wait.max.ms` if that is longer.
 pub(crate) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(1);
 
 /// The size of one fetch of a follower that is catching up. Fetches of 10 MiB double the latency of the leader's producers.
@@ -11,15 +12,15 @@ pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 /// How long a throttled partition is left out of fetch requests.
 pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Under KRaft controllers, the first backoff of a new follower whose leader has not read the same metadata record yet. It doubles
-/// up to `replica.fetch.backoff.ms`.
+/// Under KRaft controllers, the initial fetch backoff of a new follower whose leader has not applied the same
+/// metadata record yet. It doubles up to `replica.fetch.backoff.ms`.
 pub(crate) const NEW_FOLLOWER_BACKOFF: Duration = Duration::from_millis(25);
 
 /// How often the replica fetchers of a starting broker check whether they can connect yet.
 pub(crate) const CONNECTOR_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A replica fetcher reconnects after it was idle for longer, because the leader may have closed the connection
-/// (`connections.max.idle.ms`).
+/// A replica fetcher reconnects if it has been idle for longer than this, because the leader may have closed
+/// the connection (`connections.max.idle.ms`).
 pub(crate) const FETCHER_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// How many role changes of one request a shard applies concurrently. Each may create or delete a log.
@@ -31,16 +32,18 @@ pub(crate) const ISR_CHECKS_PER_LAG: u32 = 2;
 /// The backoff after an ISR proposal that has failed or was not accepted.
 pub(crate) const PROPOSAL_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The backoff before a leader repeats an ISR proposal that the controller has called stale. Usually a LeaderAndIsr comes first.
+/// The backoff before a leader retries an ISR proposal that the controller has rejected as stale. Usually a
+/// LeaderAndIsr arrives first.
 pub(crate) const STALE_PROPOSAL_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How long the broker waits for the ISR to replicate a batch of its own (`offsets.commit.timeout.ms`).
+/// How long the broker waits for the ISR to replicate a batch that the broker itself has written
+/// (`offsets.commit.timeout.ms`).
 pub(crate) const INTERNAL_APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a cluster member checks its log directories and its offline replicas.
 pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Kafka's default for `zookeeper.session.timeout.ms`: how long one of its brokers stays registered after it has died.
+/// Kafka's default for `zookeeper.session.timeout.ms`: how long a Kafka broker stays registered after a crash.
 pub(crate) const KAFKA_SESSION_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
@@ -49,8 +52,10 @@ pub(crate) const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
 /// How long a replica that has lost its log waits for another broker's log end offsets.
 pub(crate) const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After this many disk checks without an election, a replica that has lost its log asks the operator for one.
+/// After this many disk checks without a leader election, a replica that has lost its log logs a warning that
+/// the operator must trigger one.
 pub(crate) const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
 
-/// The backoff before the creation of a log is tried again. For each attempt the controller sends all roles of the broker.
+/// The backoff before a failed log creation is retried. Each retry makes the controller resend all of the
+/// broker's roles.
 pub const LOG_CREATION_BACKOFF: Duration = Duration::from_secs(20);

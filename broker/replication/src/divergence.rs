@@ -11,12 +11,13 @@ pub(crate) struct EpochEnd {
 /// and `local` the follower's end of the epoch that the leader returned. The next fetch may lead to another truncation.
 pub(crate) fn truncation_offset(leader: EpochEnd, local: EpochEnd, end: i64) -> i64 {
     match (leader.epoch, local.epoch) {
-        // The follower knows neither that epoch nor an earlier one.
+        // The follower's log has neither that epoch nor an earlier one.
         (_, ..0) => end.min(leader.end_offset),
         (leader_epoch, local_epoch) if leader_epoch == local_epoch => {
             end.min(leader.end_offset).min(local.end_offset)
         }
-        // The two logs may have different epochs in between.
+        // The leader's epoch is not in the follower's log, so the logs may diverge after the follower's
+        // preceding epoch.
         _ => end.min(local.end_offset),
     }
 }
@@ -30,18 +31,18 @@ mod tests {
     }
 
     #[test]
-    fn the_same_epoch_ends_where_either_log_ends_it() {
+    fn a_shared_epoch_truncates_to_the_smaller_end_offset() {
         assert_eq!(truncation_offset(epoch_end(3, 70), epoch_end(3, 90), 90), 70);
         assert_eq!(truncation_offset(epoch_end(3, 90), epoch_end(3, 80), 95), 80);
     }
 
     #[test]
-    fn an_epoch_that_only_the_leader_knows_is_asked_for_again_from_the_one_before() {
+    fn an_epoch_unknown_to_the_follower_truncates_to_the_end_of_the_preceding_one() {
         assert_eq!(truncation_offset(epoch_end(5, 90), epoch_end(3, 60), 80), 60);
     }
 
     #[test]
-    fn without_epochs_the_leaders_end_counts() {
+    fn without_epochs_the_follower_truncates_to_the_leaders_end_offset() {
         assert_eq!(truncation_offset(epoch_end(5, 40), epoch_end(-1, -1), 80), 40);
     }
 }

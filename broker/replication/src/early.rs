@@ -1,17 +1,22 @@
-//! When followers may fetch a batch that the leader has not committed yet, and what the leader owes them after a restart. Pure.
+//! Early replication: when followers may fetch a batch that the leader has not committed yet, and the rules
+//! that keep this safe across a leader restart. Pure.
 //!
-//! A crash can take such a batch from the leader. If the leader then went on in the same epoch, it would assign the batch's offsets
-//! again, and no truncation would ever remove the follower's copy. Kafka 3.2.0's controller does keep the epoch when the restart
-//! falls into a controller failover. These rules need nothing of the controller:
+//! The leader can lose such a batch in a crash. If it then kept leading in the same epoch, it would assign
+//! the batch's offsets again, and no truncation would ever remove the follower's copy. Kafka 3.2.0's
+//! controller does keep the epoch if the restart coincides with a controller failover. These rules do not
+//! rely on the controller:
 //!
-//! 1. A restarted broker refuses to lead in the last epoch of its log. The log guarantees that this is the epoch of any batch that it
-//!    has replicated early and lost. The controller elects another ISR member, as it would have if it had seen the restart.
-//!    If none is alive, the replica stays stopped without an error until the controller removes them, which raises the epoch.
-//! 2. The only member of an ISR does not refuse, because nobody could replace it. So a leader that may be the only member replicates
-//!    nothing early, and it proposes such an ISR only after it has committed what followers could fetch.
+//! 1. A restarted broker refuses to lead in the last epoch of its log. The log guarantees that this is the
+//!    epoch of any batch that was replicated early and lost. The controller elects another ISR member, as it
+//!    would have if it had detected the restart. If no other member is alive, the replica stays stopped
+//!    without an error until the controller removes them from the ISR, which bumps the epoch.
+//! 2. The only member of an ISR does not refuse, because no replica could replace it. So a leader that may be
+//!    the only member does not replicate early, and it proposes such an ISR only after it has committed every
+//!    batch that followers could fetch.
 //!
-//! A KRaft controller shrinks the ISR within an epoch, which defeats rule 2. There a restarted broker refuses every epoch that began
-//! before its registration, whatever the ISR, and the refusal raises the epoch (`replica_manager/metadata_role.rs`).
+//! A KRaft controller shrinks the ISR within an epoch, which defeats rule 2. Under KRaft, a restarted broker
+//! therefore refuses every epoch that began before its registration, regardless of the ISR, and the refusal
+//! bumps the epoch (`replica_manager/metadata_role.rs`).
 
 use std::cell::Cell;
 
@@ -20,17 +25,18 @@ use thalweg_metadata::IsrProposal;
 
 use crate::leadership::Assignment;
 
-/// One replica's state. It outlasts role changes.
+/// The early replication state of one replica. It is kept across role changes.
 pub(crate) struct EarlyReplication {
-    /// The log's last epoch when this process opened it, until this process has led in that epoch.
+    /// The log's last epoch when this process opened it. Cleared once this process has led in that epoch.
     inherited_epoch: Cell<Option<i32>>,
-    /// The leader epoch and partition epoch of the last proposal to shrink the ISR to the leader. Whatever the response was, a copy of
-    /// that request may take effect until a later state is known.
+    /// The leader epoch and partition epoch of the last proposal to shrink the ISR to just the leader.
+    /// Regardless of the response, a duplicate of that request may take effect until the partition has a
+    /// later state.
     proposed_alone_at: Cell<(i32, i32)>,
 }
 
 impl EarlyReplication {
-    /// `last_epoch`: of the log, before its first role in this process.
+    /// `last_epoch` is the log's last leader epoch before the replica takes its first role in this process.
     pub(crate) fn new(last_epoch: i32) -> EarlyReplication {
         EarlyReplication {
             inherited_epoch: Cell::new(Some(last_epoch)),
@@ -45,7 +51,7 @@ impl EarlyReplication {
             && !Canary::RestartedLeaderKeepsEpoch.is_active()
     }
 
-    /// This broker has become the leader. The role stays valid when the ISR grows.
+    /// Records that this broker has become the leader, so that it does not refuse this epoch later, when the ISR grows.
     pub(crate) fn note_leadership(&self, leader_epoch: i32) {
         self.inherited_epoch.set(self.inherited_epoch.get().filter(|epoch| *epoch != leader_epoch));
     }
@@ -56,7 +62,7 @@ impl EarlyReplication {
         }
     }
 
-    /// Whether the leader may replicate early. `assignment` is what the controller has confirmed.
+    /// Whether the leader may replicate early. `assignment` is the state that the controller has confirmed.
     pub(crate) fn is_allowed(&self, assignment: &Assignment) -> bool {
         let is_current = (assignment.leader_epoch, assignment.partition_epoch) > self.proposed_alone_at.get();
         is_current && assignment.isr.len() > 1 || Canary::SoleIsrMemberReplicatesEarly.is_active()

@@ -1,7 +1,8 @@
 //! The leader's view of a partition: the followers' progress, the high watermark, and the in-sync replicas (ISR).
 //!
-//! This is a pure state machine without I/O or a clock. Its rules are those of Kafka 3.2.0 (`Partition.scala`, `Replica.scala`). A
-//! follower has an offset once it fetches from a later one; the leader has what its log has committed.
+//! This is a pure state machine without I/O or a clock. Its rules are those of Kafka 3.2.0
+//! (`Partition.scala`, `Replica.scala`). A follower counts as having a record once it fetches from a later
+//! offset; the leader counts only the records that its log has committed.
 //!
 //! KRaft adds three rules, each of which applies only once its method is called: [`update`](Leadership::update) changes the ISR within
 //! a leader epoch, [`set_min_isr`](Leadership::set_min_isr) holds the high watermark, and [`identify`](Leadership::identify) ties a
@@ -26,11 +27,11 @@ pub struct Assignment {
     pub replicas: Vec<i32>,
 }
 
-/// What the metadata says of a follower's broker.
+/// The registration of a follower's broker, according to the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub epoch: i64,
-    /// It is neither fenced nor shutting down.
+    /// The broker is neither fenced nor shutting down.
     pub is_active: bool,
 }
 
@@ -47,15 +48,15 @@ struct Progress {
     start: i64,
     /// The follower's last fetch offset: it has all records below.
     end: i64,
-    /// The last time at which it had all of the leader's records.
+    /// The last time at which the follower had all of the leader's records.
     caught_up: Option<Monotonic>,
-    /// The time of its last fetch, and the leader's log end offset at that time.
+    /// The time of the follower's last fetch, and the leader's log end offset at that time.
     last_fetch: Option<(Monotonic, i64)>,
-    /// It has fetched since the last ISR proposal. Only such a fetch admits it to the ISR.
+    /// The follower has fetched since the last ISR proposal. It needs such a fetch to join the ISR.
     has_fetched: bool,
-    /// The broker epoch of its last fetch, or -1.
+    /// The broker epoch in the follower's last fetch, or -1.
     broker_epoch: i64,
-    /// As far as this broker knows, the controller would admit it to the ISR.
+    /// According to this broker's metadata, the controller would admit the follower to the ISR.
     is_eligible: bool,
 }
 
@@ -82,13 +83,14 @@ pub(crate) struct Leadership {
     epoch_start: i64,
     /// The first of the leader epochs in which this broker has led without interruption.
     first_epoch: i32,
-    /// A follower whose log starts below this offset could bring deleted records back.
+    /// The log start offset that a follower needs to join the ISR. With a lower one it could bring deleted
+    /// records back.
     start_required: i64,
     assignment: Assignment,
     followers: BTreeMap<i32, Progress>,
     /// The ISR of the proposal that is in flight.
     proposed_isr: Option<Vec<i32>>,
-    /// The high watermark stands still while the confirmed ISR is smaller.
+    /// The high watermark does not advance while the confirmed ISR is smaller than this.
     min_isr: usize,
     lag_max: Duration,
 }
@@ -128,8 +130,9 @@ impl Leadership {
         &self.assignment
     }
 
-    /// The leader stays, in a new epoch. Its log ends at `end`. What followers reported before is void: any of them may have
-    /// restarted with less, or followed a leader that this broker never heard of.
+    /// Continues leading in a new epoch, with a log that ends at `end`. The followers' progress is reset: any
+    /// of them may have restarted with a shorter log, or followed a leader in an epoch that this broker has
+    /// missed.
     pub(crate) fn reassign(&mut self, assignment: Assignment, end: i64, now: Monotonic) {
         let next = Leadership::begin(self.broker_id, self.topic_id, assignment, end, now, self.lag_max);
         let before = std::mem::replace(self, next);
@@ -145,8 +148,9 @@ impl Leadership {
         }
     }
 
-    /// Takes a state of the same leader epoch. The followers' progress stays valid (KAFKA-13790). A later partition epoch settles the
-    /// proposal in flight, which has either led to this state or can no longer succeed; any other state is ignored.
+    /// Applies a partition state with the same leader epoch. The followers' progress stays valid
+    /// (KAFKA-13790). A later partition epoch ends the proposal in flight, which has either led to this state
+    /// or can no longer succeed. Any other state is ignored.
     pub(crate) fn update(&mut self, assignment: Assignment) {
         if assignment.partition_epoch <= self.assignment.partition_epoch {
             return;
@@ -155,15 +159,16 @@ impl Leadership {
         for id in assignment.replicas.iter().filter(|id| **id != self.broker_id) {
             let progress = self.followers.entry(*id).or_insert(Progress::unknown(None));
             if self.assignment.isr.contains(id) && !assignment.isr.contains(id) {
-                // The controller knows better than its last fetch: it neither holds the high watermark nor rejoins on that.
+                // The controller has removed this follower from the ISR, so its earlier fetches must neither
+                // hold back the high watermark nor let it rejoin.
                 (progress.caught_up, progress.last_fetch, progress.has_fetched) = (None, None, false);
             }
         }
         (self.assignment, self.proposed_isr) = (assignment, None);
     }
 
-    /// Sets the effective `min.insync.replicas`. Below it the controller keeps the replicas that have left the ISR electable
-    /// (KIP-966), so the high watermark must not pass them.
+    /// Sets the effective `min.insync.replicas`. While the ISR is smaller, the replicas that have left it
+    /// remain eligible leaders (KIP-966), so the high watermark must not advance beyond their logs.
     pub(crate) fn set_min_isr(&mut self, min_isr: usize) {
         self.min_isr = min_isr;
     }
@@ -172,8 +177,9 @@ impl Leadership {
         self.assignment.isr.len() < self.min_isr && !Canary::HighWatermarkIgnoresMinIsr.is_active()
     }
 
-    /// Notes the broker epoch of a follower's fetch, before the fetch is recorded. `registration` is what the metadata says of its
-    /// broker. Returns false if the fetch comes from an earlier incarnation, which may have had another disk (KIP-903).
+    /// Checks and stores the broker epoch of a follower's fetch, before the fetch is recorded. `registration`
+    /// is that broker's registration in the metadata. Returns false if the fetch comes from an earlier
+    /// incarnation, which may have had another disk (KIP-903).
     pub(crate) fn identify(
         &mut self,
         follower: i32,
@@ -191,7 +197,8 @@ impl Leadership {
         true
     }
 
-    /// Brokers have registered, were fenced or unfenced, or have begun to shut down.
+    /// Updates the followers' ISR eligibility after brokers have registered, been fenced or unfenced, or
+    /// begun to shut down.
     pub(crate) fn update_registrations(&mut self, registration: impl Fn(i32) -> Option<Registration>) {
         for (id, progress) in &mut self.followers {
             progress.is_eligible =
@@ -204,8 +211,8 @@ impl Leadership {
         self.is_under_min_isr() || self.awaited(now).next().is_some()
     }
 
-    /// The followers that hold the high watermark back. One that keeps pace does so before it is in the ISR: under load it would
-    /// otherwise never reach the high watermark, which it must to join.
+    /// The followers that the high watermark waits for. That includes a caught-up follower outside the ISR:
+    /// under load it would otherwise never reach the high watermark, which it must do to join.
     fn awaited(&self, now: Monotonic) -> impl Iterator<Item = &Progress> {
         let keeps_pace =
             move |progress: &Progress| progress.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
@@ -267,7 +274,8 @@ impl Leadership {
         self.epoch_start
     }
 
-    /// Whether this broker has led since `epoch`, so that what it appended then is still in its log.
+    /// Whether this broker has been the leader continuously since `epoch`, so that the records it appended
+    /// then are still in its log.
     pub(crate) fn has_led_since(&self, epoch: i32) -> bool {
         let since = if Canary::EpochChangeFailsWrites.is_active() {
             self.assignment.leader_epoch
@@ -289,8 +297,8 @@ impl Leadership {
         most.map(|(id, _)| *id).filter(|_| !same_rack.contains(&self.broker_id))
     }
 
-    /// The offset below which every awaited follower has the records of a log that ends at `end`. The high watermark also waits for
-    /// the leader's own commit. -1 while it must stand still.
+    /// The offset up to which all awaited followers have replicated a log that ends at `end`, or -1 while the
+    /// high watermark must not advance. The high watermark also waits for the leader's own commit.
     pub(crate) fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
         if self.is_under_min_isr() {
             return -1;
@@ -327,7 +335,7 @@ impl Leadership {
         (self.proposed_isr.is_none() && left.len() < self.assignment.isr.len()).then(|| self.proposal(left))
     }
 
-    /// The leader's own broker epoch is left at -1, since the request carries it.
+    /// Builds a proposal for `isr`. The leader's own broker epoch is left at -1, because the request carries it.
     pub(crate) fn proposal(&self, isr: Vec<i32>) -> IsrProposal {
         let Assignment { leader_epoch, partition_epoch, .. } = self.assignment;
         let broker_epoch = |id| self.followers.get(id).map_or(-1, |progress| progress.broker_epoch);
@@ -347,7 +355,8 @@ impl Leadership {
         self.followers.values_mut().for_each(|progress| progress.has_fetched = false);
     }
 
-    /// Takes the ISR and partition epoch from the controller's response. None: it has not attempted the change.
+    /// Ends the proposal with the ISR and partition epoch from the controller's response. None means that the
+    /// controller has not attempted the change.
     pub(crate) fn end_proposal(&mut self, confirmed: Option<(Vec<i32>, i32)>) {
         self.proposed_isr = None;
         if let Some((isr, partition_epoch)) = confirmed

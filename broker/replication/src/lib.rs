@@ -5,19 +5,21 @@
 //!                                            -> follower:    replica fetcher -> log
 //!                                            -> subscribers: the coordinators of internal topics
 //! ```
-//! Each shard has one [`ReplicaManager`] for the partitions that it owns. A standalone broker leads every partition of which it has
-//! a log: the manager then keeps no state, and adds nothing to a request.
+//! Each shard has one [`ReplicaManager`] for the partitions that it owns. A standalone broker leads every
+//! partition of which it has a log: the manager then keeps no state, and adds no cost to a request.
 //!
 //! Invariants:
-//! - A broker acts on the role that the controller has sent, never on a guess.
-//! - A follower fetches from the end of the part of its log that survives a crash. The leader counts only that, and only what was
-//!   reported in its current epoch.
-//! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has committed them (`early`).
-//! - Short of an unclean election, an ISR member never leads with an empty log or an older copy while another replica may have more.
-//! - Under KRaft controllers the high watermark stands still while the ISR is below `min.insync.replicas`, so that every eligible
-//!   leader replica (KIP-966) has all records below it.
+//! - A broker acts only on the role that the controller has sent.
+//! - A follower fetches from the end of the part of its log that survives a crash. The leader counts only
+//!   that offset, and only if it was reported in the current leader epoch.
+//! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has
+//!   committed them (`early`).
+//! - Short of an unclean election, an ISR member never leads with an empty log or an older copy while another
+//!   replica may have more.
+//! - Under KRaft controllers the high watermark does not advance while the ISR is below
+//!   `min.insync.replicas`, so that every eligible leader replica (KIP-966) has all records below it.
 //!
-//! Leader elections are not here: the control plane holds them.
+//! Leader election is the job of the control plane, not of this crate.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

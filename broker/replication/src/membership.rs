@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use crate::throttle::Throttle;
 
-/// How the controller tells a broker its roles. The rules of replication differ with it.
+/// How a broker receives its roles from the controller. The replication rules depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleSource {
-    /// LeaderAndIsr and StopReplica, as with ZooKeeper. Each change that the controller makes raises the leader epoch, and a replica
-    /// refuses a role in the response.
+    /// LeaderAndIsr and StopReplica requests, as with ZooKeeper. Each change that the controller makes bumps
+    /// the leader epoch, and a replica refuses a role with an error in the response.
     Requests,
     /// KRaft's metadata log. The ISR and the replicas change within a leader epoch, the high watermark needs the minimum ISR, and
     /// followers are identified by their broker epochs. A replica refuses a role by reporting its directory as lost.
     MetadataLog,
 }
 
-/// See the module.
+/// The broker-wide replication state of a cluster member, shared by all shards.
 #[derive(Debug)]
 pub struct Membership {
     lag_max: Duration,
     source: RoleSource,
     broker_epoch: AtomicI64,
-    /// Limits what this broker sends to followers.
+    /// Limits the rate at which this broker sends records to followers.
     pub(crate) leader_throttle: Throttle,
-    /// Limits what this broker fetches from leaders.
+    /// Limits the rate at which this broker fetches records from leaders.
     pub(crate) follower_throttle: Throttle,
     is_stopping: AtomicBool,
 }
@@ -42,7 +42,7 @@ impl Membership {
         }
     }
 
-    /// The default is [`RoleSource::Requests`].
+    /// Sets the source of the roles. The default is [`RoleSource::Requests`].
     #[must_use]
     pub fn with_source(self, source: RoleSource) -> Membership {
         Membership { source, ..self }
@@ -53,12 +53,12 @@ impl Membership {
         self.source == RoleSource::MetadataLog
     }
 
-    /// Sets the epoch of this broker's registration, which its fetches carry (KIP-903). Before the first role.
+    /// Sets the broker epoch that this broker's fetches carry (KIP-903). Call it before the first role is applied.
     pub fn set_broker_epoch(&self, epoch: i64) {
         self.broker_epoch.store(epoch, Ordering::Release);
     }
 
-    /// -1 until it is set.
+    /// This broker's epoch, or -1 until it is set.
     pub fn broker_epoch(&self) -> i64 {
         self.broker_epoch.load(Ordering::Acquire)
     }

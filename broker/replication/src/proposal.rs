@@ -1,4 +1,4 @@
-//! What a leader does with a KRaft controller's answer to an ISR proposal. Pure.
+//! How a leader handles a KRaft controller's response to an ISR proposal. Pure.
 
 use std::time::Duration;
 
@@ -7,14 +7,16 @@ use thalweg_metadata::{IsrOutcome, IsrProposal};
 
 use crate::bounds::{PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
 
-/// See the module. The proposed members count for the high watermark until the proposal is withdrawn or its record arrives.
+/// The leader's next step after an AlterPartition response. The proposed members count for the high watermark
+/// until the proposal is withdrawn or its metadata record arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// The controller has written the change to the metadata log.
     AwaitRecord,
-    /// It is not known whether the change was made. The leader asks again after this backoff, unless the log has told by then.
+    /// The outcome is unknown. The leader retries after this backoff, unless the metadata log has a later
+    /// state by then.
     Repeat(Duration),
-    /// The partition is still in the state on which the proposal is based.
+    /// The change was not made: the partition is still in the state on which the proposal is based.
     Withdraw,
 }
 
@@ -28,7 +30,7 @@ impl Step {
             IsrOutcome::Stale | IsrOutcome::Failed if Canary::UnclearProposalForgotten.is_active() => {
                 Step::Withdraw
             }
-            // The repetition of a proposal that has succeeded is stale too (KAFKA-14144).
+            // A retry of a proposal that has succeeded is rejected as stale too (KAFKA-14144).
             IsrOutcome::Stale => Step::Repeat(STALE_PROPOSAL_BACKOFF),
             IsrOutcome::Failed => Step::Repeat(PROPOSAL_BACKOFF),
         }

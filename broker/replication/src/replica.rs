@@ -27,7 +27,7 @@ pub(crate) struct Replica {
     pub changed: Notify,
     /// How many records a follower is behind the leader's high watermark. It counts as lagging until the first response.
     pub lag: Cell<i64>,
-    /// From this offset on the log may differ from the leader's, and it has no leader epochs that would show it.
+    /// From this offset on, the log may diverge from the leader's, and has no leader epochs with which to detect that.
     pub unverified_from: Cell<Option<i64>>,
     /// The replica was stopped, or has refused its role. It stays in the table so that its epoch fences older requests.
     pub is_stopped: Cell<bool>,
@@ -94,7 +94,7 @@ impl Replica {
 
     pub(crate) fn become_follower(&self, leader: i32, leader_epoch: i32) {
         self.log.let_tell(true);
-        // Every leader has the records below the high watermark.
+        // Records below the high watermark are on every possible leader, so only later ones can diverge.
         let high_watermark = self.log.high_watermark();
         let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
         self.unverified_from.set(is_unverified.then_some(high_watermark));

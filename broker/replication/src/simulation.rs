@@ -1,5 +1,6 @@
-//! A model test of one partition with three replicas: messages are lost, delayed and duplicated, brokers crash and restart with
-//! what was durable, the controller repeats requests, and leaders do not know that they have been replaced.
+//! A model test of one partition with three replicas: messages are lost, delayed and duplicated, brokers
+//! crash and restart with only their durable data, the controller resends requests, and replaced leaders keep
+//! acting as leaders.
 //!
 //! `Leadership` and `truncation_offset` are the real code. Logs, the network and the controller are models: the controller does
 //! only what a conditional write in ZooKeeper allows. `kraft` runs the same brokers under a KRaft controller.
@@ -32,7 +33,7 @@ struct Broker {
     runs: bool,
     broker_epoch: i64,
     log: Vec<Record>,
-    /// How much of it survives a crash.
+    /// The length of the log prefix that survives a crash.
     committed: usize,
     epochs: EpochHistory,
     high_watermark: i64,
@@ -99,7 +100,7 @@ impl Broker {
         }
     }
 
-    /// The high watermark may advance.
+    /// Advances the high watermark if possible.
     fn show(&mut self, now: Monotonic) {
         if let Some(Role::Leads(leadership)) = &self.role {
             let end = offset(self.committed);
@@ -116,9 +117,10 @@ struct World {
     state: Assignment,
     messages: Vec<Message>,
     next_id: u64,
-    /// Canary: leaders give followers what a crash may take from them.
+    /// Leaders replicate batches that they may still lose in a crash. Without further rules that is unsafe,
+    /// so it serves as a canary.
     is_hasty: bool,
-    /// Records that a producer was told are on every in-sync replica, or that a consumer saw, by offset.
+    /// Records that were acknowledged with `acks=all` or visible to a consumer, by offset.
     seen: BTreeMap<i64, Record>,
 }
 
@@ -336,7 +338,7 @@ impl World {
         }
     }
 
-    /// A commit of the journal ends.
+    /// Completes a journal commit.
     fn commit(&mut self, id: i32) {
         let now = self.now;
         let broker = self.brokers.get_mut(&id).unwrap();
@@ -352,23 +354,23 @@ impl World {
         let broker = self.brokers.get_mut(&id).unwrap();
         broker.runs = !broker.runs;
         if broker.runs {
-            // It registers with a new broker epoch, so the controller refuses the requests of the process before; and the
-            // responses to those went with their connection.
+            // The broker registers with a new broker epoch, so the controller rejects the previous process's
+            // requests. Their responses were lost with the connection.
             self.messages.retain(|message| {
                 !matches!(message, Message::Alter { from: it, .. } | Message::Altered { to: it, .. } if *it == id)
             });
-            // The controller tells a broker that registers all that it has to know.
+            // The controller sends the full state to a broker that registers.
             self.messages.push(Message::Order(id, self.state.clone()));
             return;
         }
         let end = offset(broker.committed);
         broker.cut(end);
-        // Written now and then.
+        // The high watermark is checkpointed only periodically.
         broker.high_watermark = stored;
         broker.role = None;
-        // A broker that has registered again is no longer confirmed as the leader.
+        // Drop the role changes that were on their way to the crashed process.
         self.messages.retain(|message| !matches!(message, Message::Order(to, _) if *to == id));
-        // It may be back before anybody has noticed, and lead on in the same epoch.
+        // The broker may restart before the controller detects the crash, and keep leading in the same epoch.
         if self.prng.chance(0.5) {
             self.control();
         }
@@ -439,7 +441,7 @@ impl World {
     }
 }
 
-/// How many records were seen, and how many epochs there were.
+/// Runs one seed. Returns the number of visible records and the number of epochs.
 fn live(seed: u64, is_hasty: bool) -> (usize, i32) {
     let mut world = World::new(seed, is_hasty);
     (0..800).for_each(|_| world.step());
@@ -447,7 +449,7 @@ fn live(seed: u64, is_hasty: bool) -> (usize, i32) {
 }
 
 #[test]
-fn what_was_seen_stays_whoever_leads() {
+fn visible_records_survive_every_leader_change() {
     use thalweg_runtime::testing::{Seeds, assert_coverage};
     let seeds =
         Seeds { package: env!("CARGO_PKG_NAME"), test: "simulation", variable: "REPLICA_SEED", count: 1_000 };
@@ -463,7 +465,7 @@ fn a_late_diverging_response_does_not_truncate_again() {
 }
 
 #[test]
-fn a_leader_that_gives_what_it_may_lose_is_caught() {
+fn a_leader_that_replicates_uncommitted_batches_is_caught() {
     let is_caught = |seed| std::panic::catch_unwind(|| live(seed, true)).is_err();
     assert!((0..1_000).any(is_caught), "the simulation sees nothing");
 }

@@ -3,16 +3,18 @@
 use thalweg_engine::id::PartitionId;
 use thalweg_metadata::{MetadataImage, Partition, directory};
 
-/// See the module. With ZooKeeper all fields are false.
+/// Whether the controller may elect a replica that is outside the ISR. With ZooKeeper all fields are false.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// It is an eligible leader replica or the last known leader: the controller elects it when the ISR is empty.
+    /// The replica is an eligible leader replica or the last known leader: the controller elects it when the
+    /// ISR is empty.
     pub is_reserve: bool,
-    /// It is a reserve, and neither the ISR nor the eligible leader replicas have another broker.
+    /// The replica is such a candidate, and no other broker is in the ISR or among the eligible leader replicas.
     pub is_last_reserve: bool,
-    /// Its directory is recorded as lost, which keeps the controller from electing it.
+    /// The replica's directory is recorded as lost, which keeps the controller from electing it.
     pub is_marked_lost: bool,
-    /// It is marked lost and another broker leads, so it can copy that leader's log without being elected halfway.
+    /// The replica is marked as lost and another broker leads, so it can copy the leader's log without being
+    /// elected halfway.
     pub may_rebuild: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What metrics report about the replicas of one shard. No decision depends on it.
+//! Metrics about the replicas of one shard. No replication decision depends on them.
 
 use std::ops::AddAssign;
 
@@ -7,12 +7,13 @@ use thalweg_metadata::{IsrOutcome, IsrProposal};
 /// The state of a replica that has a log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReplicaStatus {
-    /// The controller has given it no role.
+    /// The controller has not assigned a role to the replica.
     #[default]
     Unassigned,
-    /// Its log directory has failed, or it could not take its role.
+    /// The replica's log directory has failed, or it could not take its role.
     Offline,
-    /// `lag`: records below the leader's high watermark that it lacked at the last response; 0 before the first.
+    /// `lag`: how many records the follower was behind the leader's high watermark at the last response; 0
+    /// before the first.
     Follower {
         lag: u64,
     },
@@ -22,7 +23,7 @@ pub enum ReplicaStatus {
 /// A partition as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderStatus {
-    /// Without the replicas that a reassignment is adding.
+    /// The number of replicas, excluding those that a reassignment is adding.
     pub replication_factor: usize,
     pub isr_size: usize,
     pub is_reassigning: bool,
@@ -32,7 +33,7 @@ pub struct LeaderStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reassigning {
     pub(crate) is_ongoing: bool,
-    /// How many replicas it adds.
+    /// How many replicas the reassignment adds.
     pub(crate) adding: usize,
 }
 
@@ -42,7 +43,7 @@ impl Reassigning {
     }
 }
 
-/// Counts since the process started.
+/// Replication counters since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicationTotals {
     /// ISR changes that this broker has proposed and the controller has accepted. As in Kafka, those that the controller makes

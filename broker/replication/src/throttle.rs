@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
 
-/// The bytes that the rate allows in this time may be transferred at once.
+/// The burst allowance: up to this duration's worth of bytes may be transferred at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// One rate limit, for the leader side or the follower side of a broker.
@@ -35,7 +35,7 @@ impl Throttle {
         Monotonic(self.paid_at.load(Ordering::Relaxed)).since(now) > BURST
     }
 
-    /// A new rate resets the debt.
+    /// Sets the rate. A change discards the bytes recorded so far.
     fn set_rate(&self, rate: u64, now: Monotonic) {
         if self.rate.swap(rate, Ordering::Relaxed) != rate {
             self.paid_at.store(now.0, Ordering::Relaxed);
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recorded_bytes_are_paid_off_over_time_and_a_new_rate_resets_them() {
+    fn the_throttle_lifts_over_time_and_a_new_rate_resets_it() {
         let (throttle, at) =
             (Throttle::default(), |seconds| Monotonic(0).after(Duration::from_secs(seconds)));
         throttle.record(1000, 1000, at(5));

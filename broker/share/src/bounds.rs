@@ -3,32 +3,35 @@
 
 use std::time::Duration;
 
-/// Partitions in one share session. Beyond: SHARE_SESSION_LIMIT_REACHED.
+/// The most partitions in one share session. Exceeding it returns SHARE_SESSION_LIMIT_REACHED.
 pub const SESSION_PARTITIONS_MAX: usize = 100_000;
 
-/// Partitions in all share sessions of a broker, 24 bytes each. Beyond: SHARE_SESSION_LIMIT_REACHED.
+/// The most partitions in all share sessions of a broker, at 24 bytes each. Exceeding it returns
+/// SHARE_SESSION_LIMIT_REACHED.
 pub const ALL_SESSIONS_PARTITIONS_MAX: usize = 2_000_000;
 
-/// Share partitions in the memory of one shard. Beyond, a fetch of another gets UNKNOWN_SERVER_ERROR, which clients retry.
+/// The most share partitions that one shard keeps in memory. A fetch that needs another one gets
+/// UNKNOWN_SERVER_ERROR, which clients retry.
 pub const SHARD_PARTITIONS_MAX: usize = 100_000;
 
-/// Ranges into which acknowledgements may divide one share partition. Only a single producer batch of more records can reach it.
-/// Beyond: INVALID_REQUEST.
+/// The most ranges into which acknowledgements may split one share partition. Only a single producer batch
+/// with more records than this can reach the limit. Exceeding it returns INVALID_REQUEST.
 pub const RANGES_MAX: usize = 32_768;
 
-/// How late a lock may expire, and a lost leadership be noticed by an idle share partition.
+/// The interval of the periodic sweep. It bounds how late a lock expires, and how late an idle share
+/// partition detects a leader change.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Share partitions that a sweep visits before it lets other tasks run.
+/// How many share partitions a sweep visits before it yields to other tasks.
 pub(crate) const SWEEP_SLICE: usize = 500;
 
-/// A share partition without locks leaves the memory when nobody has fetched from it for this long.
+/// A share partition without locks is evicted from memory after this long without a fetch.
 pub const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// The first read of a share partition, and the least that any read asks for.
+/// The size of a share partition's first log read, and the minimum size of any read.
 pub(crate) const READ_BYTES_MIN: usize = 16 << 10;
 
-/// Dead letters in one batch.
+/// The most dead letters in one batch.
 pub(crate) const DEAD_LETTERS_MAX: i64 = 500;
 
 /// The largest batch of several dead letters, and the size of a read for the records that they copy.
@@ -38,7 +41,7 @@ pub(crate) const DEAD_LETTER_BATCH_BYTES: usize = 1 << 20;
 pub(crate) const DEAD_LETTER_BACKOFF_MIN: Duration = Duration::from_millis(100);
 pub const DEAD_LETTER_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// How long another broker may wait for the followers of a dead-letter partition.
+/// The timeout of a Produce request that sends dead letters to another broker.
 pub(crate) const DEAD_LETTER_TIMEOUT_MS: i32 = 10_000;
 
 const _: () = assert!(SESSION_PARTITIONS_MAX <= ALL_SESSIONS_PARTITIONS_MAX);

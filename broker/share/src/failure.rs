@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_coordinator::share_state::StateError;
 use thalweg_engine::error::ReadError;
 
-/// See the module.
+/// The error code and message of a failed fetch or acknowledgement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub error: ResponseError,

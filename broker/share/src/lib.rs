@@ -1,15 +1,17 @@
-//! What a partition's leader does for share groups (KIP-932): it leases records to members, and takes their acknowledgements.
+//! The partition leader's side of share groups (KIP-932): it locks records for members, and processes their
+//! acknowledgements.
 //!
 //! ```text
 //! session (one table per broker) -> service (one per shard) -> window (pure, one per group and partition)
 //! service -> the log, the share coordinator, the dead-letter topic
 //! ```
 //!
-//! Invariants: an acknowledgement is answered only when the share coordinator has stored it; the stored start offset never passes
-//! a record that is still owed to the group; a record is archived only after its dead letter is stored. Acquisitions are not
-//! stored, so a new leader delivers again what was not acknowledged.
+//! Invariants: an acknowledgement gets its response only after the share coordinator has stored it; the
+//! stored start offset never passes an unfinished record; a record is archived only after its dead letter is
+//! stored. Acquisitions are not stored, so a new leader redelivers unacknowledged records.
 //!
-//! Membership is the group coordinator's business: as in Kafka, nothing here asks whether a member has joined its group.
+//! The group coordinator handles membership: as in Kafka, this crate does not check whether a member has
+//! joined its group.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

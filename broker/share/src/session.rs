@@ -1,8 +1,8 @@
 //! Share sessions: the partitions that a member fetches from this broker, and the epoch of its next request.
 //!
-//! A session is known by its group and member, so any connection may continue it, on any shard. The table is therefore shared by
-//! all shards. A request locks it once or twice, briefly. A session ends when it is closed or replaced, or with the connection
-//! that opened it.
+//! A session is identified by its group and member, so any connection may continue it, on any shard. The
+//! table is therefore shared by all shards. A request locks it once or twice, briefly. A session ends when it
+//! is closed or replaced, or when the connection that opened it closes.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::bounds::{ALL_SESSIONS_PARTITIONS_MAX, SESSION_PARTITIONS_MAX};
 
 /// The epoch of a request that opens a session.
 pub const OPENING_EPOCH: i32 = 0;
-/// The epoch of a request that closes one.
+/// The epoch of a request that closes a session.
 pub const CLOSING_EPOCH: i32 = -1;
 
 /// The identity of a session.
@@ -23,7 +23,8 @@ pub const CLOSING_EPOCH: i32 = -1;
 pub struct Session {
     pub(crate) group: Arc<str>,
     pub(crate) member: Arc<str>,
-    /// Rises with each session. The group's offsets may have been changed since an earlier one, even if that is still open.
+    /// Increases with each new session. The group's offsets may have been altered since an earlier session,
+    /// even one that is still open.
     pub(crate) generation: u64,
     has_ended: AtomicBool,
 }
@@ -38,21 +39,21 @@ impl Session {
 /// A session that has ended, with the partitions in which it may hold records.
 pub(crate) type Ended = (Arc<Session>, Vec<PartitionId>);
 
-/// What the end of a connection leaves to do.
+/// The cleanup that is needed after a connection has closed.
 #[derive(Default)]
 pub(crate) struct Disconnection {
     pub sessions: Vec<Ended>,
-    /// Groups that have no session now, with a generation that is at least their last.
+    /// Groups with no session left, each with a generation that is at least that of its last session.
     pub idle_groups: Vec<(Arc<str>, u64)>,
 }
 
-/// See the module.
+/// The broker's table of share sessions, shared by all shards.
 #[derive(Default)]
 pub struct ShareSessions(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    /// By group and member. No group is empty.
+    /// The sessions by group and member. No group is empty.
     groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Entry>>,
     /// The group of the last session that each connection has opened.
     connections: BTreeMap<u64, Arc<str>>,
@@ -70,7 +71,7 @@ struct Entry {
 
 struct Cached {
     id: PartitionId,
-    /// The next response lists it even without records: it is new, or had an error.
+    /// The next response must list this partition even without records, because it is new or had an error.
     is_due: bool,
 }
 
@@ -80,7 +81,8 @@ impl ShareSessions {
         self.table().sessions
     }
 
-    /// Opens a session in place of the member's previous one, whose records the member keeps. `partitions` are distinct.
+    /// Opens a session, replacing the member's previous one. The member keeps its acquired records.
+    /// `partitions` must be distinct.
     ///
     /// # Errors
     /// SHARE_SESSION_LIMIT_REACHED.
@@ -154,8 +156,9 @@ impl ShareSessions {
         Ok(Arc::clone(&entry.session))
     }
 
-    /// Decides which results the response to the ShareFetch with `epoch` lists. Each is a partition, whether it has records, and
-    /// whether it has an error. Partitions with records move to the end of the session, so that the others get their turn.
+    /// Decides which partitions the response to the ShareFetch with `epoch` lists. Each result is a
+    /// partition, whether it has records, and whether it has an error. For fairness, partitions with records
+    /// move to the end of the session's order.
     ///
     /// # Errors
     /// INVALID_SHARE_SESSION_EPOCH if another request has continued the session meanwhile.
@@ -247,7 +250,7 @@ impl Entry {
         self.partitions.iter().map(|cached| cached.id).collect()
     }
 
-    /// Those of `ids` that the session does not have, in their order.
+    /// The partitions in `ids` that are not in the session, in order.
     fn unknown(&self, ids: &[PartitionId]) -> Vec<PartitionId> {
         let mut unknown: HashSet<_> = ids.iter().collect();
         for cached in &self.partitions {
@@ -294,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_lists_what_is_new_has_records_or_has_or_had_an_error() {
+    fn a_response_lists_partitions_that_are_new_or_have_records_or_a_recent_error() {
         let sessions = ShareSessions::default();
         let session = sessions.open(A, 1, &ids(0..4), 9).unwrap();
         assert_eq!(sessions.fetch(A, 1, &ids([1, 4]), &ids([3])).unwrap().1, ids([0, 1, 2, 4]));
@@ -331,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_old_connection_spares_the_session_that_replaced_its_own() {
+    fn closing_an_old_connection_keeps_the_replacement_session() {
         let sessions = ShareSessions::default();
         sessions.open(A, 1, &[], 9).unwrap();
         let new = sessions.open(A, 2, &[], 9).unwrap();

@@ -14,17 +14,19 @@ pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The timeout of a request to the controller.
 pub(crate) const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request that ZooKeeper takes, bytes without their length (`jute.maxbuffer`); a longer one closes its connection.
+/// The largest request that ZooKeeper accepts, in bytes without the length prefix (`jute.maxbuffer`). A
+/// longer one closes its connection.
 pub(crate) const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
 
-/// The largest ZooKeeper response, bytes: the names of a million topics.
+/// The largest ZooKeeper response, in bytes: enough for the names of a million topics.
 pub(crate) const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The longest backoff between two rounds over ZooKeeper's servers.
 pub(crate) const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// First timeout for ZooKeeper's answer to a session request; it doubles each time it expires, so a slow server is still reached.
-/// ZooKeeper 3.6 neither answers nor closes a connection that it accepts while it starts.
+/// The initial timeout for ZooKeeper's response to a session request. It doubles each time it expires, so a
+/// slow server is still reached. ZooKeeper 3.6 neither responds on nor closes a connection that it accepts
+/// during its startup.
 pub(crate) const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The interval between two log lines about an unreachable ZooKeeper.
@@ -36,33 +38,37 @@ pub(crate) const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a shutdown waits for ZooKeeper to close the session.
 pub(crate) const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 
-/// How long a broker waits for its new ZooKeeper session to be stored before it registers without that.
+/// How long a broker waits for its new ZooKeeper session's credentials to be written to disk before it
+/// registers anyway.
 pub(crate) const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
 
 /// The interval between attempts to register a broker id that is taken.
 pub(crate) const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
 
-/// Beyond two of its own session timeouts, how long a starting broker waits for a registration with its id or address to go away.
-/// That broker's timeout is not known; Kafka's default is 18 s.
+/// How long a starting broker waits for a registration with its id or address to expire, in addition to twice
+/// its own session timeout. The other broker's session timeout is unknown; Kafka's default is 18 s.
 pub(crate) const STALE_REGISTRATION_MARGIN: Duration = Duration::from_secs(15);
 
-/// How long a first start waits for a ZooKeeper on this machine if `zookeeper.connection.timeout.ms` is not set: as long as Kafka.
+/// How long a first start waits for a ZooKeeper on this machine if `zookeeper.connection.timeout.ms` is not
+/// set. Kafka waits equally long.
 pub(crate) const LOCAL_ZOOKEEPER_WAIT: Duration = Duration::from_secs(18);
 
-/// How long a starting broker waits for more of the metadata. A controller leaves out a topic whose nodes it cannot parse, and
-/// that must not keep every other topic from being served.
+/// How long a starting broker waits for missing topics while no new metadata arrives. A controller omits a
+/// topic whose nodes it cannot parse, and that must not keep all other topics from being served.
 pub(crate) const METADATA_SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a cluster member is not ready for one reason before it logs that.
+/// How long a cluster member must be unready for the same reason before it logs a warning.
 pub(crate) const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a transaction coordinator waits for ZooKeeper to say whether a topic is deleted, before it retries its other markers.
+/// How long a transaction coordinator waits for ZooKeeper to confirm that a topic is deleted, before it
+/// retries its other markers.
 pub(crate) const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// How long change notifications are kept, as in Kafka. Every broker has read them by then.
 pub(crate) const NOTIFICATION_RETENTION: Duration = Duration::from_secs(15 * 60);
 
-/// A topic's assignment and settings in ZooKeeper, bytes. The rest of a request is for paths and ACLs.
+/// The size limit of a topic's assignment and settings in ZooKeeper, in bytes. The rest of the request size
+/// is reserved for paths and ACLs.
 pub const TOPIC_NODES_BYTES_MAX: usize = ZOOKEEPER_REQUEST_BYTES_MAX - (8 << 10);
 
 /// The backoff before a request to or from the controller is retried.
@@ -74,27 +80,28 @@ pub(crate) const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
 /// How long after a failover the controller first checks the leader imbalance, as in Kafka.
 pub(crate) const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 
-/// How often a controller repeats LeaderAndIsr for offline replicas, whose brokers may not report that they have recovered.
+/// How often a controller resends LeaderAndIsr for offline replicas, whose brokers may not report that they
+/// have recovered.
 pub(crate) const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
-/// How long a CreateTopics response waits until all brokers know the topic.
+/// How long a CreateTopics response waits for the topic's metadata to reach all brokers.
 pub(crate) const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
 /// How long a Describe request waits to read the latest changes from ZooKeeper.
 pub(crate) const REFRESH_MAX: Duration = Duration::from_secs(1);
 
-/// Partitions whose leader or ISR is written in one transaction.
+/// How many partitions' leaders and ISRs are written in one ZooKeeper transaction.
 pub(crate) const CHANGES_WRITTEN_AT_ONCE: usize = 500;
 
-/// Partitions whose reassignment is written in one transaction. ZooKeeper accepts 1 MiB.
+/// How many partitions' reassignments are written in one ZooKeeper transaction. ZooKeeper accepts 1 MiB.
 pub(crate) const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
 
-/// Partitions of one change of the controller that get a line of their own in the log.
+/// How many partitions of one batch of controller changes are logged individually.
 pub(crate) const CHANGES_LOGGED_MAX: usize = 10;
 
-/// The wait after ZooKeeper could not tell which brokers support the newer kinds of groups.
+/// The backoff after a failure to read from ZooKeeper which brokers support consumer groups (KIP-848) and share groups.
 pub(crate) const GROUP_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Deleted topics that a broker remembers, so that a late request of the controller does not bring them back. Beyond it, the oldest
-/// are forgotten.
+/// How many deleted topics a broker remembers, so that a delayed controller request does not recreate them.
+/// The oldest are evicted first.
 pub(crate) const DELETED_TOPICS_KEPT: usize = 20_000;

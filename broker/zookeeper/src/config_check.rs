@@ -1,4 +1,4 @@
-//! What a configuration must fulfil if it may make this broker a member of a ZooKeeper cluster.
+//! Validates a configuration that may make this broker a member of a ZooKeeper cluster.
 
 use thalweg_config::{BrokerConfig, ConfigError, Protocol};
 use thalweg_lifecycle::{AUTO_MODE, FormatItem};
@@ -8,12 +8,17 @@ use crate::client::ConnectString;
 /// The value of `cluster.mode` for this control plane.
 pub(crate) const MODE: &str = "zookeeper";
 
+/// Validates the ZooKeeper settings.
+///
 /// # Errors
-/// If `zookeeper.connect` is missing or malformed, or the controller's requests would be less protected than they are meant to be.
+/// If `zookeeper.connect` is missing or malformed, or the inter-broker listener is less secure than
+/// `control.plane.listener.name`.
 pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     servers(config)?.map_or(Ok(()), |_| check_controller_listener(config))
 }
 
+/// Checks whether `kafka-storage.sh format` may write `item`.
+///
 /// # Errors
 /// If ZooKeeper holds `item` for this broker.
 pub(crate) fn check_format(config: &BrokerConfig, item: FormatItem) -> Result<(), &'static str> {
@@ -22,7 +27,7 @@ pub(crate) fn check_format(config: &BrokerConfig, item: FormatItem) -> Result<()
     }
     let has_roles = config.properties.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
     match item {
-        // Kafka requires a node with roles to be formatted, so its scripts do that.
+        // Kafka requires a node with `process.roles` to be formatted, so existing scripts do that.
         FormatItem::ClusterId if has_roles => Ok(()),
         FormatItem::ClusterId => Err(
             "The configuration has zookeeper.connect, and such a broker gets its cluster id from ZooKeeper. Start it without formatting.",
@@ -39,10 +44,10 @@ pub(crate) fn is_ruled_out(config: &BrokerConfig) -> bool {
     ![AUTO_MODE, MODE].contains(&config.cluster.mode.as_str())
 }
 
-/// `zookeeper.connect`. None if it is not set or not used; an unused value is not validated.
+/// Parses `zookeeper.connect`. None if it is not set or not used; an unused value is not validated.
 ///
 /// # Errors
-/// If it is malformed, or `cluster.mode` needs it.
+/// If it is malformed, or missing although `cluster.mode` requires it.
 pub(crate) fn servers(config: &BrokerConfig) -> Result<Option<ConnectString>, ConfigError> {
     match &config.cluster.zookeeper_connect {
         None if config.cluster.mode == MODE => Err(ConfigError::Conflict(
@@ -55,7 +60,8 @@ pub(crate) fn servers(config: &BrokerConfig) -> Result<Option<ConnectString>, Co
     }
 }
 
-/// The controller's requests go to the inter-broker listener, which must not protect them less than they are meant to be.
+/// The controller's requests go to the inter-broker listener, so that must not be less secure than
+/// `control.plane.listener.name`.
 fn check_controller_listener(config: &BrokerConfig) -> Result<(), ConfigError> {
     const KEY: &str = "control.plane.listener.name";
     let name = config.properties.get(KEY).map_or("", str::trim);

@@ -45,7 +45,7 @@ pub enum ClusterError {
         path.escape_debug()
     )]
     UnreadableAcls { path: String, why: String },
-    /// The JAAS file that KAFKA_OPTS names.
+    /// The JAAS file that KAFKA_OPTS names cannot be used.
     #[error("cannot load the ZooKeeper login: {0}")]
     Login(String),
     #[error("ZooKeeper refuses this broker's login: {0}")]

@@ -1,7 +1,7 @@
 //! Reads all of a cluster's metadata, for its migration to KRaft.
 //!
-//! Invariants: nothing is written. A node that cannot be parsed is an error, never a gap. The result is consistent only while no
-//! broker runs.
+//! Invariants: nothing is written. A node that cannot be parsed is an error, and is never skipped. The result
+//! is consistent only while no broker runs.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::node::{self, ClusterIdNode, ProducerIdsNode, StateNode, TopicNode, pa
 use crate::plane::{quota_entity, token_record};
 use crate::sanitizer::plain;
 
-/// What ZooKeeper holds.
+/// The cluster's metadata, as read from ZooKeeper.
 #[derive(Default)]
 pub struct Export {
     pub cluster_id: String,
@@ -25,10 +25,10 @@ pub struct Export {
     pub topics: Vec<ExportedTopic>,
     /// Topics whose deletion has not finished. They are not in `topics`.
     pub deleted_topics: Vec<String>,
-    /// By broker id; the empty name has the cluster's defaults. Passwords are encoded.
+    /// Dynamic broker settings by broker id; the empty name has the cluster's defaults. Passwords are encoded.
     pub brokers: BTreeMap<String, Settings>,
     pub groups: BTreeMap<String, Settings>,
-    /// Quotas, and with them a user's SCRAM credentials.
+    /// Client quotas. A user's entry also holds its SCRAM credentials.
     pub clients: Vec<(Entity, Settings)>,
     pub acls: Vec<Binding>,
     pub tokens: Vec<DelegationTokenRecord>,
@@ -42,7 +42,7 @@ pub struct Export {
 pub struct ExportedTopic {
     pub name: String,
     pub id: Uuid,
-    /// By index.
+    /// The topic's partitions, ordered by index.
     pub partitions: Vec<ExportedPartition>,
     pub settings: Settings,
     pub is_reassigning: bool,
@@ -61,7 +61,7 @@ fn malformed(path: &str, what: &str) -> ClusterError {
 }
 
 impl ConfigSession {
-    /// Everything that a KRaft controller has to know. None if ZooKeeper holds no cluster.
+    /// Reads all the metadata that a KRaft controller needs. None if ZooKeeper holds no cluster.
     ///
     /// # Errors
     /// If ZooKeeper refuses a request, or a node is not in Kafka's format.
@@ -77,7 +77,7 @@ impl ConfigSession {
         export.tokens = tokens(zk).await?;
         export.next_producer_id = next_producer_id(zk).await?;
         export.has_group_records = data(zk, path::GROUP_RECORDS).await?.is_some();
-        // A broker that has started meanwhile may have changed what was read.
+        // Check for brokers again: one that has started during the export may have changed the metadata.
         export.running_brokers.extend(self.running_brokers().await?);
         export.running_brokers.sort_unstable();
         export.running_brokers.dedup();
@@ -158,7 +158,7 @@ async fn topic(
         let replicas =
             replicas.ok_or_else(|| malformed(&path, &format!("partition {index} has no replicas")))?.clone();
         partitions.push(match state {
-            // It has never had a leader, so all replicas are empty.
+            // The partition has never had a leader, so all replicas are empty and count as in sync.
             None => ExportedPartition { isr: replicas.clone(), replicas, ..ExportedPartition::default() },
             Some((data, stat)) => {
                 let StateNode { isr, leader_epoch, .. } = node::read(state_path, &data)?;

@@ -1,4 +1,4 @@
-//! The ZooKeeper control plane before the shards run: the checks that only read, and the state that all shards share.
+//! The ZooKeeper control plane before the shards start: read-only checks, and the state that all shards share.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use thalweg_runtime::budget::MemoryBudget;
 use crate::cluster::SessionStore;
 use crate::plane::{Ensemble, ZooKeeperPlane};
 
-/// See the module.
+/// Runs the preflight checks, and builds the ZooKeeper control plane on each shard.
 pub(crate) struct ZooKeeperFactory(Arc<Ensemble>);
 
 impl ZooKeeperFactory {
-    /// `reason` says in the log why this broker is a cluster member.
+    /// `reason` explains in the log why this broker is a cluster member.
     pub(crate) fn new(servers: ConnectString, store: SessionStore, reason: String) -> ZooKeeperFactory {
         ZooKeeperFactory(Arc::new(Ensemble::new(servers, store, reason)))
     }
@@ -43,7 +43,7 @@ impl ControlPlaneFactory for ZooKeeperFactory {
         })
     }
 
-    /// Asks ZooKeeper whether this broker may join. Returns early on a stop request.
+    /// Checks in ZooKeeper that this broker may join. Returns early on a stop request.
     fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
         let (options, config) = (self.0.join_options(context)?, &context.config);
         with_reactor(context.config.io_driver, async |io| {
@@ -64,7 +64,7 @@ impl ControlPlaneFactory for ZooKeeperFactory {
     }
 }
 
-/// The advertised addresses, but for those whose port the system has yet to choose.
+/// The advertised addresses, except those with an ephemeral port that is not bound yet.
 fn addresses(config: &BrokerConfig) -> Vec<(String, u16)> {
     let known = config.listeners.iter().filter_map(|listener| {
         let (host, port) = listener.advertised.clone()?;

@@ -29,14 +29,16 @@ pub mod path {
     pub const ISR_CHANGES: &str = "/isr_change_notification";
     pub const LOG_DIR_EVENTS: &str = "/log_dir_event_notification";
     pub const FEATURE: &str = "/feature";
-    /// The parent of the nodes that Kafka does not have. Its version counts the registrations that declare the newer groups.
+    /// The parent of Thalweg's own nodes. Its version counts the registrations of brokers that support the
+    /// new group types.
     pub const THALWEG: &str = "/thalweg";
-    /// Which brokers can read the records of consumer groups (KIP-848) and share groups.
+    /// The node that records which brokers can read the records of consumer groups (KIP-848) and share groups.
     pub const GROUP_SUPPORT: &str = "/thalweg/group_support";
-    /// An empty node that exists once `__consumer_offsets` has such records.
+    /// An empty marker node that exists once `__consumer_offsets` has records of consumer groups (KIP-848) or
+    /// share groups.
     pub const GROUP_RECORDS: &str = "/thalweg/group_records";
 
-    /// Every broker creates these if they are missing.
+    /// The persistent nodes that every broker creates if they are missing.
     pub const PERSISTENT: [&str; 15] = [
         "/cluster",
         "/consumers",
@@ -75,7 +77,7 @@ pub mod path {
         format!("{TOPICS}/{topic}/partitions/{index}/state")
     }
 
-    /// `entity`: `topics/T`, `brokers/1`, `brokers/<default>` and the like.
+    /// The path of the settings of `entity`, such as `topics/T`, `brokers/1` or `brokers/<default>`.
     pub fn config(entity: &str) -> String {
         format!("/config/{entity}")
     }
@@ -106,7 +108,7 @@ pub fn write<T: Serialize>(node: &T) -> Vec<u8> {
     }
 }
 
-/// `/controller`
+/// The JSON in `/controller`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerNode {
     pub version: i32,
@@ -114,18 +116,18 @@ pub struct ControllerNode {
     pub timestamp: String,
 }
 
-/// `/brokers/ids/N`, version 5
+/// The JSON in `/brokers/ids/N`, version 5.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerNode {
     pub version: i32,
-    /// Of a plaintext listener, for clients that know nothing of `endpoints`.
+    /// The host of a plaintext listener, for old clients that do not read `endpoints`.
     pub host: Option<String>,
     pub port: i32,
     #[serde(default = "unknown_port")]
     pub jmx_port: i32,
     #[serde(default)]
     pub timestamp: String,
-    /// `NAME://HOST:PORT` each
+    /// The listeners, each as `NAME://HOST:PORT`.
     #[serde(default)]
     pub endpoints: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -135,7 +137,7 @@ pub struct BrokerNode {
     /// `min_version` and `max_version` of each supported feature (KIP-584). Kafka 3.2.0 has none.
     #[serde(default)]
     pub features: BTreeMap<String, BTreeMap<String, i16>>,
-    /// All its log directories are cordoned. Kafka ignores it.
+    /// All of the broker's log directories are cordoned. Kafka ignores this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub thalweg_cordoned: bool,
 }
@@ -182,7 +184,7 @@ impl BrokerNode {
         Features::ALL.levels().iter().all(|feature| max(feature.name) >= Some(feature.supported_max))
     }
 
-    /// Its listeners; those that cannot be read are left out.
+    /// The broker's listeners, leaving out those that cannot be parsed.
     pub fn endpoints(&self) -> Vec<AdvertisedListener> {
         if self.endpoints.is_empty() {
             let old = self.host.clone().zip(u16::try_from(self.port).ok());
@@ -208,11 +210,11 @@ impl BrokerNode {
     }
 }
 
-/// `/brokers/topics/T`, version 3
+/// The JSON in `/brokers/topics/T`, version 3.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicNode {
     pub version: i32,
-    /// None before Kafka 2.8.
+    /// None for a topic created before Kafka 2.8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<String>,
     /// Replicas by partition, the preferred leader first.
@@ -240,11 +242,11 @@ impl TopicNode {
     }
 }
 
-/// `/brokers/topics/T/partitions/P/state`
+/// The JSON in `/brokers/topics/T/partitions/P/state`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateNode {
     pub version: i32,
-    /// -1: none.
+    /// The leader's broker id, or -1 if there is none.
     pub leader: i32,
     pub leader_epoch: i32,
     pub controller_epoch: i32,
@@ -262,14 +264,14 @@ fn is_zero(value: &i8) -> bool {
     *value == 0
 }
 
-/// `/cluster/id`
+/// The JSON in `/cluster/id`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterIdNode {
     pub version: String,
     pub id: String,
 }
 
-/// `/config/...`
+/// The JSON in an entity's node under `/config`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigNode {
     pub version: i32,
@@ -277,23 +279,23 @@ pub struct ConfigNode {
     pub config: BTreeMap<String, String>,
 }
 
-/// `/config/changes/config_change_N`, version 2
+/// The JSON in `/config/changes/config_change_N`, version 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChangeNode {
     pub version: i32,
     pub entity_path: String,
 }
 
-/// `/log_dir_event_notification/log_dir_event_N`
+/// The JSON in `/log_dir_event_notification/log_dir_event_N`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDirEventNode {
     pub version: i32,
     pub broker: i32,
-    /// 1: a log directory has failed.
+    /// The event type. 1 means that a log directory has failed.
     pub event: i32,
 }
 
-/// `/admin/reassign_partitions` and `/admin/preferred_replica_election`, which tools write.
+/// The JSON in `/admin/reassign_partitions` and `/admin/preferred_replica_election`, which tools write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanNode {
     #[serde(default)]
@@ -306,12 +308,12 @@ pub struct PlanNode {
 pub struct PlannedPartition {
     pub topic: String,
     pub partition: i32,
-    /// The target of a reassignment; an election has none.
+    /// The target replicas of a reassignment. Empty for an election.
     #[serde(default)]
     pub replicas: Vec<i32>,
 }
 
-/// `/latest_producer_id_block`
+/// The JSON in `/latest_producer_id_block`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdsNode {
     pub version: i32,
@@ -329,9 +331,9 @@ mod tests {
         AdvertisedListener { listener, protocol: Protocol::Plaintext, host, port }
     }
 
-    /// As Kafka 3.2.0 wrote them.
+    /// The test data was written by Kafka 3.2.0.
     #[test]
-    fn kafkas_nodes_are_understood_and_ours_are_alike() {
+    fn nodes_are_read_and_written_in_kafkas_format() {
         let text = r#"{"features":{},"listener_security_protocol_map":{"PLAINTEXT":"PLAINTEXT"},"endpoints":["PLAINTEXT://127.0.0.1:9226"],"jmx_port":-1,"port":9226,"host":"127.0.0.1","version":5,"timestamp":"1766260000000"}"#;
         let broker: BrokerNode = read("/b", text.as_bytes()).unwrap();
         let endpoint = plain("PLAINTEXT", "127.0.0.1", 9226);
@@ -362,9 +364,9 @@ mod tests {
         assert_eq!((&node.endpoints[0], node.endpoints()), (&"A://[::1]:9".to_owned(), vec![endpoint]));
     }
 
-    /// Kafka 3.2.0 has no `host` and `port` there either.
+    /// Without a plaintext listener, Kafka 3.2.0 does not set `host` and `port` either.
     #[test]
-    fn old_clients_are_told_only_of_a_plaintext_listener() {
+    fn the_legacy_host_and_port_name_only_a_plaintext_listener() {
         let secured = AdvertisedListener { protocol: Protocol::SaslSsl, ..plain("B", "b", 2) };
         let node = BrokerNode::new(std::slice::from_ref(&secured), None, 0);
         assert_eq!((node.host.as_deref(), node.port, node.endpoints()), (None, -1, vec![secured.clone()]));

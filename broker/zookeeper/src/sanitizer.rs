@@ -1,8 +1,8 @@
-//! Names of users and clients in the paths of znodes.
+//! Encodes and decodes user names and client ids for znode paths.
 
 use std::borrow::Cow;
 
-/// A user's name in a path, as Kafka's `Sanitizer` writes it.
+/// Encodes a name for a path, as Kafka's `Sanitizer` does.
 pub fn sanitized(user: &str) -> String {
     let mut path = String::new();
     for byte in user.bytes() {
@@ -14,7 +14,7 @@ pub fn sanitized(user: &str) -> String {
     path
 }
 
-/// The name that `sanitized` made a path of; None if it cannot be one.
+/// Decodes a name that `sanitized` has encoded. None if the encoding is invalid.
 pub fn plain(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') {
         return Some(path.into());

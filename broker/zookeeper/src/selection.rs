@@ -1,8 +1,10 @@
-//! Decides whether this broker is a member of a ZooKeeper cluster. Once, before the engine starts; nothing is written.
+//! Decides whether this broker is a member of a ZooKeeper cluster. Runs once, before the engine starts, and
+//! writes nothing.
 //!
-//! A log directory keeps its mode: one with an embedded metadata log is a standalone broker's, and a member's needs its
-//! ZooKeeper. Only if neither applies does `zookeeper.connect` decide. Kafka's own `server.properties` names a ZooKeeper on this
-//! machine, so a local one that does not come up in time counts as none.
+//! A log directory keeps its mode: one with an embedded metadata log belongs to a standalone broker, and a
+//! member's directory needs its ZooKeeper. Only if neither applies does `zookeeper.connect` decide. Kafka's
+//! default `server.properties` names a ZooKeeper on this machine, so a local one that does not come up in
+//! time is ignored.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
@@ -42,7 +44,8 @@ fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     match mode.map_err(|error| FatalError::new(&error).with_event(error.event()))? {
         Mode::Standalone(reason) => Ok(Selection::Declined(reason)),
         Mode::Member(servers, reason) => {
-            // Here, so that it is reported before a listener that the same JAAS file breaks.
+            // Check the login here, so that this error is reported before that of a listener which uses the
+            // same broken JAAS file.
             zookeeper_login().map_err(ClusterError::Login)?;
             let store = SessionStore::in_directory(&dirs[0]);
             Ok(Selection::Selected(Box::new(ZooKeeperFactory::new(servers, store, reason))))
@@ -50,7 +53,7 @@ fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     }
 }
 
-/// The decision, with its reason.
+/// The selected mode, with the reason for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Mode {
     Standalone(String),
@@ -93,8 +96,8 @@ impl ModeError {
 }
 
 impl Mode {
-    /// `dirs`: the log directories that can be used. May wait for a ZooKeeper on this machine, until `is_stopping`; the result
-    /// means nothing then.
+    /// Decides the mode. `dirs` are the usable log directories. May wait for a ZooKeeper on this machine; if
+    /// `is_stopping` ends that wait, the result is meaningless.
     ///
     /// # Errors
     /// [`ModeError`].
@@ -149,8 +152,8 @@ impl Mode {
     }
 }
 
-/// Whether a server takes a connection within `limit`. Also true once `is_stopping`, so that nothing is concluded from a wait that
-/// was cut short.
+/// Whether a server accepts a connection within `limit`. Also true once `is_stopping`, so that an interrupted
+/// wait does not select standalone mode.
 fn comes_up(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -> bool) -> bool {
     let began = Instant::now();
     if listens(zookeeper) {
@@ -189,7 +192,7 @@ mod tests {
     const ALONE: (&str, &str) = ("cluster.mode", "alone");
     const EMBEDDED: &str = "__cluster_metadata-0/00000000000000000000.log";
 
-    /// What is decided with these settings in a directory with these files.
+    /// The mode that is selected with these settings, in a directory with these files.
     fn mode(settings: &[(&str, &str)], files: &[&str], comes_up: bool) -> String {
         let dir = tempfile::tempdir().unwrap();
         for file in files.iter().map(|file| dir.path().join(file)) {
@@ -205,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_what_it_is() {
+    fn a_log_directory_keeps_its_mode() {
         let far = ("zookeeper.connect", "zoo1:2181,zoo2:2181/kafka");
         for listens in [false, true] {
             assert!(mode(&[], &[], listens).starts_with("standalone: zookeeper.connect is not set"));
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_setting_overrules_the_guess_but_not_the_data() {
+    fn cluster_mode_overrides_the_detection_but_not_an_embedded_metadata_log() {
         let zookeeper = ("cluster.mode", "zookeeper");
         assert!(mode(&[LOCAL, zookeeper], &[], false).starts_with("member: cluster.mode"));
         assert!(mode(&[LOCAL, ALONE], &[SESSION_FILE], true).starts_with("standalone: cluster.mode"));

@@ -17,7 +17,7 @@ impl Stale {
         self.notify.notify_all();
     }
 
-    /// Ready when it was marked since the last time.
+    /// Resolves once the flag has been marked since the previous call.
     pub(crate) async fn marked(&self) {
         loop {
             let notified = self.notify.notified();

@@ -1,4 +1,5 @@
-//! What tests of whole brokers and the cluster simulation need: a simulated ZooKeeper, the znodes, and a view of a running member.
+//! Support for tests of whole brokers and for the cluster simulation: a simulated ZooKeeper, the znodes, and
+//! a view of a running member.
 
 use std::any::Any;
 use std::rc::Rc;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The ranges of offsets that the state of one share partition may have.
+/// The most state batches (offset ranges) in the state of one share partition.
 pub(crate) const STATE_BATCHES_MAX: usize = 40_000;
 
 // A range takes 20 bytes in a snapshot, which has to fit into the default `max.message.bytes`.
@@ -15,14 +15,15 @@ pub(crate) const STATE_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 const _: () = assert!(STATE_BACKOFF_MIN.as_millis() <= STATE_BACKOFF_MAX.as_millis());
 
-/// The share partitions that one request works on at a time, and that one request to another broker names.
+/// How many share partitions one request processes concurrently, and the most in one request to another broker.
 pub(crate) const STATE_OPERATIONS_AT_ONCE: usize = 512;
 
-/// The requests of one kind and group that a shard has in flight to one broker. Further operations wait and share a request.
+/// The most requests of one kind and group that a shard has in flight to one broker. Further operations wait
+/// and share a request.
 pub(crate) const STATE_REQUESTS_IN_FLIGHT: usize = 2;
 
 /// How many share partitions a scan visits before it yields to other tasks.
 pub(crate) const STATES_PER_YIELD: usize = 1000;
 
-/// The topics that one member of a share group may subscribe to.
+/// The most topics that one member of a share group may subscribe to.
 pub(crate) const MEMBER_TOPICS_MAX: usize = 10_000;

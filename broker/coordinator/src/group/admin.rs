@@ -78,7 +78,7 @@ async fn read_each<Q, R>(
         room = room.saturating_sub(result.as_ref().map_or(0, &bytes));
         results.push(result);
     }
-    // All are queued by now, so their waits overlap.
+    // All barriers are queued by now, so waiting for them one by one does not add up their latencies.
     for (index, stored) in barriers {
         if let Err(error) = wait_for(stored).await {
             results[index] = Err(error);
@@ -150,10 +150,10 @@ fn describe_consumer(
     }
 }
 
-/// How far the first pass of a deletion has come.
+/// The result of the first pass of a group deletion.
 enum Deletion {
     Done,
-    /// Its share state has to go first, which may wait for other brokers.
+    /// A share group, whose share state must be deleted first. That may wait for other brokers.
     ShareGroup(PartitionId, StrBytes),
 }
 
@@ -229,11 +229,11 @@ pub struct Listed {
     pub group: StrBytes,
     pub protocol_type: StrBytes,
     pub kind: Kind,
-    /// Kafka's name for its state.
+    /// Kafka's name for the group's state.
     pub state: &'static str,
 }
 
-/// The loaded groups of all shards, and the reason if others may be missing.
+/// Lists the loaded groups of all shards. Also returns an error if the list may be incomplete.
 ///
 /// # Errors
 /// [`GroupError::NotAvailable`] if a shard has shut down.

@@ -30,7 +30,7 @@ pub struct Unstable;
 /// Which offsets of a group to fetch.
 #[derive(Debug, Clone, Default)]
 pub struct OffsetQuery {
-    /// None for all partitions.
+    /// The partitions to fetch, or None for all partitions.
     pub partitions: Option<Vec<(StrBytes, i32)>>,
     /// Report offsets that an open transaction may still change as [`Unstable`].
     pub stable: bool,
@@ -38,7 +38,7 @@ pub struct OffsetQuery {
     pub member: Option<(Option<StrBytes>, i32)>,
 }
 
-/// The first version of OffsetCommit in which a group that does not exist has an error of its own.
+/// The first OffsetCommit version that has a specific error for a group that does not exist.
 const NOT_FOUND_FROM: i16 = 9;
 
 /// Commits offsets atomically. They are stored when this returns. `version` is that of the OffsetCommit request.
@@ -61,7 +61,8 @@ pub async fn commit(
     committed.await
 }
 
-/// Waits for the records of a commit. If it has none, it waits for those of the group, on which its result may rest.
+/// Waits until a commit's records are stored. If it has none, waits for the group's pending records, on which
+/// its result may depend.
 pub(super) async fn finish(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
@@ -129,10 +130,11 @@ fn submit(
     Ok(Some(stored))
 }
 
-/// The records of a commit.
+/// Encodes the records of a commit.
 ///
 /// # Errors
-/// As soon as they are too large: each repeats the group id, so they can be far larger than their request.
+/// If the records are too large, as soon as that is known: each repeats the group id, so they can be far
+/// larger than their request.
 pub(super) fn encode(
     partition: &GroupPartition,
     group: &str,
@@ -155,7 +157,7 @@ pub(super) fn check_memory(
     commits: &[Commit],
 ) -> Result<(), GroupError> {
     let offsets = slot.offsets.borrow();
-    // A group that may consume has to be able to commit.
+    // A group with members counts as established for the memory budget: if it can consume, it must be able to commit.
     let is_new = offsets.is_empty() && slot.group.borrow().member_count() == 0;
     let claimant = if is_new { Claimant::New } else { Claimant::Established };
     let fits =
@@ -251,7 +253,7 @@ pub async fn delete_offsets(
             .filter(|key| seen.insert(key.clone()))
             .collect();
         let (done, stored) = oneshot();
-        // A script for Kafka 4 may delete the group next, which must then succeed.
+        // With Kafka 4 behaviour the empty group is kept, because a script may delete it next, which must then succeed.
         let empty_group = dialect.choose(removal::EmptyGroup::Removed, removal::EmptyGroup::Kept);
         removal::remove_offsets(&owner, &partition, &slot, &existing, empty_group, Some(done));
         if let Err(error) = wait_for(stored).await {

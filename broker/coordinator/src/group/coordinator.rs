@@ -50,7 +50,7 @@ pub struct Groups {
     long_name_bytes: Cell<usize>,
     pub(super) waiters: Waiters,
     pub(super) images: ImageVersions,
-    /// The new generations and group epochs since the start, by [`Kind`].
+    /// The number of new generations and group epochs since startup, by [`Kind`].
     pub(super) rebalances: [Cell<u64>; Kind::ALL.len()],
     pub(super) share_state: Rc<ShareCoordinator>,
 }
@@ -347,7 +347,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Logs what an operator needs to explain a rebalance: the members that timed out, and the new state.
+/// Logs the information that explains a rebalance to an operator: the members that timed out, and the new state.
 fn log_changes(slot: &Slot, group: &classic::Group, before: Phase, actions: &[Action]) {
     let mut removed = actions.iter().filter_map(|action| match action {
         Action::TimedOut(member, timeout) => Some((member, timeout)),

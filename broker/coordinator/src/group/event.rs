@@ -1,8 +1,9 @@
 //! Applies events to consumer groups and share groups, stores the records that they emit, and holds responses back until then.
 //!
-//! Invariant: no crash or failover undoes an epoch, an assignment or a commit that a client has been granted. The group's memory runs
-//! ahead of the log, so such a response waits for all its records so far, and a write that fails reloads the whole partition.
-//! ListGroups, metrics, a classic member's Heartbeat and refusals to delete grant nothing, and may show what is not stored yet.
+//! Invariant: no crash or failover undoes an epoch, an assignment or a commit that a client has been granted.
+//! The group's in-memory state runs ahead of the log, so such a response waits for all of the group's records
+//! so far, and a failed write reloads the whole partition. ListGroups, metrics, a classic member's Heartbeat
+//! and rejected deletions grant nothing, and may show state that is not stored yet.
 
 use std::rc::Rc;
 
@@ -24,7 +25,7 @@ use super::write::{self, Effect, Stored, wait_for};
 use crate::bounds::{DISABLED_GROUP_CHECK_INTERVAL, NOTICE_BYTES_MAX, REMOVED_MEMBERS_LOGGED_MAX};
 use crate::runtime::RecordSet;
 
-/// What the [`Context`] of either kind of group is made from.
+/// The inputs from which the [`Context`] of either kind of group is built.
 pub(super) struct Environment<'a> {
     pub name: &'a str,
     pub clock: Clock,
@@ -51,7 +52,7 @@ impl Environment<'_> {
     }
 }
 
-/// What is compared before and after an event.
+/// The state of a group before an event, for detecting changes.
 struct Before {
     kind: Kind,
     state: &'static str,
@@ -74,8 +75,9 @@ impl GroupCoordinator {
         settled.await?
     }
 
-    /// Like [`with_group`](Self::with_group), for a request that was deferred on this shard. Another owning shard defers it too,
-    /// because the bursts of all shards meet there.
+    /// Like [`with_group`](Self::with_group), for a request that this shard has deferred behind other tasks.
+    /// If another shard owns the group, it defers the request too, because the bursts from all shards
+    /// converge there.
     pub(super) async fn with_group_deferred<R: Send + 'static>(
         self: &Rc<Self>,
         group: StrBytes,
@@ -92,7 +94,7 @@ impl GroupCoordinator {
         call.await.unwrap_or_else(|_gone| Err(GroupError::NotAvailable.into()))
     }
 
-    /// Waits until all that is in memory about a group is durable and replicated. That costs nothing for a classic group.
+    /// Waits until the group's in-memory state is durable and replicated. That costs nothing for a classic group.
     pub(super) async fn settled(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
@@ -136,7 +138,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Applies an event, which may replace the group by one of another kind, and carries out its [`Output`].
+    /// Applies an event, which may replace the group by one of another kind, and executes its [`Output`].
     pub(super) fn change<R>(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
@@ -177,7 +179,7 @@ impl GroupCoordinator {
         write::submit_change(self, partition, slot, &out.records);
     }
 
-    /// Applies the first event of a group that does not exist. It comes into being only if the event emits records.
+    /// Applies the first event of a group that does not exist. The group is created only if the event emits records.
     pub(super) fn create<R>(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
@@ -229,7 +231,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// A state machine returns [`GroupError::NotAvailable`] only when it has no [room](Context::room) to grow.
+    /// Logs a failure that is due to the memory budget. A state machine returns [`GroupError::NotAvailable`]
+    /// only when it has no [room](Context::room) to grow.
     pub(super) fn log_if_out_of_memory(&self, name: &str, error: GroupError) {
         if error == GroupError::NotAvailable {
             self.budget.members.log_refusal(name, self.io.recent());
@@ -271,7 +274,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Dissolves a consumer group once its last session has ended. Until then a member may be consuming, and the feature may return.
+    /// While consumer groups are disabled, removes a group once its last session has expired. Until then a
+    /// member may be consuming, and the feature may be enabled again.
     fn tick_disabled(self: &Rc<Self>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
         let now = self.io.now();
         let last_end = match &*slot.group.borrow() {
@@ -292,7 +296,7 @@ impl GroupCoordinator {
 
 fn log_changes(name: &str, group: &Group, before: &Before, notices: &[String]) {
     for notice in notices.iter().take(REMOVED_MEMBERS_LOGGED_MAX) {
-        // It may quote a client.
+        // The message may contain strings from a client, so replace control characters.
         let printable = |char: char| if char.is_control() { char::REPLACEMENT_CHARACTER } else { char };
         let line: String = notice.chars().take(NOTICE_BYTES_MAX).map(printable).collect();
         tracing::info!(group = name, "{line}");

@@ -1,5 +1,5 @@
-//! Removes offsets that have outlived `offsets.retention.minutes` (KIP-211), offsets of deleted topics, and groups that have
-//! nothing left.
+//! Removes offsets that are older than `offsets.retention.minutes` (KIP-211), offsets of deleted topics, and
+//! groups without members or offsets.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -30,7 +30,7 @@ pub(super) async fn expire_all(groups: &Rc<GroupCoordinator>) {
     share::forget_deleted_topics(groups).await;
 }
 
-/// None: neither the group nor its offsets expire.
+/// The group's expired offsets. None if neither the group nor its offsets may expire.
 fn expired_offsets(
     groups: &GroupCoordinator,
     partition: &GroupPartition,
@@ -38,7 +38,7 @@ fn expired_offsets(
 ) -> Option<Vec<(StrBytes, i32)>> {
     let retention_ms = i64::try_from(groups.config.groups.offsets_retention.as_millis()).unwrap_or(i64::MAX);
     let (now_ms, offsets) = (groups.io.wall_clock_ms(), slot.offsets.borrow());
-    // The records that are not understood may be those of members that still need the offsets.
+    // Records of an unknown type may belong to members that still need the offsets.
     let is_known = !partition.state.has_unknown_records(&slot.name);
     match &*slot.group.borrow() {
         Group::Classic(group) if is_known || group.protocol_type().is_some() => {

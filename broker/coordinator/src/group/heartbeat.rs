@@ -10,7 +10,7 @@ use super::error::{GroupError, Refusal};
 use super::regex::{self, TopicFilter};
 use super::slot::{Group, Slot};
 
-/// Joins or leaves a consumer group, or renews a session. What the response says is stored when this returns.
+/// Joins or leaves a consumer group, or renews a session. The state in the response is stored when this returns.
 ///
 /// If the heartbeat causes the group's regular expressions to be resolved, they match only topics that `filter` allows.
 ///
@@ -83,7 +83,7 @@ pub(super) fn not_a_consumer_group(name: &str) -> Refusal {
     GroupError::NotFound.with(format!("Group {name} is not a consumer group."))
 }
 
-/// Resolves the group's regular expressions in the background, if the group asks for that.
+/// Resolves the group's regular expressions in the background, if the group has requested that.
 fn start_resolution(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,

@@ -1,9 +1,9 @@
 //! Replays the groups and offsets of one partition.
 //!
-//! Records apply in log order, so the last one for each key wins, with or without compaction. A transactional offset applies at
-//! its commit marker, unless a later offset has been applied by then or a tombstone has removed it.
-//! A record that cannot be decoded is logged and skipped, so that the other offsets stay available.
-//! Offsets of deleted topics get their tombstones.
+//! Records apply in log order, so the last one for each key wins, with or without compaction. A transactional
+//! offset applies at its commit marker, unless a later offset has been applied by then or a tombstone has
+//! removed it. A record that cannot be decoded is logged and skipped, so that the other offsets stay
+//! available. Tombstones are written for the offsets of deleted topics.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use super::{unsupported, write};
 use crate::bounds::GROUPS_PER_YIELD;
 use crate::offset::CommittedOffset;
 
-/// The result of the records so far.
+/// The groups and offsets that have been replayed so far.
 #[derive(Default)]
 pub struct Replay {
     groups: HashMap<String, StoredGroup>,
@@ -43,7 +43,7 @@ type OffsetKey = (String, String, i32);
 /// An offset that waits for the marker of its transaction.
 struct Pending {
     key: OffsetKey,
-    /// The base offset of its batch.
+    /// The base offset of the batch that holds the commit.
     base_offset: i64,
     committed: CommittedOffset,
 }
@@ -76,7 +76,7 @@ pub(super) async fn install(
     format!("{installed} groups from {} records, {} skipped", replay.records, replay.skipped)
 }
 
-/// False if only tombstones are left of the group.
+/// Creates the slot of one group. Returns false if only tombstones are left of the group.
 fn install_group(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
@@ -111,12 +111,12 @@ fn install_group(
     true
 }
 
-/// Where a record comes from.
+/// The batch and transaction that a record belongs to.
 #[derive(Clone, Copy)]
 struct Origin {
-    /// The base offset of its batch.
+    /// The base offset of the record's batch.
     base_offset: i64,
-    /// The producer whose marker it waits for.
+    /// The producer id, if the record is transactional and waits for a marker.
     transaction: Option<i64>,
 }
 
@@ -144,7 +144,7 @@ impl Replay {
         for (producer_id, offsets) in std::mem::take(&mut self.open) {
             for mut pending in offsets {
                 if self.applied_at.get(&pending.key).is_some_and(|at| *at > pending.base_offset) {
-                    // A later offset has been applied, and stays whatever the marker says.
+                    // A later commit has been applied, and wins whether this transaction commits or aborts.
                     pending.base_offset = i64::MIN;
                 }
                 self.groups.entry(pending.key.0.clone()).or_default().is_open = true;
@@ -187,7 +187,7 @@ impl Replay {
         }
     }
 
-    /// Every key type above 2 begins with the group id.
+    /// Applies a record with a key type above 2. All such keys begin with the group id.
     fn apply_newer(&mut self, key_type: i16, key: &[u8], value: Option<&[u8]>) {
         let group = Reader::new(&key[size_of::<i16>()..], false).string().map_err(|error| error.to_string());
         if let Err(cause) = group.and_then(|group| self.stored(group).apply_newer(key_type, key, value)) {
@@ -244,13 +244,13 @@ impl Replay {
         }
     }
 
-    /// A marker: key version int16, type int16; 0 aborts, 1 commits.
+    /// Applies a transaction marker. Its key is a version (int16) and a type (int16): 0 aborts, 1 commits.
     fn end_transaction(&mut self, producer: i64, mut marker: Records<'_>) {
         let Some(offsets) = self.open.remove(&producer) else { return };
         let key = marker.next().and_then(Result::ok).and_then(|marker| marker.key);
         let commits = key.and_then(|key| key.get(2..4)) == Some(&[0, 1]);
         for Pending { key, base_offset, committed } in offsets.into_iter().filter(|_| commits) {
-            // An offset that was written later has been applied, and stays.
+            // A later commit of this offset has already been applied, and wins.
             if self.applied_at.get(&key).is_some_and(|applied_at| *applied_at > base_offset) {
                 continue;
             }
@@ -323,7 +323,7 @@ mod tests {
 
     /// Applying transactional offsets at their marker regardless of later commits would move a group backwards.
     #[test]
-    fn the_offset_that_was_written_last_counts_not_the_one_whose_marker_came_last() {
+    fn the_offset_written_last_wins_not_the_one_whose_marker_came_last() {
         assert_eq!(loaded(&[Commit(10, None), Commit(20, Some(1)), Marker(1, true)]), Some(20));
         assert_eq!(loaded(&[Commit(10, None), Commit(20, Some(1)), Marker(1, false)]), Some(10));
         assert_eq!(loaded(&[Commit(10, Some(1)), Commit(20, None), Marker(1, true)]), Some(20));

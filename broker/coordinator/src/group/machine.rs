@@ -10,7 +10,7 @@ pub(crate) use super::classic::Clock;
 use super::topics::Topics;
 use crate::runtime::RecordSet;
 
-/// All that a state machine may know about the world during one event.
+/// Everything outside the group that a state machine can read during one event.
 pub(crate) struct Context<'a, S> {
     /// The group id.
     pub name: &'a str,
@@ -21,13 +21,14 @@ pub(crate) struct Context<'a, S> {
     pub room: usize,
 }
 
-/// What an event asks the coordinator to do. It is carried out even if the event returns an error.
+/// The records and log messages that an event produces. The coordinator processes them even if the event
+/// returns an error.
 #[derive(Default)]
 pub(crate) struct Output {
     pub records: RecordSet,
     /// Lines for the log, without the group id.
     pub notices: Vec<String>,
-    /// How often the group epoch rose.
+    /// How many times the group epoch was bumped.
     pub rebalances: u64,
 }
 

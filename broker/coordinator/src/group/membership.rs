@@ -18,7 +18,8 @@ use super::response::{Response, respond, respond_when_settled, submit_and_wait};
 use super::slot::{Group, Kind, Slot};
 use super::unsupported::{self, Unsupported};
 
-/// A group that only stores offsets may have an empty id; one with members may not.
+/// The partition that stores `group`. A group that only stores offsets may have an empty id, but one with
+/// members may not.
 fn locate(groups: &GroupCoordinator, group: &str) -> Result<PartitionId, GroupError> {
     if group.is_empty() { Err(GroupError::InvalidGroupId) } else { groups.locate_group(group) }
 }
@@ -69,7 +70,7 @@ pub async fn join(
     }
 }
 
-/// Unless it fails, the ticket gets its response, now or later.
+/// Handles a join on the owning shard. Unless this returns an error, the ticket gets a response, now or later.
 fn join_local(
     groups: &Rc<GroupCoordinator>,
     id: PartitionId,
@@ -123,7 +124,8 @@ fn join_classic(
     groups.apply(partition, slot, |group, clock, out| {
         let claimant = if group.member_count() > 0 { Claimant::Established } else { Claimant::New };
         if !groups.budget.members.admits(claimant, group.growth(&join), &slot.name, groups.io.recent()) {
-            // A retriable error, and the member stays: GROUP_MAX_SIZE_REACHED would end a running consumer.
+            // Return a retriable error and keep the member, because GROUP_MAX_SIZE_REACHED is fatal for a
+            // running consumer.
             return Err(GroupError::NotAvailable);
         }
         group.join(clock, ticket, join, out);
@@ -157,7 +159,7 @@ pub async fn sync(
     }
 }
 
-/// Unless it fails, the ticket gets its response, now or later.
+/// Handles a sync on the owning shard. Unless this returns an error, the ticket gets a response, now or later.
 fn sync_local(
     groups: &Rc<GroupCoordinator>,
     id: PartitionId,
@@ -200,7 +202,7 @@ pub async fn heartbeat(
         if slot.kind() == Kind::Classic {
             return owner.apply(&partition, &slot, |group, clock, _| group.heartbeat(clock, &member))?;
         }
-        // It does not wait for the group's records: the response grants nothing, and only a rejoin would.
+        // No need to wait for the group's records: a Heartbeat response grants no epoch or assignment.
         apply_consumer(&owner, &partition, &slot, |group, context, _| {
             group.classic_heartbeat(&member, context)
         })?

@@ -6,11 +6,12 @@
 //!                                                                ->  write (records for __consumer_offsets, and their effects)
 //! ```
 //!
-//! A group lives in a `slot` on the shard that owns its partition of the offsets topic. Whatever is acknowledged is stored in that
-//! partition, with durability `disk` and in Kafka's record format.
+//! A group lives in a `slot` on the shard that owns its partition of the offsets topic. Every acknowledged
+//! change is stored in that partition, with durability `disk` and in Kafka's record format.
 //!
-//! Invariants: nothing that waits for a client holds a cross-shard call; while a kind of group is disabled, no record of that kind
-//! is written except tombstones. *Absent:* streams groups, whose records stay in the log.
+//! Invariants: no cross-shard call stays open while waiting for a client; while a kind of group is disabled,
+//! no record of that kind is written except tombstones. *Absent:* streams groups, whose records stay in the
+//! log.
 
 mod admin;
 mod assignor;

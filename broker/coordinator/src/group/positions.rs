@@ -8,12 +8,12 @@ use super::coordinator::GroupCoordinator;
 use super::slot::{Kind, Slot};
 use crate::bounds::{GROUP_POSITIONS_MAX, GROUPS_PER_YIELD};
 
-/// See the module.
+/// A snapshot of one shard's groups and their committed offsets.
 #[derive(Debug, Default)]
 pub struct Positions {
     /// The number of groups of each kind in each state, by Kafka's name for it.
     pub kinds: BTreeMap<(Kind, &'static str), usize>,
-    /// For each kind, the generations or group epochs that have begun since the start.
+    /// For each kind of group, the number of new generations or group epochs since startup.
     pub rebalances: BTreeMap<Kind, u64>,
     pub groups: Vec<Position>,
     /// The number of groups omitted from `groups` because of the size limit.
@@ -22,7 +22,7 @@ pub struct Positions {
     pub unsupported: usize,
 }
 
-/// One group.
+/// One group in the snapshot, with its committed offsets.
 #[derive(Debug)]
 pub struct Position {
     pub group: String,

@@ -39,6 +39,8 @@ pub fn encode_offset(out: &mut Vec<u8>, committed: &CommittedOffset) {
     OffsetValue { offset, leader_epoch, metadata, commit_ms, expire_ms }.encode(out);
 }
 
+/// Decodes the value of an offset's record.
+///
 /// # Errors
 /// An unknown version, or a malformed value.
 pub fn decode_offset(bytes: &[u8]) -> Result<CommittedOffset, RecordError> {
@@ -70,6 +72,8 @@ pub fn encode_group(out: &mut Vec<u8>, group: &GroupMetadata) {
     value.encode(out);
 }
 
+/// Decodes the value of a group's record.
+///
 /// # Errors
 /// An unknown version, or a malformed value.
 pub fn decode_group(bytes: &[u8]) -> Result<GroupMetadata, RecordError> {
@@ -132,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn records_round_trip() {
         let mut bytes = Vec::new();
         encode_group(&mut bytes, &group());
         assert_eq!(decode_group(&bytes), Ok(group()));
@@ -147,9 +151,9 @@ mod tests {
         assert_eq!(Key::decode(&bytes), Ok(key));
     }
 
-    /// As Kafka's schema has them; `tests/run both-ways` holds them against Kafka itself.
+    /// The expected bytes follow Kafka's schema; `tests/both-ways` checks them against Kafka itself.
     #[test]
-    fn the_bytes_are_kafkas() {
+    fn the_encoding_matches_kafkas() {
         let mut key = Vec::new();
         Key::Offset { group: "grp", topic: "top", partition: 1 }.encode(&mut key);
         assert_eq!(key, b"\0\x01\0\x03grp\0\x03top\0\0\0\x01");
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn every_prefix_is_refused_without_a_panic() {
+    fn every_truncated_value_is_refused_without_a_panic() {
         let mut bytes = Vec::new();
         encode_group(&mut bytes, &group());
         for end in 0..bytes.len() {

@@ -17,11 +17,11 @@ use crate::runtime::{RecordSet, StoreError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EmptyGroup {
     Removed,
-    /// Until the next check for expired offsets.
+    /// The group is kept until the next check for expired offsets.
     Kept,
 }
 
-/// What is removed.
+/// Whether only offsets or the whole group is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Extent {
     Offsets(EmptyGroup),
@@ -106,7 +106,8 @@ fn write_tombstones(
     let outcome = Outcome::new(chunks.len());
     let removal = Rc::new(Removal { slot: Rc::clone(slot), extent, outcome, done: Cell::new(done) });
     for Chunk { records, offsets } in chunks {
-        // Without records, the write is a barrier behind those of the group.
+        // A write without records is a barrier behind the group's pending writes, so it is unnecessary if
+        // there are none.
         if records.is_empty() && slot.unstored.get() == 0 {
             removal.complete(groups, partition, &offsets, Ok(()));
         } else {
@@ -117,7 +118,7 @@ fn write_tombstones(
 }
 
 impl Removal {
-    /// The tombstones for `keys` are stored or have failed.
+    /// Handles the result of writing the tombstones for `keys`.
     pub(super) fn complete(
         &self,
         groups: &Rc<GroupCoordinator>,
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_removal_has_failed_if_any_part_of_it_has() {
+    fn a_removal_fails_if_any_of_its_writes_fails() {
         let outcome = Outcome::new(3);
         assert_eq!(outcome.add(Ok(())), None);
         assert_eq!(outcome.add(Err(StoreError::TooLarge)), None);

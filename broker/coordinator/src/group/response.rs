@@ -51,8 +51,8 @@ impl Waiters {
     }
 }
 
-/// Runs `submit` with a new ticket on the shard that owns `partition`, and waits for the response. None: the client has
-/// `disconnected`, or the broker is shutting down.
+/// Runs `submit` with a new ticket on the shard that owns `partition`, and waits for the response. None if
+/// the client has `disconnected`, or the broker is shutting down.
 pub(super) async fn submit_and_wait(
     groups: &Rc<GroupCoordinator>,
     partition: PartitionId,

@@ -1,4 +1,4 @@
-//! One group id: the group that has it, of whichever kind, and its committed offsets. All kinds share one name space.
+//! The slot of one group id: its group, of any kind, and its committed offsets. All kinds share one namespace.
 
 use std::cell::{Cell, RefCell};
 
@@ -15,9 +15,9 @@ use crate::runtime::Timer;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     Classic,
-    /// KIP-848.
+    /// The consumer group protocol of KIP-848.
     Consumer,
-    /// KIP-932.
+    /// Share groups (KIP-932).
     Share,
 }
 
@@ -54,7 +54,7 @@ impl Group {
         }
     }
 
-    /// Kafka's name for its state.
+    /// Kafka's name for the group's state.
     pub(super) fn state_name(&self) -> &'static str {
         match self {
             Group::Classic(group) => group.phase().name(),
@@ -80,7 +80,7 @@ impl Group {
         }
     }
 
-    /// The memory that its members take.
+    /// The memory usage of the group's members.
     pub(super) fn held_bytes(&self) -> usize {
         match self {
             Group::Classic(group) => group.held_bytes(),
@@ -89,7 +89,7 @@ impl Group {
         }
     }
 
-    /// Its earliest deadline.
+    /// The group's earliest deadline.
     pub(super) fn due(&self) -> Option<Monotonic> {
         match self {
             Group::Classic(group) => group.due(),
@@ -98,20 +98,21 @@ impl Group {
         }
     }
 
-    /// Whether it is being deleted. A group of another kind becomes a classic one for that.
+    /// Whether the group is being deleted. A consumer group or share group is converted to a classic one for
+    /// its deletion.
     pub(super) fn is_dead(&self) -> bool {
         matches!(self, Group::Classic(group) if group.phase() == Phase::Dead)
     }
 }
 
-/// See the module.
+/// The state of one group id: the group and its committed offsets.
 pub struct Slot {
     pub(super) name: String,
     pub(super) group: RefCell<Group>,
     pub(super) offsets: RefCell<Offsets>,
     pub(super) partition: PartitionId,
     pub(super) timer: Timer,
-    /// The writes in flight whose change is in memory already.
+    /// The number of writes in flight whose changes are already applied in memory.
     pub(super) unstored: Cell<usize>,
     /// How often the group has changed its kind.
     pub(super) conversions: Cell<u64>,
@@ -138,7 +139,7 @@ impl Slot {
         is_idle && self.offsets.borrow().len() == removed
     }
 
-    /// The memory that it takes, apart from its members.
+    /// The memory usage of the slot, apart from the group's members.
     pub(super) fn bytes(&self) -> usize {
         empty_group_bytes(&self.name) + self.offsets.borrow().bytes()
     }

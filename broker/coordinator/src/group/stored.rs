@@ -1,4 +1,4 @@
-//! What the log of a partition says about one group id, and the group that follows from it.
+//! Collects the records of one group id during a load, and builds the group from them.
 //!
 //! After compaction any record may be the first of its group, so each kind of group collects its own records. Records that this
 //! broker does not understand, such as those of streams groups, stay in the log untouched.
@@ -15,11 +15,11 @@ use super::unsupported::{UnsupportedGroup, UnsupportedKeys};
 use super::{consumer, share};
 use crate::offset::Offsets;
 
-/// See the module.
+/// The records of one group id that a load has replayed.
 #[derive(Default)]
 pub(super) struct StoredGroup {
     metadata: Option<GroupMetadata>,
-    /// Boxed, because most groups have none.
+    /// The records of other group types than classic. Boxed, because most groups have none.
     newer: Option<Box<NewerRecords>>,
     pub offsets: Offsets,
     /// An open transaction has offsets of this group.
@@ -32,7 +32,7 @@ struct NewerRecords {
     consumer: consumer::Replay,
     share: share::Replay,
     unsupported: UnsupportedKeys,
-    /// The record of a classic group came after them all. A broker that skips them has written it.
+    /// A classic group's record came after all of these, written by a broker that skips these key types.
     is_superseded: bool,
 }
 
@@ -44,8 +44,10 @@ impl StoredGroup {
         self.metadata = metadata;
     }
 
+    /// Adds a record with a key type above 2.
+    ///
     /// # Errors
-    /// Why a record of a known type cannot be decoded.
+    /// If a record of a known type cannot be decoded.
     pub(super) fn apply_newer(
         &mut self,
         key_type: i16,
@@ -75,7 +77,8 @@ impl StoredGroup {
         self.newer.as_ref()?.unsupported.group(loaded_at)
     }
 
-    /// The group and its offsets; None if only tombstones are left. `repair` gets the records that leave one kind of group in the log.
+    /// The group and its offsets; None if only tombstones are left. `repair` receives the records to write so
+    /// that the log has only one kind of group.
     pub(super) fn finish(
         self,
         limits: Limits,
@@ -102,8 +105,9 @@ impl NewerRecords {
     }
 }
 
-/// Removes the members of an `older` consumer group, which a later conversion would bring back. Kafka fails on their tombstones
-/// while it has a classic group of that name, so the classic record is taken out and written again.
+/// Removes the members of an `older` consumer group, which a later conversion would bring back. Kafka fails
+/// on their tombstones while it has a classic group of that name, so the classic record is deleted first and
+/// then written again.
 fn supersede(name: &str, older: &Group, metadata: &GroupMetadata, repair: &mut Output) {
     let Group::Consumer(older) = older else { return };
     repair.records.push_tombstone(|out| Key::Group { group: name }.encode(out));

@@ -1,4 +1,4 @@
-//! The topic metadata that a state machine sees, and the hash by which a group notices that its topics have changed.
+//! The topic metadata for the group state machines, and the hash by which a group detects that its topics have changed.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Weak};
@@ -7,7 +7,7 @@ use thalweg_metadata::{MetadataImage, Topic};
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
-/// What an assignment depends on.
+/// The properties of a topic that an assignment depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TopicInfo {
     pub id: Uuid,
@@ -18,10 +18,11 @@ pub(crate) struct TopicInfo {
 pub(crate) trait Topics {
     fn get(&self, name: &str) -> Option<TopicInfo>;
 
-    /// A topic with its name.
+    /// Looks up a topic by id, and returns it with its name.
     fn by_id(&self, id: Uuid) -> Option<(&str, TopicInfo)>;
 
-    /// At least 1, and different whenever the topics may have changed. It has no meaning on another shard or after a restart.
+    /// A version that is at least 1, and changes whenever the topics may have changed. It has no meaning on
+    /// another shard or after a restart.
     fn version(&self) -> u64;
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn metadata_hash<'a>(topics: &dyn Topics, names: impl IntoIterator<It
     XxHash3_64::oneshot(&hashes.collect::<Vec<u8>>()).cast_signed()
 }
 
-/// Numbers are little-endian, and a string is its UTF-16 units followed by their count.
+/// Hashes one topic. Numbers are little-endian, and a string is its UTF-16 units followed by their count.
 fn topic_hash(name: &str, topic: TopicInfo) -> u64 {
     let (high, low) = topic.id.as_u64_pair();
     let mut bytes = vec![0];
@@ -76,10 +77,10 @@ impl Topics for ImageTopics {
     }
 }
 
-/// Numbers the images that one shard sees.
+/// Assigns version numbers to the images that one shard sees.
 #[derive(Default)]
 pub(super) struct ImageVersions {
-    /// Keeps the address of the last image from being reused, but not its content alive.
+    /// The last image. A weak reference keeps its address from being reused, without keeping its content alive.
     last: RefCell<Weak<MetadataImage>>,
     version: Cell<u64>,
 }
@@ -140,7 +141,7 @@ mod tests {
 
     /// With another hash, every group would rebalance when its directory moves between Kafka and this broker.
     #[test]
-    fn the_hash_is_the_one_of_kafka_and_follows_ids_and_partition_counts() {
+    fn the_hash_matches_kafkas_and_changes_with_topic_ids_and_partition_counts() {
         let mut topics = FakeTopics::default();
         let hash = |topics: &FakeTopics| metadata_hash(topics, ["payments", "missing", "orders"]);
         assert_eq!(hash(&topics), 0);

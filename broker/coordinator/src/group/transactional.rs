@@ -1,7 +1,8 @@
 //! Offsets that are committed in a transaction. They take effect when its commit marker is in their partition of the offsets topic.
 //!
-//! From the moment a commit is accepted until that marker they are unstable. A consumer that takes over their partitions can ask
-//! to wait for them (KIP-447); otherwise it would process records twice. A tombstone removes them as it removes committed offsets.
+//! From the moment a commit is accepted until that marker, the offsets are unstable. A consumer that takes
+//! over their partitions can request to wait for them (KIP-447); otherwise it would process records twice. A
+//! tombstone removes them as it removes committed offsets.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -33,14 +34,15 @@ struct PendingOffset {
     topic: StrBytes,
     index: i32,
     committed: CommittedOffset,
-    /// The log offset of its batch; None until it is stored.
+    /// The log offset of the batch that holds the commit; None until it is stored.
     at: Option<i64>,
 }
 
 /// The offsets of open transactions in one partition.
 pub(super) struct PendingOffsets {
     by_producer: RefCell<HashMap<i64, Vec<PendingOffset>>>,
-    /// Producer id and result of the transactions that ended during the load, which may have missed their markers.
+    /// The producer id and result of each transaction that ended during the load, whose marker the replay may
+    /// have missed.
     ended_while_loading: RefCell<Vec<(i64, bool)>>,
     numbers: Cell<u64>,
     /// The memory of all pending offsets. A partition that is committed twice counts twice.
@@ -100,7 +102,7 @@ impl PendingOffsets {
         of_group.map(|pending| (pending.topic.clone(), pending.index)).collect()
     }
 
-    /// The records of a commit are stored or have failed.
+    /// Handles the result of writing a commit's records.
     pub(super) fn complete(
         &self,
         groups: &GroupCoordinator,

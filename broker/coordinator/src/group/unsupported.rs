@@ -22,11 +22,12 @@ const STREAMS_TARGET_ASSIGNMENT: i16 = 21;
 const STREAMS_CURRENT_ASSIGNMENT: i16 = 22;
 const STREAMS_TOPOLOGY: i16 = 23;
 
-/// The key types of a streams member and of its group. Kafka fails to load the partition if their tombstones have another order.
+/// The key types of a streams member and of its group, in the tombstone order that Kafka needs to load the partition.
 const OF_STREAMS_MEMBER: [i16; 3] = [STREAMS_CURRENT_ASSIGNMENT, STREAMS_TARGET_ASSIGNMENT, STREAMS_MEMBER];
 const OF_STREAMS_GROUP: [i16; 3] = [STREAMS_TARGET_EPOCH, STREAMS_METADATA, STREAMS_TOPOLOGY];
 
-/// The partition metadata that previews of share groups and streams groups stored. Kafka 4.4 skips these key types.
+/// The key types of the partition metadata that previews of share groups and streams groups stored. Kafka 4.4
+/// skips them.
 const RETIRED: [i16; 2] = [9, 18];
 
 /// The keys of one group whose last value is not understood: the key type, and the bytes after it.
@@ -46,7 +47,7 @@ impl UnsupportedKeys {
         }
     }
 
-    /// None if there are no such keys.
+    /// The group that these keys describe. None if there are no keys.
     pub(super) fn group(&self, loaded_at: Monotonic) -> Option<UnsupportedGroup> {
         let mut members = BTreeSet::new();
         for (key_type, fields) in &self.0 {
@@ -60,11 +61,11 @@ impl UnsupportedKeys {
     }
 }
 
-/// What the keys say about a group.
+/// The kind of an unsupported group, inferred from its record keys.
 pub(super) enum UnsupportedGroup {
-    /// Each member is the group id and member id, as its keys have them.
+    /// A streams group. Each member is its encoded group id and member id, as in its keys.
     Streams { members: BTreeSet<Vec<u8>>, loaded_at: Monotonic },
-    /// It has records of a newer Kafka, and nobody here knows how to remove them.
+    /// The group has records from a newer Kafka version, which this broker cannot remove.
     Unknown,
 }
 
@@ -95,7 +96,8 @@ pub(super) fn owner(
     partition.slot(name).is_none_or(has_only_offsets).then_some(unsupported)
 }
 
-/// Removes an [empty streams group](Unsupported::EmptyStreams), so that a classic group has its id and its offsets.
+/// Removes an [empty streams group](Unsupported::EmptyStreams), so that a classic group takes over its id and
+/// its offsets.
 pub(super) fn remove_empty_streams_group(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
@@ -123,9 +125,9 @@ pub(super) fn remove_empty_streams_group(
     );
 }
 
-/// Logs one line for a partition that has been loaded.
+/// Logs one warning about the unsupported groups of a partition that has been loaded.
 pub(super) fn warn(partition: &GroupPartition) {
-    /// More would make the line unreadable.
+    /// The most groups that are listed by name. More would make the line unreadable.
     const NAMED_MAX: usize = 10;
     let unsupported = partition.state.unsupported.borrow();
     if unsupported.is_empty() {

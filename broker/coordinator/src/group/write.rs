@@ -22,7 +22,7 @@ pub(super) type Done = OneshotSender<Result<(), StoreError>>;
 /// The receiving end of [`Done`].
 pub(super) type Stored = OneshotReceiver<Result<(), StoreError>>;
 
-/// What a write is for.
+/// The purpose of a write, and the effect to apply when it completes.
 pub enum Effect {
     Commit {
         slot: Rc<Slot>,
@@ -44,7 +44,7 @@ pub enum Effect {
     Change {
         slot: Rc<Slot>,
     },
-    /// No records: a response waits for the earlier ones.
+    /// A write without records, with which a response waits for all earlier writes.
     Barrier {
         done: Done,
     },

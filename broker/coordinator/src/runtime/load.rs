@@ -18,7 +18,7 @@ pub(super) fn begin<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>, partit
     runtime.io.spawn("coordinator load", load(Rc::clone(runtime), Rc::clone(partition))).detach();
 }
 
-/// Replaces a partition that has [failed](Partition::fail) by what its log says.
+/// Reloads a partition that has [failed](Partition::fail) from its log.
 pub(super) async fn reload<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>, failed: Rc<Partition<S>>) {
     runtime.io.sleep(RELOAD_DELAY).await;
     if !runtime.is_current(&failed) {
@@ -60,7 +60,8 @@ async fn replay<S: StateMachine>(io: &Io, log: &Rc<Log>) -> Result<S::Replay, St
     let mut records = 0;
     let mut backoff = RETRY_BACKOFF_MIN;
     let mut offset = log.log_start();
-    // A new leader must also see what is above the high watermark, and what it was still appending as a follower.
+    // Replay up to the log end: a new leader must also see records above the high watermark, and those that
+    // it was still appending as a follower.
     let end = log.end();
     if !log.wait_for_early_batches().await {
         return Err(

@@ -33,7 +33,8 @@ pub(crate) use timer::{Timer, Timers};
 
 use crate::placement::partition_of;
 
-/// What distinguishes one kind of coordinator. The implementing type holds the state that all partitions of a shard share.
+/// The behaviour that is specific to one kind of coordinator. The implementing type holds the state that all
+/// partitions of a shard share.
 pub trait StateMachine: Sized + 'static {
     /// The internal topic.
     const TOPIC: InternalTopic;
@@ -41,10 +42,10 @@ pub trait StateMachine: Sized + 'static {
     const CONTENTS: &'static str;
     /// Whether a batch fails before it is appended if the ISR is smaller than `min.insync.replicas`.
     const CHECKS_MIN_ISR: bool;
-    /// Whether some of its requests are deferred. A batch then lingers for their records.
+    /// Whether some of its requests are deferred behind other tasks. A batch then lingers for their records.
     const HAS_DEFERRED_REQUESTS: bool = false;
 
-    /// The error of its requests.
+    /// The error type of this coordinator's requests.
     type Error: From<Unavailable> + Send;
     /// The state of one key: a group or a transactional id.
     type Slot;
@@ -52,7 +53,7 @@ pub trait StateMachine: Sized + 'static {
     type PartitionState;
     /// Collects the records of a partition while it loads.
     type Replay: Default;
-    /// What happens when records are stored or have failed.
+    /// The action to take when a write has succeeded or failed.
     type Effect;
 
     fn partition_state(runtime: &CoordinatorRuntime<Self>) -> Self::PartitionState;
@@ -86,7 +87,7 @@ pub trait StateMachine: Sized + 'static {
     fn spawn_tasks(runtime: &Rc<CoordinatorRuntime<Self>>);
 }
 
-/// What every coordinator needs from the rest of the broker.
+/// The services that every coordinator needs from the rest of the broker.
 #[derive(Clone)]
 pub struct Dependencies {
     pub shard: Rc<Shard>,
@@ -173,7 +174,7 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
     async fn apply_leadership(self: Rc<Self>, id: PartitionId) {
         self.unload_stale().await;
         if self.replicas.is_leader(id) {
-            // Timeouts run and decided transactions complete even if no client asks.
+            // Start loading now, so that timeouts run and decided transactions complete even without a client request.
             let _loading = self.partition(id);
         }
     }
@@ -184,7 +185,7 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
         let removed = {
             let mut partitions = self.partitions.borrow_mut();
             let stale = partitions.extract_if(|id, _| !self.replicas.is_coordinator(*id, topic));
-            // Their queued writes must not reach the log behind the next load.
+            // Fail their queued writes, which must not reach the log after the next load has replayed it.
             stale.map(|(_, partition)| partition).inspect(|partition| partition.abandon()).collect()
         };
         S::unload(self, removed).await;

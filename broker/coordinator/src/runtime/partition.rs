@@ -16,7 +16,7 @@ use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
 use crate::bounds::{BATCH_BYTES, DEFERRED_LINGER_MAX};
 use crate::producer::Producer;
 
-/// How far loading has come.
+/// The state of a partition's load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LoadState {
     Loading,
@@ -57,20 +57,20 @@ pub(crate) struct TransactionalWriter {
     pub guard: Option<TransactionPass>,
 }
 
-/// See the module.
+/// One partition of an internal topic: its slots and its write queue.
 pub struct Partition<S: StateMachine> {
     pub(crate) id: PartitionId,
     pub(crate) log: Rc<Log>,
     /// See [`AppendOptions::must_fit_segment`].
     must_fit_segment: bool,
     pub(crate) load_state: Cell<LoadState>,
-    /// By group id or transactional id.
+    /// The slots, by group id or transactional id.
     pub(crate) slots: RefCell<HashMap<String, Rc<S::Slot>>>,
     pub(crate) state: S::PartitionState,
     queue: RefCell<VecDeque<Batch<S::Effect>>>,
     /// Whether a task is draining the queue.
     is_writing: Cell<bool>,
-    /// See [`fail`](Self::fail).
+    /// A write has failed, and the partition must be reloaded. See [`fail`](Self::fail).
     has_failed: Cell<bool>,
     /// The offset up to which the load has replayed the log.
     pub(super) loaded_end: Cell<i64>,
@@ -81,7 +81,7 @@ struct Batch<E> {
     effects: Vec<E>,
     /// A transactional batch holds a single record set.
     writer: Option<TransactionalWriter>,
-    /// It has only barriers.
+    /// The batch has no records, only barriers.
     is_empty: bool,
 }
 
@@ -141,7 +141,7 @@ impl<S: StateMachine> Partition<S> {
         self.slots.borrow().get(key).cloned()
     }
 
-    /// A snapshot, which the caller may hold across an await.
+    /// A snapshot of the slots, which the caller may hold across an await.
     pub(crate) fn all_slots(&self) -> Vec<Rc<S::Slot>> {
         self.slots.borrow().values().cloned().collect()
     }
@@ -206,7 +206,8 @@ impl<S: StateMachine> Partition<S> {
         }
     }
 
-    /// Waits until the in-sync replicas have all that the load has replayed. There is no batch, so the base offset is -1.
+    /// Waits until the in-sync replicas have all records that the load has replayed. There is no batch, so
+    /// the base offset is -1.
     async fn confirm_load(&self, runtime: &CoordinatorRuntime<S>) -> Result<i64, StoreError> {
         if self.has_unreplicated_load() {
             let replicated = runtime.replicas.wait_for_followers(self.id, self.loaded_end.get() - 1).await;
@@ -215,7 +216,8 @@ impl<S: StateMachine> Partition<S> {
         Ok(-1)
     }
 
-    /// A burst of heartbeats runs one at a time, and would cause a durable write for every few. So their batch lingers.
+    /// Takes the next batch to write. It lingers while heartbeats are deferred: a burst of them runs one at a
+    /// time, and would otherwise cause a durable write for every few.
     async fn next_batch(&self, runtime: &CoordinatorRuntime<S>) -> Option<Batch<S::Effect>> {
         let is_filling = self.queue.borrow().len() == 1;
         if S::HAS_DEFERRED_REQUESTS && is_filling && runtime.io.has_deferred() {

@@ -5,7 +5,7 @@ use thalweg_protocol::batch::BatchBuilder;
 
 use crate::bounds::RECORD_OVERHEAD_BYTES;
 
-/// See the module.
+/// Encoded records that are stored atomically, in one batch.
 #[derive(Default)]
 pub(crate) struct RecordSet {
     bytes: Vec<u8>,
@@ -44,7 +44,7 @@ impl RecordSet {
         }
     }
 
-    /// The same records in sets of at most `bytes_max`, except where one record is larger.
+    /// Splits the records into sets of at most `bytes_max`, except where one record is larger.
     pub(crate) fn split(&self, bytes_max: usize) -> Vec<RecordSet> {
         let (mut full, mut part) = (Vec::new(), RecordSet::default());
         for (key, value) in self.iter() {

@@ -16,7 +16,7 @@ const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 /// The deadline of one slot.
 pub struct Timer {
-    /// Orders equal deadlines.
+    /// A sequence number that breaks ties between equal deadlines.
     number: u64,
     due: Cell<Option<Monotonic>>,
 }

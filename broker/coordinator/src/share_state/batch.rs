@@ -4,9 +4,9 @@
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct StateBatch {
     pub first_offset: i64,
-    /// Inclusive.
+    /// The last offset, inclusive.
     pub last_offset: i64,
-    /// 0 available, 2 acknowledged, 3 archiving, 4 archived.
+    /// The state: 0 available, 2 acknowledged, 3 archiving, 4 archived.
     pub delivery_state: i8,
     pub delivery_count: i16,
 }
@@ -14,10 +14,12 @@ pub struct StateBatch {
 /// Which of two overlapping ranges wins.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Precedence {
-    /// The higher delivery count, and then the higher state. This is Kafka's rule, so it defines what a stored update means.
+    /// The higher delivery count wins, and then the higher state. This is Kafka's rule, so it defines what a
+    /// stored update means.
     Count,
-    /// An acknowledged or archived range, and otherwise as `Count`. A write that has timed out may arrive after its share partition
-    /// was reloaded, and have a higher delivery count than a later acceptance.
+    /// An acknowledged or archived range wins, and otherwise as `Count`. A write that has timed out may
+    /// arrive after its share partition was reloaded, and have a higher delivery count than a later
+    /// acceptance.
     Finished,
 }
 

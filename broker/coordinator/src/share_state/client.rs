@@ -22,17 +22,18 @@ use crate::runtime::Unavailable;
 
 type Result<T> = std::result::Result<T, StateError>;
 
-/// Where the coordinator of a share partition is.
+/// The location of a share partition's coordinator.
 enum Route {
     Local(PartitionId),
     Remote(i32),
 }
 
-/// When an operation is sent again to a coordinator that was unavailable.
+/// When an operation is retried after its coordinator was unavailable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retry {
     Always,
-    /// Not after a request without a response, which could take effect after its retry has succeeded.
+    /// Retry only after an error response. A request without a response could still take effect after its
+    /// retry has succeeded.
     AfterResponse,
 }
 
@@ -67,12 +68,16 @@ impl ShareCoordinator {
         self.call(key, Operation::Write(update)).await.map(drop)
     }
 
+    /// Deletes the state of a share partition.
+    ///
     /// # Errors
-    /// UNKNOWN_TOPIC_OR_PARTITION. That there is no state is not an error.
+    /// UNKNOWN_TOPIC_OR_PARTITION. Missing state is not an error.
     pub async fn delete(self: &Rc<Self>, key: &ShareKey) -> Result<()> {
         self.call(key, Operation::Delete).await.map(drop)
     }
 
+    /// Reads the state of a share partition without its ranges.
+    ///
     /// # Errors
     /// UNKNOWN_TOPIC_OR_PARTITION. A share partition without state has [`Summary::ABSENT`].
     pub async fn read_summary(self: &Rc<Self>, key: &ShareKey) -> Result<Summary> {
@@ -116,7 +121,7 @@ impl ShareCoordinator {
         operation: Operation,
         retry: Retry,
     ) -> Result<Outcome> {
-        // Checked here too, so that an invalid write cannot fail those that share a request with it.
+        // Validate on the sending side too, so that an invalid write cannot fail the others in its request.
         operation.validate(key.partition)?;
         let (started, mut backoff) = (self.io.recent(), STATE_BACKOFF_MIN);
         loop {
@@ -135,7 +140,8 @@ impl ShareCoordinator {
         }
     }
 
-    /// The coordinator's metadata may lag behind this broker's.
+    /// Whether to retry. That includes an unknown partition that exists here, because the coordinator's
+    /// metadata may lag behind this broker's.
     fn is_retriable(&self, key: &ShareKey, error: &StateError) -> bool {
         error.is_unavailable() || error.error == ResponseError::UnknownTopicOrPartition && self.exists(key)
     }
@@ -152,13 +158,13 @@ impl ShareCoordinator {
         }
     }
 
-    /// Of the operations that find the topic missing, one at a time asks for it.
+    /// Creates the state topic. Of the operations that find it missing, only one at a time requests its creation.
     async fn create_topic(&self) -> Result<()> {
         let Some(_creating) = self.state.topic_creation.try_acquire(1) else { return Ok(()) };
         self.ensure_topic().await
     }
 
-    /// None if the state topic or the leader of its partition is missing.
+    /// Finds the coordinator of `key`. None if the state topic or the leader of its partition is missing.
     fn route(&self, key: &ShareKey) -> Option<Route> {
         let image = self.metadata.image();
         let topic = image.topic(SHARE_STATE_TOPIC)?;

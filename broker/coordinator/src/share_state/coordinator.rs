@@ -35,14 +35,14 @@ pub(super) type SharePartition = Partition<ShareStates>;
 /// The state that all partitions of a shard share.
 pub struct ShareStates {
     connector: Arc<Connector>,
-    /// Connections for the APIs 83 to 87.
+    /// Connections to other share coordinators, for the share state APIs (keys 83 to 87).
     pub(super) coordinators: PeerPool,
     /// Connections for ListOffsets.
     pub(super) leaders: PeerPool,
     pub(super) outbox: Outbox,
     pub(super) topic_creation: Semaphore,
     pub(super) topic_names: TopicNames,
-    /// For the groups whose group coordinator is this shard.
+    /// The locks of the share groups whose group coordinator is on this shard.
     pub(crate) locks: Rc<GroupLocks>,
 }
 
@@ -55,7 +55,7 @@ pub struct PartitionState {
     memory: Charge,
 }
 
-/// The result of the records so far.
+/// The share state that has been replayed so far.
 #[derive(Default)]
 pub struct Replay {
     states: States,
@@ -64,7 +64,7 @@ pub struct Replay {
 
 type Done = OneshotSender<Result<(), StoreError>>;
 
-/// What happens when a record is stored. Without a record, when all earlier ones are.
+/// The action to take when a record is stored or, without a record, when all earlier ones are.
 pub struct Effect {
     record: Option<(ShareKey, Kind)>,
     done: Option<Done>,
@@ -73,7 +73,7 @@ pub struct Effect {
 impl StateMachine for ShareStates {
     const TOPIC: InternalTopic = InternalTopic::ShareState;
     const CONTENTS: &'static str = "share state";
-    /// `submit` checks it before it changes the memory, which spares the reload.
+    /// `submit` checks the minimum ISR before it changes the in-memory state, which avoids a reload.
     const CHECKS_MIN_ISR: bool = false;
 
     type Error = StateError;
@@ -120,7 +120,7 @@ impl StateMachine for ShareStates {
         summary
     }
 
-    /// A partition releases its memory when it is dropped.
+    /// Nothing to do: a partition releases its memory when it is dropped.
     async fn unload(_: &Rc<ShareCoordinator>, _: Vec<Rc<SharePartition>>) {}
 
     fn complete(
@@ -264,7 +264,7 @@ impl ShareCoordinator {
         self.apply_and_queue(partition, key, record, done)
     }
 
-    /// Like [`submit`](Self::submit), also while the partition loads.
+    /// Like [`submit`](Self::submit), but also allowed while the partition loads.
     pub(super) fn apply_and_queue(
         self: &Rc<Self>,
         partition: &Rc<SharePartition>,

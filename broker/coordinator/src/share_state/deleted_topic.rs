@@ -1,8 +1,8 @@
 //! Finds the share partitions of deleted topics.
 //!
-//! Invariant: that the metadata image lacks a topic id proves nothing unless the image is authoritative. The image of a cluster member
-//! may lag, so the control plane has to confirm the deletion, by name. Share state has only ids, so the state of a topic whose name
-//! this shard has never seen is kept.
+//! Invariant: a topic id that is missing from the metadata image proves nothing unless the image is
+//! authoritative. The image of a cluster member may lag, so the control plane has to confirm the deletion, by
+//! name. Share state has only ids, so the state of a topic whose name this shard has never seen is kept.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -36,7 +36,7 @@ impl ShareCoordinator {
         for id in topics {
             names.note(&self.metadata.image(), id);
             let name = names.0.borrow().get(&id).cloned();
-            // An earlier image had this id under the name, so another id under the name is a newer one.
+            // An earlier image had this id under the name, so a different id means that the topic was recreated.
             let successor = name.as_ref().and_then(|name| Some(self.metadata.image().topic(name)?.id));
             if successor.is_some_and(|other| other != id) || self.is_topic_deleted(id, name.as_deref()).await
             {
@@ -46,14 +46,14 @@ impl ShareCoordinator {
         deleted
     }
 
-    /// False if the topic exists, and if that cannot be told.
+    /// Whether the topic is certainly deleted. False if it exists, or if that cannot be determined.
     pub(crate) async fn is_topic_deleted(&self, id: Uuid, name: Option<&str>) -> bool {
         let is_absent = || self.metadata.image().topic_by_id(id).is_none();
         if !is_absent() {
             return false;
         }
         if self.control_plane.image_is_authoritative() {
-            // A topic whose directories are withheld may come back.
+            // A topic whose directories exist but are not served (`withheld`) may come back.
             let withheld = &self.metadata.image().withheld;
             return name.map_or(withheld.is_empty(), |name| !withheld.contains(name));
         }

@@ -1,4 +1,4 @@
-//! Asks the leaders of partitions for their high watermarks, from which the lag of a share group is computed.
+//! Fetches the high watermarks of partitions from their leaders, to compute the lag of a share group.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use super::message::TopicPartition;
 
 type EndOffset = Result<i64, ResponseError>;
 
-/// The key, and the newest version that Kafka 3.2.0 has.
+/// The API key of ListOffsets, and the newest version that Kafka 3.2.0 supports.
 const LIST_OFFSETS: (i16, i16) = (2, 7);
 const LATEST_TIMESTAMP: i64 = -1;
 const CONSUMER_REPLICA_ID: i32 = -1;
@@ -29,7 +29,7 @@ struct Query {
 }
 
 impl ShareCoordinator {
-    /// The high watermark of each partition that has a leader. Each leader is asked once.
+    /// The high watermark of each partition that has a leader, with one request per leader.
     pub(crate) async fn end_offsets(
         self: &Rc<Self>,
         partitions: Vec<TopicPartition>,

@@ -15,7 +15,7 @@ pub struct StateError {
 }
 
 impl StateError {
-    /// The request may still be on its way, and take effect later.
+    /// The error for a request without a response, which may still arrive and take effect later.
     pub(super) const NO_RESPONSE: StateError = StateError {
         error: ResponseError::CoordinatorNotAvailable,
         message: Cow::Borrowed("The share coordinator has not responded."),
@@ -29,14 +29,14 @@ impl StateError {
         StateError::new(ResponseError::InvalidRequest, message)
     }
 
-    /// Whether the coordinator could not be asked, as opposed to having refused.
+    /// Whether the coordinator was unavailable, as opposed to having rejected the operation.
     pub fn is_unavailable(&self) -> bool {
         use ResponseError::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
         matches!(self.error, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
     }
 }
 
-/// The text that Kafka sends with an error code if it has nothing more specific to say.
+/// Kafka's default message for an error code.
 pub fn standard_message(error: ResponseError) -> &'static str {
     match error {
         ResponseError::UnknownTopicOrPartition => "This server does not host this topic-partition.",

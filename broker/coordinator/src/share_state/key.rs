@@ -1,4 +1,4 @@
-//! The name of a share partition.
+//! The key that identifies a share partition.
 
 use std::fmt;
 

@@ -1,6 +1,7 @@
 //! One lock per share group, for the operations that initialize or delete its state.
 //!
-//! An initialization discards the stored progress. Without the lock, a slow one could follow its own retry, or a deletion.
+//! An initialization discards the stored progress. Without the lock, a slow initialization could take effect
+//! after its own retry, or after a deletion.
 
 use std::cell::RefCell;
 use std::collections::HashSet;

@@ -25,7 +25,7 @@ impl ShareCoordinator {
 
     /// Removes the state of deleted topics from this shard's partitions.
     pub(crate) async fn forget_deleted_topics(self: &Rc<Self>) {
-        // The state topic itself may be among them.
+        // The state topic itself may have been deleted.
         self.unload_stale().await;
         let deleted = self.deleted_topics().await;
         let tombstone = |states: &States, key: &ShareKey| {

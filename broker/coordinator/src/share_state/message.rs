@@ -1,4 +1,5 @@
-//! The requests and responses of the APIs 83 to 87, for the broker that sends them.
+//! Builds the requests and parses the responses of the share state APIs (keys 83 to 87), for the broker that
+//! sends them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +32,8 @@ pub(super) type Operations = BTreeMap<TopicPartition, Operation>;
 
 type Results = BTreeMap<TopicPartition, Result<Outcome, StateError>>;
 
-/// The results in a response. All five have the same layout; `$outcome` reads the fields that are particular to one.
+/// Extracts the results from a response. All five APIs have the same layout; `$outcome` reads the fields that
+/// are specific to one.
 macro_rules! results {
     ($response:expr, $partition:ident => $outcome:expr) => {{
         let mut results = Results::new();
@@ -90,7 +92,7 @@ impl Request<'_> {
         let request = InitializeShareGroupStateRequest::default()
             .with_group_id(self.group.clone())
             .with_topics(self.by_topic(partition).map(topic).collect());
-        // The pool must not resend it: a late first copy would reset the state.
+        // The pool must not resend this request: a delayed first copy would reset the state.
         let pool = &self.coordinator.state.coordinators;
         let response: InitializeShareGroupStateResponse =
             pool.request_once(self.coordinator, self.broker, (83, 0), &request).await?;
@@ -171,7 +173,7 @@ impl Request<'_> {
         topics.into_iter()
     }
 
-    /// `api` is the key and the version.
+    /// Sends one request. `api` is the API key and version.
     async fn send<R: Decodable>(&self, api: (i16, i16), request: &impl Encodable) -> io::Result<R> {
         self.coordinator.state.coordinators.request(self.coordinator, self.broker, api, request).await
     }

@@ -8,8 +8,9 @@
 //! A share partition is a group with a partition of a topic. Its state is a snapshot record and the update records that follow it.
 //! The topic is not compacted: the log start moves up to the oldest snapshot that is still needed.
 //!
-//! Invariants: memory changes only by applying a record; a response leaves only when all earlier records are durable and
-//! replicated; a failed write reloads the partition; writes commute, so they may be reordered and repeated.
+//! Invariants: the in-memory state changes only by applying a record; a response is sent only when all
+//! earlier records are durable and replicated; a failed write reloads the partition; writes commute, so they
+//! may be reordered and retried.
 
 mod batch;
 mod client;

@@ -1,4 +1,4 @@
-//! What can be asked of the share coordinator, and what it returns.
+//! The operations of the share coordinator, and their results.
 
 use super::batch::StateBatch;
 use super::error::StateError;
@@ -6,7 +6,7 @@ use super::error::StateError;
 /// The delivery complete count of a share partition that has never reported one.
 pub(super) const UNSET: i32 = -1;
 
-/// An operation on one share partition. Each is one of the APIs 83 to 87.
+/// An operation on one share partition. Each corresponds to one of the share state APIs (keys 83 to 87).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// Creates the state, or replaces it with an empty one.
@@ -23,32 +23,32 @@ pub enum Operation {
     ReadSummary,
 }
 
-/// The result of an [`Operation`]. What the operation does not return is zero or empty.
+/// The result of an [`Operation`]. Fields that the operation does not return are zero or empty.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Outcome {
     pub summary: Summary,
     pub batches: Vec<StateBatch>,
 }
 
-/// Changes to lay over the stored state.
+/// Changes to merge into the stored state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateUpdate {
     pub state_epoch: i32,
     pub leader_epoch: i32,
-    /// The stored start offset only rises.
+    /// The new start offset. The stored one never decreases.
     pub start_offset: i64,
-    /// The records from `start_offset` on that are acknowledged or archived.
+    /// The number of records from `start_offset` on that are acknowledged or archived.
     pub delivery_complete_count: i32,
     pub batches: Vec<StateBatch>,
 }
 
-/// What the leader of a share partition starts from.
+/// The stored state from which the leader of a share partition starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredState {
     pub state_epoch: i32,
-    /// -1 until a leader has stored one.
+    /// The start offset, or -1 until a leader has stored one.
     pub start_offset: i64,
-    /// Ascending and disjoint.
+    /// The state batches, ascending and disjoint.
     pub batches: Vec<StateBatch>,
 }
 
@@ -62,7 +62,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Of a share partition without state.
+    /// The summary of a share partition without state.
     pub const ABSENT: Summary =
         Summary { state_epoch: 0, leader_epoch: 0, start_offset: -1, delivery_complete_count: UNSET };
 
@@ -71,14 +71,14 @@ impl Summary {
         self.start_offset != -1 && self.delivery_complete_count != UNSET
     }
 
-    /// The records below `end_offset` that are still to be processed.
+    /// The number of records below `end_offset` that are still to be processed.
     pub fn lag(&self, end_offset: i64) -> i64 {
         end_offset.saturating_sub(self.start_offset).saturating_sub(i64::from(self.delivery_complete_count))
     }
 }
 
 impl Operation {
-    /// Checks what does not depend on the state.
+    /// Validates the operation without the stored state.
     pub(super) fn validate(&self, partition: i32) -> Result<(), StateError> {
         let (leader_epoch, state_epoch, batches) = match self {
             Operation::Initialize { state_epoch, .. } => (0, *state_epoch, &[][..]),
@@ -97,7 +97,7 @@ impl Operation {
         }))
     }
 
-    /// Makes this operation do the work of `other` too, if both are writes of the same epochs.
+    /// Merges `other` into this operation, if both are writes with the same epochs. Returns whether it was merged.
     pub(super) fn absorb(&mut self, other: &Operation) -> bool {
         let (Operation::Write(ours), Operation::Write(theirs)) = (self, other) else { return false };
         if (ours.state_epoch, ours.leader_epoch) != (theirs.state_epoch, theirs.leader_epoch) {
@@ -110,7 +110,7 @@ impl Operation {
 }
 
 impl StateUpdate {
-    /// Of two such pairs the greater one is the more recent.
+    /// The start offset and the delivery complete count. Of two such pairs, the greater one is the more recent.
     pub(super) fn progress(&self) -> (i64, i32) {
         (self.start_offset, self.delivery_complete_count)
     }

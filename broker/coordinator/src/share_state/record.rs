@@ -19,7 +19,8 @@ pub(super) struct Snapshot {
     pub delivery_complete_count: i32,
     /// When a request last caused a snapshot.
     pub created_ms: i64,
-    /// Differs from `created_ms` if the snapshot was written again because the share partition was idle.
+    /// When this snapshot was written. Differs from `created_ms` if it was rewritten because the share
+    /// partition was idle.
     pub written_ms: i64,
     pub batches: Vec<StateBatch>,
 }
@@ -61,7 +62,7 @@ impl StateRecord {
         }
     }
 
-    /// Writes nothing for a tombstone.
+    /// Appends the record's value to `out`. Writes nothing for a tombstone.
     pub(super) fn write_value(&self, out: &mut Vec<u8>) {
         match self {
             StateRecord::Snapshot(snapshot) => ShareSnapshotValue::from(snapshot).write(out),
@@ -70,6 +71,8 @@ impl StateRecord {
         }
     }
 
+    /// Decodes a record of the state topic.
+    ///
     /// # Errors
     /// If the record is malformed or of an unknown type. It is not skipped, because pruning would then delete it.
     pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<(ShareKey, StateRecord), String> {

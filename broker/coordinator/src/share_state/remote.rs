@@ -20,7 +20,7 @@ use crate::runtime::Unavailable;
 
 type Reply = OneshotSender<Result<Outcome, StateError>>;
 
-/// What the operations of one request have in common.
+/// The key of a queue: operations can share a request only if this is equal.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Destination {
     broker: i32,
@@ -38,7 +38,7 @@ struct Queue {
 #[derive(Default)]
 pub(super) struct Outbox(RefCell<HashMap<Destination, Queue>>);
 
-/// The contents of one request, and who waits for it.
+/// The operations of one request, and the channels for their results.
 #[derive(Default)]
 struct Batch {
     operations: Operations,
@@ -46,7 +46,8 @@ struct Batch {
 }
 
 impl Queue {
-    /// Takes calls from the front. A request names a partition once, so a call that cannot be merged with an earlier one ends it.
+    /// Takes calls from the front of the queue. A request lists a partition only once, so a call that cannot
+    /// be merged with an earlier one ends the batch.
     fn next_batch(&mut self) -> Batch {
         let mut batch = Batch::default();
         while batch.replies.len() < STATE_OPERATIONS_AT_ONCE
@@ -67,7 +68,7 @@ impl Queue {
 }
 
 impl Outbox {
-    /// Queues a call. Returns whether the caller has to start a task that sends.
+    /// Queues a call. Returns whether the caller has to start a sender task.
     fn push(&self, destination: Destination, call: (TopicPartition, Operation, Reply)) -> bool {
         let mut queues = self.0.borrow_mut();
         let queue = queues.entry(destination).or_default();
@@ -77,7 +78,7 @@ impl Outbox {
         needs_sender
     }
 
-    /// None ends the calling task.
+    /// The next batch to send. On None the calling sender task must end.
     fn next_batch(&self, destination: &Destination) -> Option<Batch> {
         let mut queues = self.0.borrow_mut();
         let Entry::Occupied(mut entry) = queues.entry(destination.clone()) else { return None };

@@ -7,14 +7,14 @@ use std::collections::HashMap;
 use super::key::ShareKey;
 use super::record::StateRecord;
 
-/// What a record means for the earlier records of its share partition.
+/// The effect of a record on the earlier records of its share partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It needs them.
+    /// An update needs the earlier records.
     Update,
-    /// It replaces them.
+    /// A snapshot replaces the earlier records.
     Snapshot,
-    /// Neither they nor it are needed.
+    /// After a tombstone, neither the earlier records nor the tombstone itself are needed.
     Tombstone,
 }
 
@@ -28,7 +28,7 @@ impl From<&StateRecord> for Kind {
     }
 }
 
-/// See the module.
+/// Tracks the first offset of a state topic partition that is still needed.
 #[derive(Default)]
 pub(super) struct Retention {
     /// The base offset of the first batch that each share partition needs.

@@ -1,5 +1,5 @@
-//! The stored state against a plain model with one entry per offset, under random operations, snapshots, pruning and reloads that lose
-//! the records which were not stored yet.
+//! Compares the stored state with a simple model that has one entry per offset, under random operations,
+//! snapshots, pruning, and reloads that lose the records which were not stored yet.
 
 use std::collections::BTreeMap;
 
@@ -60,9 +60,9 @@ struct World {
     log: Vec<(i64, RecordSet)>,
     log_start: i64,
     log_end: i64,
-    /// What the log holds.
+    /// The models for the records that are in the log.
     stored_models: Models,
-    /// Applied to the memory, but not in the log yet.
+    /// Records that are applied in memory, but not in the log yet.
     queued: Vec<RecordSet>,
     reloads_after_pruning: usize,
 }
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Ranges overlap, are unordered, and reach below the start offset.
+    /// A random update. Its ranges overlap, are unordered, and reach below the start offset.
     fn update(&mut self, state_epoch: i32, around: i64) -> StateUpdate {
         let batches = (0..self.number(5)).map(|_| {
             let first = (around - 3).max(0) + i64::from(self.number(25));
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// Two updates that are merged as on their way to another broker.
+    /// Writes two updates, merged as they would be on their way to another broker.
     fn write(&mut self, partition: i32) {
         let around = self.models.get(&partition).map_or(0, |model| model.start_offset);
         let state_epoch = self.prng.pick(&[1, 3, 3]);
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// The queued records become one batch.
+    /// Appends the queued records to the log as one batch.
     fn store(&mut self) {
         let base_offset = self.log_end;
         for records in std::mem::take(&mut self.queued) {
@@ -229,7 +229,7 @@ impl World {
     }
 }
 
-/// Whether the ranges ascend and could not be one.
+/// Whether the two ranges are in ascending order and cannot be merged.
 fn is_separate(one: StateBatch, next: StateBatch) -> bool {
     let differs = (one.delivery_count, one.delivery_state) != (next.delivery_count, next.delivery_state);
     one.last_offset + i64::from(!differs) < next.first_offset

@@ -16,7 +16,7 @@ use super::operation::{Operation, Outcome, StateUpdate, Summary, UNSET};
 use super::record::{Snapshot, StateRecord, Update};
 use crate::bounds::share::STATE_BATCHES_MAX;
 
-/// What a decision depends on besides the state.
+/// The inputs of a decision besides the state.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Context {
     pub now_ms: i64,
@@ -25,7 +25,7 @@ pub(super) struct Context {
     pub partition_exists: bool,
 }
 
-/// See the module.
+/// The state of all share partitions in one partition of the state topic.
 #[derive(Default)]
 pub(super) struct States {
     by_key: HashMap<ShareKey, State>,
@@ -35,7 +35,7 @@ pub(super) struct States {
 struct State {
     /// The last snapshot with all later updates applied.
     current: Snapshot,
-    /// The highest leader epoch so far. It outlasts an initialization, which resets the one in `current`.
+    /// The highest leader epoch so far. It survives an initialization, which resets the one in `current`.
     leader_epoch_max: i32,
     updates_since_snapshot: u32,
 }
@@ -84,7 +84,8 @@ impl States {
 
     pub(super) fn apply(&mut self, key: &ShareKey, record: StateRecord) {
         if !self.by_key.contains_key(key) {
-            // An update comes first if its snapshot has been pruned. A later snapshot or tombstone then replaces it.
+            // The first record may be an update if its snapshot has been pruned. A later snapshot or
+            // tombstone then replaces it.
             let state =
                 State { current: Snapshot::default(), leader_epoch_max: 0, updates_since_snapshot: 0 };
             self.bytes += state.bytes(key);
@@ -101,7 +102,8 @@ impl States {
         self.bytes += state.bytes(key);
     }
 
-    /// Whether new snapshots would let the log start advance. That is not so if nothing was written since the last idle snapshots.
+    /// Whether new snapshots would let the log start advance. They would not if nothing was written since the
+    /// last idle snapshots.
     pub(super) fn needs_idle_snapshots(&self) -> bool {
         self.by_key.values().any(|state| state.current.created_ms == state.current.written_ms)
     }
@@ -115,7 +117,7 @@ impl States {
         })
     }
 
-    /// From the start offset to the end of the last stored range.
+    /// The offsets from the start offset to the end of the last stored range.
     pub(super) fn extent(&self, key: &ShareKey) -> Option<Range<i64>> {
         let Snapshot { start_offset, batches, .. } = &self.by_key.get(key)?.current;
         let ends = batches.iter().map(|batch| batch.last_offset.saturating_add(1));
@@ -143,7 +145,7 @@ impl States {
         self.by_key.contains_key(key)
     }
 
-    /// In a fixed order, so that a simulation repeats.
+    /// The keys of all share partitions, in a fixed order so that simulations are deterministic.
     pub(super) fn keys(&self) -> Vec<ShareKey> {
         let mut keys: Vec<ShareKey> = self.by_key.keys().cloned().collect();
         keys.sort_unstable();
@@ -202,7 +204,8 @@ impl State {
         Ok((Outcome { summary, batches: self.current.batches.clone() }, fence))
     }
 
-    /// Only a read raises the leader epoch, and only an initialization the state epoch.
+    /// The record for a write. It raises no epoch: only a read raises the leader epoch, and only an
+    /// initialization the state epoch.
     fn write(&self, update: &StateUpdate, context: Context) -> Result<StateRecord, StateError> {
         self.check_leader_epoch(update.leader_epoch)?;
         self.check_state_epoch(update.state_epoch)?;
@@ -220,7 +223,8 @@ impl State {
         if replayed.batches == combined {
             return Ok(self.record(update, context));
         }
-        // The update would make a finished record unfinished again. A snapshot means the same to Kafka and to this broker.
+        // Under Kafka's rules the update would make a finished record unfinished again. Write a snapshot
+        // instead, which Kafka and this broker interpret alike.
         Ok(next_snapshot(Snapshot { batches: combined, ..replayed }, context.now_ms))
     }
 
@@ -239,7 +243,7 @@ impl State {
         Update { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, batches: Vec::new() }
     }
 
-    /// The update itself or, after enough of them, a snapshot that includes it.
+    /// The record to write: the update itself or, after enough updates, a snapshot that includes it.
     fn record(&self, update: Update, context: Context) -> StateRecord {
         if self.updates_since_snapshot < context.updates_per_snapshot {
             return StateRecord::Update(update);
@@ -252,7 +256,8 @@ impl State {
         self.updates_since_snapshot = self.updates_since_snapshot.saturating_add(1);
     }
 
-    /// In the records of older Kafka versions, -1 stands for an unchanged start offset or leader epoch.
+    /// The state with `update` applied. In the records of older Kafka versions, -1 stands for an unchanged
+    /// start offset or leader epoch.
     fn updated(&self, update: &Update) -> Snapshot {
         let current = &self.current;
         let start_offset = if update.start_offset == -1 { current.start_offset } else { update.start_offset };

@@ -1,4 +1,4 @@
-//! The rules of the share coordinator, one by one.
+//! Tests of the rules of the share coordinator.
 
 use kafka_protocol::error::ResponseError::{
     self, FencedLeaderEpoch, FencedStateEpoch, InvalidRequest, UnknownTopicOrPartition,
@@ -103,7 +103,7 @@ fn equal_neighbors_merge_and_gaps_stay() {
 }
 
 #[test]
-fn the_start_offset_cuts_ranges() {
+fn the_start_offset_truncates_ranges() {
     let stored = [batch(0, 3, ARCHIVED, 1), batch(4, 9, AVAILABLE, 1)];
     assert_eq!(combine(&stored, &[], 6), [batch(6, 9, AVAILABLE, 1)]);
 }
@@ -236,7 +236,7 @@ fn fencing_takes_precedence_over_a_missing_partition() {
 }
 
 #[test]
-fn a_deletion_forgets_the_epochs_and_frees_the_memory() {
+fn a_deletion_clears_the_epochs_and_frees_the_memory() {
     let mut fixture = Fixture::initialized();
     fixture.write(update(0, &[batch(1, 2, ARCHIVED, 1)]));
     fixture.run(Operation::Delete).expect("deleted");
@@ -274,7 +274,7 @@ fn the_log_is_needed_from_the_oldest_current_snapshot() {
 }
 
 #[test]
-fn a_record_that_is_not_understood_fails_the_load() {
+fn an_unknown_record_fails_the_load() {
     let fixture = Fixture::initialized();
     let records = fixture.records[0].encode(&key(0));
     let (key, value) = records.iter().next().expect("a record");

@@ -1,9 +1,11 @@
-//! Truncates share state to its log when a standalone broker starts.
+//! Truncates share state to the end of its partition's log when a standalone broker starts.
 //!
-//! With a `durability` below `disk`, an acceptance can outlive its record. The next record then gets that offset, and would count as
-//! accepted. State from before the start cannot be about records from after it, so all beyond the recovered log is void.
+//! With a `durability` below `disk`, a crash can lose a record but keep its acceptance. The next record then
+//! gets that offset, and would count as accepted. State from before the start cannot refer to records
+//! produced after it, so all state beyond the recovered log end is invalid.
 //!
-//! An empty log may only stand in for a directory that the operator will bring back. Its state is kept until its first append.
+//! An empty log may be only a placeholder for a directory that the operator will restore. Its state is kept
+//! until its first append.
 //!
 //! None of this holds in a cluster, where the logs and their state move between brokers independently.
 
@@ -21,9 +23,10 @@ fn log_id(key: &ShareKey) -> PartitionId {
 }
 
 impl ShareCoordinator {
-    /// Call this before a loaded `partition` serves requests. Their responses wait for the records that it queues.
+    /// Truncates the share state in `partition`. Call this before it serves requests; their responses wait
+    /// for the records that this queues.
     pub(super) async fn truncate_to_logs(self: &Rc<Self>, partition: &Rc<SharePartition>) {
-        // A reload after a failed write also finds the state of this run.
+        // Truncate only state from before startup: a reload after a failed write also finds state from the current run.
         let is_from_earlier_run = partition.log.end_at_open() == Some(partition.log.end());
         if self.replicas.membership().is_some() || !is_from_earlier_run {
             return;
@@ -62,7 +65,8 @@ impl ShareCoordinator {
         }
     }
 
-    /// Makes the deferred truncation of `key`, if there is one and the log is no longer empty. Call this before every operation.
+    /// Performs the deferred truncation of `key`, if there is one and the log is no longer empty. Call this
+    /// before every operation.
     pub(super) async fn truncate_if_due(self: &Rc<Self>, partition: &Rc<SharePartition>, key: &ShareKey) {
         let (deferred, id) = (&partition.state.deferred_truncations, log_id(key));
         if !deferred.borrow().contains(key) {

@@ -25,7 +25,7 @@ pub async fn describe(transactions: &Rc<TransactionCoordinator>, id: StrBytes) -
         Ok(slot.state.borrow().clone())
     });
     match described.await {
-        // No client has ever used a transaction.
+        // The transaction state topic does not exist, so no client has ever used a transaction.
         Err(TransactionError::NotCoordinator)
             if transactions.metadata.image().topic(TRANSACTIONS_TOPIC).is_none() =>
         {
@@ -44,7 +44,7 @@ pub struct Filter {
     pub duration_ms: i64,
 }
 
-/// All values, or only some.
+/// A filter that matches all values, or only the listed ones.
 #[derive(Debug, Clone, Default)]
 pub enum Scope<T> {
     #[default]

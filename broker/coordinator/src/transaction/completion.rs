@@ -16,7 +16,8 @@ use crate::bounds::{MARKER_BACKOFF_MAX, RETRY_BACKOFF_MIN};
 pub(super) const PERMITS: usize = usize::MAX / 2;
 
 impl TransactionCoordinator {
-    /// Waits until every transaction that this shard has decided has all its markers. Further decisions wait until the permit is dropped.
+    /// Waits until all transactions that this shard has decided have their markers written. Further decisions
+    /// wait until the permit is dropped.
     pub async fn pause_completions(&self) -> OwnedPermit {
         while self.partitions().iter().any(|partition| partition.is_loading()) {
             self.io.sleep(RETRY_BACKOFF_MIN).await;
@@ -69,7 +70,8 @@ pub(super) fn begin(
     transactions.io.spawn("transaction end", complete).detach();
 }
 
-/// False if this broker is no longer the coordinator. The new one completes the transaction.
+/// Writes all markers, with retries. Returns false if this broker is no longer the coordinator; the new one
+/// then completes the transaction.
 async fn write_all_markers(
     transactions: &Rc<TransactionCoordinator>,
     partition: &Rc<TransactionPartition>,

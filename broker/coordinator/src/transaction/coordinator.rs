@@ -34,7 +34,7 @@ pub(super) type TransactionPartition = Partition<Transactions>;
 
 /// The state that all partitions of a shard share.
 pub struct Transactions {
-    /// Learns of the markers in the offsets topic.
+    /// The group coordinator, which is notified of markers in the offsets topic.
     pub(super) groups: Rc<GroupCoordinator>,
     connector: Arc<Connector>,
     /// Connections for WriteTxnMarkers.
@@ -133,6 +133,8 @@ impl Slot {
 pub(super) struct Stored(OneshotReceiver<Result<i64, StoreError>>);
 
 impl Stored {
+    /// Waits until the write is stored.
+    ///
     /// # Errors
     /// [`TransactionError::NotAvailable`] if the write failed. The cause has been logged.
     pub(super) async fn wait(self) -> Result<(), TransactionError> {
@@ -180,7 +182,8 @@ impl StateMachine for Transactions {
         load::install(transactions, partition, replay).await
     }
 
-    /// Recounts what remains, because a request in flight may still add an id to a partition that has been unloaded.
+    /// Recomputes the counters from the remaining partitions, because a request in flight may still add an id
+    /// to one that has been unloaded.
     async fn unload(transactions: &Rc<TransactionCoordinator>, _removed: Vec<Rc<TransactionPartition>>) {
         let (mut count, mut long_id_bytes) = (0, 0);
         for partition in transactions.partitions() {

@@ -109,7 +109,7 @@ async fn write(
         .collect()
 }
 
-/// Whether a retry would change nothing.
+/// Whether the result is final, so that a retry would change nothing.
 fn is_final(written: &Result<(), MarkerError>) -> bool {
     match written {
         Ok(()) | Err(MarkerError::NoPartition) => true,
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_is_written_when_the_leader_says_so_or_somebody_else_has_ended_the_transaction() {
+    fn a_marker_counts_as_written_if_the_leader_confirms_it_or_a_newer_epoch_has_ended_the_transaction() {
         use kafka_protocol::messages::write_txn_markers_response::{
             WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
         };

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use super::coordinator::TransactionCoordinator;
 use super::request::fence;
 
-/// Runs every `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+/// Aborts the transactions that have timed out. Runs every
+/// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
 pub(super) async fn abort_timed_out(transactions: &Rc<TransactionCoordinator>) {
     let io = &transactions.io;
     for partition in transactions.partitions() {

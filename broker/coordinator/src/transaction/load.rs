@@ -13,7 +13,7 @@ use super::lost_marker::Decisions;
 use super::state::Transaction;
 use super::{completion, record};
 
-/// The result of the records so far.
+/// The transactional ids that have been replayed so far.
 #[derive(Default)]
 pub struct Replay {
     ids: HashMap<String, Transaction>,
@@ -48,7 +48,7 @@ pub(super) async fn install(
     partition: &Rc<TransactionPartition>,
     replay: Replay,
 ) -> String {
-    // This must precede any new transaction of these producers.
+    // Rewrite lost markers before these producers can begin a new transaction.
     replay.decisions.rewrite_lost_markers(transactions, partition.log.leader_epoch()).await;
     let mut ids: Vec<_> = replay.ids.into_iter().collect();
     ids.sort_unstable_by(|one, other| one.0.cmp(&other.0));

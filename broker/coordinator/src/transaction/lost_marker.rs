@@ -1,4 +1,4 @@
-//! Writes markers again that a power loss has destroyed.
+//! Rewrites transaction markers that were lost in a power failure.
 //!
 //! The decision to end a transaction is durable, but a marker is only as durable as its topic. With `durability` `os` or `memory`
 //! the end of a log may be lost together with a marker. The transaction would then stay open forever and block every
@@ -31,7 +31,8 @@ impl Decisions {
             match phase {
                 Phase::PrepareCommit => drop(decided.insert(producer.id, (*producer, true))),
                 Phase::PrepareAbort => drop(decided.insert(producer.id, (*producer, false))),
-                // An open transaction in this partition is now the next one.
+                // A new transaction has added this partition, so the earlier decision does not apply to an
+                // open transaction in it.
                 _ => drop(decided.remove(&producer.id)),
             }
         }

@@ -39,7 +39,7 @@ struct Write {
 /// A marker, and the partitions that get it.
 pub struct MarkerRequest<'a> {
     pub marker: TransactionMarker,
-    /// A partition whose open transaction has the marker's epoch rejects it (KIP-1228).
+    /// The marker has a bumped epoch, so a partition whose open transaction has the same epoch rejects it (KIP-1228).
     pub raises_epoch: bool,
     pub partitions: &'a [(StrBytes, i32)],
 }
@@ -84,7 +84,8 @@ async fn write_local(
 async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Result<(), MarkerError> {
     let Write { partition, marker, raises_epoch, is_offsets_topic } = write;
     let log = transactions.replicas.leader_log(partition).map_err(MarkerError::NotLed)?;
-    // The response would wait for a high watermark that stands still, and each retry would append the marker again.
+    // Fail early if the ISR is too small: the response would wait for a high watermark that cannot advance,
+    // and each retry would append the marker again.
     if transactions.replicas.check_min_isr(partition).is_err() {
         return Err(MarkerError::NotLed(ResponseError::NotEnoughReplicas));
     }

@@ -49,7 +49,8 @@ pub async fn commit_offsets(
             Some(Err(VerificationError::Transaction(error))) => return Err(error.into()),
             Some(Err(VerificationError::NotLed(_))) | None => return Err(GroupError::NotCoordinator.into()),
         };
-    // The verification may take seconds. A topic that was deleted meanwhile has had its tombstones, and takes these offsets with it.
+    // The verification may take seconds. Drop the offsets of topics that were deleted in the meantime, whose
+    // tombstones have already been written.
     offsets.retain(|(topic, ..)| {
         transactions.metadata.image().topic(topic).map(|now| now.id)
             == before.topic(topic).map(|then| then.id)

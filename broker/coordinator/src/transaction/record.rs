@@ -41,6 +41,8 @@ pub fn encode_value(out: &mut Vec<u8>, transaction: &Transaction, is_flexible: b
     if is_flexible { value.encode_flexible(extension, out) } else { value.encode(extension, out) }
 }
 
+/// Decodes the value of a transactional id's record.
+///
 /// # Errors
 /// An unknown version, a malformed value, or a status that Kafka only uses in memory.
 pub fn decode_value(bytes: &[u8]) -> Result<Transaction, RecordError> {
@@ -98,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back() {
+    fn a_record_round_trips() {
         let mut key = Vec::new();
         encode_key(&mut key, "orders");
         assert_eq!(decode_key(&key).unwrap(), "orders");
@@ -114,9 +116,9 @@ mod tests {
         }
     }
 
-    /// The first part is what Kafka 3.2.0 writes, byte for byte.
+    /// The value begins with exactly the bytes that Kafka 3.2.0 writes.
     #[test]
-    fn the_bytes_are_kafkas_with_more_behind_them() {
+    fn the_encoding_is_kafkas_followed_by_an_extension() {
         let stored =
             Transaction { partitions: [(StrBytes::from_static_str("t"), 5)].into(), ..transaction() };
         let mut expected = vec![0, 0];

@@ -1,6 +1,7 @@
 //! Sends AddPartitionsToTxn on a producer's behalf to its coordinator, which may be another broker.
 //!
-//! A coordinator that does not support verification (Kafka before 3.6) is assumed to agree, as Kafka's own brokers assume.
+//! If the coordinator does not support verification (Kafka before 3.6), the verification counts as
+//! successful, as on Kafka brokers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -56,8 +57,9 @@ pub(super) async fn add_partitions(
     retry_if_concurrent(&transactions.io, add).await
 }
 
-/// Kafka's coordinator does not wait for the previous transaction's markers, and a client would back off for far longer. Thalweg's
-/// has waited already, so the limit is a time and not a count.
+/// Retries after CONCURRENT_TRANSACTIONS: Kafka's coordinator does not wait for the previous transaction's
+/// markers, and a client would back off for far longer. Thalweg's coordinator has already waited, so the
+/// retries are limited by time and not by count.
 async fn retry_if_concurrent<F: Future<Output = Result<()>>>(io: &Io, attempt: impl Fn() -> F) -> Result<()> {
     let deadline = io.now().after(CONCURRENT_TRANSACTION_TIMEOUT);
     loop {
@@ -79,7 +81,7 @@ fn remote_coordinator(transactions: &TransactionCoordinator, id: &str) -> Option
 }
 
 const ADD_PARTITIONS: i16 = 24;
-/// The first version for requests between brokers.
+/// The first AddPartitionsToTxn version for requests between brokers.
 const BETWEEN_BROKERS: i16 = 4;
 
 fn request(
@@ -148,7 +150,7 @@ fn outcome(response: &AddPartitionsToTxnResponse) -> std::result::Result<Missing
     for topic in response.results_by_transaction.iter().flat_map(|result| &result.topic_results) {
         for partition in &topic.results_by_partition {
             match ResponseError::try_from_code(partition.partition_error_code) {
-                // Kafka before 3.8 sends the second.
+                // Kafka before 3.8 sends INVALID_TXN_STATE instead of TRANSACTION_ABORTABLE.
                 Some(ResponseError::TransactionAbortable | ResponseError::InvalidTxnState) => {
                     missing.insert((topic.name.0.clone(), partition.partition_index));
                 }
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_partition_that_the_transaction_lacks_fails_alone() {
+    fn a_partition_missing_from_the_transaction_fails_alone_and_other_errors_fail_all() {
         let partition = |code| AddPartitionsToTxnPartitionResult::default().with_partition_error_code(code);
         let response = |codes: &[i16]| {
             let partitions = codes.iter().map(|code| partition(*code)).collect();

@@ -52,7 +52,7 @@ pub(super) async fn fence(
     lock: OwnedPermit,
 ) -> Result<()> {
     let bumps_epoch = {
-        // Only KRaft controllers can lower the level.
+        // The transaction version is 2, unless KRaft controllers have set a lower feature level.
         let image = transactions.metadata.image();
         image.feature_levels().is_none() || image.feature_level(feature::TRANSACTION) >= 2
     };
@@ -61,8 +61,8 @@ pub(super) async fn fence(
     completion::decide(transactions, partition, slot, next, lock).await
 }
 
-/// InitProducerId: fences earlier producers with the same transactional id and aborts their transaction. `previous` is the id and
-/// epoch that the producer says it had.
+/// InitProducerId: fences earlier producers with the same transactional id and aborts their transaction.
+/// `previous` is the producer id and epoch in the request.
 ///
 /// # Errors
 /// Why the producer may not start.

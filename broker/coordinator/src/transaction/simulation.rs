@@ -1,7 +1,8 @@
-//! A transactional id under everything that may happen to it: crashes between any two steps of an end over several partitions,
-//! producers that fence each other, batches that come late, timeouts beside commits.
+//! Simulates a transactional id under faults: crashes between any two steps of a commit or abort over several
+//! partitions, producers that fence each other, delayed batches, and timeouts that race with commits.
 //!
-//! The partitions are a model of what the engine does with markers and epochs; the records are read back as after a start.
+//! The partitions model the engine's handling of markers and epochs. After a crash the state is decoded from
+//! its record, as at startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::producer::Producer;
 
 const PARTITIONS: usize = 4;
 
-/// One partition of the log.
+/// The model of one partition.
 #[derive(Default)]
 struct Partition {
     epochs: BTreeMap<i64, i16>,
@@ -24,7 +25,7 @@ struct Partition {
 }
 
 impl Partition {
-    /// A batch of a producer's transaction; refused if its epoch is old.
+    /// Appends a batch of a producer's transaction. Returns false if its epoch is stale.
     fn append(&mut self, producer: Producer, transaction: u64) -> bool {
         let epoch = self.epochs.entry(producer.id).or_insert(producer.epoch);
         if producer.epoch < *epoch {
@@ -48,26 +49,26 @@ impl Partition {
     }
 }
 
-/// A batch on its way.
+/// A batch in flight.
 struct Sent {
     producer: Producer,
     transaction: u64,
     partition: usize,
 }
 
-/// A program with the transactional id.
+/// A producer that uses the transactional id.
 #[derive(Default)]
 struct Client {
     producer: Option<Producer>,
     transaction: u64,
-    /// Partitions in which its transaction has an acknowledged batch.
+    /// The partitions in which the producer's transaction has an acknowledged batch.
     wrote: BTreeSet<usize>,
 }
 
 struct World {
     prng: Prng,
     now_ms: i64,
-    /// What is stored last.
+    /// The last stored record.
     stored: Option<Vec<u8>>,
     state: Option<Transaction>,
     /// Partitions that still need a marker.
@@ -77,7 +78,7 @@ struct World {
     late: Vec<Sent>,
     next_transaction: u64,
     next_id: i64,
-    /// Transactions that were acknowledged as committed or aborted, and what they wrote.
+    /// The transactions that were acknowledged as committed or aborted, and the partitions that they wrote to.
     committed: BTreeMap<u64, BTreeSet<usize>>,
     aborted: BTreeSet<u64>,
 }
@@ -122,7 +123,7 @@ impl World {
         }
     }
 
-    /// All that was not stored is gone; what was decided on begins anew.
+    /// Loses all state that was not stored, and restarts the completion of a decided transaction.
     fn crash(&mut self) {
         self.state = self.stored.as_deref().map(|stored| decode_value(stored).unwrap());
         self.marking.clear();
@@ -172,7 +173,7 @@ impl World {
         }
     }
 
-    /// As a Produce of the newer protocol: the partition is taken up, then the batch is appended.
+    /// Handles a Produce of transaction version 2: adds the partition to the transaction, then appends the batch.
     fn receive(&mut self, sent: &Sent) -> bool {
         let Some(state) = &self.state else { return false };
         match state.add(sent.producer, &[name(sent.partition)], self.now_ms) {
@@ -194,7 +195,7 @@ impl World {
                 self.store(next);
                 successor
             }
-            // The coordinator has aborted it already.
+            // The coordinator has already aborted the transaction.
             Ok(End::Done) => {
                 assert!(!commits, "a commit is never repeated here");
                 state.successor()
@@ -267,7 +268,7 @@ impl World {
 }
 
 #[test]
-fn a_transaction_is_seen_whole_or_not_at_all() {
+fn a_transaction_is_visible_atomically() {
     use thalweg_runtime::testing::{Seeds, assert_coverage};
     let seeds = Seeds {
         package: env!("CARGO_PKG_NAME"),

@@ -25,7 +25,7 @@ pub enum Phase {
     /// Nothing was written since the producer was initialized.
     Empty,
     Ongoing,
-    /// Decided; markers are being written.
+    /// The commit is decided, and its markers are being written.
     PrepareCommit,
     PrepareAbort,
     CompleteCommit,
@@ -42,7 +42,7 @@ impl Phase {
         Phase::CompleteAbort,
     ];
 
-    /// Kafka's name.
+    /// Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             Phase::Empty => "Empty",
@@ -91,21 +91,21 @@ pub enum TransactionError {
     NotCoordinator,
 }
 
-/// See the module. All fields are stored.
+/// The state of one transactional id. All fields are stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// The epoch is -1 until the first initialization.
+    /// The producer id and epoch. The epoch is -1 until the first initialization.
     pub producer: Producer,
-    /// The id before this one, -1 if there was none.
+    /// The previous producer id, or -1 if there was none.
     pub previous_id: i64,
-    /// The id that the producer has after the transaction, -1 if it keeps its own.
+    /// The producer id after this transaction, or -1 if the producer keeps its id.
     pub next_id: i64,
     /// The epoch that the producer sent with its last request for a new epoch; -1 if it sent none.
     pub last_epoch: i16,
     pub timeout_ms: i32,
     pub phase: Phase,
     pub partitions: BTreeSet<(StrBytes, i32)>,
-    /// Milliseconds since the epoch, -1 before the first one.
+    /// When the last transaction started, in milliseconds since the Unix epoch; -1 before the first one.
     pub started_ms: i64,
     pub updated_ms: i64,
     /// The transaction was ended with transaction version 2.
@@ -211,8 +211,9 @@ impl Transaction {
         Ok(Initialization::Done(Transaction { producer: Producer { id, epoch }, last_epoch, ..begun }))
     }
 
-    /// Aborts the ongoing transaction on the coordinator's initiative, with a new epoch. `bumps_epoch` says that the cluster has
-    /// transaction version 2. The producer can then abort too, or ask for the new epoch (KIP-360), until another one is initialized.
+    /// Aborts the ongoing transaction on the coordinator's initiative, with a new epoch. `bumps_epoch` means
+    /// that the cluster has transaction version 2. The producer can then abort too, or request the new epoch
+    /// (KIP-360), until another producer is initialized.
     pub fn fenced(&self, bumps_epoch: bool, fresh_id: Option<i64>, now_ms: i64) -> Transaction {
         let mut next = self.decided(false, bumps_epoch, fresh_id, now_ms);
         if !bumps_epoch {
@@ -231,7 +232,7 @@ impl Transaction {
         }
     }
 
-    /// Adds partitions. None: all of them are in the transaction already.
+    /// Adds partitions. Returns None if all of them are in the transaction already.
     pub fn add(
         &self,
         producer: Producer,
@@ -244,7 +245,7 @@ impl Transaction {
             return Ok(None);
         }
         let mut next = Transaction { phase: Phase::Ongoing, updated_ms: now_ms, ..self.clone() };
-        // Copies: a slice would keep its whole request in memory for as long as the transaction lasts.
+        // Copy the topic names: a slice would keep its whole request in memory for as long as the transaction lasts.
         next.partitions.extend(
             partitions.iter().map(|(topic, index)| (StrBytes::from_string(topic.to_string()), *index)),
         );
@@ -313,7 +314,7 @@ impl Transaction {
 
     /// Whether `producer` has the id and epoch from before the last EndTxn, which means that it missed the response.
     fn is_retry(&self, producer: Producer) -> bool {
-        // A new producer clears the last epoch.
+        // The last epoch is unset once a new producer has been initialized.
         let is_last = self.last_epoch != NO_EPOCH && producer.epoch == self.last_epoch;
         let id = if self.producer.epoch == 0 { self.previous_id } else { self.producer.id };
         is_last && producer.id == id && self.phase != Phase::Ongoing && self.phase != Phase::Empty
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn each_initialization_raises_the_epoch_and_one_who_says_who_it_was_is_told_again() {
+    fn each_initialization_bumps_the_epoch_and_a_retry_gets_the_same_epoch() {
         let new = Transaction::new(7, 0);
         assert_eq!(initialized(&new, None), Ok(Producer { id: 7, epoch: 0 }));
         assert_eq!(initialized(&begun(3), None), Ok(Producer { id: 7, epoch: 4 }));
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn one_in_a_transaction_is_fenced_first() {
+    fn initialization_first_fences_a_producer_with_an_ongoing_transaction() {
         assert_eq!(ongoing(3).initialize(100, None, None, 0), Ok(Initialization::Fences));
         for bumps_epoch in [false, true] {
             let next = ongoing(3).fenced(bumps_epoch, None, 0);
@@ -434,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_whose_transaction_timed_out_can_abort_or_ask_for_the_new_epoch() {
+    fn a_producer_whose_transaction_timed_out_can_abort_or_request_the_new_epoch() {
         for (epoch, fresh_id, next) in
             [(3, None, Producer { id: 7, epoch: 4 }), (EPOCH_MAX, Some(8), Producer { id: 8, epoch: 0 })]
         {
@@ -453,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_added_once_and_by_the_producer_alone() {
+    fn partitions_are_added_once_and_only_by_the_current_producer() {
         let transaction = ongoing(3);
         let producer = transaction.producer;
         assert_eq!(transaction.add(producer, &[partition(0)], 50), Ok(None));
@@ -466,10 +467,10 @@ mod tests {
         assert_eq!(more.add(other, &[partition(0)], 50), Err(TransactionError::UnknownProducer));
     }
 
-    /// Kafka's table for both protocols (`TransactionCoordinator`): the answer to an end at the producer's epoch, and at the
-    /// one before.
+    /// The expected values are Kafka's table for both transaction versions (`TransactionCoordinator`): the
+    /// response to EndTxn with the producer's current epoch, and with the previous one.
     #[test]
-    fn an_end_is_answered_as_by_kafka_in_every_phase() {
+    fn end_txn_gets_kafkas_response_in_every_state() {
         use TransactionError::{Concurrent, Fenced, InvalidState};
         let decided = |outcome| match outcome {
             Ok(End::Decided(_)) => Ok("decided"),
@@ -502,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_protocol_raises_the_epoch_with_every_end() {
+    fn transaction_version_2_bumps_the_epoch_with_every_commit_and_abort() {
         let transaction = ongoing(5);
         assert_eq!(ended(&transaction, true, false).producer.epoch, 5);
         let next = ended(&transaction, true, true);
@@ -511,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_up_for_the_slow_and_for_the_idle() {
+    fn slow_transactions_time_out_and_idle_transactional_ids_expire() {
         let transaction = ongoing(0);
         assert!(!transaction.is_timed_out(110) && transaction.is_timed_out(111));
         assert!(!transaction.is_expired(i64::MAX, 0));

@@ -36,7 +36,7 @@ pub type Verified = Result<Option<TransactionPass>, VerificationError>;
 /// The verifications of one shard's connections.
 #[derive(Default)]
 pub(super) struct Verifications {
-    /// One for each producer with a verification in flight.
+    /// One lock for each producer with a verification in flight.
     locks: RefCell<HashMap<i64, Semaphore>>,
 }
 
@@ -109,7 +109,7 @@ pub async fn verification_guards(
     results
 }
 
-/// Asks each partition's log, on its owning shard.
+/// Starts the verification at each partition's log, on its owning shard.
 async fn begin(
     transactions: &Rc<TransactionCoordinator>,
     Producer { id: producer_id, epoch }: Producer,

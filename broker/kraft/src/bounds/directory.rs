@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-/// Replicas in one AssignReplicasToDirs request. The controller handles a request as one event, so Kafka sends no more either.
+/// The most replicas in one AssignReplicasToDirs request, as in Kafka. The controller handles a whole request
+/// as one event.
 pub(crate) const ASSIGNMENTS_PER_REQUEST: usize = 2_250;
 
-/// How often the shards are asked whether a log directory has failed, or a log was created or moved.
+/// How often the shards are polled for failed log directories, and for logs that were created or moved.
 pub(crate) const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long one AssignReplicasToDirs request may take, with its search for the active controller.
+/// The timeout of one AssignReplicasToDirs request, including the discovery of the active controller.
 pub(crate) const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The wait after a failed AssignReplicasToDirs request.
+/// The backoff after a failed AssignReplicasToDirs request.
 pub(crate) const ASSIGNMENT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Directory ids below this number are reserved (KIP-858).
 pub(crate) const RESERVED_DIRECTORY_IDS: u128 = 100;
 
-/// Stray logs that a shard closes and renames at a time.
+/// How many stray logs a shard closes and renames concurrently.
 pub(crate) const STRAYS_AT_A_TIME: usize = 16;

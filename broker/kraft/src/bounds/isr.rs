@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-/// The partitions of one request. The controller handles a request in one step, during which it answers no heartbeat.
+/// The most partitions in one request. The controller handles a request in one step, during which it responds
+/// to no heartbeats.
 pub(crate) const PARTITIONS_MAX: usize = 2_500;
 
-/// How long one request is repeated before its proposals fail.
+/// How long one request is retried before its proposals fail.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backoff after a request that has failed as a whole.

@@ -5,16 +5,17 @@ use std::time::Duration;
 /// The longest delay between two attempts to reach the active controller, unless `controller.quorum.retry.backoff.ms` is longer.
 pub(crate) const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(250);
 
-/// The least timeout for connecting to a controller, whatever `controller.quorum.request.timeout.ms` says.
+/// The minimum timeout for connecting to a controller, even if `controller.quorum.request.timeout.ms` is lower.
 pub(crate) const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// The least time between two heartbeats, however often the broker's state changes.
+/// The minimum time between two heartbeats, however often the broker's state changes.
 pub(crate) const HEARTBEAT_GAP_MIN: Duration = Duration::from_millis(10);
 
-/// How often a broker asks whether its predecessor's session has expired, or whether it may shut down.
+/// How often a broker polls the controller while it waits for its previous session to expire, or for
+/// permission to shut down.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The delay after a refusal that only an operator can resolve.
+/// The backoff after a rejection that only an operator can resolve.
 pub(crate) const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The longest controlled shutdown while the controller responds, as in Kafka.
@@ -30,10 +31,11 @@ pub(crate) const SESSION_BYTES_MAX: u64 = 4 << 10;
 /// How long a client's InitProducerId waits for a block of producer ids.
 pub(crate) const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How long a coordinator waits for the proof that a topic is deleted.
+/// How long a coordinator waits for confirmation that a topic is deleted.
 pub(crate) const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
 
 const _: () = assert!(HEARTBEAT_GAP_MIN.as_millis() < POLL_INTERVAL.as_millis());
 
-/// The distinct reasons that are logged at once while requests to the controllers keep failing. Further ones wait for a reminder.
+/// How many distinct failure reasons are logged immediately while requests to the controllers keep failing.
+/// Further ones appear only in the periodic reminder.
 pub(crate) const FAILURE_REASONS_MAX: usize = 16;

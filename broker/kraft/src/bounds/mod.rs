@@ -1,4 +1,4 @@
-//! The limits of this control plane, by the part that they bound.
+//! The limits of the KRaft control plane, one module per component.
 
 pub(crate) mod directory;
 pub(crate) mod forward;

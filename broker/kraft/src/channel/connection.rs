@@ -13,7 +13,7 @@ use super::error::ChannelError;
 use crate::bounds::lifecycle::CONNECT_TIMEOUT_MIN;
 use crate::quorum::Quorum;
 
-/// The first version that lists features whose lowest level is 0. Kafka 3.9 and later have it.
+/// The first ApiVersions version that lists features whose lowest level is 0. Kafka 3.9 and later support it.
 const API_VERSIONS_VERSION: i16 = 4;
 
 /// A request type, and the versions of it that the caller can send. All of them are flexible versions.
@@ -26,7 +26,7 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// The highest version that both sides have.
+    /// The highest version that both sides support.
     fn version(self, offered: &ApiVersionsResponse) -> Option<i16> {
         let offered = offered.api_keys.iter().find(|api| api.api_key == self.key)?;
         Some(self.max.min(offered.max_version))
@@ -34,7 +34,7 @@ impl Api {
     }
 }
 
-/// See the module. Drop it after an error.
+/// A connection to one controller. Drop it after an error.
 pub(crate) struct Connection {
     peer: Peer,
     at: Endpoint,
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects, authenticates and asks for the API versions. `purpose` goes into the client id.
+    /// Connects, authenticates and fetches the API versions. `purpose` goes into the client id.
     pub(crate) async fn open(
         quorum: &Quorum,
         at: &Endpoint,
@@ -95,13 +95,13 @@ impl Connection {
         &self.at
     }
 
-    /// As they were when the connection was made.
+    /// The controller's ApiVersions response from when the connection was opened.
     pub(crate) fn versions(&self) -> &ApiVersionsResponse {
         &self.versions
     }
 }
 
-/// Explains a failure of a connection's first request.
+/// Adds the likely cause to the failure of a connection's first request.
 fn with_likely_cause(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::InvalidData => io::Error::new(
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_common_version_is_used_and_none_without_one() {
+    fn the_highest_common_api_version_is_used_if_there_is_one() {
         let offered = ApiVersion::default().with_api_key(63).with_min_version(1).with_max_version(3);
         let offered = ApiVersionsResponse::default().with_api_keys(vec![offered]);
         let version = |key, min, max| Api { name: "", key, min, max }.version(&offered);

@@ -1,5 +1,6 @@
-//! Asks a controller which one is active. A Fetch in epoch 0 is always answered with the current leader and never with records, and
-//! unlike DescribeCluster it needs no other permission than a broker has anyway.
+//! Discovers the active controller by querying any controller. A Fetch in epoch 0 always returns the current
+//! leader and never records, and unlike DescribeCluster it needs no permission beyond those that a broker has
+//! anyway.
 
 use std::io::{self, ErrorKind};
 
@@ -17,7 +18,7 @@ use crate::quorum::{Leader, Quorum};
 
 const FETCH: Api = Api { name: "Fetch", key: ApiKey::Fetch as i16, min: 17, max: 17 };
 
-/// The leader that the controller behind `connection` knows. The quorum learns of it too.
+/// Returns the quorum leader according to the controller behind `connection`, and records it in `quorum`.
 pub(crate) async fn ask_for_leader(
     quorum: &Quorum,
     connection: &mut Connection,
@@ -36,7 +37,8 @@ pub(crate) async fn ask_for_leader(
     }
 }
 
-/// A SASL listener answers ApiVersions before a login, and closes the connection at any other request.
+/// Adds the likely cause to an error: a SASL listener responds to ApiVersions before authentication, but
+/// closes the connection on any other request.
 fn with_likely_cause(error: ChannelError) -> ChannelError {
     match error {
         ChannelError::Io(error)

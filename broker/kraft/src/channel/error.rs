@@ -4,10 +4,10 @@ use std::io;
 
 use thalweg_net::Endpoint;
 
-/// See the module.
+/// Why a request to a controller has failed without a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChannelError {
-    /// Also a timeout, and a refused TLS handshake or login.
+    /// An I/O error, a timeout, or a failed TLS handshake or authentication.
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the quorum has no active controller. Check that a majority of the controllers is running")]
@@ -39,7 +39,7 @@ impl ChannelError {
             .into()
     }
 
-    /// Whether nobody has responded, which says less than any other failure.
+    /// Whether no controller has responded, which is less informative than any other failure.
     pub(crate) fn is_silence(&self) -> bool {
         use io::ErrorKind::{ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
         let is_response =

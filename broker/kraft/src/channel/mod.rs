@@ -1,8 +1,10 @@
-//! Requests to the active controller: finding it, connecting to it, and retrying. On the controller shard.
+//! Sends requests to the active controller, with discovery, connection handling and retries. Runs on the
+//! controller shard.
 //!
-//! A channel finds the leader by itself, because the observer may be waiting for an image to be published. Invariants: one request
-//! is in flight at a time; a connection is reused only after a complete response, so a call may be dropped at any point; after any
-//! failure, also of a login, another controller is asked for the leader (KAFKA-15823).
+//! A channel discovers the leader by itself, because the observer may be waiting for an image to be
+//! published. Invariants: one request is in flight at a time; a connection is reused only after a complete
+//! response, so a call may be dropped at any point; after any failure, including failed authentication, the
+//! leader is looked up at another controller (KAFKA-15823).
 
 mod connection;
 mod discovery;
@@ -27,7 +29,7 @@ pub(crate) use error::ChannelError;
 use crate::bounds::lifecycle::RETRY_BACKOFF_MAX;
 use crate::quorum::{Leader, Quorum};
 
-/// See the module.
+/// A connection to the active controller that follows leader changes.
 pub(crate) struct Channel {
     quorum: Rc<Quorum>,
     purpose: &'static str,
@@ -44,9 +46,9 @@ impl Channel {
         Channel { quorum: Rc::clone(quorum), purpose, idle, suspect, lock: Semaphore::new(1) }
     }
 
-    /// Sends a request, and repeats it after a connection error or NOT_CONTROLLER until `timeout` is over. `request` builds it for
-    /// each attempt, given the version, and `error_code` returns a response's top-level code. As in Kafka, a request whose
-    /// response is lost may be carried out twice.
+    /// Sends a request, and retries it after a connection error or NOT_CONTROLLER until `timeout` expires.
+    /// `request` builds it for each attempt, given the version, and `error_code` returns a response's
+    /// top-level code. As in Kafka, a request whose response is lost may be executed twice.
     pub(crate) async fn call<R: Encodable, A: Decodable>(
         &self,
         api: Api,
@@ -57,7 +59,7 @@ impl Channel {
         self.retry(timeout, async || self.attempt(api, timeout, &request, &error_code).await).await
     }
 
-    /// Makes the next call connect again, and so learn the controller's current feature levels.
+    /// Makes the next call reconnect, which refreshes the controller's feature levels.
     pub(crate) fn disconnect(&self) {
         self.idle.take();
     }
@@ -77,7 +79,8 @@ impl Channel {
                     done @ (Ok(_) | Err(ChannelError::Unsupported(_) | ChannelError::OtherCluster(_))) => {
                         return done;
                     }
-                    // A controller that is down must not hide why another one refuses.
+                    // Keep the more informative error: an unreachable controller must not hide why another
+                    // one rejects the request.
                     Err(error) if error.is_silence() && !last.is_silence() => {}
                     Err(error) => last = error,
                 }
@@ -114,7 +117,7 @@ impl Channel {
         self.quorum.leader().is_some_and(|known| known.epoch > leader.epoch && known.at != leader.at)
     }
 
-    /// Resolves when another controller has succeeded `leader`, which may be paused or cut off and never respond.
+    /// Resolves when another controller has replaced `leader`, which may be paused or partitioned and never respond.
     async fn replaced(&self, leader: &Leader) {
         while !self.is_replaced(leader) {
             self.quorum.changed().await;
@@ -139,7 +142,7 @@ impl Channel {
         Ok((leader, connection))
     }
 
-    /// Asks the next controller. Its answer is tried unless the quorum knows a later leader.
+    /// Looks up the leader at the next controller. That leader is used unless a later one is already known.
     async fn discover(&self) -> Result<(Leader, Connection), ChannelError> {
         let at = self.quorum.next_address().ok_or(ChannelError::NoLeader)?;
         let mut asked = Connection::open(&self.quorum, &at, self.purpose).await?;

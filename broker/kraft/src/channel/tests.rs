@@ -1,4 +1,4 @@
-//! A channel against scripted controllers on a simulated network.
+//! Tests of a channel against scripted controllers on a simulated network.
 
 use std::sync::Arc;
 
@@ -26,22 +26,22 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 enum Behavior {
     #[default]
     Responds,
-    /// Closes each connection at its first request, as after a refused login.
+    /// Closes each connection at its first request, as after failed authentication.
     Rejects,
     /// Never responds.
     Paused,
-    /// Carries one request out, and closes the connection instead of responding.
+    /// Executes one request, and closes the connection instead of responding.
     LosesResponse,
     OtherCluster,
     Unauthorized,
-    /// Is a broker's listener.
+    /// Behaves like a broker's listener instead of a controller's.
     Broker,
 }
 
 /// Controller N listens on port N.
 #[derive(Default)]
 struct Controllers {
-    /// The id and the epoch.
+    /// The leader's id and epoch.
     leader: Cell<(u16, i32)>,
     behaviors: [Cell<Behavior>; 4],
     carried_out: Cell<usize>,
@@ -127,7 +127,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// Three controllers, of which the broker knows 1 and 2.
+    /// Sets up three controllers, of which only 1 and 2 are in the broker's configuration.
     fn new(leader: u16) -> Rig {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::varied(1)), 2);
         let controllers = Rc::new(Controllers { leader: Cell::new((leader, 1)), ..Controllers::default() });
@@ -150,7 +150,7 @@ impl Rig {
         self.controllers.behaviors[id].set(behavior);
     }
 
-    /// The controller that has responded.
+    /// Sends a request, and returns the id of the controller that responded.
     fn call(&self) -> Result<i32, ChannelError> {
         let channel = Rc::clone(&self.channel);
         let request = |_| AllocateProducerIdsRequest::default();
@@ -174,9 +174,9 @@ fn a_leader_that_is_no_bootstrap_server_is_found_and_so_is_its_successor() {
     assert_eq!(rig.call().unwrap(), 2);
 }
 
-/// KAFKA-15823: after a refused login, the broker kept asking the old controller.
+/// KAFKA-15823: after failed authentication, the broker kept retrying the old controller.
 #[test]
-fn a_controller_that_rejects_connections_is_not_asked_for_ever() {
+fn a_controller_that_rejects_connections_is_not_retried_forever() {
     let rig = Rig::new(1);
     assert_eq!(rig.call().unwrap(), 1);
     rig.set(1, Behavior::Rejects);
@@ -184,9 +184,9 @@ fn a_controller_that_rejects_connections_is_not_asked_for_ever() {
     assert_eq!(rig.call().unwrap(), 3);
 }
 
-/// KAFKA-20514.
+/// See KAFKA-20514.
 #[test]
-fn a_paused_leader_is_left_after_a_timeout() {
+fn a_request_to_a_paused_leader_fails_over_after_a_timeout() {
     let rig = Rig::new(1);
     assert_eq!(rig.call().unwrap(), 1);
     rig.set(1, Behavior::Paused);
@@ -211,21 +211,21 @@ fn a_request_to_a_paused_leader_moves_on_as_soon_as_its_successor_is_known() {
 }
 
 #[test]
-fn a_voter_that_has_counted_up_its_epoch_alone_does_not_hide_the_leader() {
+fn a_partitioned_voter_with_a_higher_epoch_does_not_hide_the_leader() {
     let rig = Rig::new(3);
     rig.channel.quorum.observe(50, None, None);
     assert_eq!(rig.call().unwrap(), 3);
 }
 
 #[test]
-fn a_request_whose_response_is_lost_is_repeated() {
+fn a_request_whose_response_is_lost_is_retried() {
     let rig = Rig::new(1);
     rig.set(1, Behavior::LosesResponse);
     assert_eq!((rig.call().unwrap(), rig.controllers.carried_out.get()), (1, 2));
 }
 
 #[test]
-fn the_address_of_another_cluster_or_of_a_broker_is_named_as_such() {
+fn the_error_says_if_an_address_belongs_to_another_cluster_or_to_a_broker() {
     let rig = Rig::new(1);
     rig.set(1, Behavior::OtherCluster);
     assert!(matches!(rig.call(), Err(ChannelError::OtherCluster(at)) if at.port == 1));

@@ -1,4 +1,5 @@
-//! Which replicas the controller has in another directory than they are in, and the requests that correct it. Pure.
+//! Finds the replicas that the controller has recorded in the wrong log directory, and builds the requests
+//! that correct that. Pure.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,8 +10,8 @@ use thalweg_metadata::directory::{LOST, MIGRATING, UNASSIGNED};
 use thalweg_metadata::{MetadataImage, feature};
 use uuid::Uuid;
 
-/// The first `metadata.version` of Kafka 4.4. Older controllers may handle AssignReplicasToDirs as if there were no eligible leader
-/// replicas: those of 4.1 then erase them, and do not elect the last known leader.
+/// The first `metadata.version` of Kafka 4.4. Older controllers may handle AssignReplicasToDirs as if there
+/// were no eligible leader replicas: Kafka 4.1 then erases them, and does not elect the last known leader.
 const KEEPS_ELR_VERSION: i16 = 31;
 
 /// A replica of this broker, and the id of its directory.
@@ -20,28 +21,29 @@ pub(super) struct Assignment {
     pub partition: PartitionId,
 }
 
-/// The directory that the controller has for this broker's replica. None: there is no such replica.
+/// The directory that the controller has recorded for this broker's replica. None if there is no such replica.
 pub(super) fn recorded(image: &MetadataImage, id: PartitionId) -> Option<Uuid> {
     image.topic_by_id(id.topic)?.state(id.index)?.placement.directory_of(image.broker.id)
 }
 
-/// None: the image lacks the partition.
+/// The partition's epoch, or None if the partition is not in the image.
 pub(crate) fn partition_epoch(image: &MetadataImage, id: PartitionId) -> Option<i32> {
     Some(image.topic_by_id(id.topic)?.state(id.index)?.partition_epoch)
 }
 
-/// Whether the partition has eligible leader replicas in this partition epoch. Its high watermark then stands still until the next.
+/// Whether the partition has eligible leader replicas in this partition epoch. If so, its high watermark
+/// cannot advance until the next epoch.
 pub(crate) fn has_elr_in(image: &MetadataImage, id: PartitionId, epoch: i32) -> bool {
     let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
     state.is_some_and(|state| state.partition_epoch == epoch && !state.placement.elr.is_empty())
 }
 
-/// See [`KEEPS_ELR_VERSION`].
+/// Whether the controller may mishandle eligible leader replicas. See [`KEEPS_ELR_VERSION`].
 pub(super) fn may_ignore_elr(image: &MetadataImage) -> bool {
     image.feature_level(feature::ELR) > 0 && image.feature_level(feature::METADATA) < KEEPS_ELR_VERSION
 }
 
-/// Whether the partition has no leader, and only other brokers can become it.
+/// Whether the partition has no leader, and only other brokers are electable.
 fn awaits_other_replica(image: &MetadataImage, id: PartitionId) -> bool {
     let topic = image.topic_by_id(id.topic).filter(|topic| !topic.config.may_lose);
     topic.and_then(|topic| topic.state(id.index)).is_some_and(|state| {
@@ -50,7 +52,7 @@ fn awaits_other_replica(image: &MetadataImage, id: PartitionId) -> bool {
     })
 }
 
-/// Assignments that do nothing but raise the epochs of those partitions that still have them.
+/// Assignments whose only effect is to bump the partition epoch, for the partitions that are still in the given epochs.
 pub(super) fn epoch_changes(
     image: &MetadataImage,
     epochs: BTreeMap<PartitionId, i32>,
@@ -60,11 +62,12 @@ pub(super) fn epoch_changes(
     current.map(|(partition, _)| Assignment { directory: MIGRATING, partition })
 }
 
-/// What has to be sent, sorted. `logs` are where they are on disk.
+/// The assignments to send, sorted. `logs` has the actual directory of each log.
 ///
-/// An `offline` replica is assigned to the directory `LOST`, which makes the controller remove it from the ISR and elect another
-/// leader. A log whose topic is deleted or whose replica has moved away is left out (KAFKA-17190). So is one whose assignment could
-/// erase the eligible leader replicas that its partition waits for.
+/// An `offline` replica is assigned to the directory `LOST`, which makes the controller remove it from the
+/// ISR and elect another leader. A log whose topic is deleted or whose replica has moved away is left out
+/// (KAFKA-17190). So is one whose assignment could erase the eligible leader replicas that its partition
+/// waits for.
 pub(super) fn corrections(
     image: &MetadataImage,
     logs: Vec<Assignment>,
@@ -85,7 +88,7 @@ impl Assignment {
         recorded(image, self.partition).is_some_and(|directory| directory != self.directory)
     }
 
-    /// Whether it takes the replica from an offline directory to one of the `usable` ones.
+    /// Whether this assignment moves the replica from an offline directory to one of the `usable` ones.
     pub(super) fn brings_online(&self, image: &MetadataImage, usable: &[Uuid]) -> bool {
         let is_online =
             |directory| usable.contains(&directory) || [MIGRATING, UNASSIGNED].contains(&directory);
@@ -118,7 +121,7 @@ mod tests {
     const DISK: Uuid = Uuid::from_u128(101);
     const OTHER_DISK: Uuid = Uuid::from_u128(102);
 
-    /// On broker 1. Partition N is recorded in `directories[N]`.
+    /// An image for broker 1, in which partition N is assigned to `directories[N]`.
     fn image(directories: &[Uuid]) -> MetadataImage {
         let partition = |(partition_id, directory): (i32, &Uuid)| {
             let (replicas, isr, directories) = (vec![2, 1], vec![2], vec![Uuid::from_u128(200), *directory]);
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn every_difference_is_corrected_also_with_one_directory() {
+    fn every_wrong_assignment_is_corrected_even_with_one_directory() {
         let logs: Vec<_> = (0..5).map(|index| at(index, DISK)).collect();
         let image = image(&[DISK, UNASSIGNED, MIGRATING, LOST, OTHER_DISK]);
         assert_eq!(corrections(&image, logs.clone(), &HashSet::new()), logs[1..]);
@@ -165,7 +168,7 @@ mod tests {
         assert_eq!((raised(&image(&[DISK])), raised(&image(&[DISK]).after_quorum(&[change.into()]))), (1, 0));
     }
 
-    /// KAFKA-17190.
+    /// See KAFKA-17190.
     #[test]
     fn a_deleted_topic_does_not_hold_up_the_others() {
         let deleted = PartitionId { topic: Uuid::from_u128(2_000), index: 0 };
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offline_replica_is_lost_once_with_or_without_a_log() {
+    fn an_offline_replica_is_reported_as_lost_once_with_or_without_a_log() {
         let offline = (0..3).map(|index| at(index, DISK).partition).collect();
         let corrected = corrections(&image(&[DISK, DISK, LOST]), vec![at(0, DISK), at(2, DISK)], &offline);
         assert_eq!(corrected, [at(0, LOST), at(1, LOST)]);

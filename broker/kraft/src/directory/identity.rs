@@ -1,4 +1,4 @@
-//! What the log directories say of themselves at a start: their ids, and the broker epoch of the last clean shutdown.
+//! Reads from the log directories at startup: their ids, and the broker epoch of the last clean shutdown.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::DirectoryIds;
 
-/// The ids of the directories that recovery has accepted. One that cannot store a new id is fenced.
+/// The ids of the directories that recovery has accepted. A directory in which a new id cannot be stored is fenced.
 pub(super) async fn identify(shard: &Shard, identity: &Identity) -> Result<DirectoryIds, FatalError> {
     let mut ids = Vec::new();
     for volume in shard.storage.volumes() {
@@ -30,7 +30,7 @@ pub(super) async fn identify(shard: &Shard, identity: &Identity) -> Result<Direc
     Ok(ids.into())
 }
 
-/// As in Kafka, a file keeps its version when it gets an id.
+/// Reads the directory's id, or adds a new one to `meta.properties`. As in Kafka, the file keeps its version.
 async fn directory_id(io: &Io, dir: &Path, identity: &Identity) -> Result<Uuid, IoFailure> {
     let stored = identity.stored.iter().find(|(path, _)| path == dir).map(|(_, file)| file);
     if let Some(id) = stored.and_then(|file| file.directory_id) {
@@ -48,7 +48,7 @@ async fn directory_id(io: &Io, dir: &Path, identity: &Identity) -> Result<Uuid, 
     Ok(id)
 }
 
-/// A version 4 UUID, so never a reserved id.
+/// Generates a version 4 UUID, which is never a reserved id.
 fn random_id(io: &Io) -> Uuid {
     loop {
         let bytes = Uuid::from_u64_pair(io.random(), io.random()).into_bytes();
@@ -58,7 +58,7 @@ fn random_id(io: &Io) -> Uuid {
     }
 }
 
-/// `configured`: the number of `log.dirs`.
+/// The broker epoch of the last clean shutdown, or -1. `configured` is the number of `log.dirs`.
 pub(super) async fn previous_epoch(io: &Io, ids: &[(PathBuf, Uuid)], configured: usize) -> i64 {
     let mut epochs = Vec::new();
     for (dir, _) in ids {
@@ -70,7 +70,8 @@ pub(super) async fn previous_epoch(io: &Io, ids: &[(PathBuf, Uuid)], configured:
     agreed_epoch(&epochs, configured)
 }
 
-/// The shutdown was clean only if every configured directory says so, with the same epoch. Otherwise one may have lost records.
+/// The shutdown counts as clean only if every configured directory has a marker with the same epoch.
+/// Otherwise one may have lost records.
 fn agreed_epoch(epochs: &[i64], configured: usize) -> i64 {
     let agreed = epochs
         .first()

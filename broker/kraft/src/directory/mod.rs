@@ -1,9 +1,11 @@
-//! This broker's log directories as the controller knows them (KIP-858): their ids, their failures, and which replica is in which.
+//! Reports this broker's log directories to the controller (KIP-858): their ids, their failures, and which
+//! replica is in which.
 //!
-//! Reports follow state and not events: whenever the image or the logs have changed, `assignment` compares the two, and the difference
-//! is sent. So a lost request, a deleted topic or a failed move needs no handling of its own.
+//! Reports are based on state, not on events: whenever the image or the logs have changed, `assignment`
+//! compares the two, and the difference is sent. So a lost request, a deleted topic or a failed move needs no
+//! special handling.
 //!
-//! Each shard has an instance. Only that of the controller shard has state and talks to the controller.
+//! Each shard has an instance. Only the one on the controller shard has state and sends requests.
 
 mod assignment;
 mod identity;
@@ -28,19 +30,20 @@ use crate::channel::Channel;
 use crate::member::Member;
 pub(crate) use assignment::{has_elr_in, partition_epoch};
 
-/// The log directories that worked at the start, with their ids.
+/// The log directories that were online at startup, with their ids.
 type DirectoryIds = Arc<[(PathBuf, Uuid)]>;
 
-/// See the module.
+/// The service that reports log directories and replica assignments to the controller.
 pub(crate) struct Directories {
     member: Rc<Member>,
     channel: Channel,
     ids: OnceCell<DirectoryIds>,
-    /// One comparison and its requests at a time, so that an older one cannot overtake a newer one.
+    /// Serializes the reports, so that an older one cannot overtake a newer one.
     reporting: Semaphore,
-    /// Replicas that are back in an online directory, and whose assignment has to be sent once more to elect them.
+    /// Replicas that are back in an online directory. Their assignment must be sent a second time for the
+    /// controller to elect them.
     returning: RefCell<BTreeSet<PartitionId>>,
-    /// Partitions that have to leave these partition epochs.
+    /// Partitions whose epoch must be bumped, each with the partition epoch to end.
     expiring: RefCell<BTreeMap<PartitionId, i32>>,
 }
 
@@ -65,7 +68,8 @@ impl Directories {
         })
     }
 
-    /// Gives each directory an id if it has none. Returns the broker epoch of the last shutdown if that was clean, or else -1.
+    /// Gives each directory an id if it has none. Returns the broker epoch of the last shutdown if that was
+    /// clean, or else -1.
     ///
     /// # Errors
     /// If no directory can be used.
@@ -80,17 +84,17 @@ impl Directories {
         self.ids.get().map_or(&[], |ids| ids)
     }
 
-    /// None for a directory that was offline at the start.
+    /// The id of `dir`, or None if it was offline at startup.
     pub(crate) fn id_of(&self, dir: &Path) -> Option<Uuid> {
         id_of(self.ids(), dir)
     }
 
-    /// For the registration. The controller takes every other directory for offline.
+    /// The online directories, for the registration. The controller treats every other directory as offline.
     pub(crate) fn usable(&self) -> Vec<Uuid> {
         self.ids().iter().filter(|(dir, _)| self.works(dir)).map(|(_, id)| *id).collect()
     }
 
-    /// The directories that have failed since the start, on any shard. For every heartbeat.
+    /// The directories that have failed on any shard since startup. Every heartbeat lists them.
     pub(crate) fn failed(&self) -> Vec<Uuid> {
         self.ids().iter().filter(|(dir, _)| !self.works(dir)).map(|(_, id)| *id).collect()
     }
@@ -106,19 +110,20 @@ impl Directories {
         }
     }
 
-    /// Makes one attempt to have the controller raise a partition's epoch, if that is still `epoch`.
+    /// Makes one attempt to have the controller bump a partition's epoch, if that is still `epoch`.
     ///
-    /// An AlterPartition that changes nothing writes no record. So the next report says that the replica's directory is unknown, which
-    /// counts as online and leaves leader and ISR as they are. The report after it corrects that.
+    /// An AlterPartition that changes nothing writes no record. So the next report assigns the replica to the
+    /// unknown directory, which counts as online and leaves the leader and ISR unchanged. The report after it
+    /// restores the real directory.
     pub(crate) fn raise_partition_epoch(&self, id: PartitionId, epoch: i32) {
         self.expiring.borrow_mut().insert(id, epoch);
     }
 
-    /// From now on a clean shutdown stores this epoch, and a crash leaves none.
+    /// Records the broker epoch. From now on a clean shutdown stores it, and a crash leaves no epoch behind.
     pub(crate) async fn registered(&self, broker_epoch: i64) {
         self.storage.set_broker_epoch(broker_epoch);
         for (dir, _) in self.ids() {
-            // The controller would take the older epoch for a crash as well.
+            // A failure is harmless: the controller treats an outdated epoch as an unclean shutdown too.
             if let Err(failure) = handover::forget_previous_broker_epoch(&self.io, dir).await {
                 tracing::warn!("Failed to remove the previous broker epoch: {failure}");
             }

@@ -1,7 +1,7 @@
-//! Sends AssignReplicasToDirs until the controller has every replica in the directory that it is in.
+//! Sends AssignReplicasToDirs until the controller has recorded every replica in its actual directory.
 //!
-//! Invariant: the copy of a moving log takes over only once the image has the replica in the copy's directory. From then on, a failure
-//! of that directory takes the replica offline.
+//! Invariant: the future copy of a moving log replaces the current one only after the image assigns the
+//! replica to the copy's directory. From then on, a failure of that directory takes the replica offline.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -63,7 +63,8 @@ impl Directories {
         }
     }
 
-    /// The controller elects with the directories that it had before a request, so only a second one elects a replica that was offline.
+    /// Sends one round of corrections. The controller's elections use the directories from before a request,
+    /// so a replica that was offline is elected only by a second request.
     async fn report_once(self: &Rc<Self>) -> Result<(), ReportError> {
         let image = self.member.metadata.snapshot();
         let corrections = self.corrections(&image).await;
@@ -95,9 +96,10 @@ impl Directories {
         let shared = Arc::clone(image);
         let logs =
             on_all_shards(self, move |there| std::future::ready(there.misplaced_logs(&shared, &ids))).await;
-        // After the logs, so that one which is created empty for an offline replica is never reported as online.
+        // Read these after the logs, so that an empty log that is created for an offline replica is never
+        // reported as online.
         let offline = replicas.offline_replicas().await;
-        // These have no log, but must be electable in order to hand their partitions over.
+        // Interim leaders have no log, but must be electable in order to hand their partitions over.
         let (interim, directory) = (replicas.interim_leaders().await, self.usable().first().copied());
         let interim =
             interim.into_iter().filter_map(|partition| Some(Assignment { directory: directory?, partition }));
@@ -106,7 +108,8 @@ impl Directories {
         assignment::corrections(image, wanted.collect(), &offline)
     }
 
-    /// This shard's logs that the image has in another directory. Moves learn here what the controller knows.
+    /// This shard's logs that the image assigns to another directory. Also passes the controller's
+    /// assignments to ongoing log moves.
     fn misplaced_logs(&self, image: &MetadataImage, ids: &DirectoryIds) -> Vec<Assignment> {
         let misplaced = |log: Rc<Log>| {
             let (volume, moving) = (log.volume(), log.relocation());
@@ -125,7 +128,8 @@ impl Directories {
         self.storage.logs().into_iter().filter_map(misplaced).collect()
     }
 
-    /// An error for a single partition means that it is no longer this broker's, which a later image shows.
+    /// Sends `assignments`. An error for a single partition is ignored: it means that the replica has left
+    /// this broker, which a later image shows.
     async fn send(&self, assignments: &[Assignment]) -> Result<(), ReportError> {
         let (broker_id, broker_epoch) = (self.member.broker_id(), self.member.broker_epoch().unwrap_or(-1));
         for batch in assignments.chunks(ASSIGNMENTS_PER_REQUEST) {

@@ -1,8 +1,9 @@
 //! Creates topics automatically: for Metadata, the coordinators and dead letters.
 //!
-//! Clients repeat such requests several times a second, on connections that also carry their records. So a topic has one attempt at
-//! a time, and requests wait only for the first seconds of it. The controller authorizes and throttles an attempt as its
-//! caller's, so nobody else gets its refusal: others are told that the topic does not exist yet, and try again.
+//! Clients retry such requests several times a second, on connections that also carry their records. So each
+//! topic has one creation attempt at a time, and requests wait only during its first seconds. The controller
+//! authorizes and throttles an attempt with the principal of the client that started it, so only that client
+//! gets a rejection. Other clients get the error for an unknown topic, and retry.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
@@ -31,7 +32,8 @@ struct Attempt {
 }
 
 impl Forwarder {
-    /// One result per topic, in order. Without a `caller` the broker's own principal is used.
+    /// Creates the topics, and returns one result per topic, in order. Without a `caller` the broker's own
+    /// principal is used.
     pub(crate) async fn auto_create_topics(
         self: &Rc<Self>,
         caller: Option<Caller>,
@@ -49,7 +51,7 @@ impl Forwarder {
         results.unwrap_or_else(|_stopped| vec![Err(ForwardError::Closing.into()); count])
     }
 
-    /// The attempt for each topic.
+    /// Returns the running creation attempt for each topic, and starts one where there is none.
     fn join_or_begin(
         self: &Rc<Self>,
         caller: Option<Caller>,
@@ -111,7 +113,8 @@ impl Forwarder {
     }
 }
 
-/// As in Kafka 4, the broker's `num.partitions` and `default.replication.factor` count if they are set, else the controller's.
+/// As in Kafka 4, the broker's `num.partitions` and `default.replication.factor` apply if they are set,
+/// otherwise the controller's.
 fn with_broker_defaults(mut spec: TopicSpec, config: &BrokerConfig) -> TopicSpec {
     let set = |key: &str| config.properties.get(key).map(str::trim);
     if spec.partitions == -1 {

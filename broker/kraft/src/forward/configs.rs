@@ -28,10 +28,10 @@ const CLIENT_METRICS: i8 = 16;
 
 type Outcome = Result<(), AlterationError>;
 
-/// What the controller has answered, by resource type and name.
+/// The controller's results, by resource type and name.
 type Outcomes = HashMap<(i8, String), Outcome>;
 
-/// The change of one resource, as the controller gets it.
+/// The change of one resource, as it is sent to the controller.
 #[derive(Debug, PartialEq)]
 pub(super) struct Change {
     pub kind: i8,
@@ -48,7 +48,8 @@ struct Plan {
 }
 
 impl Forwarder {
-    /// One result per alteration, in their order. Without a `caller` the broker's own principal is used.
+    /// Alters configurations, and returns one result per alteration, in order. Without a `caller` the
+    /// broker's own principal is used.
     pub(crate) async fn alter_configs(
         self: &Rc<Self>,
         caller: Option<Caller>,
@@ -64,7 +65,7 @@ impl Forwarder {
         alter.await.unwrap_or_else(|error| vec![Err(error.into()); count])
     }
 
-    /// One result per change, in their order.
+    /// Alters client metrics subscriptions, and returns one result per change, in order.
     pub(crate) async fn alter_subscriptions(
         self: &Rc<Self>,
         caller: Caller,
@@ -126,7 +127,7 @@ impl Forwarder {
         accepted.into_iter().map(|choice| choice?.map_or(Ok(()), |_| stored.clone())).collect()
     }
 
-    /// One outcome per change, in their order.
+    /// Sends `changes` to the controller, and returns one outcome for each, in order.
     pub(super) async fn send_changes(
         &self,
         caller: Option<&Caller>,
@@ -243,12 +244,12 @@ fn size(edits: &[ConfigEdit]) -> usize {
     size_of::<Plan>() + edits.iter().map(bytes).sum::<usize>()
 }
 
-/// Sets `name`, or without a value deletes it.
+/// An edit that sets `name`, or deletes it if there is no value.
 pub(super) fn edit(name: String, value: Option<String>) -> ConfigEdit {
     ConfigEdit { name, kind: if value.is_some() { EditKind::Set } else { EditKind::Delete }, value }
 }
 
-/// Whether the plan names something that it takes from the image: a topic's id, or the settings to remove.
+/// Whether planning the alteration depends on the image: for a topic's id, or for the settings to remove.
 fn needs_current_image(alteration: &Alteration) -> bool {
     match alteration.resource {
         ConfigResource::Topic(_) => alteration.edits.iter().any(|edit| edit.name == durability::KEY),
@@ -257,12 +258,13 @@ fn needs_current_image(alteration: &Alteration) -> bool {
     }
 }
 
-/// The controller validates the settings of topics and groups. It may know keys that this broker lacks.
+/// Validates an alteration. Topic and group settings are left to the controller, which may support keys that
+/// this broker does not.
 fn plan(alteration: Alteration, image: &MetadataImage) -> Result<Plan, AlterationError> {
     check_edits(&alteration.edits)?;
     if matches!(alteration.resource, ConfigResource::Broker | ConfigResource::Cluster) {
         check_durability_keys(&alteration)?;
-        // They do not count toward the limit on the number of settings.
+        // Durability keys do not count toward the limit on the number of settings.
         let mut others = alteration.clone();
         others.edits.retain(|edit| durability_key::topic(&edit.name).is_none());
         alteration::plan(&others, image)?;
@@ -286,14 +288,15 @@ fn plan(alteration: Alteration, image: &MetadataImage) -> Result<Plan, Alteratio
     Ok(Plan { change: Change { kind, name, edits, replaces }, durability })
 }
 
-/// What a replacement of the cluster-wide settings removes. It is sent as edits, so that the topics keep their durability.
+/// The deletions that a replacement of the cluster-wide settings implies. A replacement is sent as
+/// incremental edits, so that the topics keep their durability keys.
 fn removals(edits: &[ConfigEdit], image: &MetadataImage) -> Vec<ConfigEdit> {
     let named: HashSet<&String> = edits.iter().map(|edit| &edit.name).collect();
     let is_removed = |name: &String| !named.contains(name) && durability_key::topic(name).is_none();
     image.stored_settings("").into_keys().filter(is_removed).map(|name| edit(name, None)).collect()
 }
 
-/// An operator may also set a topic's key directly.
+/// Validates durability keys that an operator sets directly as broker settings.
 fn check_durability_keys(alteration: &Alteration) -> Result<(), AlterationError> {
     let is_stored =
         |edit: &&ConfigEdit| edit.kind != EditKind::Delete && edit.name.starts_with(durability_key::PREFIX);
@@ -308,8 +311,8 @@ fn check_durability_keys(alteration: &Alteration) -> Result<(), AlterationError>
     Ok(())
 }
 
-/// Takes `durability` out of a topic's edits. A replacement that omits it leaves it unchanged: the client may have read the
-/// settings from one of Kafka's brokers, which do not show it.
+/// Removes `durability` from a topic's edits, and returns it. A replacement that omits it leaves it
+/// unchanged: the client may have read the settings from a Kafka broker, which does not list it.
 fn take_durability(
     topic: &str,
     edits: &mut Vec<ConfigEdit>,

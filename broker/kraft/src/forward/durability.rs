@@ -1,8 +1,8 @@
 //! Stores a topic's `durability` in its [cluster-wide broker key](durability_key).
 //!
-//! The controller first authorizes and carries out the client's request without that setting. Only then does the broker write the
-//! key, with its own principal, so a client needs the same permissions as for any other topic setting. The client is told of
-//! success only when the key is committed.
+//! The controller first authorizes and executes the client's request without that setting. Only then does the
+//! broker write the key, with its own principal, so a client needs the same permissions as for any other
+//! topic setting. The client gets a successful response only after the key is committed.
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::topic_key;
@@ -14,13 +14,13 @@ use super::Forwarder;
 use super::configs::{BROKER, Change, edit};
 use crate::bounds::forward::STALE_KEYS_MAX;
 
-/// The topic setting.
+/// The name of the topic setting.
 pub(super) const KEY: &str = "durability";
 
 /// A topic and its durability. `None` unsets it.
 pub(super) type Choice = (Uuid, Option<String>);
 
-/// A valid value in its canonical spelling.
+/// Validates a durability value, and returns it in its canonical spelling.
 pub(super) fn parse(value: Option<&str>) -> Result<String, AlterationError> {
     let (key, value) = topic_key(KEY).zip(value).ok_or_else(|| AlterationError::Null(KEY.to_owned()))?;
     key.parse(value)
@@ -29,7 +29,8 @@ pub(super) fn parse(value: Option<&str>) -> Result<String, AlterationError> {
 }
 
 impl Forwarder {
-    /// Whether the controller would accept a durability key from this broker. Asked first, so that a refusal changes nothing.
+    /// Checks that the controller would accept a durability key from this broker. This runs first, so that a
+    /// rejection changes nothing.
     pub(super) async fn check_durability_is_storable(&self) -> Result<(), AlterationError> {
         let probe = [(Uuid::nil(), Some("disk".to_owned()))];
         self.write_keys(&probe, true).await.map_err(|error| {
@@ -51,7 +52,8 @@ impl Forwarder {
         if choices.is_empty() {
             return Ok(());
         }
-        // Clients retry a timeout, and would then be told only that the topic exists.
+        // Return an error that is not retriable: clients retry a timeout, and the retry would only report
+        // that the topic exists.
         self.write_keys(choices, false).await.map_err(|error| {
             let message = format!(
                 "The rest of the request was carried out, but the topic's durability may not have been stored. Set it again with \
@@ -62,7 +64,8 @@ impl Forwarder {
         })
     }
 
-    /// Removes the keys of deleted topics. Those that remain have no effect, and go with a later deletion or creation.
+    /// Removes the keys of deleted topics. Any that remain have no effect, and are removed by a later topic
+    /// deletion or creation.
     pub(super) async fn remove_stale_durability_keys(&self) {
         let stale = stale_keys(&self.member.metadata.image());
         if !stale.is_empty()
@@ -82,14 +85,15 @@ impl Forwarder {
     }
 }
 
-/// A key is written after its topic, so an image that has only the key has seen the topic's deletion.
+/// The keys of deleted topics. A key is written after its topic is created, so a key without a topic in the
+/// image means that the topic was deleted.
 fn stale_keys(image: &MetadataImage) -> Vec<Choice> {
     let stale = image.durability_keys().keys().filter(|topic| image.topic_by_id(**topic).is_none());
     stale.take(STALE_KEYS_MAX).map(|topic| (*topic, None)).collect()
 }
 
-/// Logs the topics that have lost their own durability and now have a weaker one. Kafka's brokers do not know the keys, so a
-/// request through one of them that replaces all cluster-wide settings removes them.
+/// Logs the topics whose durability key was removed, and whose durability is now weaker. Kafka brokers do not
+/// preserve the keys, so a request through one of them that replaces all cluster-wide settings removes them.
 pub(crate) fn warn_of_lowered_durability(
     before: &MetadataImage,
     after: &MetadataImage,
@@ -155,7 +159,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_namesake_does_not_inherit_the_durability_and_the_old_key_is_stale() {
+    fn a_recreated_topic_does_not_inherit_the_durability_and_the_old_key_is_stale() {
         let first = image("memory");
         assert_eq!((durability(&first), stale_keys(&first)), (Durability::Memory, vec![]));
         let again = [RemoveTopicRecord { topic_id: ORDERS }.into(), orders(Uuid::from_u128(0x200))];
@@ -164,7 +168,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_stored_durability_that_is_not_understood_is_the_strongest() {
+    fn an_unknown_stored_durability_is_treated_as_the_strongest() {
         assert_eq!(durability(&image("quorum")), Durability::Disk);
     }
 

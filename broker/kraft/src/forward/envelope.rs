@@ -21,7 +21,7 @@ fn failed(error: impl Display) -> ForwardError {
     ForwardError::Failed(error.to_string())
 }
 
-/// `request` has its header.
+/// Wraps `request`, which includes its header, in an Envelope.
 pub(super) fn wrap(caller: &Caller, request: Bytes) -> Result<EnvelopeRequest, ForwardError> {
     // ACLs name an IPv4 client of a dual-stack listener by its IPv4 address.
     let address = match caller.address.to_canonical() {
@@ -34,7 +34,7 @@ pub(super) fn wrap(caller: &Caller, request: Bytes) -> Result<EnvelopeRequest, F
         .with_client_host_address(address.into()))
 }
 
-/// As Kafka's `DefaultKafkaPrincipalBuilder` serializes it.
+/// Serializes the caller's principal as Kafka's `DefaultKafkaPrincipalBuilder` does.
 fn principal(caller: &Caller) -> Result<Bytes, ForwardError> {
     let (kind, name) = caller.principal.split_once(':').unwrap_or(("User", &caller.principal));
     let data = DefaultPrincipalData::default()
@@ -47,8 +47,8 @@ fn principal(caller: &Caller) -> Result<Bytes, ForwardError> {
     Ok(bytes.freeze())
 }
 
-/// The code by which a channel decides whether to repeat the Envelope. A controller that has just started and has no ACLs yet
-/// answers UNKNOWN_SERVER_ERROR without opening it.
+/// The error code that decides whether the channel retries the Envelope. A controller that has just started
+/// and has not loaded its ACLs yet responds with UNKNOWN_SERVER_ERROR without processing the inner request.
 pub(super) fn error_code(response: &EnvelopeResponse) -> i16 {
     match ResponseError::try_from_code(response.error_code) {
         Some(ResponseError::UnknownServerError) => ResponseError::NotController.code(),
@@ -56,7 +56,8 @@ pub(super) fn error_code(response: &EnvelopeResponse) -> i16 {
     }
 }
 
-/// The response with its header. An error of the Envelope is about this broker, so the client never gets its code.
+/// Extracts the inner response with its header. An error of the Envelope itself concerns this broker, so its
+/// code is never passed to the client.
 pub(super) fn unwrap(response: EnvelopeResponse) -> Result<Bytes, ForwardError> {
     match ResponseError::try_from_code(response.error_code) {
         None => response.response_data.ok_or_else(|| failed("its response is empty")),
@@ -68,7 +69,7 @@ pub(super) fn unwrap(response: EnvelopeResponse) -> Result<Bytes, ForwardError> 
     }
 }
 
-/// A request of a flexible version, with its header. The controller finds a client's quota by `client_id`.
+/// Encodes a request of a flexible version, with its header. The controller looks up a client's quota by `client_id`.
 pub(super) fn encode_request(
     key: i16,
     version: i16,
@@ -85,7 +86,7 @@ pub(super) fn encode_request(
     Ok(bytes.freeze())
 }
 
-/// The body of a response of a flexible version.
+/// Decodes the body of a response of a flexible version.
 pub(super) fn decode_response<A: Decodable>(mut response: Bytes, version: i16) -> Result<A, ForwardError> {
     ResponseHeader::decode(&mut response, RESPONSE_HEADER).map_err(failed)?;
     A::decode(&mut response, version).map_err(failed)
@@ -108,22 +109,22 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv4_client_of_a_dual_stack_listener_has_four_bytes() {
+    fn an_ipv4_client_of_a_dual_stack_listener_is_sent_with_its_ipv4_address() {
         let address = |text| wrapped("User:a", false, text).client_host_address;
         assert_eq!(address("::ffff:10.0.0.7"), &[10, 0, 0, 7][..]);
         assert_eq!(address("::1").len(), 16);
     }
 
-    /// The first request after a controller's restart failed, because its authorizer was not ready.
+    /// Regression: the first request after a controller's restart failed, because its authorizer was not ready.
     #[test]
-    fn an_envelope_that_a_starting_controller_cannot_authorize_is_repeated() {
+    fn an_envelope_that_a_starting_controller_cannot_authorize_is_retried() {
         let code = |code| error_code(&EnvelopeResponse::default().with_error_code(code));
         assert_eq!([-1, 41, 42, 0].map(code), [41, 41, 42, 0]);
     }
 
-    /// A client would take CLUSTER_AUTHORIZATION_FAILED for a lack of its own permissions.
+    /// A client would mistake CLUSTER_AUTHORIZATION_FAILED for a lack of its own permissions.
     #[test]
-    fn an_error_of_the_envelope_is_not_passed_on_as_the_clients() {
+    fn an_envelope_error_code_is_not_passed_to_the_client() {
         let error = |error: ResponseError| {
             unwrap(EnvelopeResponse::default().with_error_code(error.code())).unwrap_err()
         };

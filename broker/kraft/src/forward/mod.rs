@@ -1,8 +1,10 @@
-//! Takes admin requests to the active controller: in an Envelope on behalf of a client (KIP-590), or bare for this broker itself.
+//! Forwards admin requests to the active controller: in an Envelope on behalf of a client (KIP-590), or
+//! directly for this broker itself.
 //!
-//! Each shard has a [`Forwarder`], and all work is done by the one on the controller shard. An operation runs there as a task of its
-//! own, so a client that disconnects cannot interrupt it between two steps. As in Kafka, a request is repeated after a lost
-//! connection, so its response may report the effect of the first attempt, such as TOPIC_ALREADY_EXISTS.
+//! Each shard has a [`Forwarder`], and the one on the controller shard does all the work. An operation runs
+//! there as a separate task, so a client that disconnects cannot interrupt it between two steps. As in Kafka,
+//! a request is retried after a lost connection, so its response may report the effect of the first attempt,
+//! such as TOPIC_ALREADY_EXISTS.
 
 mod automatic;
 mod configs;
@@ -42,14 +44,14 @@ const WITHOUT_RECORDS: [ApiKey; 4] = [
     ApiKey::RemoveRaftVoter,
 ];
 
-/// See the module.
+/// The service that forwards admin requests to the active controller.
 pub(crate) struct Forwarder {
     member: Rc<Member>,
     progress: Rc<Progress>,
-    /// The channels that carry no request, the most recently used one last.
+    /// The idle channels, the most recently used one last.
     idle: RefCell<Vec<Channel>>,
     connections: Semaphore,
-    /// In bytes.
+    /// The remaining budget for pending requests, in bytes.
     room: Semaphore,
     creations: automatic::Creations,
 }
@@ -80,7 +82,7 @@ impl Forwarder {
         caller: Caller,
         request: Bytes,
     ) -> Result<Bytes, ForwardError> {
-        // A slice would keep the connection's receive buffer.
+        // Copy the request, because a slice would pin the connection's receive buffer.
         let request = Bytes::copy_from_slice(&request);
         let forward = self.run(request.len(), async move |there| {
             let is = |api: ApiKey| request.starts_with(&(api as i16).to_be_bytes());
@@ -96,15 +98,15 @@ impl Forwarder {
         forward.await?
     }
 
-    /// Waits briefly until the image has what the controllers have committed, so that a client reads what it wrote through another
-    /// broker.
+    /// Waits briefly until the image includes everything that the controllers have committed, so that a
+    /// client can read its own writes made through another broker.
     pub(crate) async fn refresh(self: &Rc<Self>) {
         let refresh = |there: Rc<Self>| async move { there.progress.catch_up(&there.io, REFRESH_MAX).await };
         // Without the latest changes, the caller still has a consistent image.
         let _is_current = detached_call_on(self, CONTROLLER_SHARD, refresh).await;
     }
 
-    /// Runs an operation of about `bytes` on the controller shard, to its end.
+    /// Runs an operation of about `bytes` to completion on the controller shard.
     async fn run<R: Send + 'static>(
         self: &Rc<Self>,
         bytes: usize,
@@ -122,13 +124,14 @@ impl Forwarder {
         detached_call_on(self, CONTROLLER_SHARD, start).await.unwrap_or(Err(ForwardError::Closing))
     }
 
-    /// A small request counts as an equal share of the room, which bounds the number of requests too.
+    /// Reserves budget for a request. Each counts as at least `1 / REQUESTS_MAX` of the budget, which also
+    /// bounds the number of requests.
     fn admit(&self, bytes: usize) -> Result<OwnedPermit, ForwardError> {
         let bytes = bytes.clamp(REQUEST_BYTES_MAX / REQUESTS_MAX, REQUEST_BYTES_MAX);
         self.room.try_acquire(bytes).ok_or(ForwardError::Busy)
     }
 
-    /// Whether the image has everything that was committed before this call.
+    /// Waits until the image includes everything that was committed before this call. Returns false on a timeout.
     async fn catch_up(&self) -> bool {
         self.progress.catch_up(&self.io, HOLD_MAX).await
     }
@@ -155,7 +158,7 @@ impl Forwarder {
         envelope::unwrap(self.exchange(ENVELOPE, &request, envelope::error_code).await?)
     }
 
-    /// One request on a connection that it has to itself.
+    /// Sends one request on a connection that no other request is using.
     async fn exchange<R: Encodable + Clone, A: Decodable>(
         &self,
         api: Api,

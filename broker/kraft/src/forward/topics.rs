@@ -19,17 +19,17 @@ use thalweg_metadata::{
 use super::{Forwarder, durability};
 use crate::channel::Api;
 
-/// The first version that returns topic ids.
+/// CreateTopics v7, the first version that returns topic ids.
 const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: ApiKey::CreateTopics as i16, min: 7, max: 7 };
 
 /// A topic and its replication factor.
 pub(super) type Created = Result<(Creation, i16), CreationError>;
 
-/// The durability that each topic asks for, or why it cannot have it.
+/// The requested durability of each topic, or why it is invalid.
 type Wanted = HashMap<TopicName, Result<String, AlterationError>>;
 
 impl Forwarder {
-    /// Has the controller create the topics, and then stores the durability of those that ask for one.
+    /// Forwards the topic creation to the controller, and then stores the durability of the topics that specify one.
     pub(crate) async fn create_requested_topics(
         self: &Rc<Self>,
         caller: Caller,
@@ -50,7 +50,7 @@ impl Forwarder {
         create.await.unwrap_or_else(|error| vec![Err(error.into()); count])
     }
 
-    /// One result per topic, in order.
+    /// Creates topics, and returns one result per topic, in order.
     pub(super) async fn create_each(
         &self,
         caller: Option<&Caller>,
@@ -121,7 +121,7 @@ pub(super) fn size(request: &CreateTopicsRequest) -> usize {
     request.compute_size(CREATE_TOPICS.max).unwrap_or(0) + size_of_val(&request.topics[..])
 }
 
-/// As for any other key, the last of several values counts.
+/// Removes `durability` from each topic's settings. As for any other key, the last of several values wins.
 fn take_durability(topics: &mut [CreatableTopic]) -> Wanted {
     let take = |topic: &mut CreatableTopic| {
         let config = topic.configs.extract_if(.., |config| &*config.name == durability::KEY).last()?;
@@ -130,7 +130,8 @@ fn take_durability(topics: &mut [CreatableTopic]) -> Wanted {
     topics.iter_mut().filter_map(take).collect()
 }
 
-/// The controller lists no settings for a client that may not describe them.
+/// Adds `durability` to the settings in a result, unless the controller has listed none because the client
+/// may not describe them.
 fn show_durability(result: &mut CreatableTopicResult, value: String) {
     if let Some(configs) = result.configs.as_mut().filter(|configs| !configs.is_empty()) {
         let config =

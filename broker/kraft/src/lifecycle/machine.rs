@@ -1,12 +1,13 @@
-//! Decides what this broker says to the controller next, and when. Pure.
+//! The broker lifecycle state machine: decides which request this broker sends to the controller next, and when. Pure.
 //!
 //! ```text
 //! register -> (fenced) catch up, prepare -> ask to be unfenced -> (running) -> ask to shut down -> end
 //!    '- DUPLICATE_BROKER_REGISTRATION: end the session of a crashed predecessor, once, and poll
 //! ```
 //!
-//! The caller carries out one [`Step`] at a time and reports its outcome, so requests never overlap (KAFKA-15950). Whatever the
-//! controller or another broker waits for is sent at once, not at the next interval.
+//! The caller executes one [`Step`] at a time and reports its outcome, so requests never overlap
+//! (KAFKA-15950). A change that the controller or another broker waits for is sent at once, not at the next
+//! heartbeat interval.
 
 use std::time::Duration;
 
@@ -29,16 +30,18 @@ pub(super) struct Offer {
 /// The state of the broker.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Facts {
-    /// What the registration should say. None until the broker is prepared to lead: its replicas are taken on and its listeners
-    /// are open.
+    /// The desired contents of the registration. None until the broker is ready to lead: its replicas have
+    /// their roles and its listeners are open.
     pub offer: Option<Offer>,
     /// The last metadata offset that is published.
     pub offset: i64,
     pub is_stopping: bool,
-    /// Another broker is in controlled shutdown, which ends when all others have reported its offset.
+    /// Another broker is in controlled shutdown, which ends only when all other brokers have reported
+    /// reaching its metadata offset.
     pub is_awaited: bool,
     pub failed_dirs: Vec<Uuid>,
-    /// None while the dynamic settings are unknown, or the metadata version has no cordons.
+    /// The cordoned log directories. None while the dynamic settings are unknown, or if the metadata version
+    /// does not support cordons.
     pub cordoned_dirs: Option<Vec<Uuid>>,
 }
 
@@ -72,10 +75,10 @@ pub(super) enum Fault {
 pub(super) enum Step {
     /// Register, or amend the registration under the same incarnation id.
     Register,
-    /// Have the controller fence the previous incarnation, which moves its leaders.
+    /// Make the controller fence the previous incarnation, which moves its leaderships.
     EndSession(Heartbeat),
     Heartbeat(Heartbeat),
-    /// Until then, or until the facts change.
+    /// Wait until this time, or until the broker's state changes.
     Wait(Monotonic),
     End(Ending),
 }
@@ -84,29 +87,29 @@ pub(super) enum Step {
 pub(super) enum Ending {
     /// The controller has granted the shutdown.
     Granted,
-    /// A shutdown of a broker that has never asked to be unfenced.
+    /// The broker shuts down without ever having requested to be unfenced.
     NeverLed,
     /// The controller has not granted the shutdown in time.
     Abandoned,
-    /// The registration is refused for good.
+    /// The controller has rejected the registration permanently.
     Refused,
     /// Another incarnation has the node id, or an operator has unregistered the broker.
     Replaced,
-    /// `log.dir.failure.timeout.ms` is over.
+    /// A log directory failure could not be reported within `log.dir.failure.timeout.ms`.
     FailureUnreported,
 }
 
-/// See the module.
+/// The state machine for registration, heartbeats and controlled shutdown.
 pub(super) struct Machine {
     interval: Duration,
     session: Duration,
     dir_failure_timeout: Duration,
-    /// The broker epoch, and what the registration says.
+    /// The broker epoch, and the contents of the current registration.
     registered: Option<(i64, Offer)>,
-    /// The epoch of a predecessor that has ended without the controller's leave.
+    /// The broker epoch of a previous process that exited without a controlled shutdown.
     crashed_epoch: Option<i64>,
     is_duplicate: bool,
-    /// The latest heartbeat, unless a request has failed or the registration has changed since.
+    /// The last accepted heartbeat, unless a request has failed or the registration has changed since.
     accepted: Option<Heartbeat>,
     /// When the controller last accepted a registration or a heartbeat.
     contact: Monotonic,
@@ -114,7 +117,7 @@ pub(super) struct Machine {
     amend_not_before: Monotonic,
     is_fenced: bool,
     may_lead: bool,
-    /// The number of failed directories that the controller knows, and since when there are more.
+    /// How many failed directories have been reported to the controller, and since when another one is unreported.
     reported_failures: usize,
     unreported_since: Option<Monotonic>,
     stopping_since: Option<Monotonic>,
@@ -151,7 +154,7 @@ impl Machine {
         self.registered.as_ref().map(|(epoch, _)| *epoch)
     }
 
-    /// Whether the broker has asked to be unfenced, so that a shutdown has to move leaders.
+    /// Whether the broker has requested to be unfenced, so that a shutdown has to move leaderships.
     pub(super) fn may_lead(&self) -> bool {
         self.may_lead
     }
@@ -160,12 +163,13 @@ impl Machine {
         self.ending.is_some()
     }
 
-    /// By the latest response.
+    /// Whether the broker is fenced, according to the latest heartbeat response.
     pub(super) fn is_fenced(&self) -> bool {
         self.is_fenced
     }
 
-    /// Whether the controller has not accepted anything for a session, and so has probably fenced the broker.
+    /// Whether the controller has accepted no request for a whole session timeout, and so has probably fenced
+    /// the broker.
     pub(super) fn is_cut_off(&self, now: Monotonic) -> bool {
         now.since(self.contact) >= self.session
     }
@@ -200,7 +204,8 @@ impl Machine {
         }
     }
 
-    /// That heartbeat also renews the old session on Kafka 4, so it is sent only if that session is in the way, and only once.
+    /// Registers, or first ends the crashed process's session. On Kafka 4 that heartbeat also renews the old
+    /// session, so it is sent only once, and only after a duplicate registration error.
     fn next_when_unregistered(&self) -> Step {
         let Some(epoch) = self.crashed_epoch.filter(|_| self.is_duplicate) else { return Step::Register };
         Step::EndSession(Heartbeat {
@@ -225,7 +230,8 @@ impl Machine {
         };
         let interval = if facts.is_stopping { self.interval.min(POLL_INTERVAL) } else { self.interval };
         let due = self.contact.after(interval);
-        // A heartbeat goes first: an amendment omits failed directories, and the controller ignores the failure of an unknown one.
+        // Send a heartbeat before amending the registration: an amendment omits failed directories, and the
+        // controller ignores the failure of an unknown directory.
         if now >= due || self.has_news(&heartbeat, facts) {
             return Step::Heartbeat(heartbeat);
         }
@@ -243,10 +249,10 @@ impl Machine {
         *accepted != Heartbeat { offset, ..heartbeat.clone() }
     }
 
-    /// The outcome of [`Step::Register`]: the broker epoch and what was offered.
+    /// Handles the outcome of [`Step::Register`]: the broker epoch and the registered contents.
     pub(super) fn on_registration(&mut self, now: Monotonic, outcome: Result<(i64, Offer), Fault>) {
         match (outcome, self.epoch()) {
-            // The controller had forgotten this incarnation, and took it for a new one.
+            // The controller no longer had this incarnation's registration, and has registered it as a new one.
             (Ok((epoch, _)), Some(own)) if epoch != own => self.ending = Some(Ending::Replaced),
             (Ok(registered), _) => {
                 (self.registered, self.accepted, self.contact) = (Some(registered), None, now)
@@ -271,7 +277,8 @@ impl Machine {
         }
     }
 
-    /// The outcome of [`Step::EndSession`]. A refusal means that the session in the way is not that predecessor's.
+    /// Handles the outcome of [`Step::EndSession`]. A rejection means that the conflicting session is not the
+    /// crashed process's.
     pub(super) fn on_session_end(&mut self, outcome: Result<Verdict, Fault>) {
         self.is_duplicate = false;
         if outcome != Err(Fault::Unreachable) {
@@ -293,7 +300,7 @@ impl Machine {
 
     fn on_verdict(&mut self, now: Monotonic, sent: Heartbeat, verdict: Verdict) {
         if verdict.may_shut_down {
-            // Unasked, it means that another process has ended this session.
+            // If this broker has not requested the shutdown, another process has ended its session.
             self.ending = Some(if sent.wants_shutdown { Ending::Granted } else { Ending::Replaced });
         }
         (self.reported_failures, self.unreported_since) = (sent.failed_dirs.len(), None);

@@ -1,7 +1,8 @@
 //! This broker's registration with the controller, from the first attempt to the end of the controlled shutdown (KIP-631).
 //!
-//! [`Registration::run`] carries out what the pure `machine` decides. It is a task of its own on the controller shard, with a
-//! connection of its own, and waits for no disk and no other shard: heartbeats go on however long an image takes to apply.
+//! [`Registration::run`] executes the steps that the pure `machine` chooses. It is a separate task on the
+//! controller shard, with its own connection, and never waits for a disk or another shard: heartbeats
+//! continue however long an image takes to apply.
 
 mod machine;
 mod report;
@@ -28,10 +29,10 @@ use crate::features;
 use crate::member::Member;
 use crate::observer::Progress;
 
-/// The metadata version from which the controller takes cordoned directories (KIP-1066).
+/// The first metadata version in which the controller accepts cordoned directories (KIP-1066).
 const CORDONS_FROM_LEVEL: i16 = 30;
 
-/// See the module.
+/// Registers this broker with the controller, and sends its heartbeats.
 pub(crate) struct Registration {
     member: Rc<Member>,
     progress: Rc<Progress>,
@@ -51,7 +52,7 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// `origin` is that of the first log directory.
+    /// `origin` is the origin of the first log directory.
     pub(crate) fn new(
         member: &Rc<Member>,
         progress: &Rc<Progress>,
@@ -75,20 +76,22 @@ impl Registration {
         }
     }
 
-    /// Declares the broker prepared to lead at these addresses. The registration is amended if it has others, and then unfenced.
+    /// Marks the broker as ready to lead at these addresses. The registration is amended if its addresses
+    /// differ, and then the broker is unfenced.
     pub(crate) fn prepared(&self, listeners: Vec<AdvertisedListener>) {
         self.listeners.replace(Some(listeners));
         self.changed.notify_all();
     }
 
-    /// Replaces the addresses of a prepared broker.
+    /// Replaces the advertised addresses of a broker that is ready to lead.
     pub(crate) fn advertise(&self, listeners: Vec<AdvertisedListener>) {
         if self.listeners.borrow().is_some() {
             self.prepared(listeners);
         }
     }
 
-    /// Has the controller move this broker's leaders, and returns whether it has. The wait is bounded.
+    /// Requests a controlled shutdown, and returns whether the controller has moved this broker's
+    /// leaderships. The wait is bounded.
     pub(crate) async fn shut_down(&self) -> bool {
         self.is_stopping.set(true);
         self.changed.notify_all();
@@ -104,7 +107,8 @@ impl Registration {
         is_granted
     }
 
-    /// Runs until the shutdown is complete or the broker must end. `previous_epoch` is that of the clean shutdown marks, or -1.
+    /// Runs until the shutdown is complete or the broker must exit. `previous_epoch` is the epoch in the
+    /// clean shutdown markers, or -1.
     pub(crate) async fn run(&self, previous_epoch: i64) {
         let crashed_epoch = self.session.load().await;
         self.machine.borrow_mut().set_crashed_epoch(crashed_epoch);
@@ -153,7 +157,8 @@ impl Registration {
         Some(image.config.cordoned_log_dirs.iter().filter_map(|dir| self.directories.id_of(dir)).collect())
     }
 
-    /// The first registration precedes the image and the listeners, so it relies on the controller's ApiVersions and on the file.
+    /// The contents of the registration. The first one is sent before there is an image or an open listener,
+    /// so it uses the controller's ApiVersions response and `server.properties`.
     fn offer(&self) -> Offer {
         if let Some(listeners) = self.listeners.borrow().clone() {
             let image = self.member.metadata.image();
@@ -259,8 +264,8 @@ impl Registration {
     }
 }
 
-/// The advertised addresses of `server.properties`. One whose port the system has yet to choose is left to an
-/// amendment: port 0 is an internal error to the active controller, which then resigns.
+/// The advertised addresses in `server.properties`. An address with an ephemeral port is registered later, by
+/// an amendment: port 0 causes an internal error in the active controller, which then resigns.
 fn configured_listeners(config: &BrokerConfig) -> Vec<AdvertisedListener> {
     let advertised = config.listeners.iter().filter_map(|listener| {
         let (host, port) = listener.advertised.clone()?;
@@ -279,7 +284,8 @@ fn configured_listeners(config: &BrokerConfig) -> Vec<AdvertisedListener> {
 mod tests {
     use super::*;
 
-    /// Each registration with port 0 made Kafka's active controller resign, so one broker kept the quorum electing.
+    /// Regression: each registration with port 0 made Kafka's active controller resign, so one broker caused
+    /// endless elections.
     #[test]
     fn an_ephemeral_port_is_not_registered_before_it_is_bound() {
         let settings = [

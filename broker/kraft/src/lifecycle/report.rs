@@ -1,4 +1,4 @@
-//! What the operator learns of the registration: log lines for failures that last, and readiness.
+//! Reports the registration's state to the operator: log messages for persistent failures, and readiness.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ pub(super) fn obstacle(machine: &Machine, now: Monotonic) -> Option<NotReady> {
     }
 }
 
-/// Logs a failure when its reason is new, and as an error each time that it has lasted for another `interval`.
+/// Logs a failure when its reason is new, and again as an error every `interval` while it persists.
 pub(super) struct FailureLog {
     interval: Duration,
-    /// The reasons that have been logged since the last success, and when the last line was.
+    /// The reasons that have been logged since the last success, and the time of the last log message.
     reasons: Vec<String>,
     logged: Monotonic,
 }
@@ -43,7 +43,7 @@ impl FailureLog {
         FailureLog { interval, reasons: Vec::new(), logged: Monotonic::default() }
     }
 
-    /// `what` completes "Unable to".
+    /// Records a failure. `what` is the action that failed, worded to follow "Unable to".
     pub(super) fn failed(&mut self, now: Monotonic, what: &str, Failure { fault, why }: &Failure) {
         let is_expected = *fault == Fault::Refused(ResponseError::DuplicateBrokerRegistration);
         match self.due(now, why) {
@@ -61,7 +61,7 @@ impl FailureLog {
         }
     }
 
-    /// Returns whether a failure has preceded it.
+    /// Records a success. Returns whether it follows a failure.
     pub(super) fn succeeded(&mut self) -> bool {
         !std::mem::take(&mut self.reasons).is_empty()
     }

@@ -1,4 +1,4 @@
-//! BrokerRegistration and BrokerHeartbeat on the wire, and what their failures mean to an operator.
+//! Sends BrokerRegistration and BrokerHeartbeat requests, and explains their errors to the operator.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::channel::{Api, Channel, ChannelError};
 use crate::features::{self, FeatureRange};
 use crate::member::Member;
 
-/// Earlier versions omit the features whose lowest level is 0.
+/// Earlier BrokerRegistration versions omit the features whose lowest level is 0.
 const REGISTRATION: Api =
     Api { name: "BrokerRegistration", key: ApiKey::BrokerRegistration as i16, min: 4, max: 4 };
 const HEARTBEAT: Api = Api { name: "BrokerHeartbeat", key: ApiKey::BrokerHeartbeat as i16, min: 1, max: 2 };
@@ -26,7 +26,7 @@ const CORDONS_FROM_VERSION: i16 = 2;
 /// A failed request.
 pub(super) struct Failure {
     pub fault: Fault,
-    /// The cause and the fix. The controller sends only a code.
+    /// The cause and the fix, for the log. The controller sends only an error code.
     pub why: String,
 }
 
@@ -42,10 +42,10 @@ impl From<ChannelError> for Failure {
     }
 }
 
-/// What a registration says of the log directories.
+/// The log directory fields of a registration.
 pub(super) struct Storage {
     pub usable_dirs: Vec<Uuid>,
-    /// The broker epoch of the clean shutdown marks, or -1 after a crash.
+    /// The broker epoch in the clean shutdown markers, or -1 after a crash.
     pub previous_epoch: i64,
 }
 
@@ -60,12 +60,13 @@ impl Requests {
         Requests { member: Rc::clone(member), channel: member.channel("heartbeat") }
     }
 
-    /// Half a session, which leaves time for a second attempt (KAFKA-14392).
+    /// The request timeout: half the session timeout, which leaves time for a second attempt (KAFKA-14392).
     fn timeout(&self) -> Duration {
         self.member.kraft.session_timeout / 2
     }
 
-    /// Returns the broker epoch and what was offered. `offer` is called once a controller has told the cluster's feature levels.
+    /// Registers, and returns the broker epoch and the registered contents. `offer` is called once a
+    /// controller has reported the cluster's feature levels.
     pub(super) async fn register(
         &self,
         storage: &Storage,
@@ -85,7 +86,8 @@ impl Requests {
         }
     }
 
-    /// Without an explanation, the levels have changed since the connection was made, and the next attempt reads them again.
+    /// Explains a registration that was rejected for its feature levels. If the known levels show no
+    /// conflict, they have changed since the connection was opened, and the next attempt reads them again.
     fn feature_refusal(&self) -> Failure {
         self.channel.disconnect();
         match self

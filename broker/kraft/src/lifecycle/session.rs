@@ -1,8 +1,10 @@
-//! The broker epoch of the running process, in the first log directory. After a crash, the next start has the controller fence that
-//! registration, so that other brokers lead at once and not after the session timeout.
+//! Stores the broker epoch of the running process in the first log directory. After a crash, the next start
+//! makes the controller fence that registration, so that leadership fails over at once instead of after the
+//! session timeout.
 //!
-//! Invariant: an epoch is used only from a file of the same [`Origin`]. A copy of the directory may have that of a running broker.
-//! The file is only a shortcut, so no failure of it stops the broker.
+//! Invariant: an epoch is used only from a file of the same [`Origin`], because a copied directory may hold
+//! the epoch of a running broker. The file is only an optimization, so no failure to read or write it stops
+//! the broker.
 
 use std::path::PathBuf;
 
@@ -16,7 +18,7 @@ use crate::bounds::lifecycle::{SESSION_BYTES_MAX, SESSION_READ_MAX};
 
 const FILE_NAME: &str = "thalweg.registration";
 
-/// JSON.
+/// The contents of the session file, as JSON.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: i32,
@@ -24,12 +26,12 @@ struct Stored {
     origin: Origin,
 }
 
-/// See the module.
+/// The file that holds the broker epoch of the running process.
 pub(super) struct SessionFile {
     io: Io,
-    /// The file, and its directory's origin. None if that is unknown.
+    /// The file's path and its directory's origin. None if the origin is unknown.
     place: Option<(PathBuf, Origin)>,
-    /// Keeps changes in the order of their calls.
+    /// Serializes the writes in call order.
     lock: Semaphore,
 }
 
@@ -45,7 +47,7 @@ impl SessionFile {
         epoch_in(&read.await.ok()?.ok()??, origin)
     }
 
-    /// None removes the file: the controller has fenced that registration.
+    /// Stores `epoch`. None removes the file, after the controller has fenced that registration.
     pub(super) async fn store(&self, epoch: Option<i64>) {
         let Some((path, origin)) = &self.place else { return };
         let _lock = self.lock.acquire(1).await;

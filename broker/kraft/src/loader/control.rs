@@ -25,12 +25,12 @@ pub(super) enum Control {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
     pub id: i32,
-    /// By listener name.
+    /// The voter's endpoints, by listener name.
     pub endpoints: BTreeMap<String, Endpoint>,
 }
 
 impl Control {
-    /// The key is a version and a type, of 16 bits each.
+    /// Decodes a control record. Its key is a version and a type, of 16 bits each.
     pub(super) fn read(record: &Record<'_>) -> Result<Control, LoadFault> {
         let Some([_, _, high, low, ..]) = record.key else {
             return Err(LoadFault::ControlKey);

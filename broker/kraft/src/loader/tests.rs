@@ -1,5 +1,5 @@
-//! The loader against logs and snapshots of real controllers, which `scripts/record-metadata-fixtures` records, and against batches
-//! that those cannot be made to write.
+//! Tests of the loader against logs and snapshots of real controllers, recorded by
+//! `scripts/record-metadata-fixtures`, and against batches that real controllers cannot be made to write.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,10 +14,10 @@ use super::*;
 
 const VERSIONS: [&str; 2] = ["3.9.1", "4.4.0"];
 
-/// What one controller has written.
+/// The log and snapshots recorded from one controller.
 pub(crate) struct Fixture {
     pub log: Vec<u8>,
-    /// By end offset: after brokers have failed, and at the end.
+    /// Snapshots with their end offsets: one after brokers have failed, and one at the end.
     pub snapshots: Vec<(i64, Vec<u8>)>,
 }
 
@@ -33,7 +33,7 @@ impl Fixture {
         Fixture { log: read("00000000000000000000.log"), snapshots }
     }
 
-    /// Replays the log as far as a snapshot reaches.
+    /// Replays the log up to a snapshot's end offset.
     fn replayed(&self, snapshot: usize) -> Subject {
         let mut subject = Subject::new();
         for batch in batches(&self.log).take_while(|batch| batch.last_offset() < self.snapshots[snapshot].0) {
@@ -67,7 +67,7 @@ pub(crate) fn names(image: &MetadataImage) -> Vec<&str> {
     image.topics().map(|topic| topic.name.as_str()).collect()
 }
 
-/// A loader, and the image that it has handed out last.
+/// A loader, and the last image that it has returned.
 struct Subject {
     loader: Loader,
     image: MetadataImage,
@@ -99,7 +99,7 @@ impl Subject {
     }
 }
 
-/// Everything that the records decide, one fact a line.
+/// The image's contents as text lines, for comparison.
 fn facts(image: &MetadataImage) -> BTreeSet<String> {
     let topics = image
         .topics()
@@ -116,7 +116,7 @@ fn facts(image: &MetadataImage) -> BTreeSet<String> {
     topics.chain(acls).chain(groups).chain(rest).collect()
 }
 
-/// A snapshot has the leader epochs and partition epochs that Kafka has counted.
+/// A snapshot has the leader epochs and partition epochs as Kafka has computed them, so this checks those too.
 #[test]
 fn a_log_replays_to_the_snapshots_that_its_controller_took() {
     for (version, index) in VERSIONS.into_iter().flat_map(|version| [(version, 0), (version, 1)]) {
@@ -199,9 +199,9 @@ fn the_image_shows_credentials_and_a_deny_for_a_range_of_addresses() {
     );
 }
 
-/// KAFKA-14894: a second snapshot did not remove what it lacked.
+/// KAFKA-14894: loading a second snapshot did not remove the entries that were missing from it.
 #[test]
-fn a_later_snapshot_removes_what_it_lacks_and_has_the_delta_of_the_records_that_it_covers() {
+fn a_later_snapshot_removes_missing_entries_and_yields_the_same_delta_as_its_records() {
     for fixture in VERSIONS.map(Fixture::of) {
         let (mut jumping, mut following) = (fixture.replayed(0), fixture.replayed(0));
         let (acls_version, gone) = (jumping.image.acls().version(), jumping.image.topic("gone").unwrap().id);
@@ -238,7 +238,7 @@ fn a_no_op_moves_the_offset_and_makes_no_image() {
 }
 
 #[test]
-fn a_transaction_shows_at_its_end_and_an_aborted_one_never() {
+fn a_transaction_becomes_visible_only_when_it_commits() {
     let begin = || Record::from(BeginTransactionRecord::default());
     let mut subject = Subject::new();
     subject.append(&[topic("before", 500), begin(), topic("aborted", 501)]).unwrap();
@@ -251,7 +251,7 @@ fn a_transaction_shows_at_its_end_and_an_aborted_one_never() {
 }
 
 #[test]
-fn a_marker_out_of_place_is_an_error() {
+fn a_misplaced_transaction_marker_is_an_error() {
     let begin = || Record::from(BeginTransactionRecord::default());
     let (end, abort) = (EndTransactionRecord {}.into(), AbortTransactionRecord::default().into());
     for records in [[begin(), begin()], [topic("a", 500), end], [topic("a", 500), abort]] {

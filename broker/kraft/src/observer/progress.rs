@@ -1,4 +1,4 @@
-//! How far the published image has come in the metadata log, for those who report it or wait for it.
+//! Tracks the metadata log offset of the published image, for heartbeats and for requests that wait for a change.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -8,17 +8,18 @@ use thalweg_engine::reactor::sync::{Notified, Notify};
 
 use super::state::{Fetch, Position};
 
-/// See the module. On the controller shard.
+/// The offset of the published image, and the callers that wait for it. Lives on the controller shard.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// None before the first image.
+    /// The offset of the published image. None before the first image.
     published: Cell<Option<i64>>,
     changed: Notify,
-    /// Where a probe fetches: at a position that the leader has.
+    /// The position at which a high watermark probe fetches. It is one that the leader's log contains.
     position: Cell<Position>,
     /// Counts the calls of `catch_up`.
     tickets: Cell<u64>,
-    /// The last ticket that was issued before the latest successful probe was sent, and the high watermark that it found.
+    /// The last ticket that was issued before the latest successful probe was sent, and the high watermark
+    /// that the probe returned.
     probed: Cell<(u64, i64)>,
     /// Wakes when there is a new ticket or a probe has succeeded.
     probing: Notify,
@@ -40,8 +41,8 @@ impl Progress {
         self.changed.notified()
     }
 
-    /// Waits until the published image has everything that the quorum had committed at this call. False after `timeout`. Concurrent
-    /// callers share a request.
+    /// Waits until the published image includes everything that the quorum had committed at the time of this
+    /// call. Returns false after `timeout`. Concurrent callers share one request.
     pub(crate) async fn catch_up(&self, io: &Io, timeout: Duration) -> bool {
         io.timeout(timeout, self.reach_high_watermark()).await.is_ok()
     }
@@ -69,7 +70,7 @@ impl Progress {
         self.position.set(position);
     }
 
-    /// Waits for a caller that no probe has served. Returns the last ticket, and the request to send.
+    /// Waits until a caller of `catch_up` needs a new probe. Returns the last ticket, and the request to send.
     pub(super) async fn next_probe(&self) -> (u64, Fetch) {
         while self.probed.get().0 == self.tickets.get() {
             self.probing.notified().await;

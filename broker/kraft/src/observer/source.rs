@@ -1,7 +1,8 @@
-//! The connection that the metadata log is fetched over: which controller it goes to, and when it is tried again.
+//! The connection over which the metadata log is fetched: the choice of controller, and retries.
 //!
-//! A controller that serves is kept, whatever its address. After a failure the known leader and the other addresses take turns, so
-//! that neither an unreachable leader nor a stale bootstrap server holds the observer (KAFKA-20514, KAFKA-19354).
+//! The observer stays with a controller as long as it serves the log. After a failure it alternates between
+//! the known leader and the other addresses, so that it gets stuck neither on an unreachable leader nor on a
+//! stale bootstrap server (KAFKA-20514, KAFKA-19354).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,11 +20,11 @@ use crate::bounds::observer::{FETCH_WAIT_MAX, FIRST_WARNING_DELAY, RETRY_BACKOFF
 use crate::channel::{Api, Connection};
 use crate::quorum::{Leader, Quorum};
 
-/// See the module. An error is the reason for the log.
+/// Sends the observer's requests to a controller. Its errors are messages for the log.
 pub(super) struct Source {
     quorum: Rc<Quorum>,
     purpose: &'static str,
-    /// Where the next request goes. None before the first one.
+    /// The address for the next request. None before the first one.
     target: Option<Endpoint>,
     connection: Option<Connection>,
     /// The epoch of the latest request.
@@ -33,7 +34,7 @@ pub(super) struct Source {
     outage: Option<Outage>,
 }
 
-/// Failures without a success between them.
+/// A series of consecutive failures.
 struct Outage {
     since: Monotonic,
     next_warning: Monotonic,
@@ -55,7 +56,7 @@ impl Source {
         }
     }
 
-    /// Logs failures that last.
+    /// Enables warnings about persistent failures.
     pub(super) fn with_warnings(self) -> Source {
         Source { has_warnings: true, ..self }
     }
@@ -80,7 +81,7 @@ impl Source {
         }
     }
 
-    /// Chooses the next controller. It waits, unless a newer epoch's leader has become known.
+    /// Handles a failure: backs off, unless the leader of a newer epoch is known, and chooses the next controller.
     pub(super) async fn failed(&mut self, reason: &str) {
         self.report(reason);
         if self.quorum.leader().is_none_or(|leader| leader.epoch <= self.epoch) {
@@ -90,14 +91,15 @@ impl Source {
         self.target = leader.or_else(|| self.quorum.next_address());
     }
 
-    /// Waits a little longer each time, or until the leader changes.
+    /// Backs off for an increasing time, or until the leader changes.
     pub(super) async fn pause(&mut self) {
         let first = self.quorum.access.config.retry_backoff.max(Duration::from_millis(1));
         self.backoff = (self.backoff * 2).min(RETRY_BACKOFF_MAX).max(first);
         first_of(self.quorum.changed(), self.quorum.io.sleep(self.backoff)).await;
     }
 
-    /// Gives up when another leader becomes known: this controller may be paused or cut off.
+    /// Sends a request. Aborts it when another leader becomes known, because this controller may be paused or
+    /// partitioned.
     async fn call<R: Encodable, A: Decodable>(
         &mut self,
         api: Api,
@@ -126,7 +128,7 @@ impl Source {
         self.target.clone()
     }
 
-    /// Keeps the connection only after a complete response.
+    /// Sends a request and reads its response. The connection is reused only after a complete response.
     async fn exchange<R: Encodable, A: Decodable>(
         &mut self,
         at: &Endpoint,
@@ -185,9 +187,9 @@ fn next_leader(leader: Option<Leader>, failed_at: Option<&Endpoint>, failed_epoc
 mod tests {
     use super::*;
 
-    /// KAFKA-20514: an observer kept trying a leader that it could not reach, and never asked for another.
+    /// KAFKA-20514: an observer kept retrying an unreachable leader, and never looked for a new one.
     #[test]
-    fn a_leader_that_fails_takes_turns_with_the_other_addresses() {
+    fn retries_alternate_between_a_failing_leader_and_the_other_addresses() {
         let at = |host: &str| Endpoint { host: host.to_owned(), port: 1 };
         let next = |failed_at, epoch| {
             next_leader(Some(Leader { id: 1, epoch: 5, at: at("leader") }), Some(&at(failed_at)), epoch)

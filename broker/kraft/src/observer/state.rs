@@ -1,8 +1,9 @@
 //! Decides what to fetch next, and which of the fetched batches are committed. No I/O.
 //!
-//! A leader sends batches beyond its high watermark, and a later leader may not have them. So they wait here, and go to the loader
-//! only with a response that confirms them to be a prefix of its leader's log. Invariants: what the loader has is never taken back,
-//! and the high watermark never falls.
+//! A leader also sends batches above its high watermark, which a later leader may not have. So they are
+//! buffered here, and passed to the loader only after a response confirms that they are a prefix of the
+//! leader's log. Invariants: batches that the loader has applied are never rolled back, and the high
+//! watermark never decreases.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::loader::{LoadError, Loader, Snapshot};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ObserverError {
-    /// The response is of no use, and another one may be. The other errors are fatal.
+    /// The response is unusable, but a retry may succeed. The other errors are fatal.
     #[error("{0}")]
     Response(String),
     #[error(transparent)]
@@ -47,45 +48,46 @@ pub(super) enum Request {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Fetch {
     pub from: Position,
-    /// The highest that is known, or -1.
+    /// The highest known high watermark, or -1.
     pub high_watermark: i64,
     pub bytes_max: i32,
     pub wait: Duration,
-    /// The wait at a leader that does not respond when only its high watermark moves (before KIP-1166).
+    /// The maximum wait to use with a leader that does not respond when only its high watermark advances
+    /// (before KIP-1166).
     pub polling_wait: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SnapshotPart {
     pub id: Position,
-    /// In bytes.
+    /// The byte position in the snapshot.
     pub position: i64,
 }
 
 impl Fetch {
-    /// Asks only for the high watermark.
+    /// A fetch that only queries the high watermark.
     pub(super) fn probe(from: Position) -> Fetch {
         Fetch { from, high_watermark: -1, bytes_max: 1, wait: Duration::ZERO, polling_wait: Duration::ZERO }
     }
 }
 
-/// See the module.
+/// The observer's fetch state: applied position, uncommitted batches and snapshot download.
 pub(super) struct Observer {
     pub loader: Loader,
-    /// The end of what the loader has.
+    /// The end of the batches that the loader has applied.
     applied: Position,
-    /// The batches that follow, each with its end.
+    /// The fetched batches after `applied`, each with its end position.
     uncommitted: VecDeque<(Position, Bytes)>,
     uncommitted_bytes: usize,
     high_watermark: i64,
-    /// Responses in a row that have brought no batch.
+    /// The number of consecutive responses without a batch.
     idle_responses: u32,
     download: Option<Download>,
 }
 
 struct Download {
     next: SnapshotPart,
-    /// The beginning of a batch, as parts end anywhere.
+    /// The bytes of an incomplete batch: a snapshot chunk may end within a batch.
     partial: Vec<u8>,
     snapshot: Snapshot,
 }
@@ -107,7 +109,7 @@ impl Observer {
         self.applied
     }
 
-    /// Whether the loader's image has all that is known to be committed, and that is more than an empty log (KAFKA-15389).
+    /// Whether the loader has applied everything that is known to be committed, and the log is not empty (KAFKA-15389).
     pub(super) fn is_at_high_watermark(&self) -> bool {
         self.high_watermark > 0
             && self.loader.offset() + 1 >= self.high_watermark
@@ -132,7 +134,7 @@ impl Observer {
         })
     }
 
-    /// Takes a leader's response to the current Fetch. It has no error code.
+    /// Handles the leader's successful response to the current Fetch.
     pub(super) fn fetched(&mut self, response: &PartitionData) -> Result<(), ObserverError> {
         self.high_watermark = self.high_watermark.max(response.high_watermark);
         let snapshot =
@@ -149,7 +151,7 @@ impl Observer {
         self.append(&response.records.clone().unwrap_or_default())
     }
 
-    /// Takes a leader's response to the current FetchSnapshot. It has no error code.
+    /// Handles the leader's successful response to the current FetchSnapshot.
     pub(super) fn downloaded(&mut self, response: &PartitionSnapshot) -> Result<(), ObserverError> {
         let Some(mut download) = self.download.take() else { return Ok(()) };
         download.append(response)?;
@@ -165,7 +167,8 @@ impl Observer {
         Ok(())
     }
 
-    /// After any failure. Another controller has other snapshots, and the same one may have deleted this one.
+    /// Discards the snapshot download after any failure. Another controller has other snapshots, and the same
+    /// one may have deleted this one.
     pub(super) fn abandon_snapshot(&mut self) {
         self.download = None;
     }
@@ -181,7 +184,7 @@ impl Observer {
             Some(Download { next: SnapshotPart { id, position: 0 }, partial: Vec::new(), snapshot });
     }
 
-    /// The leader does not have the position that was fetched.
+    /// Handles a diverging epoch: the leader's log does not contain the fetched position.
     fn diverged(&mut self) -> Result<(), ObserverError> {
         if self.uncommitted.is_empty() {
             return Err(ObserverError::LostData(self.applied));
@@ -213,7 +216,7 @@ impl Observer {
         Ok(())
     }
 
-    /// The first batch after a snapshot may begin inside it.
+    /// Buffers a fetched batch. The first batch after a snapshot may overlap the snapshot.
     fn push(&mut self, base_offset: i64, end: Position, batch: Bytes) -> Result<(), ObserverError> {
         let Position { end_offset: expected, epoch } = self.end();
         if base_offset > expected || end.end_offset <= expected || end.epoch < epoch {

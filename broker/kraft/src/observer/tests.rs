@@ -1,4 +1,4 @@
-//! The observer against a model of the quorum's leader.
+//! Tests of the observer against a model of the quorum's leader.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -16,7 +16,7 @@ use super::state::{Fetch, Position, SnapshotPart};
 use super::*;
 use crate::loader::tests::{Fixture, batch, names, topic};
 
-/// The log of whichever controller leads.
+/// The log of the current quorum leader.
 #[derive(Default)]
 struct Leader {
     /// Each batch with its end.
@@ -25,7 +25,7 @@ struct Leader {
     committed: i64,
     /// A new leader reports no high watermark until it has committed a record of its own.
     is_new: bool,
-    /// The log before it is deleted.
+    /// The latest snapshot. The log before it is deleted.
     snapshot: Option<Position>,
 }
 
@@ -34,7 +34,7 @@ fn metadata_version() -> Record {
 }
 
 impl Leader {
-    /// With a committed record at offset 0.
+    /// A leader with one committed record, at offset 0.
     fn bootstrapped() -> Leader {
         let mut leader = Leader { epoch: 1, committed: 1, ..Leader::default() };
         leader.append(vec![metadata_version()]);
@@ -50,7 +50,7 @@ impl Leader {
             .push((Position { end_offset: self.end() + records.len() as i64, epoch: self.epoch }, records));
     }
 
-    /// The next leader has the log below `kept`.
+    /// Elects a new leader, whose log ends at offset `kept`.
     fn elect(&mut self, kept: i64) {
         self.log.retain(|(end, _)| end.end_offset <= kept);
         (self.epoch, self.is_new) = (self.epoch + 1, true);
@@ -83,7 +83,7 @@ impl Leader {
         matches!(markers.last(), Some(Record::BeginTransaction(_)))
     }
 
-    /// The first batch comes whole.
+    /// Serves a fetch. The first batch is returned even if it exceeds `bytes_max`.
     fn fetch(&self, from: Position, bytes_max: usize) -> PartitionData {
         let response =
             PartitionData::default().with_high_watermark(if self.is_new { -1 } else { self.committed });
@@ -152,7 +152,7 @@ impl Subject {
         names(&self.image)
     }
 
-    /// The topics after one response of any size.
+    /// Applies one response without a size limit, and returns the topics in the image.
     fn follow(&mut self, leader: &Leader) -> Vec<&str> {
         self.step(leader, usize::MAX).unwrap();
         self.topics()
@@ -172,7 +172,7 @@ fn a_batch_beyond_the_high_watermark_waits_and_is_not_fetched_twice() {
 }
 
 #[test]
-fn an_older_leader_is_polled_only_while_a_batch_waits_and_ever_less_often() {
+fn a_leader_before_kip_1166_is_polled_with_backoff_only_while_a_batch_is_uncommitted() {
     let (mut leader, mut subject) = (Leader::bootstrapped(), Subject::new());
     leader.append(vec![topic("a", 500)]);
     let mut waits = |leader: &Leader| {
@@ -185,7 +185,7 @@ fn an_older_leader_is_polled_only_while_a_batch_waits_and_ever_less_often() {
 }
 
 #[test]
-fn a_fetch_names_no_replica_and_from_version_18_the_known_high_watermark() {
+fn a_fetch_has_no_replica_id_and_from_version_18_carries_the_known_high_watermark() {
     let fetch = Fetch { high_watermark: 9, ..Fetch::probe(Position::default()) };
     let request = wire::fetch_request(&fetch, "c", 3, 18);
     assert_eq!(
@@ -271,7 +271,7 @@ fn download(subject: &mut Subject, end_offset: i64, snapshot: &[u8]) -> Result<(
 }
 
 #[test]
-fn a_real_snapshot_shows_when_its_last_part_has_come() {
+fn a_real_snapshot_becomes_visible_when_its_last_chunk_arrives() {
     let ((end_offset, snapshot), mut subject) = (Fixture::of("4.4.0").snapshots.remove(0), Subject::new());
     download(&mut subject, end_offset, &snapshot).unwrap();
     assert_eq!(subject.topics(), ["gone", "ledger", "orders"]);
@@ -303,7 +303,7 @@ fn a_batch_that_begins_inside_the_snapshot_is_applied_from_its_end_on() {
 }
 
 #[test]
-fn catching_up_takes_a_probe_that_was_sent_after_the_call_and_then_the_image() {
+fn catch_up_waits_for_a_probe_sent_after_the_call_and_then_for_the_image() {
     let (progress, context) = (Progress::default(), &mut Context::from_waker(Waker::noop()));
     let next_ticket =
         |context: &mut Context<'_>| pin!(progress.next_probe()).poll(context).map(|(ticket, _)| ticket);
@@ -321,7 +321,7 @@ fn catching_up_takes_a_probe_that_was_sent_after_the_call_and_then_the_image() {
     assert!(late.poll(context).is_ready());
 }
 
-/// One random event in the quorum. `id` is new for each.
+/// Applies one random event to the quorum. `id` is unique for each.
 fn disturb(leader: &mut Leader, random: &mut Prng, id: u128) {
     let is_open = leader.is_in_transaction(leader.end());
     match random.below(12) {

@@ -1,4 +1,4 @@
-//! The observer's Fetch and FetchSnapshot requests, and the parts of their responses.
+//! Builds the observer's Fetch and FetchSnapshot requests, and extracts the metadata partition from their responses.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -20,12 +20,12 @@ pub(super) const FETCH: Api = Api { name: "Fetch", key: ApiKey::Fetch as i16, mi
 pub(super) const FETCH_SNAPSHOT: Api =
     Api { name: "FetchSnapshot", key: ApiKey::FetchSnapshot as i16, min: 1, max: 1 };
 
-/// The first version of Fetch that names the high watermark which the fetcher knows (KIP-1166).
+/// The first Fetch version that carries the fetcher's known high watermark (KIP-1166).
 const HIGH_WATERMARK_VERSION: i16 = 18;
 
 /// The part of a response that is about the metadata log.
 pub(super) struct Response<T> {
-    /// The quorum's epoch, and the id of its leader or -1, as far as the controller knows them.
+    /// The quorum's epoch, and the id of its leader or -1, according to the responding controller.
     pub epoch: i32,
     pub leader: i32,
     pub leader_address: Option<Endpoint>,
@@ -33,7 +33,7 @@ pub(super) struct Response<T> {
     pub partition: T,
 }
 
-/// The replica id keeps its default of -1.
+/// Builds the Fetch request. The replica id keeps its default of -1.
 pub(super) fn fetch_request(fetch: &Fetch, cluster_id: &str, epoch: i32, version: i16) -> FetchRequest {
     let mut partition = FetchPartition::default()
         .with_current_leader_epoch(epoch)
@@ -91,7 +91,7 @@ pub(super) fn snapshot_response(
 
 const NO_PARTITION: &str = "its response lacks the metadata log's partition";
 
-/// Explains an error code.
+/// Converts an error code to a message for the log.
 pub(super) fn check(error_code: i16) -> Result<(), String> {
     let Some(error) = ResponseError::try_from_code(error_code) else { return Ok(()) };
     Err(match error {

@@ -1,4 +1,4 @@
-//! This control plane as the server sees it: one [`Kraft`] per shard, which delegates to the parts below it.
+//! The server's interface to the KRaft control plane: one [`Kraft`] per shard, which delegates to the other modules.
 
 mod run;
 
@@ -26,7 +26,7 @@ use crate::observer::Progress;
 use crate::producer_id::ProducerIds;
 use crate::publisher::Publisher;
 
-/// See the module.
+/// The KRaft control plane on one shard.
 pub(crate) struct Kraft {
     pub member: Rc<Member>,
     pub forwarder: Rc<Forwarder>,
@@ -34,7 +34,7 @@ pub(crate) struct Kraft {
     parts: Rc<Parts>,
 }
 
-/// The parts that work on the controller shard. Every shard has them, so that it can call those.
+/// The components that do their work on the controller shard. Every shard has an instance, for cross-shard calls.
 struct Parts {
     member: Rc<Member>,
     progress: Rc<Progress>,
@@ -53,7 +53,7 @@ impl Deref for Parts {
 }
 
 impl Kraft {
-    /// `origin` is that of the first log directory.
+    /// `origin` is the origin of the first log directory.
     pub(crate) fn new(member: Rc<Member>, origin: Option<Origin>) -> Kraft {
         let progress = Rc::new(Progress::default());
         let directories = Directories::new(&member);
@@ -73,7 +73,8 @@ impl Kraft {
         }
     }
 
-    /// Whether the image has, within `timeout`, all that the quorum had committed at the call.
+    /// Waits until the image includes everything that the quorum had committed at the time of the call.
+    /// Returns false after `timeout`.
     async fn catch_up(&self, timeout: Duration) -> bool {
         let caught_up =
             move |there: Rc<Parts>| async move { there.progress.catch_up(&there.io, timeout).await };
@@ -101,7 +102,7 @@ impl ControlPlane for Kraft {
         false
     }
 
-    /// Another broker may have applied a record that this one has not fetched yet.
+    /// The image is not authoritative: another broker may have applied a record that this one has not fetched yet.
     fn image_is_authoritative(&self) -> bool {
         false
     }
@@ -138,7 +139,8 @@ impl ControlPlane for Kraft {
     }
 
     fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec {
-        // As in Kafka, the creation waits for enough brokers: the first one of a new cluster must not settle for one replica.
+        // As in Kafka, the creation waits for enough brokers: the first broker of a new cluster must not
+        // create the topic with one replica.
         topic.replicated_spec(&self.member.metadata.image().config, usize::MAX)
     }
 

@@ -1,4 +1,4 @@
-//! A broker under KRaft controllers from its start to its controlled shutdown. On the controller shard.
+//! Runs a broker under KRaft controllers, from startup to controlled shutdown, on the controller shard.
 //!
 //! ```text
 //! directories -> | register, heartbeats ...........................................................| -> controlled shutdown
@@ -30,7 +30,7 @@ pub(super) async fn run(parts: &Rc<Parts>, host: &Rc<dyn Host>) -> Result<(), Fa
     let Some(previous_epoch) = stop.unless_requested(parts.directories.open()).await.transpose()? else {
         return Ok(());
     };
-    // Dropping a task ends it.
+    // Dropping these handles cancels the tasks.
     let _tasks = [
         spawn(parts, "heartbeats", async move |parts| parts.registration.run(previous_epoch).await),
         spawn(parts, "metadata log", async |parts| follow(parts).await),
@@ -80,7 +80,7 @@ async fn follow(parts: &Parts) {
     }
 }
 
-/// Starts the broker, and returns only if it cannot go on.
+/// Starts the broker, and returns only on a fatal error.
 async fn serve(parts: &Rc<Parts>, host: &dyn Host, replicas: &Rc<ReplicaManager>) -> FatalError {
     let epoch = await_registration(&parts.member, |_| true).await;
     parts.member.set_broker_epoch(epoch);
@@ -89,7 +89,7 @@ async fn serve(parts: &Rc<Parts>, host: &dyn Host, replicas: &Rc<ReplicaManager>
     parts.publisher.activate(host, replicas).await;
     let _assignments =
         spawn(parts, "directory assignments", async |parts| Rc::clone(&parts.directories).run().await);
-    // It outlives this function: leaders change their ISRs until the controlled shutdown is over.
+    // This task outlives the function, because leaders keep changing their ISRs until the controlled shutdown is over.
     spawn(parts, "in-sync replicas", async |parts| alter_partitions(parts).await).detach();
     let disks = Rc::clone(replicas);
     let _disks = spawn(parts, "log directories", async move |parts| {
@@ -113,9 +113,10 @@ async fn alter_partitions(parts: &Parts) {
     parts.alter_partitions.run(member, &membership, &parts.directories).await;
 }
 
-/// Opens the listeners and has the broker unfenced. Requests wait until the image says so, or Metadata would omit this broker.
+/// Opens the listeners and requests unfencing. Client requests wait until the image shows the broker as
+/// unfenced, because Metadata responses would otherwise omit it.
 async fn open(parts: &Parts, host: &dyn Host) -> Result<(), FatalError> {
-    // The controller elects no replica whose directory it takes for gone.
+    // Report the directories first: the controller does not elect a replica whose recorded directory is offline.
     parts.directories.reconcile().await;
     let partitions = describe_logs(&parts.member).await;
     host.hold_clients().await;
@@ -138,10 +139,11 @@ async fn await_registration(member: &Member, is_wanted: impl Fn(&Broker) -> bool
     }
 }
 
-/// Images are applied to the end, so that this broker stops leading what the controller has moved (KAFKA-13858).
+/// Runs the controlled shutdown. Images are applied until the end, so that this broker stops leading the
+/// partitions that the controller has moved (KAFKA-13858).
 async fn shut_down(parts: &Parts, replicas: &ReplicaManager) {
     replicas.membership().inspect(|membership| membership.begin_stopping());
-    // Also if the start has not got so far: the controller takes the next start for clean only with this epoch.
+    // Store the epoch even if startup has not got that far: the controller needs it to treat the next start as clean.
     if let Some(epoch) = parts.member.broker_epoch() {
         parts.directories.registered(epoch).await;
     }

@@ -1,7 +1,8 @@
-//! Keeps the other control planes away from KRaft clusters.
+//! Prevents the other control planes from running on a KRaft cluster's configuration or directories.
 //!
-//! A single combined node that Kafka has never run is the only KRaft configuration that they may serve. Each node of a larger cluster
-//! would become a cluster of its own, and a standalone broker would take Kafka's metadata log for its own.
+//! The only KRaft configuration that they may serve is a single combined node on which Kafka has never run.
+//! Each node of a larger cluster would become a separate cluster, and a standalone broker would mistake
+//! Kafka's metadata log for its own.
 
 use std::path::PathBuf;
 
@@ -15,13 +16,14 @@ use super::{QUORUM_STATE, ROLES, Roles, is_told_to_be_standalone, split};
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
-/// Refuses or declines, and is never selected. It comes before the other selectors that claim nothing.
+/// A selector that either refuses startup or declines, and is never selected. It runs before the other
+/// selectors that claim nothing.
 pub const DIRECTORY_GUARD: Selector =
     Selector { modes: &[], keys: &[], claims: None, check, select, check_format: |_, _| Ok(()) };
 
 fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     let roles = Roles::of(config);
-    // Without roles, Kafka's broker is one of ZooKeeper, and names a quorum only to migrate to it.
+    // Without `process.roles`, a Kafka broker runs in ZooKeeper mode, and configures a quorum only to migrate to it.
     if is_told_to_be_standalone(config) || roles == Roles::None && config.cluster.zookeeper_connect.is_some()
     {
         return Ok(());
@@ -71,9 +73,10 @@ fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     }
 }
 
-/// The refusal for a directory in which Kafka has run in KRaft mode.
+/// The error message for a directory in which Kafka has run in KRaft mode.
 fn kafkas_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
-    // A standalone broker does not open `metadata.log.dir`, so the operator's word is enough there.
+    // A standalone broker does not open `metadata.log.dir`, so that directory is not checked if standalone
+    // mode is explicitly configured.
     let separate = split::metadata_log_dir(config).filter(|_| !is_told_to_be_standalone(config));
     let mut logs = dirs.iter().chain(&separate).map(|dir| dir.join(METADATA_LOG));
     let log = logs.find(|log| log.join(QUORUM_STATE).exists())?;
@@ -90,7 +93,7 @@ fn kafkas_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
     ))
 }
 
-/// The refusal for a directory in which Thalweg has run as a KRaft broker.
+/// The error message for a directory in which Thalweg has run as a KRaft broker.
 fn brokers_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
     let is_marked = |dir: &&PathBuf| [KRAFT_MARK_NAME, GUARD_NAME].iter().any(|name| dir.join(name).exists());
     let dir = dirs.iter().find(is_marked).filter(|_| !is_told_to_be_standalone(config))?;

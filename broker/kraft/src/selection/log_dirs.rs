@@ -1,4 +1,5 @@
-//! What the log directories must fulfil before a KRaft broker opens them. That they agree on cluster and node is known already.
+//! Checks the log directories before a KRaft broker opens them. Their cluster ids and node ids have already
+//! been checked for consistency.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -73,14 +74,16 @@ pub(super) fn check(config: &BrokerConfig, identity: &Identity) -> Result<(), Di
     check_ids(identity)
 }
 
-/// A metadata log that Thalweg has written. Kafka's has a quorum state, and may lie beside Thalweg's files too.
+/// Whether `dir` has the metadata log of a standalone Thalweg broker. Kafka's metadata log has a quorum state
+/// file, and may be next to Thalweg's files too.
 fn is_standalone(dir: &Path) -> bool {
     let log = dir.join(METADATA_LOG);
     let is_ours = log.join(partition_metadata::FILE_NAME).exists() && !log.join(QUORUM_STATE).exists();
     is_ours && dir.join(BASE_NAME).exists() && !dir.join(KRAFT_MARK_NAME).exists()
 }
 
-/// An empty directory may be the mount point of a missing disk. Only a container's first start formats its own, as Kafka's image does.
+/// Requires formatted directories, because an empty one may be the mount point of a missing disk. Only a
+/// container's first start formats them itself, as Kafka's Docker image does.
 fn check_formatted(config: &BrokerConfig, identity: &Identity) -> Result<(), DirectoryError> {
     let are_all_new = identity.missing.len() == config.log_dirs.len();
     if are_all_new && identity.cluster_id_variable.is_some() {

@@ -1,7 +1,9 @@
-//! Decides whether this broker joins a KRaft cluster, and refuses what would damage one. Before the engine starts; nothing is written.
+//! Decides whether this broker joins a KRaft cluster, and refuses configurations that would damage one. Runs
+//! before the engine starts, and writes nothing.
 //!
-//! `process.roles=broker` selects this control plane. For every other configuration, the [guard](DIRECTORY_GUARD) checks that it is
-//! not that of a node in a KRaft cluster, and that the log directories are not either.
+//! `process.roles=broker` selects this control plane. For every other configuration, the
+//! [guard](DIRECTORY_GUARD) checks that neither the configuration nor the log directories belong to a node of
+//! a KRaft cluster.
 
 mod guard;
 mod log_dirs;
@@ -23,7 +25,7 @@ const MODE: &str = "kraft";
 
 const ROLES: &str = "process.roles";
 
-/// What a Kafka node keeps beside its metadata log from its first start on.
+/// The file that a Kafka node creates next to its metadata log at its first start.
 const QUORUM_STATE: &str = "quorum-state";
 
 /// The KRaft control plane, for the list of control planes.
@@ -51,7 +53,7 @@ impl Roles {
     }
 }
 
-/// The operator wants a standalone broker, whatever the file says of a cluster.
+/// Whether standalone mode is explicitly configured, which overrides any cluster settings.
 fn is_told_to_be_standalone(config: &BrokerConfig) -> bool {
     config.cluster.mode == "standalone"
 }

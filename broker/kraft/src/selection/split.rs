@@ -15,7 +15,7 @@ pub(super) fn metadata_log_dir(config: &BrokerConfig) -> Option<PathBuf> {
     config.properties.get("metadata.log.dir").map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
-/// Sentences for the operator, without the last full stop.
+/// The steps as sentences for the operator, without the final full stop.
 pub(super) fn steps(config: &BrokerConfig) -> String {
     let separate = metadata_log_dir(config);
     let Some(dir) = separate.iter().chain(&config.log_dirs).find(|dir| dir.join(METADATA_LOG).is_dir())
@@ -33,7 +33,7 @@ pub(super) fn steps(config: &BrokerConfig) -> String {
     )
 }
 
-/// The first step, and the controller's directory after it. `dir` has the metadata log now.
+/// The first step, and the controller's directory after it. `dir` is the current location of the metadata log.
 fn separate_metadata_log(config: &BrokerConfig, dir: &Path) -> (String, PathBuf) {
     let is_shared = config.log_dirs.iter().any(|log_dir| log_dir == dir);
     let dir: PathBuf = std::path::absolute(dir).as_deref().unwrap_or(dir).components().collect();
@@ -67,7 +67,7 @@ fn listeners(config: &BrokerConfig, of_controller: bool) -> String {
     set + &removed
 }
 
-/// As one word for a shell.
+/// Quotes `path` as one shell word.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|one| one.is_ascii_alphanumeric() || "/._-".contains(one));

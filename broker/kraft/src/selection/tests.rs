@@ -13,7 +13,7 @@ const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const STANDALONE: (&str, &str) = ("cluster.mode", "standalone");
 
-/// From the `server.properties` of Kafka 4.
+/// The combined-mode settings from Kafka 4's `server.properties`.
 const COMBINED: [(&str, &str); 7] = [
     (ROLES, "broker,controller"),
     ("node.id", "1"),
@@ -36,7 +36,7 @@ const OTHER: Selector = Selector {
     check_format: |_, _| Ok(()),
 };
 
-/// The log directories `a` and `b`.
+/// A node with the log directories `a` and `b`.
 struct Node {
     root: tempfile::TempDir,
     cluster_id_variable: Option<ClusterIdVariable>,
@@ -70,7 +70,8 @@ impl Node {
             .with(&format!("{dir}/__cluster_metadata-0/partition.metadata"), "")
     }
 
-    /// `kraft`, `other`, or the refusal with `~` for the root. It asserts that nothing has changed.
+    /// Runs the selection, and asserts that it changes no file. Returns `kraft`, `other`, or the error
+    /// message with `~` for the root.
     fn start(&self, changes: &[(&str, &str)]) -> String {
         let (root, before) = (self.root.path().display().to_string(), tree(self.root.path()));
         let settings = COMBINED.iter().chain(&[("log.dirs", "~/a,~/b")]).chain(changes);
@@ -212,7 +213,7 @@ fn a_controller_is_refused_with_the_script_that_runs_one() {
 }
 
 #[test]
-fn a_single_combined_node_that_kafka_has_not_run_is_left_to_the_others() {
+fn a_single_combined_node_that_kafka_has_not_run_is_left_to_the_other_control_planes() {
     for node in [Node::empty(), Node::formatted().with("a/__cluster_metadata-0/0-0.checkpoint", "")] {
         assert_eq!(node.start(&[]), "other");
         assert_eq!(node.start(&[(BOOTSTRAP, "127.0.0.1:9093")]), "other");
@@ -221,7 +222,7 @@ fn a_single_combined_node_that_kafka_has_not_run_is_left_to_the_others() {
 }
 
 #[test]
-fn a_combined_node_among_others_is_refused_by_the_key_that_says_so() {
+fn a_combined_node_of_a_larger_cluster_is_refused_with_the_key_that_lists_other_nodes() {
     for (key, value) in [
         (VOTERS, "1@a:9093,2@b:9093,3@c:9093"),
         (VOTERS, "2@localhost:9093"),
@@ -238,7 +239,7 @@ fn a_combined_node_among_others_is_refused_by_the_key_that_says_so() {
 }
 
 #[test]
-fn a_quorum_does_not_count_for_a_zookeeper_broker_or_one_that_is_told_to_be_standalone() {
+fn quorum_settings_are_ignored_for_a_zookeeper_or_explicitly_standalone_broker() {
     let (node, voters) = (Node::empty(), (VOTERS, "2@b:9093,3@c:9093"));
     assert_eq!(node.start(&[voters, (ROLES, ""), ("zookeeper.connect", "zoo1")]), "other");
     assert_eq!(node.start(&[voters, ("cluster.mode", "alone")]), "other");
@@ -259,7 +260,7 @@ fn a_combined_node_that_kafka_has_run_gets_the_steps_to_split_it() {
         .refuses(&[("log.dirs", "~/it's/")], &[r"mkdir '~/it'\''s-controller' &&"]);
 }
 
-/// Kafka's broker refuses that.
+/// A Kafka broker would refuse to start with a voter's id.
 #[test]
 fn the_broker_of_a_split_node_has_the_id_of_a_voter() {
     assert_eq!(Node::formatted().start(&broker(&[(BOOTSTRAP, ""), (VOTERS, "1@localhost:9093")])), "kraft");

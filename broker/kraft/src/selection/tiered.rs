@@ -1,7 +1,8 @@
 //! Finds logs whose oldest records Kafka has moved to remote storage (KIP-405).
 //!
-//! Recovery starts a log at its first segment, and a clean shutdown stores that offset. Kafka would then take the remote segments
-//! below it for deleted, and remove them. The topics' settings are known only after recovery, so the files have to tell.
+//! Recovery starts a log at its first local segment, and a clean shutdown stores that offset. Kafka would
+//! then treat the remote segments below it as deleted, and remove them. Topic settings are available only
+//! after recovery, so such logs are detected from their files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +12,9 @@ use thalweg_engine::format::clean_shutdown::{self, CleanShutdown};
 use thalweg_engine::format::names::{FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use thalweg_engine::format::offset_checkpoint::{self, LOG_START_FILE_NAME};
 
-/// The directory of such a log, which starts below its first segment. Kafka's clean shutdown stores such a start only for a tiered
-/// log. After a crash it may be merely outdated, so the broker's setting decides.
+/// The directory of a tiered log, whose log start offset is below its first segment. After a clean Kafka
+/// shutdown, only a tiered log has such an offset. After a crash the offset may merely be outdated, so
+/// `remote.log.storage.system.enable` decides.
 pub(super) fn find_log(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<PathBuf> {
     let setting = config.properties.get("remote.log.storage.system.enable");
     let is_enabled = setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
@@ -24,7 +26,7 @@ fn marker_in(dir: &Path) -> Option<CleanShutdown> {
     clean_shutdown::decode(&fs::read(dir.join(clean_shutdown::FILE_NAME)).ok()?)
 }
 
-/// Recovery reports the files that cannot be read.
+/// Searches one log directory. Unreadable files are skipped, because recovery reports them.
 fn find_in(dir: &Path) -> Option<PathBuf> {
     let starts = offset_checkpoint::decode(&fs::read(dir.join(LOG_START_FILE_NAME)).ok()?).ok()?;
     starts.into_iter().find_map(|start| {

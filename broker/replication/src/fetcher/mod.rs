@@ -35,10 +35,10 @@ use crate::throttle::Throttle;
 
 pub(crate) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
 
-/// What the fetchers of a shard share.
+/// The state that all replica fetchers of a shard share.
 pub(crate) struct Context {
     pub io: Io,
-    /// Part of the client id.
+    /// Used in the fetcher's client id.
     pub shard_id: u16,
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
@@ -98,8 +98,9 @@ impl Context {
         self.membership.as_ref().is_some_and(|membership| membership.follows_metadata_log())
     }
 
-    /// How long a replica stays out of requests after an error. Brokers read the metadata log independently, so a new follower is
-    /// often ahead of its leader by a moment, and `acks=all` waits for it.
+    /// How long a replica is left out of fetch requests after an error. Brokers read the metadata log
+    /// independently, so a new follower often applies a leader change just before its leader does, and
+    /// `acks=all` requests wait during the backoff.
     fn next_backoff(&self, replica: &Replica) -> Duration {
         let backoff = self.config.follower.pause;
         if !self.follows_metadata_log() {

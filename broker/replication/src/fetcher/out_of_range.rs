@@ -16,7 +16,7 @@ pub(super) async fn reset_offset(
     fetch: &PartitionFetch,
 ) -> io::Result<Next> {
     let (replica, log) = (&fetch.replica, &fetch.replica.log);
-    // Before the lock: a leader that does not respond must not block the role change that replaces it.
+    // Query the leader before taking the lock: an unresponsive leader must not block the role change that replaces it.
     let Some(end) = leader_offset(context, peer, fetch, LATEST_TIMESTAMP).await? else {
         return Ok(Next::BackOff);
     };
@@ -48,7 +48,7 @@ pub(super) async fn reset_offset(
     })
 }
 
-/// None if the leader responds with an error.
+/// Fetches an offset from the leader with ListOffsets. None if the leader responds with an error.
 async fn leader_offset(
     context: &Context,
     peer: &mut Peer,

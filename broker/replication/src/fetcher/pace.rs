@@ -1,5 +1,5 @@
-//! Paces a follower that is catching up: it pauses between fetches to leave time to the leader and the disks, as long as its lag
-//! still shrinks.
+//! Paces a follower that is catching up: as long as its lag still shrinks, it pauses between fetches to
+//! reduce the load on the leader and the disks.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ mod tests {
     const TOOK: Duration = Duration::from_millis(10);
     const PIECE: i64 = 1000;
 
-    /// How long it takes to copy a million records in pieces while others are written, `rate` of them for each that can be copied.
+    /// How long a follower takes to copy a million records while producers write at `rate` times its maximum copy rate.
     fn time_to_catch_up(rate: f64) -> Duration {
         let (mut pace, mut now, mut lag) = (Pace::default(), Monotonic(1), 1_000_000.0);
         let mut pause = Duration::ZERO;
@@ -56,11 +56,12 @@ mod tests {
     }
 
     #[test]
-    fn it_pauses_as_long_as_the_lag_still_shrinks() {
-        // A thousand pieces, which take 10 s in all.
+    fn a_follower_pauses_as_long_as_its_lag_still_shrinks() {
+        // Without producers, the follower needs a thousand fetches, which take 10 s without the pauses.
         let quiet = time_to_catch_up(0.0);
         assert!((29..=31).contains(&quiet.as_secs()), "{quiet:?}");
-        // Twice as much is copied as is written, so it takes as long as to write a million records.
+        // The follower copies twice as fast as producers write, so catching up takes as long as producing a
+        // million records.
         let busy = time_to_catch_up(0.25);
         assert!((39..=41).contains(&busy.as_secs()), "{busy:?}");
         // No pause is possible at this rate.

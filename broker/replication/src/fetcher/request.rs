@@ -14,12 +14,13 @@ use crate::replica::Replica;
 
 /// API key and version, as in Kafka 3.2.0. This version names topics by id.
 const FETCH: (i16, i16) = (1, 13);
-/// The first version with the follower's broker epoch (KIP-903). Every broker under a KRaft controller of 3.9 or later has it.
+/// The first Fetch version with the follower's broker epoch (KIP-903). Every broker under a KRaft controller
+/// of 3.9 or later supports it.
 const FETCH_WITH_BROKER_EPOCH: (i16, i16) = (1, 15);
 pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
-/// Asks ListOffsets for the log end offset.
+/// The ListOffsets timestamp that selects the log end offset.
 pub(crate) const LATEST_TIMESTAMP: i64 = -1;
-/// Asks ListOffsets for the log start offset.
+/// The ListOffsets timestamp that selects the log start offset.
 pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// One partition of a Fetch request.
@@ -35,8 +36,8 @@ impl PartitionFetch {
         PartitionFetch { position: position(&replica), replica, leader_epoch }
     }
 
-    /// Whether the role and the log are still as they were at the request. A stale response would truncate records that were
-    /// fetched since, and acknowledged.
+    /// Whether the role and the log are unchanged since the request was sent. Applying a stale response would
+    /// truncate records that have since been fetched and acknowledged.
     pub(super) fn is_current(&self) -> bool {
         self.replica.follows_in(self.leader_epoch) && position(&self.replica) == self.position
     }
@@ -47,7 +48,7 @@ fn position(replica: &Replica) -> (i64, i32) {
     (replica.unverified_from.get().map_or(end, |from| from.min(end)), replica.log.last_epoch())
 }
 
-/// The request, with its API key and version.
+/// Builds the Fetch request. Returns it with its API key and version.
 pub(super) fn fetch(
     context: &Context,
     fetches: &[PartitionFetch],

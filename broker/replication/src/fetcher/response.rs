@@ -37,7 +37,8 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         }
     }
     let log = &replica.log;
-    // The leader has checked the log only up to the fetch offset. Its batches for the offsets above would be skipped as duplicates.
+    // The leader has checked for divergence only up to the fetch offset. Wait until the rest of the log is
+    // committed: otherwise the leader's batches for those offsets would be skipped as duplicates.
     if replica.is_new_follower.get() && log.committed() < log.end() {
         return Next::BackOff;
     }
@@ -88,7 +89,8 @@ fn report_failure(replica: &Replica, error: &AppendError) {
 /// Appends the batches that the leader has returned for the fetch offset.
 async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<(), AppendError> {
     let log = &replica.log;
-    // DeleteRecords has left the leader's start inside a batch, where this log ends with other records: all are deleted.
+    // After DeleteRecords, the leader's log start offset can be inside a batch. If this log ends exactly
+    // there, all of its records are deleted, so it restarts at the batch's base offset.
     let base_offset = batches.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
     if let Some(base_offset) = base_offset.filter(|base| *base < leader_start)
         && log.end() == leader_start
@@ -107,8 +109,8 @@ async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<
     log.append_copies(batches).await.map(drop)
 }
 
-/// The leader acknowledges DeleteRecords by the log start offsets that followers report, so they report what survives a restart.
-/// Fetching does not wait for the checkpoint.
+/// Checkpoints the log start offset in the background. The leader acknowledges DeleteRecords based on the log
+/// start offsets that followers report, so they report only an offset that survives a restart.
 fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: i64) {
     let is_durable = replica.log.durable_log_start() >= replica.log.log_start().min(leader_start);
     if is_durable || replica.is_persisting_start.replace(true) {

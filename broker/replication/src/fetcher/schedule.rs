@@ -19,11 +19,11 @@ use crate::replica::Replica;
 /// The partitions of one connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    /// They have received records recently.
+    /// Partitions that have received records recently.
     Active,
-    /// They are behind the leader's high watermark, and catch up in small fetches with pauses in between.
+    /// Partitions that are behind the leader's high watermark. They catch up in small fetches with pauses in between.
     Lagging,
-    /// All others.
+    /// Partitions that are neither active nor lagging.
     Idle,
 }
 
@@ -33,7 +33,8 @@ pub(super) struct Schedule {
     pub changed: Notify,
     /// When each active partition last received records.
     active: RefCell<HashMap<PartitionId, Monotonic>>,
-    /// The active partitions that their connection has picked up. The others are still fetched as idle ones.
+    /// The active partitions that the connection for active partitions already fetches. The others are still
+    /// fetched as idle ones.
     claimed: RefCell<HashSet<PartitionId>>,
     lagging: RefCell<HashSet<PartitionId>>,
 }

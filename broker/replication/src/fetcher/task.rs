@@ -46,7 +46,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
                         peer = None;
                     }
                 }
-                // A delayed partition may be due by then.
+                // Wake up after a timeout too, because a partition's backoff may have ended.
                 _ => drop(io.timeout(idle_pause(&context, &delayed), changed).await),
             }
             continue;
@@ -81,7 +81,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
     }
 }
 
-/// How long a connection without due partitions waits before it looks again.
+/// How long a connection with no partitions to fetch sleeps before it checks again.
 fn idle_pause(context: &Context, delayed: &Delayed) -> Duration {
     let pause = context.config.follower.pause.min(THROTTLED_BACKOFF);
     let first_due = delayed.values().min().filter(|_| context.follows_metadata_log());
@@ -98,8 +98,8 @@ fn due_fetches(
 ) -> Vec<PartitionFetch> {
     delayed.retain(|_, until| *until > now);
     let replicas = fetcher.schedule.replicas(context, fetcher.leader, class);
-    // A KRaft controller removes the replicas of a failed directory from their ISRs once. A later fetch would put an idle
-    // partition's replica back, for good.
+    // A KRaft controller removes the replicas of a failed directory from their ISRs only once. A later fetch
+    // would put the replica of an idle partition back into the ISR permanently.
     let has_failed =
         |replica: &Replica| context.follows_metadata_log() && !replica.log.volume().takes_new_logs();
     for (replica, _) in
@@ -169,7 +169,7 @@ async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {
     let client_id = format!("broker-{}-fetcher-{}", context.broker_id(), context.shard_id);
     let timeout = context.config.follower.patience;
     let connected = Peer::connect(&context.io, &context.connector, &endpoint, &client_id, timeout).await;
-    // No LeaderAndIsr announces a listener that was moved while the leader was running.
+    // Look up the leader's address again: if its listener is reconfigured at runtime, no LeaderAndIsr announces that.
     if connected.is_err()
         && *fetcher.endpoint.borrow() == endpoint
         && let Some(current) =

@@ -1,4 +1,4 @@
-//! The rules of the high watermark and the ISR, one by one.
+//! Tests of the high watermark and ISR rules.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn leads(isr: &[i32], end: i64) -> Leadership {
 }
 
 #[test]
-fn consumers_see_what_every_in_sync_replica_has() {
+fn the_high_watermark_is_the_lowest_end_offset_in_the_isr() {
     let mut leader = leads(&[1, 2], 10);
     assert_eq!(leader.high_watermark(10, at(0)), -1, "nothing is known of 2");
     assert!(leader.record_fetch(2, 8, 10, at(1)));
@@ -46,7 +46,7 @@ fn a_follower_behind_the_epoch_start_does_not_join() {
 }
 
 #[test]
-fn a_lagging_follower_leaves_and_counts_until_that_is_confirmed() {
+fn a_lagging_follower_holds_the_high_watermark_until_its_removal_is_confirmed() {
     let mut leader = leads(&[1, 2], 10);
     leader.record_fetch(2, 10, 10, at(1));
     assert_eq!(leader.isr_shrink(20, at(31)), None, "it had everything 30 s ago");
@@ -64,7 +64,7 @@ fn a_lagging_follower_leaves_and_counts_until_that_is_confirmed() {
 }
 
 #[test]
-fn consumers_are_sent_to_a_replica_near_them_that_has_what_they_read() {
+fn the_preferred_read_replica_is_in_the_consumers_rack_and_has_the_offset() {
     let mut leader = leads(&[1, 2, 3], 10);
     assert_eq!(leader.preferred_read_replica(&[2, 3], 5), None, "nothing is known of them");
     leader.record_fetch(2, 10, 10, at(1));
@@ -91,9 +91,9 @@ fn a_follower_that_the_controller_has_removed_is_not_awaited() {
     assert_eq!(leader.high_watermark(12, at(2)), 12, "3 had everything a second ago, and died");
 }
 
-/// A broker came back with an empty disk, and joined the ISR on what it had fetched before.
+/// Regression: a broker came back with an empty disk, and joined the ISR based on its fetches from before the restart.
 #[test]
-fn progress_from_an_earlier_epoch_admits_nobody() {
+fn a_follower_does_not_join_on_progress_from_an_earlier_epoch() {
     let mut leader = leads(&[1, 2], 10);
     leader.record_fetch(2, 10, 10, at(1));
     leader.reassign(Assignment { leader_epoch: 5, isr: vec![1], ..leader.assignment().clone() }, 10, at(2));
@@ -139,12 +139,12 @@ fn a_follower_that_keeps_pace_without_ever_reaching_the_end_is_in_sync() {
 const ACTIVE: Option<Registration> = Some(Registration { epoch: 20, is_active: true });
 const FENCED: Option<Registration> = Some(Registration { epoch: 20, is_active: false });
 
-/// A state of the same leader epoch.
+/// A partition state with the leader's current epoch.
 fn record(leader: &Leadership, partition_epoch: i32, isr: &[i32]) -> Assignment {
     Assignment { partition_epoch, isr: isr.to_vec(), ..leader.assignment().clone() }
 }
 
-/// KAFKA-13790: the leader forgot all progress with each change of the ISR, and its high watermark stalled.
+/// KAFKA-13790: the leader reset the followers' progress on each ISR change, which stalled its high watermark.
 #[test]
 fn an_isr_change_within_the_epoch_keeps_the_progress_and_the_epoch_start() {
     let mut leader = leads(&[1, 2, 3], 10);
@@ -156,7 +156,7 @@ fn an_isr_change_within_the_epoch_keeps_the_progress_and_the_epoch_start() {
 }
 
 #[test]
-fn only_a_later_partition_epoch_settles_a_proposal() {
+fn only_a_later_partition_epoch_ends_a_proposal() {
     let mut leader = leads(&[1], 10);
     leader.record_fetch(2, 10, 10, at(1));
     let proposal = leader.isr_expansion(10).unwrap();
@@ -180,9 +180,9 @@ fn a_reassignment_adds_a_follower_within_the_epoch() {
     assert_eq!(leader.isr_expansion(10).unwrap().isr, [1, 4]);
 }
 
-/// KAFKA-15583
+/// See KAFKA-15583.
 #[test]
-fn the_high_watermark_stands_still_until_the_minimum_isr_is_confirmed() {
+fn the_high_watermark_does_not_advance_until_the_minimum_isr_is_confirmed() {
     let mut leader = leads(&[1], 10);
     leader.set_min_isr(2);
     assert!(leader.waits_for_followers(at(0)), "the leader's commits alone do not advance it");

@@ -1,4 +1,5 @@
-//! Waits for followers: until the ISR has what was appended (`acks=all`), or has deleted what the leader has (DeleteRecords).
+//! Waits for followers: until the ISR has replicated an append (`acks=all`), or has advanced its log start
+//! offset (DeleteRecords).
 //!
 //! A wait outlasts a new leader epoch as long as this broker stays the leader, as in Kafka: failing it would make the producer
 //! send the batch again. On a standalone broker every wait succeeds at once.
@@ -35,8 +36,8 @@ pub enum Until {
 }
 
 impl ReplicaManager {
-    /// Collects what a caller has to keep of its appends in order to wait for them afterwards. Where no wait is needed the result
-    /// is empty, and nothing is allocated.
+    /// Collects the appends whose replication the caller will wait for. If no wait is needed, the result is
+    /// empty and nothing is allocated.
     #[inline]
     pub fn collect_awaited<T>(&self, appends: impl Iterator<Item = T>) -> Vec<T> {
         if self.replicates() { appends.collect() } else { Vec::new() }
@@ -65,10 +66,11 @@ impl ReplicaManager {
         outcomes
     }
 
-    /// Waits until the ISR has a batch that the broker has appended itself, such as a coordinator's record or a transaction marker.
+    /// Waits until the ISR has replicated a batch that the broker itself has written, such as a coordinator
+    /// record or a transaction marker.
     ///
     /// # Errors
-    /// When the followers may not have the batch. It stays in the log.
+    /// If the followers may not have replicated the batch. It stays in the leader's log.
     pub async fn wait_for_followers(
         &self,
         partition: PartitionId,
@@ -83,10 +85,10 @@ impl ReplicaManager {
         self.wait(&replica, awaited, self.io.now().after(INTERNAL_APPEND_TIMEOUT)).await
     }
 
-    /// Checks that the topic's `min.insync.replicas` allows the broker to append a batch of its own.
+    /// Checks that the topic's `min.insync.replicas` allows the broker to append an internal batch.
     ///
     /// # Errors
-    /// The size of the ISR, and the required size.
+    /// If the ISR is too small. The error holds its size and the required size.
     pub fn check_min_isr(&self, partition: PartitionId) -> Result<(), (usize, usize)> {
         let (in_sync, minimum) = (self.isr_size(partition), self.min_isr(partition));
         if in_sync >= minimum { Ok(()) } else { Err((in_sync, minimum)) }
@@ -140,12 +142,13 @@ impl ReplicaManager {
                         is_closed = replica.log.high_watermark() <= last_offset;
                     };
                     first_of(replicated, first_of(changed, self.io.sleep_until(deadline))).await;
-                    // A closed log ends every wait at once, and this loop would hold the shard until the deadline.
+                    // On a closed log every wait returns at once, so this loop would spin and block the shard
+                    // until the deadline.
                     if is_closed {
                         return Err(ResponseError::NotLeaderOrFollower);
                     }
                 }
-                // Nothing tells a replica that a follower outside its ISR has died.
+                // Poll, because the replica is not notified when a follower outside its ISR fails.
                 Until::DeletedBelow(_) => {
                     first_of(changed, self.io.sleep_until(deadline.min(now.after(DISK_CHECK_INTERVAL)))).await
                 }
@@ -153,7 +156,7 @@ impl ReplicaManager {
         }
     }
 
-    /// None if the wait continues.
+    /// The result of the wait, or None if it continues.
     fn outcome(&self, replica: &Replica, awaited: Awaited) -> Option<Result<(), ResponseError>> {
         let mut role = replica.role.borrow_mut();
         let leadership = match &mut *role {
@@ -172,7 +175,8 @@ impl ReplicaManager {
                 let image = self.metadata.image();
                 let state =
                     image.topic_by_id(replica.id.topic).and_then(|topic| topic.state(replica.id.index));
-                // An image is published before its roles are applied, and an elected replica has left its ELR.
+                // Check the image for a new leader: it is published before its roles are applied, and the
+                // elected replica is no longer among its eligible leader replicas.
                 if state.is_some_and(|state| {
                     state.leader != image.broker.id
                         && state.leader_epoch > leadership.assignment().leader_epoch

@@ -1,6 +1,7 @@
-//! Makes the controller send LeaderAndIsr again when a log directory has failed, or when a replica would respond to it differently
-//! than it did (see `eligibility`). It uses Kafka's notification of a failed log directory. Under KRaft controllers the
-//! broker takes its roles from the metadata again by itself, and reports which replicas are offline.
+//! Makes the controller resend LeaderAndIsr when a log directory has failed, or when a replica's response to
+//! it would change (see `eligibility`). This uses Kafka's log directory failure notification. Under KRaft
+//! controllers the broker reapplies its roles from the metadata by itself, and reports which replicas are
+//! offline.
 
 use std::rc::Rc;
 

@@ -1,8 +1,9 @@
-//! Whether this broker's copy of a partition is fit for the role that the controller gives it.
+//! Decides whether this broker's replica of a partition can take the role that the controller assigns to it.
 //!
-//! A replica that is not fit responds to LeaderAndIsr with KAFKA_STORAGE_ERROR. The controller, Kafka's or ours, then removes it
-//! from the ISR and elects another leader. When the response would be different, `disk_watch` makes the controller send the request
-//! again. A KRaft controller does the same for a replica whose directory is reported as lost (`metadata_role`).
+//! A replica that cannot responds to LeaderAndIsr with KAFKA_STORAGE_ERROR. The controller, Kafka's or
+//! Thalweg's, then removes it from the ISR and elects another leader. Once the response would change,
+//! `disk_watch` makes the controller resend the request. A KRaft controller does the same for a replica whose
+//! directory is reported as lost (`metadata_role`).
 
 use std::fmt;
 use std::rc::Rc;
@@ -26,39 +27,43 @@ use crate::standing::Standing;
 pub(super) enum Obstacle {
     DirectoryFailed(String),
     Damaged(String),
-    /// Applies to a leader while another ISR member is alive, and to a truncation that waits for disk space.
+    /// The disk is full. This stops a leader while another ISR member is alive, and any replica whose
+    /// truncation waits for disk space.
     DiskFull,
-    /// The controller may elect it, and it has no log, an older copy of it, or has not rebuilt all of it yet.
+    /// The controller may elect the replica, but its log is missing, an older copy, or not fully rebuilt yet.
     LogLost,
     NotCreated(String),
     /// The topic has `remote.storage.enable`.
     Tiered,
-    /// It is to lead in the epoch in which it led before its restart. `can_hand_over`: another ISR member is known to be alive.
+    /// The replica would lead in the same epoch as before its restart. `can_hand_over`: another ISR member is
+    /// known to be alive.
     EpochUsed {
         epoch: i32,
         can_hand_over: bool,
     },
 }
 
-/// A replica that has not taken its last role.
+/// A replica that could not take its most recently assigned role.
 pub(super) struct Offline {
     pub name: TopicPartition,
     pub assignment: Assignment,
     /// The response to the controller was an error.
     pub is_refused: bool,
-    /// A KRaft controller learns of that from the heartbeat.
+    /// The log directory has failed, which a KRaft controller learns from the broker's heartbeat.
     pub has_directory_failed: bool,
     /// The replica has never had a log that it could have lost.
     pub is_new: bool,
     /// The earliest time at which the controller is asked to send the role again.
     pub retry_at: Monotonic,
-    /// From then on, a registered ISR member counts as alive: one has fetched, or a dead one's session would have expired.
+    /// From this time on, a registered ISR member counts as alive: either one has fetched, or the session of
+    /// a failed one would have expired.
     pub successor_known_at: Monotonic,
-    /// For a lost log.
+    /// The next step if the replica has lost its log.
     pub remedy: Remedy,
 }
 
-/// `may_be_empty`: the partition is new, or its leader was elected uncleanly.
+/// The reason why the replica cannot take its role, if any. `may_be_empty`: the partition is new, or its
+/// leader was elected uncleanly.
 pub(super) fn obstacle(
     replicas: &ReplicaManager,
     id: PartitionId,
@@ -77,7 +82,7 @@ pub(super) fn obstacle(
         && let Some(topic) = image.topic_by_id(id.topic)
         && let Err(failure) = replicas.storage.check_links(&name(&topic.name))
     {
-        // Its log is not lost: it returns with the link's target.
+        // The partition directory is a broken symbolic link. The log is not lost: it comes back with the link's target.
         return Some(Obstacle::NotCreated(failure.to_string()));
     }
     let standing = Standing::of(&image, id);
@@ -116,7 +121,7 @@ pub(super) fn obstacle(
     if is_truncating && !log.has_room() {
         return Some(Obstacle::DiskFull);
     }
-    // The last member of the ISR serves what it can read.
+    // The last member of the ISR keeps serving the readable part of a corrupt log.
     let damage = replicas.damage.borrow().get(&id).cloned();
     if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr && !standing.is_last_reserve) {
         return Some(Obstacle::Damaged(damage));
@@ -124,7 +129,8 @@ pub(super) fn obstacle(
     (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(Obstacle::DiskFull)
 }
 
-/// A broker that has died stays registered until its session expires. Electing it would remove this replica from the ISR.
+/// Whether another ISR member is known to be alive. A crashed broker stays registered until its session
+/// expires, and electing it would remove this replica from the ISR.
 fn is_successor_known(replicas: &ReplicaManager, id: PartitionId) -> bool {
     replicas.offline.borrow().get(&id).is_some_and(|offline| replicas.io.now() >= offline.successor_known_at)
 }
@@ -136,7 +142,7 @@ pub(super) fn lacks_records(replicas: &ReplicaManager, id: PartitionId) -> bool 
         || replicas.storage.is_rewound(id)
 }
 
-/// Whether a log that is not open may exist all the same.
+/// Whether a log that is not open may still exist, in an offline log directory.
 pub(super) fn may_be_on_offline_directory(replicas: &ReplicaManager, id: PartitionId) -> bool {
     replicas.storage.log(id).is_none()
         && replicas.storage.volumes().len() < replicas.config.log_dirs.len()
@@ -151,8 +157,8 @@ pub(super) fn remedy(replicas: &ReplicaManager, id: PartitionId) -> Remedy {
 fn refuses(obstacle: &Obstacle, remedy: Remedy) -> bool {
     match obstacle {
         Obstacle::LogLost => remedy != Remedy::HandOver,
-        // The controller raises the epoch when it removes the dead members. Kafka's may handle a refusal only after that, and would
-        // then take the last ISR member offline.
+        // The controller bumps the epoch when it removes failed brokers from the ISR. Kafka's controller may
+        // process a refusal only after that, and would then take the last ISR member offline.
         Obstacle::EpochUsed { can_hand_over, .. } => *can_hand_over,
         _ => true,
     }
@@ -192,7 +198,8 @@ pub(super) fn take_offline(
     if is_refused { Err(ResponseError::KafkaStorageError) } else { Ok(()) }
 }
 
-/// The partition's state as LeaderAndIsr or UpdateMetadata has it, whichever is newer. None: the metadata lacks it.
+/// The partition's state from LeaderAndIsr or UpdateMetadata, whichever is newer. None if the partition is
+/// not in the metadata.
 pub(super) fn latest_assignment(
     replicas: &ReplicaManager,
     id: PartitionId,
@@ -212,7 +219,7 @@ pub(super) fn latest_assignment(
     })
 }
 
-/// The leaders of this shard whose disks are full or whose logs are damaged, and that should make way for another replica.
+/// The leaders on this shard that should give up leadership because their disks are full or their logs are corrupt.
 pub(super) fn unfit_leaders(replicas: &ReplicaManager) -> Vec<PartitionId> {
     let has_room = |volume: &Rc<Volume>| volume.has_room_everywhere();
     // This avoids checking thousands of healthy leaders every second.
@@ -227,7 +234,7 @@ pub(super) fn unfit_leaders(replicas: &ReplicaManager) -> Vec<PartitionId> {
     replicas.table.leaders().into_iter().filter(is_unfit).map(|replica| replica.id).collect()
 }
 
-/// Whether a replica of this shard would now respond differently to LeaderAndIsr than the controller may have heard.
+/// Whether a replica's response to LeaderAndIsr would now differ from the one that the controller may have received.
 pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
     let broker_id = replicas.metadata.image().broker.id;
     let has_room = |volume: &Rc<Volume>| volume.room.check().is_ok();

@@ -50,7 +50,8 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// Records a fetch that was refused because this broker does not lead. It shows an offline replica that a successor is alive.
+    /// Records a fetch that was rejected because this broker is not the leader. For an offline replica, it
+    /// proves that another ISR member is alive.
     pub fn record_refused_fetch(&self, id: PartitionId, follower: i32) {
         if let Some(offline) = self.offline.borrow_mut().get_mut(&id)
             && offline.assignment.isr.contains(&follower)

@@ -20,7 +20,8 @@ use crate::statistics::ReplicationTotals;
 /// Proposes to add the followers that have caught up.
 pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
     let expansion = replica.as_leader(|leadership| leadership.isr_expansion(replica.log.high_watermark()));
-    // Two brokers with full disks would hand leadership back and forth.
+    // A leader with a full disk does not expand the ISR: two brokers with full disks would hand leadership
+    // back and forth.
     if let Some(proposal) = expansion.flatten().filter(|_| replica.log.has_room()) {
         propose(replicas, replica, proposal);
     }
@@ -31,7 +32,7 @@ pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Dura
     loop {
         replicas.io.sleep(lag_max / ISR_CHECKS_PER_LAG).await;
         for replica in replicas.table.leaders() {
-            // A follower outside the ISR that has stopped fetching no longer holds the high watermark.
+            // A follower outside the ISR that has stopped fetching must stop holding back the high watermark.
             replica.update_high_watermark(replicas.io.now());
             maybe_shrink(&replicas, &replica);
         }
@@ -61,7 +62,8 @@ fn log_shrink(replica: &Replica, leadership: &Leadership, proposal: &IsrProposal
     }
 }
 
-/// Starts a proposal. Until the controller responds, both the joining and the leaving replicas hold the high watermark.
+/// Starts a proposal. Until the controller responds, the high watermark waits for both the joining and the
+/// leaving replicas.
 pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, proposal: IsrProposal) {
     if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
         leadership.begin_proposal(&proposal);
@@ -73,7 +75,8 @@ pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, prop
 }
 
 async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
-    // The only member of the ISR may keep its epoch after a restart, so followers must not have more than it does.
+    // The only member of the ISR may keep its epoch after a restart, so first commit every batch that
+    // followers may have fetched.
     if proposal.isr.len() == 1
         && !Canary::IsrShrinksBeforeCommit.is_active()
         && !replica.log.wait_for_early_batches().await
@@ -97,8 +100,9 @@ async fn send(replicas: &ReplicaManager, replica: &Replica, proposal: &IsrPropos
     outcome
 }
 
-/// Repeats a proposal until the controller has written or refused it, or the metadata log has a later state. Only a refusal ends it
-/// here: in all other cases the proposed members go on counting until the log tells.
+/// Retries a proposal until the controller has accepted or rejected it, or the metadata log has a later
+/// state. Only a rejection ends the proposal here: otherwise the proposed members count for the high
+/// watermark until the metadata log shows the outcome.
 async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
     let is_open = || replica.as_leader(|leadership| leadership.is_based_on(&proposal)) == Some(true);
     while is_open() {
@@ -107,7 +111,7 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
             Step::AwaitRecord => return,
             Step::Repeat(backoff) => replicas.io.sleep(backoff).await,
             Step::Withdraw => {
-                // The metadata may not show yet why the controller has refused.
+                // Back off, because this broker's metadata may not show the cause of the rejection yet.
                 replicas.io.sleep(PROPOSAL_BACKOFF).await;
                 if is_open() {
                     replica.as_leader_mut(|leadership| leadership.end_proposal(None));
@@ -119,7 +123,8 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
     }
 }
 
-/// Acts on a new state of the leader: wakes the waiting requests, advances the high watermark, and proposes who may join.
+/// Handles a change of the leader's state: wakes waiting requests, advances the high watermark, and proposes
+/// to expand the ISR if possible.
 pub(super) fn settle(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
     replica.changed.notify_all();
     replica.update_high_watermark(replicas.io.recent());
@@ -132,7 +137,7 @@ pub(super) fn log_expansion(replica: &Replica, before: &[i32], isr: &[i32]) {
     }
 }
 
-/// Repeats a proposal until its result is known or the leader epoch has ended.
+/// Retries a proposal until its result is known or the leader epoch has ended.
 async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
     let assignment = || {
         let current = replica.as_leader(|leadership| leadership.assignment().clone());
@@ -142,8 +147,9 @@ async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replic
         match send(&replicas, &replica, &proposal).await {
             IsrOutcome::Current(isr, partition_epoch) => break Some((isr, partition_epoch)),
             IsrOutcome::NotAttempted => break None,
-            // An earlier attempt may have succeeded, and the new member may lead by now: it goes on counting until the
-            // controller says what is true (KAFKA-14144). Or the controller is the one that is behind (KAFKA-14154).
+            // An earlier attempt may have succeeded, and the new member may be the leader by now, so it
+            // counts for the high watermark until the controller sends the actual state (KAFKA-14144). Or the
+            // controller itself may be stale (KAFKA-14154).
             IsrOutcome::Stale => replicas.io.sleep(STALE_PROPOSAL_BACKOFF).await,
             IsrOutcome::Failed => replicas.io.sleep(PROPOSAL_BACKOFF).await,
         }
@@ -155,7 +161,7 @@ async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replic
         }
     };
     if confirmed.as_ref().is_none_or(|(isr, _)| *isr != proposal.isr) {
-        // A broker that is shutting down does not join, however often it is proposed.
+        // Back off, because the controller never admits a broker that is shutting down, however often it is proposed.
         replicas.io.sleep(PROPOSAL_BACKOFF).await;
     }
     let Some(before) = assignment() else { return };

@@ -1,4 +1,4 @@
-//! What request handlers and coordinators ask about a partition: its log, and this broker's role.
+//! Lookups for request handlers and coordinators: a partition's log, and this broker's role for it.
 
 use std::rc::Rc;
 
@@ -47,8 +47,9 @@ impl ReplicaManager {
         if is_unknown { Err(ResponseError::KafkaStorageError) } else { Ok(self.storage.log(id)) }
     }
 
-    /// The error for a request that this broker's role does not allow. A leader epoch mismatch takes precedence over `error`,
-    /// because it tells which side is behind (KIP-320).
+    /// The error for a request that this broker's role does not allow. A leader epoch mismatch takes
+    /// precedence over `error`, because it shows whether the client or the broker has stale metadata
+    /// (KIP-320).
     pub fn role_error(
         &self,
         id: PartitionId,
@@ -61,7 +62,8 @@ impl ReplicaManager {
             .unwrap_or(error)
     }
 
-    /// The leader as the local replica knows it, which may be newer than the metadata. None without a running replica.
+    /// The leader according to the local replica, which may be more recent than the metadata. None without a
+    /// running replica.
     pub fn current_leader(&self, id: PartitionId) -> Option<CurrentLeader> {
         let replica = self.table.get(id).filter(|replica| !replica.is_stopped.get())?;
         let leader_id = match &*replica.role.borrow() {
@@ -152,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_epochs_as_kip_320() {
+    fn leader_epochs_are_checked_as_in_kip_320() {
         assert_eq!(check_leader_epoch(-1, 5), Ok(()));
         assert_eq!(check_leader_epoch(5, 5), Ok(()));
         assert_eq!(check_leader_epoch(4, 5), Err(ResponseError::FencedLeaderEpoch));

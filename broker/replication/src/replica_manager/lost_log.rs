@@ -1,17 +1,20 @@
 //! Recovery of an ISR member that has lost its log, or has an older copy of it, in a partition that has no other leader.
 //!
-//! If it led, all other replicas would truncate to its log. So it asks every other replica where its log ends ([`choice`]):
-//! - If no log is more complete than its own, it goes on with that. If all are empty, it creates its log. That is also the case of a
-//!   new partition whose first LeaderAndIsr never arrived.
-//! - If another member of the ISR has more, it waits. That one is elected, or lacks records too and decides in the same way.
-//! - Otherwise it lets itself be elected, serves nothing, adds the most complete replica to the ISR, and reports a storage
-//!   error, so that this replica leads (the unclean recovery of KIP-966). Kafka 3.2.0's controller holds that
-//!   election only when some broker starts or stops, or on request, so the log tells the operator when to ask.
+//! If that replica became the leader, all others would truncate to its log. So it fetches the log end offsets
+//! of all other replicas, and decides ([`choice`]):
+//! - If no log is more complete than its own, it continues with its own. If all logs are empty, it creates
+//!   its log. That also covers a new partition whose first LeaderAndIsr never arrived.
+//! - If another ISR member has more records, it waits. That member is elected, or lacks records too and
+//!   decides in the same way.
+//! - Otherwise it accepts leadership without serving requests, adds the most complete replica to the ISR, and
+//!   reports a storage error, so that the other replica is elected (the unclean recovery of KIP-966). Kafka
+//!   3.2.0's controller runs that election only when a broker starts or stops, or on request, so a warning
+//!   tells the operator when to trigger it.
 //!
-//! While a replica does not respond, the partition stays offline: that replica may be the one with the records.
+//! While any replica is unreachable, the partition stays offline, because that replica may be the one with the records.
 //!
-//! Under KRaft controllers the same applies to an eligible leader replica or last known leader, and to a log that is only partly
-//! rebuilt. `unclean.leader.election.enable` ends the wait for replicas that do not respond.
+//! Under KRaft controllers the same applies to an eligible leader replica or last known leader, and to a log
+//! that is only partly rebuilt. `unclean.leader.election.enable` ends the wait for unreachable replicas.
 
 mod choice;
 
@@ -34,17 +37,17 @@ use crate::leadership::Assignment;
 use crate::standing::Standing;
 use choice::{Choice, LogEnd};
 
-/// What a replica without its log does next.
+/// The next step for a replica that has lost its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
     Wait,
-    /// No other replica has more: it goes on with its own log, or an empty one.
+    /// No other replica has more records, so this one continues with its own log, or an empty one.
     Create,
-    /// It accepts leadership in name only.
+    /// The replica accepts leadership only to hand it over, and serves no requests.
     HandOver,
 }
 
-/// Starts the task that recovers the shard's lost logs, unless it is running. It ends when none is left.
+/// Starts the task that recovers the shard's lost logs, unless it is running. The task ends when no lost log is left.
 pub(super) fn start(replicas: &Rc<ReplicaManager>) {
     if replicas.is_recovering.replace(true) {
         return;
@@ -64,8 +67,8 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
     io.spawn("lost log recovery", recover).detach();
 }
 
-/// One round. `reported`: partitions whose unreachable replica has been logged. `unelected`: for how many rounds in a row this
-/// broker has been ready to hand a partition over, and has not been elected.
+/// Runs one round of recovery. `reported`: partitions whose unreachable replica has been logged. `unelected`:
+/// for how many consecutive rounds this broker has been ready to hand a partition over without being elected.
 async fn survey(
     replicas: &Rc<ReplicaManager>,
     reported: &mut BTreeSet<PartitionId>,
@@ -127,13 +130,13 @@ async fn survey(
         };
         replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.remedy = remedy);
     }
-    // The next round sees in the metadata whether the controller has agreed.
+    // The responses are ignored: the next round reads the outcome from the metadata.
     let proposals =
         handovers.into_iter().map(|(name, proposal)| replicas.control_plane.alter_isr(name, proposal));
     join_all(proposals.collect()).await;
 }
 
-/// The replicas that have all acknowledged records as far as the controller knows: the ISR and the eligible leader replicas.
+/// The replicas that the controller assumes to have all acknowledged records: the ISR and the eligible leader replicas.
 fn members(replicas: &ReplicaManager, id: PartitionId, now: &Assignment) -> Vec<i32> {
     let image = replicas.metadata.image();
     let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
@@ -141,7 +144,8 @@ fn members(replicas: &ReplicaManager, id: PartitionId, now: &Assignment) -> Vec<
     now.isr.iter().chain(elr).copied().collect()
 }
 
-/// The log end of each replica, this broker's included if it has a log. The error is a broker that must be waited for.
+/// The log end of each replica, including this broker's if it has a log. The error is the id of an
+/// unreachable broker that must be waited for.
 fn all_ends(
     replicas: &ReplicaManager,
     id: PartitionId,
@@ -169,7 +173,7 @@ fn handover(replicas: &ReplicaManager, id: PartitionId, now: &Assignment, best: 
     }
 }
 
-/// The lost logs that no other broker leads. For all others there is nothing to do but wait.
+/// The partitions with a lost log that no other broker leads. Replicas of other partitions only need to wait.
 fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, TopicPartition, Assignment)> {
     let mut lost = Vec::new();
     let mut offline = replicas.offline.borrow_mut();

@@ -25,23 +25,25 @@ use crate::replica::{NO_LEADER, Replica};
 use crate::standing::Standing;
 use crate::statistics::Reassigning;
 
-/// Why a broker looks at a partition of the image.
+/// The reason why the broker applies a partition's state from the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// It is in the first image after the broker's registration, so an earlier process may have had its log and its leadership.
+    /// This is the first image after the broker's registration, so an earlier process may have hosted and led
+    /// the partition.
     AtStart,
-    /// The previous image gave this broker no replica of it.
+    /// The partition has just been assigned to this broker: the previous image had no replica of it here.
     Added,
-    /// Its state or its topic's configuration has changed.
+    /// The partition's state or its topic's configuration has changed.
     Changed,
 }
 
-/// What keeps replicas of one shard from leading, beyond the state of their logs and disks.
+/// Conditions that prevent a shard's replicas from leading, apart from the state of their logs and disks.
 #[derive(Default)]
 pub(super) struct Restrictions {
     /// For each partition, a leader epoch in which this broker must not lead any more.
     spent_epochs: RefCell<ByPartition<i32>>,
-    /// Replicas that the controller credits with records which their logs may lack. They stay marked lost until they are in the ISR.
+    /// Replicas whose logs may lack records that the controller assumes they have. They stay marked as lost
+    /// until they are in the ISR.
     rebuilding: RefCell<HashSet<PartitionId>>,
 }
 
@@ -65,14 +67,15 @@ impl Restrictions {
 }
 
 impl ReplicaManager {
-    /// The replicas of all shards that the controller must not elect. It lacks those of a failed log directory, which is reported whole.
+    /// The replicas on all shards that the controller must not elect, except those in a failed log directory,
+    /// which is reported as a whole.
     pub async fn offline_replicas(self: &Rc<Self>) -> HashSet<PartitionId> {
         let found = on_all_shards(self, |there| async move { offline_here(&there) }).await;
         found.into_iter().flatten().collect()
     }
 
-    /// The replicas of all shards that have no log, and need a directory all the same: the controller must elect them, so that they can
-    /// hand their partitions to the replicas that have the records (`lost_log`).
+    /// The replicas on all shards that have no log but still need a directory assignment: the controller must
+    /// elect them, so that they can hand leadership over to the replicas that have the records (`lost_log`).
     pub async fn interim_leaders(self: &Rc<Self>) -> Vec<PartitionId> {
         let found = on_all_shards(self, |there| async move {
             let offline = there.offline.borrow();
@@ -84,7 +87,8 @@ impl ReplicaManager {
         found.await.concat()
     }
 
-    /// Applies on all shards that these brokers have registered, were fenced, unfenced or unregistered, or have begun to shut down.
+    /// Notifies all shards that these brokers have registered, been fenced, unfenced or unregistered, or
+    /// begun to shut down.
     pub async fn update_brokers(self: &Rc<Self>, brokers: BTreeSet<i32>) {
         let brokers = Arc::new(brokers);
         on_all_shards(self, move |there| {
@@ -98,10 +102,12 @@ impl ReplicaManager {
 fn offline_here(replicas: &ReplicaManager) -> Vec<PartitionId> {
     let (image, offline) = (replicas.metadata.image(), replicas.offline.borrow());
     let refused = offline.iter().filter(|(_, offline)| offline.is_refused && !offline.has_directory_failed);
-    // One that has not taken its role may have to be elected in order to hand the partition over.
+    // Leave out rebuilding replicas that have not taken their roles: they may have to be elected to hand the
+    // partition over.
     let rebuilding = replicas.restrictions.rebuilding.borrow();
     let rebuilding = rebuilding.iter().filter(|id| !offline.contains_key(id));
-    // The controller takes a directory that a migration has left unknown for an online one.
+    // The controller treats a directory that is still unknown after a migration as online, so these replicas
+    // must be reported.
     let unreachable = replicas.unreachable.borrow();
     let unknown =
         unreachable.keys().filter(|id| assigned_directory(&image, **id) == Some(directory::MIGRATING));
@@ -123,7 +129,8 @@ fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
     }
 }
 
-/// Brings one replica in line with the current image. It does nothing if the image gives this broker no replica.
+/// Applies the current image to one replica. Does nothing if the image assigns no replica of the partition to
+/// this broker.
 pub(super) async fn update(
     replicas: &Rc<ReplicaManager>,
     id: PartitionId,
@@ -132,8 +139,9 @@ pub(super) async fn update(
     let _role_lock = replicas.role_locks.lock(id).await;
     let Some(role) = current_role(replicas, id, arrival) else { return Ok(()) };
     let Assignment { leader, leader_epoch, .. } = role.assignment;
-    // A controller of Kafka 3.9 may keep the leader over a new registration (KAFKA-18106). Followers may have batches of that epoch
-    // which the crash has taken from this log: they fetch before the commit, and `durability=os` commits to the page cache.
+    // A Kafka 3.9 controller may keep the leader across a re-registration (KAFKA-18106). Followers may have
+    // batches of that epoch that this log has lost in the crash: they fetch before the commit, and
+    // `durability=os` commits only to the page cache.
     if arrival == Arrival::AtStart
         && leader == replicas.broker_id()
         && !Canary::RestartedLeaderKeepsEpoch.is_active()
@@ -168,14 +176,15 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) ->
     })
 }
 
-/// The mark "lost" on an eligible leader replica outlasts a restart, so a log that was being rebuilt is recognized by it.
+/// Tracks whether the replica is rebuilding its log. An eligible leader replica stays marked as lost across a
+/// restart, which identifies an interrupted rebuild.
 fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: Arrival) {
     let (id, standing) = (role.id, Standing::of(&replicas.metadata.image(), role.id));
     let is_in_isr = role.assignment.isr.contains(&replicas.broker_id());
     // A replica that is marked lost gets into the ISR only by catching up.
     let has_caught_up =
         is_in_isr && standing.is_marked_lost && role.assignment.leader != replicas.broker_id();
-    // The only replica has no other to rebuild from, and would stay marked lost forever.
+    // A partition's only replica has no source to rebuild from, and would stay marked as lost forever.
     let is_done = has_caught_up
         || role.assignment.replicas.len() == 1
         || !is_in_isr && !standing.is_reserve
@@ -191,7 +200,8 @@ fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: A
     }
 }
 
-/// Takes a state with the replica's leader epoch. No epoch begins in the log, and no coordinator loads again (KAFKA-15468).
+/// Applies a partition state whose leader epoch is unchanged. The log starts no new epoch, and no coordinator
+/// reloads (KAFKA-15468).
 pub(super) fn update_within_epoch(
     replicas: &Rc<ReplicaManager>,
     replica: &Rc<Replica>,
@@ -211,7 +221,8 @@ pub(super) fn update_within_epoch(
     }
 }
 
-/// Whether a broker that is shutting down goes on following, because `acks=all` waits for it until the controller removes it.
+/// Whether a broker that is shutting down must keep fetching, because `acks=all` waits for it until the
+/// controller removes it from the ISR.
 pub(super) fn is_still_awaited(replicas: &ReplicaManager, assignment: &Assignment) -> bool {
     replicas.follows_metadata_log() && assignment.isr.contains(&replicas.broker_id())
 }
@@ -223,8 +234,8 @@ pub(super) fn apply_min_isr(replicas: &ReplicaManager, replica: &Replica) {
     }
 }
 
-/// Tries the refused roles and the failed deletions of this shard again, and makes unfit leaders refuse theirs. Returns whether the
-/// offline replicas have changed since the last call.
+/// Retries the refused roles and failed deletions of this shard, and stops leaders whose disks are full or
+/// whose logs are corrupt. Returns whether the set of offline replicas has changed since the last call.
 pub(super) async fn retry(replicas: &Rc<ReplicaManager>) -> bool {
     let undeleted: BTreeSet<PartitionId> = replicas.undeleted.borrow().iter().copied().collect();
     for id in undeleted {
@@ -247,7 +258,8 @@ pub(super) fn registration(image: &MetadataImage, broker: i32) -> Option<Registr
     Some(Registration { epoch: broker.epoch, is_active: !broker.is_fenced && !broker.is_stopping })
 }
 
-/// The inter-broker address of a registered broker. The record that unfences a leader may follow that of its election.
+/// The inter-broker address of a registered broker, even a fenced one: the record that unfences a leader may
+/// follow the record of its election.
 fn endpoint(replicas: &ReplicaManager, image: &MetadataImage, broker: i32) -> Option<Endpoint> {
     let listener = replicas.config.listeners.get(replicas.config.inter_broker_listener)?;
     image.brokers().get(&broker)?.endpoints.get(&listener.name).cloned()
@@ -260,7 +272,8 @@ pub(super) fn is_tiered(image: &MetadataImage, id: PartitionId) -> bool {
     image.topic_by_id(id.topic).is_some_and(|topic| topic.config.stored().any(enables))
 }
 
-/// Whether the record rules out that this broker's log is in a directory that is offline (KAFKA-16234).
+/// Whether the partition's directory assignment rules out that this broker's log is in an offline directory
+/// (KAFKA-16234).
 pub(super) fn is_directory_online(image: &MetadataImage, id: PartitionId) -> bool {
     let registered = image.brokers().get(&image.broker.id);
     assigned_directory(image, id).is_some_and(|assigned| {

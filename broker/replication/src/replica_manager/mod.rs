@@ -38,10 +38,10 @@ pub use lookup::check_leader_epoch;
 pub use metadata_role::Arrival;
 pub use role::{RoleAssignment, RoleChange};
 
-/// The replica id with which ListOffsets asks any replica, leader or not, about its own log.
+/// The replica id with which ListOffsets queries the local log of any replica, leader or not.
 pub const DEBUGGING_REPLICA: i32 = -2;
 
-/// What a [`ReplicaManager`] is built from.
+/// The services and settings that a [`ReplicaManager`] needs.
 pub struct Dependencies {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
@@ -67,13 +67,14 @@ pub struct ReplicaManager {
     subscriptions: Subscriptions,
     role_locks: RoleLocks,
     deleted: RefCell<Tombstones>,
-    /// Logs whose deletion has failed. The controller keeps asking; the failure is logged once.
+    /// Logs whose deletion has failed. The deletion is retried, but the failure is logged only once.
     undeleted: RefCell<HashSet<PartitionId>>,
     /// Replicas whose logs may be in a directory that was offline at startup, and would come back with it.
     unreachable: RefCell<ByPartition<TopicPartition>>,
     offline: RefCell<ByPartition<Offline>>,
     restrictions: Restrictions,
-    /// A replica has gone offline or come back. The response that said so may have gone to a request that timed out.
+    /// A replica has gone offline or come back. The controller may have missed that, because its request may
+    /// have timed out.
     has_eligibility_changed: Cell<bool>,
     /// The task that recovers lost logs is running.
     is_recovering: Cell<bool>,

@@ -24,10 +24,10 @@ use crate::membership::Membership;
 use crate::replica::{NO_LEADER, Replica};
 use crate::statistics::Reassigning;
 
-/// Stands in place of StopReplica's leader epoch when the topic is being deleted.
+/// The leader epoch that StopReplica carries when the topic is being deleted.
 const TOPIC_DELETED: i32 = -2;
 
-/// What the controller orders for one partition.
+/// The controller's command for one partition.
 #[derive(Debug, Clone)]
 pub enum RoleChange {
     /// Become the leader or a follower.
@@ -54,7 +54,7 @@ pub struct RoleAssignment {
     pub is_unclean: bool,
     /// None if the leader is not alive.
     pub leader_endpoint: Option<Endpoint>,
-    /// Used if the log has to be created.
+    /// The options for the log, used if it has to be created.
     pub log_options: Arc<LogOptions>,
 }
 
@@ -71,7 +71,7 @@ impl ReplicaManager {
     /// Applies one change on the partition's owning shard. When it returns, the role is in effect and the subscriber has handled it.
     ///
     /// # Errors
-    /// The partition's error code for the controller. KAFKA_STORAGE_ERROR makes it take the replica offline.
+    /// The partition's error code for the controller. On KAFKA_STORAGE_ERROR, the controller takes the replica offline.
     pub async fn apply(self: &Rc<Self>, change: RoleChange) -> Result<(), ResponseError> {
         match change {
             RoleChange::Assign(role) => self.assign(role).await,
@@ -95,8 +95,9 @@ impl ReplicaManager {
         outcomes.map(|outcome| outcome.unwrap_or(Err(ResponseError::KafkaStorageError))).collect()
     }
 
-    /// The replicas of these topics on all shards, with a log or offline. StopReplica has no topic ids, and Kafka's controller
-    /// removes a topic from the metadata before it has the logs deleted.
+    /// Finds the replicas of these topics by name on all shards, including offline ones. StopReplica has no
+    /// topic ids, and Kafka's controller removes a topic from the metadata before it requests the deletion of
+    /// the logs.
     pub async fn stored_partitions(
         self: &Rc<Self>,
         topics: HashSet<String>,
@@ -117,7 +118,7 @@ impl ReplicaManager {
             }
         });
         let mut found: Vec<_> = found.await.into_iter().flatten().collect();
-        // Of two replicas with one name, the one that has the directory counts.
+        // If two replicas have the same name, the one that has a directory wins.
         found.sort_by_key(|(has_log, ..)| *has_log);
         found.into_iter().map(|(_, name, id)| (name, id)).collect()
     }
@@ -126,15 +127,15 @@ impl ReplicaManager {
         let id = role.id;
         let _role_lock = self.role_locks.lock(id).await;
         self.take_role(role).await?;
-        // The request may have been overtaken by the metadata of a later election.
+        // The metadata of a later election may have arrived before this request.
         self.resign_if_replaced(id).await;
         Ok(())
     }
 
-    /// Under the partition's role lock.
+    /// Applies a role. The caller holds the partition's role lock.
     pub(super) async fn take_role(self: &Rc<Self>, role: RoleAssignment) -> Result<(), ResponseError> {
         let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
-        // The name becomes that of a directory.
+        // The topic name becomes part of a directory name.
         if role.name.topic.contains(['/', '\0']) {
             return Err(ResponseError::KafkaStorageError);
         }
@@ -150,7 +151,8 @@ impl ReplicaManager {
         if !role.assignment.replicas.contains(&broker_id) {
             return Err(ResponseError::UnknownTopicOrPartition);
         }
-        // A KRaft controller also elects the last known leader uncleanly, which no operator has agreed to.
+        // A KRaft controller also marks the election of the last known leader as unclean, although no
+        // operator has accepted data loss.
         let is_loss_accepted = role.is_unclean && leader == broker_id && !membership.follows_metadata_log();
         let may_be_empty = role.is_new || is_loss_accepted;
         let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
@@ -170,7 +172,7 @@ impl ReplicaManager {
             }
         };
         if is_same_epoch {
-            // The controller repeats partitions that have not changed.
+            // The controller also resends partitions that have not changed.
             return Err(ResponseError::StaleControllerEpoch);
         }
         let replica = match known {
@@ -204,7 +206,8 @@ impl ReplicaManager {
                 isr::propose(self, replica, proposal);
             }
         } else if membership.is_stopping() && !metadata_role::is_still_awaited(self, &role.assignment) {
-            // A fetch in the new epoch would bring it back into the ISR, which Kafka 3.2.0's controller allows (KAFKA-14140).
+            // A stopping broker must not fetch in the new epoch: that would bring it back into the ISR, which
+            // Kafka 3.2.0's controller allows (KAFKA-14140).
             replica.become_follower(NO_LEADER, leader_epoch);
         } else {
             replica.become_follower(leader, leader_epoch);
@@ -214,7 +217,8 @@ impl ReplicaManager {
         replica.update_high_watermark(now);
     }
 
-    /// Without this, a replaced leader would acknowledge records that nobody replicates, and its consumers would wait forever.
+    /// Stops leading if the metadata has a newer leader. Otherwise the replaced leader would acknowledge
+    /// records that no follower replicates, and its consumers would wait forever.
     async fn resign_if_replaced(&self, id: PartitionId) {
         let Some(replica) = self.table.get(id).filter(|replica| replica.is_leader()) else { return };
         let is_replaced = {
@@ -237,7 +241,7 @@ impl ReplicaManager {
     ) -> Result<(), ResponseError> {
         if let Some(replica) = self.table.get(role.id) {
             if replica.is_leader() && self.follows_metadata_log() {
-                // Its proposal in flight is forgotten with the role.
+                // Stopping discards any ISR proposal in flight, so the replica must not lead in this epoch again.
                 self.restrictions.spend_epoch(role.id, replica.leader_epoch());
             }
             replica.stop(role.assignment.leader_epoch);
@@ -263,7 +267,8 @@ impl ReplicaManager {
         }
         let options = log_options(&role.name.topic, &role.log_options);
         let created = async {
-            // The only replica has nobody to fetch them from, and stays offline.
+            // A partition's only replica cannot fetch the held records from another broker, so it keeps them
+            // and stays offline.
             if role.assignment.replicas.len() > 1 {
                 self.storage.set_held_records_aside(role.id).await?;
             }
@@ -281,7 +286,8 @@ impl ReplicaManager {
         Ok(replica)
     }
 
-    /// A change of the topic's settings reaches only the logs that exist, so it misses one that is being created.
+    /// Applies topic settings that have changed while the log was being created. A configuration change only
+    /// reaches existing logs.
     async fn apply_later_options(&self, role: &RoleAssignment) {
         let latest =
             self.metadata.image().topic_by_id(role.id.topic).map(|topic| Arc::clone(&topic.config.log));
@@ -301,7 +307,7 @@ impl ReplicaManager {
             (replica.as_ref().map(|replica| replica.leader_epoch()), self.offline_epoch(id));
         // Kafka's controller cancels a reassignment in the epoch in which the new replica has refused its role.
         let last_fenced = current.max(refused.map(|epoch| epoch - 1));
-        // Below 0: the controller does not know the epoch, or the topic is being deleted.
+        // A negative epoch is not checked: the controller does not know the epoch, or the topic is being deleted.
         if last_fenced.is_some_and(|last| (0..=last).contains(&leader_epoch)) {
             return Err(ResponseError::FencedLeaderEpoch);
         }
@@ -315,10 +321,10 @@ impl ReplicaManager {
         self.table.remove(id);
         if self.follows_metadata_log() {
             self.restrictions.forget(id);
-            // If its directory comes back, the log is a stray.
+            // If the offline directory comes back, the log in it is a stray.
             self.unreachable.borrow_mut().remove(&id);
         } else {
-            // Every role with an epoch below the request's was sent before it.
+            // Any LeaderAndIsr with a lower epoch is older than this request, and must not recreate the replica.
             let superseded =
                 if leader_epoch == TOPIC_DELETED { i32::MAX } else { leader_epoch.saturating_sub(1) };
             let last_epoch = superseded.max(current.max(refused).unwrap_or(-1));
@@ -337,7 +343,7 @@ impl ReplicaManager {
         outcome.map_err(|_logged| ResponseError::KafkaStorageError)
     }
 
-    /// Succeeds only if no log is left, because one would block the next topic of that name.
+    /// Deletes the log. Succeeds only if no log remains, because it would block a new topic with the same name.
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), String> {
         self.offline.borrow_mut().remove(&id);
         self.damage.borrow_mut().remove(&id);
@@ -372,7 +378,8 @@ impl Tombstones {
     }
 }
 
-/// Serializes the role changes of each partition. A controller that has timed out sends its request again, on another connection.
+/// Serializes the role changes of each partition. After a timeout, the controller resends its request on
+/// another connection.
 #[derive(Default)]
 pub(super) struct RoleLocks {
     locked: RefCell<HashSet<PartitionId>>,

@@ -1,4 +1,4 @@
-//! What the metrics ask about the replicas of one shard.
+//! The state of one shard's replicas, for metrics.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,5 @@
-//! Subscriptions to leadership changes. The leader of a partition of an internal topic is the coordinator of what is stored in it.
+//! Subscriptions to leadership changes, for coordinators: the leader of a partition of an internal topic is
+//! the coordinator for its keys.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -31,11 +32,12 @@ impl Subscriptions {
 }
 
 impl ReplicaManager {
-    /// Calls `on_change` whenever a replica of `topic` on this shard has become leader or follower, or has been stopped.
-    /// [`is_leader`](Self::is_leader) tells which. `subscriber` is held weakly.
+    /// Calls `on_change` whenever a replica of `topic` on this shard has become leader or follower, or has
+    /// been stopped. Use [`is_leader`](Self::is_leader) to distinguish the cases. `subscriber` is held
+    /// weakly.
     ///
-    /// The role change waits for `on_change`: the controller gets its response, the partition its next role and a stopped replica
-    /// its deletion only afterwards. On a standalone broker leadership never changes.
+    /// The role change waits for `on_change`, and so do the response to the controller, the partition's next
+    /// role change and the deletion of a stopped replica. On a standalone broker leadership never changes.
     ///
     /// # Panics
     /// If `topic` has a subscriber already.

@@ -1,7 +1,9 @@
-//! The brokers of the model test under a KRaft controller: the ISR changes within a leader epoch, each broker reads the metadata log
-//! late, AlterPartition requests and their answers are lost, running brokers are fenced, and brokers return with empty disks.
+//! The brokers of the model test under a KRaft controller: the ISR changes within a leader epoch, each broker
+//! lags behind the metadata log, AlterPartition requests and responses are lost, running brokers are fenced,
+//! and brokers return with empty disks.
 //!
-//! `Leadership` and `Step` are the real code. Every replica that the controller may elect must have all that consumers have seen.
+//! `Leadership` and `Step` are the real code. Every replica that the controller may elect must have all
+//! records that consumers have seen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +29,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(seed: u64) -> Cluster {
-        // Followers fetch uncommitted batches: a restarted broker never leads on in its epoch.
+        // Followers may fetch uncommitted batches, because a restarted broker never keeps leading in its old epoch.
         let mut world = World::new(seed, true);
         world.messages.clear();
         let quorum = Quorum::new(world.state.clone());
@@ -56,7 +58,7 @@ impl Cluster {
             leadership.update(image.state.clone());
             leadership.set_min_isr(image.min_isr);
             leadership.update_registrations(|id| image.brokers.get(&id).copied());
-            // `take_on` has advanced it without the minimum.
+            // Restore the high watermark, which `take_role` has advanced without regard to the minimum ISR.
             broker.high_watermark = high_watermark;
             broker.show(now);
         }
@@ -106,7 +108,7 @@ impl Cluster {
         broker.show(self.world.now);
     }
 
-    /// The broker's fetches stay in the network.
+    /// Stops a broker. Its fetches in flight are still delivered.
     fn stop(&mut self, id: i32) {
         if self.world.prng.chance(0.4) {
             self.world.commit(id);
@@ -120,7 +122,7 @@ impl Cluster {
     }
 
     fn start(&mut self, id: i32) {
-        // The loss of the last leader's disk is a case for `lost_log`.
+        // The last leader never loses its disk here: `lost_log` handles that case, and is not part of this model.
         let image = self.quorum.latest();
         let is_dispensable = image.state.leader != id && image.last_known_leader != Some(id);
         let is_wiped = is_dispensable && self.world.prng.chance(0.3);
@@ -131,7 +133,7 @@ impl Cluster {
             *broker = Broker::default();
         }
         (broker.runs, broker.broker_epoch) = (true, self.quorum.register(id, is_clean));
-        // Its old requests have an old broker epoch, and their responses went with the connections.
+        // The broker's old requests have a stale broker epoch, and their responses were lost with the connections.
         self.world.messages.retain(|message| !matches!(message, Message::Alter { from: it, .. } | Message::Answer { to: it, .. } if *it == id));
         self.apply(id, self.quorum.log.len() - 1);
         if self.world.prng.chance(0.7) {
@@ -198,7 +200,7 @@ fn live(seed: u64) -> Cluster {
 }
 
 #[test]
-fn every_electable_replica_has_what_was_seen() {
+fn every_electable_replica_has_all_visible_records() {
     let seeds = Seeds {
         package: env!("CARGO_PKG_NAME"),
         test: "simulation::kraft",
@@ -219,7 +221,7 @@ fn every_electable_replica_has_what_was_seen() {
     assert_coverage("elections from the ELR", 0.3, runs.iter().map(|run| run.2));
 }
 
-/// `first_seed` is one that finds it at once, as long as the model stays as it is.
+/// Whether the model detects `canary`. `first_seed` detects it at once, as long as the model is unchanged.
 fn is_caught(canary: Canary, first_seed: u64) -> bool {
     canary.activate();
     (first_seed..).take(20_000).any(|seed| std::panic::catch_unwind(|| drop(live(seed))).is_err())

@@ -31,7 +31,7 @@ impl Quorum {
         self.log.last().unwrap()
     }
 
-    /// Makes a change, holds the election that it calls for, and raises the epochs.
+    /// Makes a change, runs any election that it requires, and bumps the epochs.
     fn write(&mut self, change: impl FnOnce(&mut Image)) {
         let before = self.latest();
         let mut image = before.clone();
@@ -96,7 +96,7 @@ impl Image {
         self.set_isr(self.state.isr.iter().copied().filter(|member| *member != id).collect());
     }
 
-    /// Who leaves an ISR that is then below the minimum stays electable.
+    /// Sets the ISR. If it falls below the minimum, the replicas that leave it become eligible leader replicas.
     fn set_isr(&mut self, isr: Vec<i32>) {
         let candidates = self.elr.iter().chain(&self.state.isr).copied();
         self.elr = candidates.filter(|id| isr.len() < self.min_isr && !isr.contains(id)).collect();

@@ -1,4 +1,4 @@
-//! Takes acknowledgements to their share partitions, and releases the records of sessions that end.
+//! Routes acknowledgements to their share partitions, and releases the records of sessions that end.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl SharePartitions {
         }
     }
 
-    /// Ends the sessions of a connection that has ended, and closes the share partitions of groups that have no other.
+    /// Ends the sessions of a closed connection, and closes the share partitions of groups that have no session left.
     pub fn disconnect(self: &Rc<Self>, connection: u64) {
         let ended = self.sessions.disconnect(connection).filter(|_| !self.is_stopping.get());
         let Some(Disconnection { sessions, idle_groups }) = ended else { return };

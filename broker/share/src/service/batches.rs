@@ -54,7 +54,8 @@ impl Batches {
             let converted = first_batch(io, &stored).await.ok();
             let first = converted.and_then(|(batch, _)| Some(BatchView::parse(&batch).ok()?.base_offset()));
             let after_previous = index.checked_sub(1).map(|previous| self.batches[previous].span.last + 1);
-            // One that cannot be decoded may have any offset up to its last. It is delivered, and the consumer reports it.
+            // A message that cannot be decoded may contain any offset up to its last. It is delivered, and
+            // the consumer reports the error.
             let first = first.unwrap_or(from).max(after_previous.unwrap_or(0));
             let span = &mut self.batches[index].span;
             span.first = first.min(span.last);
@@ -87,12 +88,12 @@ impl Batches {
 
 struct Cursor<'a> {
     pieces: &'a [Bytes],
-    /// Within the first piece.
+    /// The byte position within the first piece.
     at: usize,
 }
 
 impl Cursor<'_> {
-    /// The last message may be shorter than the header of format 2. Zeros follow it then.
+    /// The next header, padded with zeros: the last message may be shorter than a header of record format 2.
     fn peek_header(&self) -> Option<[u8; HEADER_BYTES]> {
         let (mut header, mut filled, mut at) = ([0; HEADER_BYTES], 0, self.at);
         for piece in self.pieces {
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_found_and_sliced_wherever_the_pieces_end() {
+    fn batches_are_found_and_sliced_across_buffer_boundaries() {
         let log = [0, 2, 9].map(|base| batch(base).build());
         for piece_bytes in 1..=log.concat().len() {
             let mut read = Batches::default();

@@ -1,7 +1,8 @@
-//! Writes a dead letter (KIP-1191) for each record that is archiving, and then archives the record.
+//! Writes a dead letter (KIP-1191) for each record in the archiving state, and then archives the record.
 //!
-//! A failure is retried for until the stored state is deleted or reset, also if only an operator can fix it: the records stay archiving,
-//! and count against the limit of locks. A letter is written twice if the leader changes before its record is archived.
+//! A failed write is retried until the stored state is deleted or reset, even if only an operator can fix the
+//! cause. Meanwhile the records stay in the archiving state and count against the record lock limit. A dead
+//! letter is written twice if the leader changes before its record is archived.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use crate::bounds::{
 };
 use crate::window::{DeadLetters, Span};
 
-/// More than a record's lengths, attributes and deltas can take, and a header's lengths.
+/// Upper bounds for the encoded size of a record's lengths, attributes and deltas, and of a header's lengths.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 const HEADER_OVERHEAD_BYTES: usize = 5;
 
@@ -30,7 +31,7 @@ const HEADER_OVERHEAD_BYTES: usize = 5;
 type Content = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 impl SharePartitions {
-    /// Starts the task that writes the dead letters of `partition`, if it has some and no such task.
+    /// Starts the task that writes the dead letters of `partition`, if any are pending and the task is not running.
     pub(super) fn write_dead_letters(self: &Rc<Self>, partition: &Rc<SharePartition>) {
         if partition.writes_dead_letters.get() || self.due_letters(partition).is_empty() {
             return;
@@ -74,14 +75,14 @@ impl SharePartitions {
         }
     }
 
-    /// Stores the first of `letters` in one batch, and returns the offset up to which they are dealt with.
+    /// Writes as many of `letters` as fit in one batch. Returns the last offset that may now be archived.
     async fn send_letters(
         self: &Rc<Self>,
         partition: &SharePartition,
         letters: &[DeadLetters],
     ) -> Result<i64, DeadLetterError> {
         let settings = self.settings(&partition.group);
-        // The group no longer wants dead letters.
+        // The group's dead-letter topic has been unset, so all records can be archived.
         let Some(topic) = settings.dead_letter_topic else { return Ok(i64::MAX) };
         let destination = self.destination(&topic, partition.key.partition).await?;
         let (contents, read_until) = match settings.dead_letter_copies_record {
@@ -106,8 +107,9 @@ impl SharePartitions {
         Ok(last)
     }
 
-    /// Reads the records of the first `letters`. Returns them, and the offset up to which a record that is not among them is
-    /// missing from the log or cannot be decoded. That offset is at least the first letter's.
+    /// Reads the source records for a prefix of `letters`. Returns them, and the last offset covered, which
+    /// is at least the first letter's. A covered record that is not returned is missing from the log or
+    /// cannot be decoded.
     async fn read_contents(
         &self,
         partition: &SharePartition,
@@ -210,8 +212,8 @@ impl<'a> LetterBatch<'a> {
         LetterBatch { source, records: BatchBuilder::new(), bytes_max, timestamp_ms }
     }
 
-    /// Adds a letter with Kafka's headers, and returns whether it fits. The first always does. As in Kafka, a record that is too
-    /// large for the topic is not copied.
+    /// Adds a dead letter with Kafka's headers, and returns whether it fits. The first one always fits. As in
+    /// Kafka, a record that is too large for the topic is not copied.
     fn push(&mut self, offset: i64, letters: &DeadLetters, content: Option<&Content>) -> bool {
         let cause = match letters.is_rejected {
             true => "Offset rejected by client.",

@@ -58,7 +58,7 @@ pub(super) struct Destination {
 }
 
 impl SharePartitions {
-    /// Where the dead letters of the partition with `source_index` go.
+    /// The partition of the dead-letter topic for the source partition with `source_index`.
     pub(super) async fn destination(
         &self,
         name: &str,
@@ -89,7 +89,7 @@ impl SharePartitions {
         Ok(Destination { topic, id, batch_bytes_max })
     }
 
-    /// Returns when the in-sync replicas of `destination` have `batch`.
+    /// Appends `batch` to `destination`, and waits until the in-sync replicas have it.
     pub(super) async fn produce(
         self: &Rc<Self>,
         destination: Destination,

@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::session::Session;
 use crate::window::{Acquired, Demand};
 
-/// What a fetch asks for.
+/// The size limits of a ShareFetch request.
 #[derive(Debug, Clone, Copy)]
 pub struct FetchLimits {
     pub demand: Demand,
@@ -36,14 +36,14 @@ enum Status {
     Done(Result<Delivery, Failure>),
 }
 
-/// See the module.
+/// The state of one ShareFetch request.
 pub struct ShareFetch {
     service: Rc<SharePartitions>,
     session: Arc<Session>,
     limits: FetchLimits,
     partitions: Vec<(PartitionId, Status)>,
     has_probed: bool,
-    /// Set once it is going to wait.
+    /// The id and wake-up signal of the fetch. Set once the fetch has to wait.
     alarm: Option<(FetchId, Rc<Notify>)>,
 }
 
@@ -60,8 +60,8 @@ impl ShareFetch {
         ShareFetch { service, session, limits, partitions, has_probed: false, alarm: None }
     }
 
-    /// Looks at each partition that has no error, and loads its state if necessary. With `defers`, a partition for which other
-    /// fetches wait is left to them.
+    /// Checks each partition without an error for available records, and loads its state if necessary. With
+    /// `defers`, a partition that other fetches are waiting for is skipped.
     pub async fn probe(&mut self, defers: bool) {
         let is_first = !std::mem::replace(&mut self.has_probed, true);
         let (session, bytes_min) = (Arc::clone(&self.session), self.limits.bytes_min);
@@ -81,7 +81,7 @@ impl ShareFetch {
         }
     }
 
-    /// Whether the last probe has found `bytes_min`, or may have.
+    /// Whether the last probe has found at least `bytes_min`, or records of unknown size.
     pub fn has_enough(&self) -> bool {
         let bytes = |(_, status): &(_, Status)| match status {
             Status::Probed(Probed::Empty) => Some(0),
@@ -106,7 +106,8 @@ impl ShareFetch {
         })
     }
 
-    /// Acquires from the readable partitions, which share `bytes_max` evenly. Returns false if other fetches were faster.
+    /// Acquires records from the readable partitions, which share `bytes_max` evenly. Returns false if other
+    /// fetches took them first.
     pub async fn acquire(&mut self, bytes_max: usize) -> bool {
         let is_readable =
             |at: &usize| matches!(self.partitions[*at].1, Status::Probed(Probed::Readable { .. }));
@@ -135,7 +136,8 @@ impl ShareFetch {
         has_result
     }
 
-    /// Resolves when another probe may find more. The first call returns at once, for the probe that registers the fetch.
+    /// Resolves when another probe may find more records. The first call returns at once, so that the next
+    /// probe registers the fetch as a waiter.
     pub async fn wait(&mut self) {
         let Some((_, alarm)) = &self.alarm else {
             self.alarm = Some(self.service.alarms.add(self.service.id));
@@ -152,7 +154,7 @@ impl ShareFetch {
         self.partitions.iter().map(bytes).sum()
     }
 
-    /// The results. As in Kafka, there is none for a partition that is loading or at its limit of locks.
+    /// The result for each partition. As in Kafka, a partition that is loading or at its record lock limit is left out.
     pub fn finish(mut self) -> Vec<Fetched> {
         self.stop_waiting();
         let result = |(id, status)| match status {
@@ -167,7 +169,8 @@ impl ShareFetch {
         self.alarm.as_ref().map(|(fetch, _)| *fetch)
     }
 
-    /// Leaves the queues of the partitions. If the fetch was woken for records that it has not taken, the next one is woken.
+    /// Leaves the wait queues of the partitions. If the fetch was woken for records that it has not acquired,
+    /// the next waiter is woken.
     fn stop_waiting(&mut self) {
         let Some((fetch, _)) = self.alarm.take() else { return };
         self.service.alarms.remove(fetch);
@@ -201,7 +204,7 @@ async fn leave(service: Rc<SharePartitions>, queued: Vec<(Arc<Session>, Partitio
 }
 
 impl SharePartitions {
-    /// Takes back what a fetch has acquired if its response will not carry it. That does not count as a delivery.
+    /// Undoes the acquisitions of a fetch whose response will not carry them. They do not count as deliveries.
     pub async fn revoke_all(self: &Rc<Self>, session: &Arc<Session>, fetched: Vec<Fetched>) {
         let acquired = fetched.into_iter().filter_map(|(id, result)| Some((id, result.ok()?.acquired)));
         let acquired = acquired.filter(|(_, acquired)| !acquired.is_empty());

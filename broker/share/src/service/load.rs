@@ -20,8 +20,8 @@ use crate::session::Session;
 use crate::window::Window;
 
 impl SharePartitions {
-    /// The share partition for a fetch, which may still be loading. A failed load is reported to the fetches that have waited
-    /// for it, and tried again for a `new` one.
+    /// The share partition for a fetch, which may still be loading. A failed load is reported to the fetches
+    /// that were waiting for it, and retried for a new fetch (`is_new`).
     pub(super) fn open(
         self: &Rc<Self>,
         session: &Session,
@@ -65,7 +65,8 @@ impl SharePartitions {
         self.start_sweeping();
         let (service, loading, writer) = (Rc::clone(self), Rc::clone(&partition), partition.writers.enter());
         let load = async move {
-            // An acceptance that is still being stored must be in what is read.
+            // Wait for the previous instance's writes, so that the loaded state includes every
+            // acknowledgement in flight.
             if let Some(previous) = previous {
                 previous.superseded.set();
                 previous.writers.wait().await;
@@ -93,7 +94,8 @@ impl SharePartitions {
         })
     }
 
-    /// A standalone broker truncates the state of an empty log at its first append. Until then there is nothing to deliver.
+    /// Reads the stored state. A standalone broker truncates the state of an empty log at its first append,
+    /// so if such a log has state, this waits for that append. Until then there is nothing to deliver.
     async fn read_state(&self, partition: &SharePartition) -> Result<StoredState, StateError> {
         let read = || self.share_state.read(&partition.key, partition.leader_epoch);
         let may_be_truncated = self.replicas.membership().is_none() && partition.log.end() == 0;
@@ -103,7 +105,8 @@ impl SharePartitions {
             if partition.log.end() > 0 {
                 return read().await;
             }
-            // It or its log was closed. The state must not be served, or reported as beyond the log.
+            // The share partition or its log was closed. The stale state must not be served, or reported as
+            // beyond the log end.
             partition.closed.wait().await;
         }
         Ok(stored)
@@ -138,8 +141,9 @@ impl SharePartitions {
         }
     }
 
-    /// Applies `share.auto.offset.reset`. An offset that depends on the moment is stored before anything is delivered: otherwise
-    /// the next leader would choose a later one, and skip the records in between.
+    /// Applies `share.auto.offset.reset`. An offset that depends on the current time or log end is stored
+    /// before anything is delivered: otherwise the next leader would choose a later one, and skip the records
+    /// in between.
     async fn choose_start(&self, partition: &SharePartition) -> Result<i64, Failure> {
         let (log, end) = (&partition.log, partition.log.high_watermark());
         let start_offset = match self.settings(&partition.group).offset_reset {
@@ -192,12 +196,14 @@ impl SharePartitions {
     }
 }
 
-/// Whether a read proves that the state with `epoch` and a start offset of at least `start` is no longer this leader's.
+/// Whether a read proves that this leader's state, with `epoch` and a start offset of at least `start`, has
+/// been fenced, deleted or reset.
 fn is_replaced(stored: &Result<StoredState, StateError>, epoch: i32, start: i64) -> bool {
     stored.as_ref().map_or_else(fences, |stored| stored.state_epoch != epoch || stored.start_offset < start)
 }
 
-/// The share coordinator refuses a read as invalid only if it has no state. Members fetch only what has state, unless it was lost.
+/// Adds advice to INVALID_REQUEST, which the share coordinator returns for a read only if it has no state.
+/// Assigned partitions always have state, unless it was lost.
 fn explain(mut error: StateError) -> StateError {
     if error.error == ResponseError::InvalidRequest {
         error.message = "The group has no state for it, so the client has fetched a partition that is not assigned to it. If it \
@@ -212,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dead_letters_are_given_up_for_a_deleted_or_reset_state_but_not_for_an_unavailable_one() {
+    fn dead_letters_are_dropped_for_a_deleted_or_reset_state_but_not_for_an_unavailable_one() {
         let state =
             |state_epoch, start_offset| Ok(StoredState { state_epoch, start_offset, batches: Vec::new() });
         let (deleted, unavailable) = (ResponseError::InvalidRequest, ResponseError::CoordinatorNotAvailable);

@@ -5,8 +5,9 @@
 //! the owning shard:        load -> SharePartition (partition.rs) -> read, store, dead_letter;  sweep
 //! ```
 //!
-//! A share partition is loaded by the first fetch, and closed when its leadership or stored state changes, when its group's last
-//! connection ends, or when it is idle. Its successor reads the stored state only after its last update has been answered.
+//! A share partition is loaded by the first fetch, and closed when its leadership or stored state changes,
+//! when its group's last connection ends, or when it is idle. A reload reads the stored state only after the
+//! previous instance's last write has completed.
 
 mod acknowledge;
 mod batches;
@@ -44,10 +45,10 @@ use waiter::Alarms;
 use crate::session::ShareSessions;
 use crate::window::Rules;
 
-/// Rate-limits the log lines of all shards: clients retry at once.
+/// Rate-limits the log messages of all shards, because clients retry without a backoff.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
-/// What [`SharePartitions`] is built from.
+/// The services and settings that [`SharePartitions`] needs.
 pub struct Dependencies {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
@@ -76,11 +77,11 @@ pub struct ShareStatistics {
     pub write_failures: u64,
     /// A gauge: share partitions in memory.
     pub partitions: usize,
-    /// A gauge: the records that count against their limits of locks.
+    /// A gauge: the records that count against the record lock limits.
     pub in_flight_records: usize,
 }
 
-/// See the module.
+/// The service that holds the share partitions of one shard.
 pub struct SharePartitions {
     shard: Rc<Shard>,
     config: Arc<BrokerConfig>,
@@ -92,7 +93,7 @@ pub struct SharePartitions {
     share_state: Rc<ShareCoordinator>,
     partitions: RefCell<BTreeMap<Key, Rc<SharePartition>>>,
     alarms: Alarms,
-    /// For dead letters.
+    /// Connections to the leaders of dead-letter partitions.
     leaders: PeerPool,
     counters: RefCell<ShareStatistics>,
     is_sweeping: Cell<bool>,
@@ -111,7 +112,7 @@ impl Deref for SharePartitions {
 }
 
 impl SharePartitions {
-    /// Builds the service and registers it with `shard`. It has no task until somebody fetches.
+    /// Builds the service and registers it with `shard`. It runs no task until the first fetch.
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<SharePartitions> {
         let Dependencies { config, metadata, connector, sessions, replicas, control_plane, share_state } =
             dependencies;
@@ -138,8 +139,8 @@ impl SharePartitions {
         &self.sessions
     }
 
-    /// Begins no more writes of its own accord, before the connections are closed: a shutdown is no failed delivery.
-    /// Acknowledgements are still stored.
+    /// Stops starting background writes. Call it before the connections are closed, so that a shutdown does
+    /// not count as a failed delivery. Acknowledgements are still stored.
     pub fn stop(&self) {
         self.is_stopping.set(true);
     }
@@ -168,7 +169,7 @@ impl SharePartitions {
         settings
     }
 
-    /// The group's current rules, and which records it reads.
+    /// The group's current delivery settings and isolation level.
     fn rules(&self, group: &str) -> (Rules, Isolation) {
         let settings = self.settings(group);
         let rules = Rules {

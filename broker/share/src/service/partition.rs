@@ -1,4 +1,4 @@
-//! One share partition in memory, and the end of its life.
+//! One share partition in memory, and how it is closed or fenced.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,44 +22,47 @@ use crate::window::Window;
 pub(super) enum Phase {
     Loading,
     Active,
-    /// It takes acknowledgements, but delivers nothing until the stored state is known to be its own still.
+    /// The share partition accepts acknowledgements, but delivers nothing until a read confirms that its
+    /// stored state has not been reset.
     Verifying,
-    /// It serves no request, and leaves the table when its writes have ended. With a failure if it could not be loaded.
+    /// The share partition serves no requests, and is removed once its writes have completed. Holds the
+    /// failure if it could not be loaded.
     Closed(Option<Failure>),
 }
 
-/// See the module.
+/// The in-memory state of one group in one partition.
 pub(super) struct SharePartition {
     pub group: Arc<str>,
     pub key: ShareKey,
     pub log: Rc<Log>,
     pub phase: RefCell<Phase>,
-    /// None until it is loaded.
+    /// None until the state is loaded.
     pub window: RefCell<Option<Window>>,
-    /// The epochs with which it was loaded. They fence its updates.
+    /// The epochs with which the state was loaded. The share coordinator uses them to fence stale updates.
     pub leader_epoch: i32,
     pub state_epoch: Cell<i32>,
-    /// The last of the consecutive leader epochs in which this broker has led since then.
+    /// The last leader epoch up to which this broker has led continuously since the load.
     led_until: Cell<i32>,
-    /// The share coordinator has at least this start offset.
+    /// A lower bound of the start offset that the share coordinator has stored.
     pub stored_start: Cell<i64>,
-    /// Of the newest session that has fetched from it.
+    /// The generation of the newest session that has fetched from this share partition.
     pub generation: Cell<u64>,
     pub last_fetched: Cell<Monotonic>,
-    /// Held from the choice of an offset until the acquisition, so that two fetches do not wait for the disk for the same records.
+    /// Held from choosing an offset until the records are acquired, so that two fetches do not read the same
+    /// records from disk.
     pub fetch_lock: Semaphore,
     /// Bytes per offset in the last read.
     pub record_bytes: Cell<usize>,
     pub waiters: RefCell<VecDeque<Waiter>>,
-    /// The isolation with which a task watches the log for the waiters.
+    /// The isolation level of the task that watches the log for waiting fetches, if one runs.
     pub watched: Cell<Option<Isolation>>,
     pub writes_dead_letters: Cell<bool>,
-    /// The tasks that may still write its state.
+    /// The tasks that may still write to the stored state.
     pub writers: WaitGroup,
     pub closed: Latch,
-    /// Whether a sweep has found it closed and without writers. The next one removes it.
+    /// Whether a sweep has found the share partition closed and without writers. The next sweep removes it.
     pub was_swept: Cell<bool>,
-    /// Set when it must also give up its dead letters: they are somebody else's now.
+    /// Set when this instance must also stop writing dead letters, because it has been fenced or replaced.
     pub superseded: Latch,
 }
 
@@ -102,7 +105,7 @@ impl SharePartition {
         *self.phase.borrow() == Phase::Active
     }
 
-    /// Runs `work` on the window, also after it has been closed.
+    /// Runs `work` on the window if it is loaded, even after the share partition has been closed.
     pub(super) fn if_loaded<T>(&self, work: impl FnOnce(&mut Window) -> T) -> Option<T> {
         self.window.borrow_mut().as_mut().map(work)
     }
@@ -113,8 +116,9 @@ impl SharePartition {
 }
 
 impl SharePartitions {
-    /// The log of a partition that this broker leads. A replica that was reassigned away while its broker had no session keeps
-    /// its old role, and a ShareFetch has no leader epoch that would show that. The metadata does.
+    /// The log of a partition that this broker leads. The metadata is checked too: a replica that was
+    /// reassigned away while its broker had no session keeps its old role, and a ShareFetch has no leader
+    /// epoch that would reveal that.
     pub(super) fn leader_log(&self, id: PartitionId) -> Result<Rc<Log>, ResponseError> {
         let (log, image) = (self.replicas.leader_log(id)?, self.metadata.image());
         let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
@@ -123,11 +127,12 @@ impl SharePartitions {
         if is_replaced { Err(ResponseError::NotLeaderOrFollower) } else { Ok(log) }
     }
 
-    /// Fences `partition` unless this broker has led it without interruption since it was loaded. Returns whether it has.
+    /// Fences `partition` unless this broker has led it continuously since it was loaded. Returns false if it
+    /// was fenced.
     pub(super) fn check_leadership(self: &Rc<Self>, partition: &SharePartition) -> bool {
         let log = self.leader_log(partition.log.id());
         let is_same_log = log.is_ok_and(|log| Rc::ptr_eq(&log, &partition.log));
-        // Between two consecutive epochs there is none in which another broker could have led.
+        // If the leader epoch has advanced by at most one, no other broker can have led in between.
         let epoch = partition.log.leader_epoch();
         let leads = is_same_log && epoch <= partition.led_until.get().saturating_add(1);
         if leads {
@@ -147,7 +152,7 @@ impl SharePartitions {
         }
     }
 
-    /// Closes `partition`, whose state in memory is void.
+    /// Closes `partition` because its in-memory state is stale.
     pub(super) fn fence(self: &Rc<Self>, partition: &SharePartition) {
         partition.superseded.set();
         self.close(partition, None);

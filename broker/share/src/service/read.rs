@@ -1,4 +1,5 @@
-//! A fetch's work on the owning shard: probes, which need no I/O, and reads that end in an acquisition.
+//! The part of a ShareFetch that runs on the owning shard: probing for records, which needs no I/O, then
+//! reading and acquiring them.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::failure::Failure;
 use crate::session::Session;
 use crate::window::{Acquired, Demand, Span};
 
-/// What a member gets from one partition.
+/// The records that a member receives from one partition.
 #[derive(Debug, Clone, Default)]
 pub struct Delivery {
     /// Whole batches, as slices of the log's memory. They may have records that are not acquired.
@@ -36,40 +37,41 @@ impl Delivery {
     }
 }
 
-/// How a fetch probes.
+/// The parameters of a probe, which checks a partition for available records.
 #[derive(Clone)]
 pub(super) struct Probe {
     pub session: Arc<Session>,
     pub is_first: bool,
     pub bytes_min: usize,
-    /// The fetch cannot be answered yet anyway, so it leaves the records to those that wait.
+    /// The fetch has to wait anyway, so it leaves the records to the fetches that are already waiting.
     pub defers: bool,
-    /// Set if the fetch is to be woken.
+    /// If set, the fetch is registered to be woken when records become available.
     pub waiter: Option<FetchId>,
 }
 
-/// What a probe finds.
+/// The result of probing one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probed {
-    /// It is loading, or at its limit of locks.
+    /// The share partition is loading, or at its record lock limit.
     Blocked,
     /// The group is at the end of the log.
     Empty,
-    /// `bytes` is None if only reading would tell.
+    /// Records are available. `bytes` is None if their size is unknown without a read.
     Readable { bytes: Option<usize>, batch_bytes_max: usize },
 }
 
-/// What a fetch may still acquire.
+/// How many records and bytes a fetch may still acquire.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Budget {
     pub demand: Demand,
     pub partition_bytes_max: usize,
-    /// Nothing has been acquired yet, so the first batch comes whole, however large.
+    /// Nothing has been acquired yet, so the first batch is returned even if it exceeds the byte limit.
     pub is_untouched: bool,
     pub waiter: Option<FetchId>,
 }
 
-/// None: another fetch was faster. An empty delivery: the share partition has skipped deleted or aborted records.
+/// None if another fetch acquired the records first. The delivery is empty if only deleted or aborted records
+/// were skipped.
 pub(super) type Taken = Result<Option<Delivery>, Failure>;
 
 impl SharePartitions {
@@ -95,7 +97,7 @@ impl SharePartitions {
         })
     }
 
-    /// Acquires from `partitions` in their order, while the budget lasts. Returns what is left of it.
+    /// Acquires records from `partitions` in order, until the budget is used up. Returns the remaining budget.
     pub(super) async fn take_all(
         self: Rc<Self>,
         (session, partitions, mut budget): (Arc<Session>, Vec<PartitionId>, Budget),
@@ -115,7 +117,7 @@ impl SharePartitions {
         (results, budget)
     }
 
-    /// Takes back what a response will not carry after all.
+    /// Undoes acquisitions that the response will not carry.
     pub(super) fn revoke(self: &Rc<Self>, session: &Session, id: PartitionId, acquired: &[Acquired]) {
         if let Some(partition) = self.active(&session.group, id) {
             partition.if_active(|window| window.revoke(&session.member, acquired));
@@ -180,8 +182,8 @@ impl SharePartitions {
     }
 }
 
-/// Reads the batches of `wanted`, as far as the budget allows. Clients allow far more bytes than their records take, so the size
-/// of a read follows that of the partition's records.
+/// Reads the batches of `wanted`, as far as the budget allows. Clients' byte limits are far above the size of
+/// the records that they request, so the read size is estimated from the partition's record size.
 async fn read(
     io: &Io,
     partition: &SharePartition,
@@ -197,7 +199,7 @@ async fn read(
         let request = ReadRequest { offset, max_bytes: estimate.min(room), at_least_one: true, once: false };
         let slice = match log.read_isolated(request, isolation).await {
             Ok(slice) => slice,
-            // The next fetch starts there, and reports it.
+            // Return the batches read so far. The next fetch starts at the failing offset, and reports the error.
             Err(_) if read.bytes() > 0 => break,
             Err(error) => return Err(error),
         };

@@ -1,4 +1,5 @@
-//! Stores the updates of a window. Each is a task of its own, so many are in flight and share the share coordinator's commits.
+//! Writes a window's updates to the share coordinator. Each write is a separate task, so that many are in
+//! flight and share a commit.
 
 use std::rc::Rc;
 

@@ -1,4 +1,5 @@
-//! The one timer of a shard's share partitions. It runs only while there are any.
+//! The periodic sweep of a shard's share partitions, which expires locks and evicts idle ones. It runs only
+//! while the shard has any.
 
 use std::rc::Rc;
 
@@ -16,7 +17,8 @@ impl SharePartitions {
     async fn sweep(self: Rc<Self>) {
         while !self.partitions.borrow().is_empty() {
             self.io.sleep(SWEEP_INTERVAL).await;
-            // A fetch that was woken by a failed load has had one interval to find the failure.
+            // Closed share partitions are kept for one more interval, so that a fetch that a failed load has
+            // woken can read the failure.
             let closed =
                 |partition: &SharePartition| partition.closed.is_set() && partition.writers.members() == 0;
             self.partitions
@@ -46,7 +48,7 @@ impl SharePartitions {
             self.counters.borrow_mut().lock_timeouts += expired.unsigned_abs();
             drop(self.store(partition, update));
         }
-        // Also for what no event reports: a change of the group's settings.
+        // This also covers changes of the group's settings, which trigger no event.
         self.wake_next(partition);
         let is_idle =
             now.since(partition.last_fetched.get()) >= IDLE_MAX && partition.waiters.borrow().is_empty();

@@ -1,7 +1,7 @@
 //! Long polls: the fetches that wait for a share partition, in the order of their arrival.
 //!
-//! Only one of them can acquire a record, so an event wakes only one. Whatever that fetch does next (acquire, wait again or end)
-//! wakes the next if something is left.
+//! Only one fetch can acquire a record, so an event wakes only one. When that fetch acquires records, waits
+//! again or ends, it wakes the next one if records are left.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -16,14 +16,15 @@ use super::SharePartitions;
 use super::partition::SharePartition;
 use crate::window::Rules;
 
-/// Names a fetch on all shards.
+/// Identifies a fetch across shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FetchId {
     origin: ShardId,
     number: u64,
 }
 
-/// What a fetch could acquire now: records from `offset` on, which is below the `end` of what its group may read.
+/// The records that a fetch could acquire now: from `offset` up to `end`, the end of the log at the group's
+/// isolation level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Offer {
     pub offset: i64,
@@ -32,9 +33,10 @@ pub(super) struct Offer {
 
 pub(super) struct Waiter {
     fetch: FetchId,
-    /// The current offer, if it has seen it: the offer had too few bytes, or another fetch is taking it.
+    /// The current offer, if this fetch has already declined it: it had too few bytes, or another fetch is
+    /// acquiring it.
     declined: Option<Offer>,
-    /// It is on its way, and keeps its claim until it has acquired, probed again or ended.
+    /// The fetch has been woken, and keeps its claim until it has acquired records, probed again or ended.
     is_woken: bool,
 }
 
@@ -65,7 +67,7 @@ impl Alarms {
 }
 
 impl SharePartition {
-    /// The offset to read next. None while it is loading, or at its limit of locks.
+    /// The offset to read next. None while the share partition is loading or at its record lock limit.
     pub(super) fn next_offset(&self, rules: &Rules) -> Option<i64> {
         self.if_active(|window| window.next_offset(rules)).flatten().filter(|_| self.delivers())
     }
@@ -80,7 +82,8 @@ impl SharePartition {
     }
 }
 
-/// Chooses the waiter to wake. An offer that has gone and comes back, because its records were released, is new to all of them.
+/// Chooses the waiter to wake. If an offer disappears and returns, because its records were released, no
+/// waiter counts as having declined it.
 fn claim(waiters: &mut VecDeque<Waiter>, offer: Option<Offer>) -> Option<FetchId> {
     waiters.iter_mut().filter(|one| one.declined != offer).for_each(|one| one.declined = None);
     let waiter = offer.and(waiters.iter_mut().find(|one| !one.is_woken && one.declined.is_none()))?;
@@ -89,7 +92,8 @@ fn claim(waiters: &mut VecDeque<Waiter>, offer: Option<Offer>) -> Option<FetchId
 }
 
 impl SharePartitions {
-    /// Has `fetch` woken when there is another offer than `declined`. It keeps its place if it waits already.
+    /// Registers `fetch` to be woken by any offer other than `declined`. If it is already waiting, it keeps
+    /// its place in the queue.
     pub(super) fn add_waiter(
         self: &Rc<Self>,
         partition: &Rc<SharePartition>,
@@ -110,7 +114,7 @@ impl SharePartitions {
         }
     }
 
-    /// Wakes the first waiter for which there is something new.
+    /// Wakes the first waiter that has not declined the current offer.
     pub(super) fn wake_next(self: &Rc<Self>, partition: &SharePartition) {
         let mut waiters = partition.waiters.borrow_mut();
         if waiters.is_empty() {
@@ -138,7 +142,7 @@ impl SharePartitions {
         self.io.spawn("share fetch wake", call).detach();
     }
 
-    /// Wakes a waiter whenever the log grows beyond `seen`, until there is none.
+    /// Wakes a waiter whenever the log grows beyond `seen`, until no waiter is left.
     async fn watch(self: Rc<Self>, partition: Rc<SharePartition>, isolation: Isolation, mut seen: i64) {
         let log = &partition.log;
         while partition.watched.get() == Some(isolation) && self.check_leadership(&partition) {
@@ -146,7 +150,7 @@ impl SharePartitions {
             first_of(log.wait_past_in(role, seen, isolation), partition.closed.wait()).await;
             let before = std::mem::replace(&mut seen, log.visible_end(isolation));
             if partition.closed.is_set() || seen <= before && role == log.role() {
-                // It or its log was closed. The sweep finds out what has become of the log.
+                // The share partition or its log was closed. The sweep handles a closed log.
                 return;
             }
             self.wake_next(&partition);

@@ -1,4 +1,5 @@
-//! What members say about the records that they hold. One request's acknowledgements for a partition apply all or not at all.
+//! Applies members' acknowledgements of acquired records. One request's acknowledgements for a partition
+//! apply atomically.
 
 use kafka_protocol::error::ResponseError::{InvalidRecordState, InvalidRequest};
 use thalweg_coordinator::share_state::StateBatch;
@@ -9,7 +10,7 @@ use super::{Rules, Update, Window, discarded, earlier, returned};
 use crate::bounds::RANGES_MAX;
 use crate::failure::Failure;
 
-/// What a member says about a record.
+/// How a member acknowledges a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcknowledgeType {
     /// There is no record at that offset, or only a transaction marker.
@@ -17,12 +18,12 @@ pub enum AcknowledgeType {
     Accept,
     Release,
     Reject,
-    /// Restart the lock's time (KIP-1222).
+    /// Restarts the acquisition lock's timeout (KIP-1222).
     Renew,
 }
 
 impl AcknowledgeType {
-    /// The type with Kafka's number.
+    /// Decodes the type from its value in Kafka's protocol.
     pub fn from_wire(number: i8) -> Option<AcknowledgeType> {
         use AcknowledgeType::*;
         [Gap, Accept, Release, Reject, Renew].get(usize::try_from(number).ok()?).copied()
@@ -44,7 +45,7 @@ impl Acknowledgement {
         fits.then_some(Acknowledgement { span: Span { first, last }, types })
     }
 
-    /// Its longest ranges of one type.
+    /// Splits the acknowledgement into maximal ranges of one type.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (Span, AcknowledgeType)> {
         let mut done = 0;
         self.types.chunk_by(PartialEq::eq).map(move |run| {
@@ -74,7 +75,7 @@ const TOO_MANY_RANGES: Failure = Failure::new(
     "The acknowledgements divide the in-flight records into too many ranges. Use share.acquire.mode=record_limit.",
 );
 
-/// What the acknowledgements of one request have done so far.
+/// The changes that one request's acknowledgements have made so far.
 #[derive(Default)]
 struct Changes {
     pending: Vec<StateBatch>,
@@ -82,7 +83,7 @@ struct Changes {
 }
 
 impl Window {
-    /// Applies `acknowledgements`. None: there is nothing to store.
+    /// Applies `acknowledgements`. Returns the update to store, or None if there is nothing to store.
     ///
     /// # Errors
     /// If one of them names a record that `member` does not hold. Nothing has changed then.
@@ -110,8 +111,8 @@ impl Window {
         Ok(must_store.then(|| self.update_with(changes.pending, true)))
     }
 
-    /// Whether a record is accepted that only the start offset in memory has passed. Its archiving may have failed to be stored, so
-    /// the start offset must be stored before the acceptance is confirmed.
+    /// Whether an accepted record lies between the stored and the in-memory start offset. The write that
+    /// archived it may have failed, so the start offset must be stored before the acceptance is confirmed.
     fn accepts_unstored(&self, acknowledgements: &[Acknowledgement]) -> bool {
         let unstored = Span { first: self.stored_start, last: self.start - 1 };
         let mut runs = acknowledgements.iter().flat_map(Acknowledgement::runs);
@@ -120,7 +121,7 @@ impl Window {
         })
     }
 
-    /// Releases all that `member` holds, at the end of its session.
+    /// Releases all records that `member` holds, at the end of its session.
     pub(crate) fn release_all(&mut self, member: &str, rules: &Rules) -> Option<Update> {
         let mut batches = Vec::new();
         for range in self.ranges.iter_mut().filter(|range| range.is_held_by(member)) {
@@ -137,7 +138,7 @@ impl Window {
         rules: &Rules,
         changes: &mut Changes,
     ) -> Result<(), Failure> {
-        // What lies before the start offset is finished or deleted, and may be acknowledged by anybody.
+        // Records before the start offset are finished or deleted, so any member may acknowledge them.
         if acknowledgement.span.last < self.start {
             return Ok(());
         }

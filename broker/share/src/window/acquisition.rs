@@ -1,7 +1,8 @@
-//! Acquires records that have been read from the log: first those that are available again, then new ones.
+//! Acquires records that have been read from the log: first redeliveries, then new records.
 //!
-//! From half the delivery limit on, a delivery has a half of its batch, then a quarter and so on, and nothing else. The last one
-//! has a single record. So a record that crashes its consumer does not use up the deliveries of its neighbours.
+//! Once a record has reached half the delivery limit, a delivery contains only half of its batch, then a
+//! quarter and so on, and no other records. The last delivery contains a single record. So a record that
+//! crashes its consumer does not use up the delivery attempts of its neighbours.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use thalweg_engine::io::Monotonic;
 use super::range::{Lock, Range, Span, State};
 use super::{Rules, Window, earlier};
 
-/// How many records a member asks for.
+/// How many records a member requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Demand {
     pub records_max: i64,
@@ -29,7 +30,7 @@ pub struct Acquired {
 }
 
 impl Acquired {
-    /// Its number of offsets.
+    /// The number of offsets in the range.
     pub fn count(&self) -> i64 {
         self.span().len()
     }
@@ -47,7 +48,7 @@ impl Acquired {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogBatch {
     pub span: Span,
-    /// It belongs to an aborted transaction, and the group reads only committed records.
+    /// The batch belongs to an aborted transaction, and the group reads only committed records.
     pub is_aborted: bool,
 }
 
@@ -70,7 +71,7 @@ impl Window {
         let mut last = from;
         for range in self.ranges.overlapping(Span { first: from, last: i64::MAX }) {
             if range.is_available() {
-                // Also for an exact demand: any record of the batch may make the delivery shrink.
+                // Read to the end of the batch even in `record_limit` mode: any of its records may shrink the delivery.
                 last = range.batch.map_or(range.span.take(left).last, |batch| batch.last);
                 left -= range.span.len();
             }
@@ -81,7 +82,7 @@ impl Window {
         if room > 0 { self.end.saturating_add(left - 1) } else { last }
     }
 
-    /// Acquires from `log`: the consecutive batches that a read at the offset `from` has returned.
+    /// Acquires records from `log`, the consecutive batches that a read at offset `from` has returned.
     pub(crate) fn acquire(
         &mut self,
         (member, demand): (&Arc<str>, Demand),
@@ -102,14 +103,15 @@ impl Window {
         self.acquire_in(read, &mut acquisition);
         let mut acquired = self.without_aborted(acquisition.acquired, log);
         acquired.retain(|acquired| !self.archive_if_empty(acquired.span(), log));
-        // Otherwise the start offset moves when an update is stored, which a long run of aborted records never causes.
+        // Advance the start offset here. It normally moves when an update is stored, but a long run of
+        // aborted records causes no update.
         if acquired.is_empty() && self.end - self.start >= rules.locks_max {
             self.advance();
         }
         acquired
     }
 
-    /// Takes back an acquisition that the member will never hear of. It does not count as a delivery.
+    /// Undoes an acquisition that will never be sent to the member. It does not count as a delivery.
     pub(crate) fn revoke(&mut self, member: &str, acquired: &[Acquired]) {
         for acquired in acquired {
             let is_same =
@@ -201,7 +203,8 @@ impl Window {
         self.end = self.end.max(rounded.last + 1);
     }
 
-    /// Archives `span` if compaction has left no batch in it. A response without records would not tell the member that it holds them.
+    /// Archives `span` if compaction has left no batch in it. The member would never learn of an acquisition
+    /// from a response without records.
     fn archive_if_empty(&mut self, span: Span, log: &[LogBatch]) -> bool {
         let next = log.get(log.partition_point(|batch| batch.span.last < span.first));
         let is_empty = next.is_none_or(|batch| batch.span.first > span.last);
@@ -236,7 +239,8 @@ impl Window {
 }
 
 impl Acquisition<'_> {
-    /// Which of the `available` ranges of `batch`, each with its deliveries so far, this delivery gets.
+    /// Chooses the records for this delivery from the `available` ranges of `batch`, each given with its
+    /// delivery count.
     fn choose(&self, batch: Span, available: &[(Span, i16)]) -> Vec<Span> {
         let (limit, shrinks_from) = (self.rules.deliveries_max, shrinks_from(self.rules));
         let mut count_max = if self.demand.is_exact { self.left } else { i64::MAX };
@@ -249,7 +253,7 @@ impl Acquisition<'_> {
             if deliveries >= shrinks_from && !std::mem::replace(&mut has_shrunk, true) {
                 let halvings = (deliveries - shrinks_from + 1).min(62);
                 let share = if is_last_delivery { 1 } else { (batch.len() >> halvings).max(1) };
-                // As in Kafka, a share that earlier records of the batch have filled already limits nothing.
+                // As in Kafka, the reduced size is ignored if earlier records of the batch have already reached it.
                 count_max = if share > count { count_max.min(share) } else { count_max };
             }
             chosen.push(span.take(count_max - count));
@@ -275,7 +279,7 @@ impl Acquisition<'_> {
     }
 }
 
-/// After this many deliveries of a record, the next ones shrink.
+/// The delivery count from which a record is delivered in smaller batches.
 fn shrinks_from(rules: &Rules) -> i16 {
     (rules.deliveries_max - rules.deliveries_max / 2).max(2)
 }

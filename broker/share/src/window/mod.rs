@@ -7,10 +7,12 @@
 //! ```
 //!
 //! Invariants:
-//! - The ranges cover the offsets from the start offset to the end without a gap. All before are finished, all after are new.
-//! - What a member's request changes is *pending* until its update is stored, and reverts if that fails. A pending record is not
-//!   delivered, and the start offset does not pass it.
-//! - Updates may be stored in any order: per offset the share coordinator keeps a finished state, or else the highest delivery count.
+//! - The ranges cover the offsets from the start offset to the end without a gap. Earlier records are
+//!   finished, later ones were never delivered.
+//! - A state change from a member's request is *pending* until its update is stored, and reverts if that
+//!   fails. A pending record is not delivered, and the start offset does not pass it.
+//! - Updates may be stored in any order: per offset the share coordinator keeps a finished state, or else the
+//!   highest delivery count.
 
 mod acknowledgement;
 mod acquisition;
@@ -41,14 +43,14 @@ pub(crate) struct Rules {
     pub has_dead_letters: bool,
 }
 
-/// What is to be stored. [`Window::complete`] takes it back with the outcome.
+/// A state change to write to the share coordinator. Pass it to [`Window::complete`] with the outcome of the write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Update {
     pub start_offset: i64,
-    /// Records from the start offset on that are acknowledged or archived, for the lag.
+    /// The number of acknowledged or archived records from the start offset on, used to compute the lag.
     pub finished: i32,
     pub batches: Vec<StateBatch>,
-    /// Whether its ranges are pending.
+    /// Whether the updated ranges are pending, and revert if the write fails.
     is_revocable: bool,
 }
 
@@ -65,23 +67,24 @@ pub(crate) struct DeadLetters {
 #[error("the stored range {0:?} has an unknown state, or is out of order")]
 pub(crate) struct InvalidState(StateBatch);
 
-/// See the module.
+/// The in-flight records of one share partition.
 #[derive(Debug, Clone)]
 pub(crate) struct Window {
     start: i64,
-    /// No reload starts earlier. What has finished between here and `start` may not be stored.
+    /// A lower bound of the start offset after a reload. The final states of the records between it and
+    /// `start` may not be stored.
     stored_start: i64,
     /// The offset after the last range.
     end: i64,
     ranges: Ranges,
-    /// No lock expires earlier.
+    /// A lower bound of the time at which the next lock expires.
     next_expiry: Option<Monotonic>,
-    /// Records that have used up their deliveries, since [`take_exhausted`](Self::take_exhausted).
+    /// How many records have reached the delivery limit since the last [`take_exhausted`](Self::take_exhausted).
     exhausted: u64,
 }
 
 impl Window {
-    /// Restores what the share coordinator has stored.
+    /// Restores the window from the share coordinator's stored state.
     pub(crate) fn load(start: i64, batches: &[StateBatch], rules: &Rules) -> Result<Window, InvalidState> {
         let mut window = Window {
             start,
@@ -115,14 +118,15 @@ impl Window {
         self.end
     }
 
-    /// The records that count against the limit of locks: all from the first unfinished one on. An acceptance that is being
-    /// stored counts as finished here, because delivering later records is safe whatever becomes of it.
+    /// The number of records that count against the record lock limit: all from the first unfinished one on.
+    /// An acceptance that is being stored counts as finished here, because delivering later records is safe
+    /// even if that write fails.
     pub(crate) fn in_flight(&self) -> i64 {
         let unfinished = self.ranges.iter().find(|range| !range.state.is_terminal());
         unfinished.map_or(0, |range| self.end - range.span.first)
     }
 
-    /// Where to read next. None: nothing is available again, and the limit of locks allows no new records.
+    /// The offset to read next. None if there is nothing to redeliver, and the record lock limit allows no new records.
     pub(crate) fn next_offset(&self, rules: &Rules) -> Option<i64> {
         let again = self.ranges.iter().find(|range| range.is_available()).map(|range| range.span.first);
         again.or_else(|| (self.in_flight() < rules.locks_max).then_some(self.end))
@@ -132,7 +136,8 @@ impl Window {
         self.ranges.iter().any(|range| range.lock.is_some())
     }
 
-    /// Ends the locks that have expired. The records are available at once: if the update is lost, so is only a delivery count.
+    /// Releases the expired locks. The records are available at once, because a failed write would only lose
+    /// a delivery count.
     pub(crate) fn expire(&mut self, now: Monotonic, rules: &Rules) -> Option<Update> {
         self.next_expiry.take_if(|expiry| *expiry <= now)?;
         let mut batches = Vec::new();
@@ -150,7 +155,7 @@ impl Window {
         self.update(batches, false)
     }
 
-    /// Takes the outcome of storing `update`.
+    /// Applies the outcome of storing `update`.
     pub(crate) fn complete(&mut self, update: &Update, is_stored: bool) {
         if is_stored {
             self.stored_start = self.stored_start.max(update.start_offset);
@@ -171,7 +176,7 @@ impl Window {
         moves
     }
 
-    /// The first records that wait for their dead letters, up to `count_max`.
+    /// The first records whose dead letters have not been written yet, up to `count_max`.
     pub(crate) fn dead_letters(&self, count_max: i64) -> Vec<DeadLetters> {
         let mut left = count_max;
         let waiting = self.ranges.iter().filter(|range| range.state == State::Archiving && !range.is_pending);
@@ -217,14 +222,14 @@ impl Window {
         }
     }
 
-    /// Moves the start offset past the records that are finished for good.
+    /// Moves the start offset past the records whose final state cannot revert.
     fn advance(&mut self) {
         let owed = self.ranges.iter().find(|range| !range.state.is_terminal() || range.is_pending);
         self.start = owed.map_or(self.end, |range| range.span.first);
         self.ranges.remove_before(self.start);
     }
 
-    /// Covers the offsets from the end up to `offset`, which belong to no batch.
+    /// Extends the window up to `offset` with a range that belongs to no batch.
     fn extend_to(&mut self, offset: i64, state: State) {
         if offset > self.end {
             let span = Span { first: self.end, last: offset - 1 };
@@ -244,7 +249,7 @@ impl Window {
     }
 }
 
-/// What becomes of an acquired record that comes back unprocessed.
+/// The next state of an acquired record that is released or whose lock expires.
 fn returned(range: &Range, rules: &Rules) -> State {
     if range.deliveries < rules.deliveries_max { State::Available } else { discarded(rules) }
 }
@@ -253,7 +258,7 @@ fn discarded(rules: &Rules) -> State {
     if rules.has_dead_letters { State::Archiving } else { State::Archived }
 }
 
-/// How many records of a range that has just left a member were discarded for their delivery count.
+/// How many records of a just released range were discarded because they reached the delivery limit.
 fn exhausted(range: &Range) -> u64 {
     let is_discarded = matches!(range.state, State::Archiving | State::Archived);
     if is_discarded && !range.is_rejected { range.span.len().unsigned_abs() } else { 0 }

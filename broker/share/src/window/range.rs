@@ -6,19 +6,19 @@ use std::sync::Arc;
 use thalweg_coordinator::share_state::StateBatch;
 use thalweg_engine::io::Monotonic;
 
-/// The state of a record, with Kafka's number.
+/// The state of a record. The values are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Available = 0,
     Acquired = 1,
     Acknowledged = 2,
-    /// Its dead letter is still to be written.
+    /// The record's dead letter has not been written yet.
     Archiving = 3,
     Archived = 4,
 }
 
 impl State {
-    /// The state of a stored range. An acquisition does not outlive its leader.
+    /// Decodes the state of a stored range. Acquisitions do not survive a leader change.
     pub(super) fn stored(number: i8) -> Option<State> {
         match number {
             0 | 1 => Some(State::Available),
@@ -50,7 +50,7 @@ impl Span {
         Span { first: self.first.max(other.first), last: self.last.min(other.last) }
     }
 
-    /// Its first `count` offsets.
+    /// The first `count` offsets of the span.
     pub(super) fn take(self, count: i64) -> Span {
         Span { last: self.first + count.min(self.len()) - 1, ..self }
     }
@@ -62,27 +62,28 @@ pub(super) struct Lock {
     pub expires: Monotonic,
 }
 
-/// See the module.
+/// Consecutive offsets with the same state.
 #[derive(Debug, Clone)]
 pub(super) struct Range {
     pub span: Span,
-    /// The in-flight batch that it is a part of: what was first acquired, or loaded, as one range. Responses list ranges per
-    /// batch, and its size determines how deliveries shrink. None between loaded batches, where nothing is known.
+    /// The in-flight batch that contains this range: the offsets that were first acquired, or loaded,
+    /// together. Responses list ranges per batch, and its size determines how deliveries shrink. None in the
+    /// gaps between loaded batches.
     pub batch: Option<Span>,
-    /// Whether the batch has been treated offset by offset. Kafka words its errors differently then.
+    /// Whether the batch has been split into per-offset states. Kafka's error messages differ in that case.
     pub is_split: bool,
     pub state: State,
     pub deliveries: i16,
-    /// While acquired, and while pending, for a rollback.
+    /// The acquisition lock. It is also kept while a state change is pending, for a rollback.
     pub lock: Option<Lock>,
     /// The state is not stored yet, and reverts to acquired if that fails.
     pub is_pending: bool,
-    /// Why it is archiving: a member rejected it. Otherwise it has used up its deliveries.
+    /// The reason for archiving: true if a member rejected the records, false if they reached the delivery limit.
     pub is_rejected: bool,
 }
 
 impl Range {
-    /// A whole batch.
+    /// Creates a range that is a whole in-flight batch.
     pub(super) fn new(span: Span, state: State, deliveries: i16) -> Range {
         let (batch, lock) = (Some(span), None);
         Range { span, batch, is_split: false, state, deliveries, lock, is_pending: false, is_rejected: false }
@@ -100,7 +101,7 @@ impl Range {
         (self.state, self.lock) = (State::Archived, None);
     }
 
-    /// Adds its state to an update whose ranges ascend.
+    /// Appends this range's state to an update. Ranges must be added in ascending order.
     pub(super) fn store_in(&self, batches: &mut Vec<StateBatch>) {
         let Span { first: first_offset, last: last_offset } = self.span;
         let (delivery_state, delivery_count) = (self.state as i8, self.deliveries);
@@ -136,13 +137,13 @@ impl Ranges {
         self.0.values_mut()
     }
 
-    /// Those that have an offset in `span`.
+    /// The ranges that overlap `span`.
     pub(super) fn overlapping(&self, span: Span) -> impl Iterator<Item = &Range> {
         let ranges = self.0.range(span.first..).map(|(_, range)| range);
         ranges.take_while(move |range| range.span.first <= span.last && span.first <= span.last)
     }
 
-    /// The offsets in `span`, cut off from their neighbours.
+    /// Splits the ranges at the bounds of `span`, and returns those inside it.
     pub(super) fn isolate(&mut self, span: Span) -> impl Iterator<Item = &mut Range> {
         if span.first <= span.last {
             self.split_before(span.first);
@@ -152,7 +153,7 @@ impl Ranges {
         ranges.take_while(move |range| range.span.last <= span.last)
     }
 
-    /// Adds `range`, in place of whatever is at its offsets.
+    /// Inserts `range`, replacing any ranges at its offsets.
     pub(super) fn put(&mut self, range: Range) {
         let replaced: Vec<i64> = self.isolate(range.span).map(|old| old.span.last).collect();
         replaced.iter().for_each(|last| drop(self.0.remove(last)));

@@ -1,8 +1,9 @@
 //! Runs a window against a model with one entry per offset. Writes are reordered, fail, or fail although they were stored; locks
 //! expire, leaders change, and the log is trimmed.
 //!
-//! At each step: no record is held by two members, none is delivered after its acceptance was confirmed, and delivery counts are
-//! the model's. At the end every record has been accepted, rejected or used up, the latter two with a dead letter.
+//! At each step: no record is held by two members, none is delivered after its acceptance was confirmed, and
+//! delivery counts match the model. At the end every record has been accepted, rejected or has reached the
+//! delivery limit, the latter two with a dead letter.
 
 use std::sync::Arc;
 
@@ -16,18 +17,18 @@ const SEEDS: Seeds =
     Seeds { package: env!("CARGO_PKG_NAME"), test: "window::simulation", variable: "SHARE_SEED", count: 60 };
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 
-/// What the members know of one offset, and what the share coordinator has stored.
+/// The model of one offset: the members' view, and the share coordinator's stored state.
 #[derive(Debug, Clone, Default)]
 struct Offset {
     is_aborted: bool,
     holder: Option<(&'static str, Monotonic)>,
     is_pending: bool,
-    /// What the current leader has counted.
+    /// The delivery count on the current leader.
     deliveries: i16,
-    /// A member has sent an acceptance, and has had it confirmed.
+    /// Whether a member has accepted the record, and whether the broker has confirmed that.
     was_accepted: bool,
     is_confirmed: bool,
-    /// It was rejected, or has had its last delivery.
+    /// The record was rejected, or has reached the delivery limit.
     may_be_discarded: bool,
     has_dead_letter: bool,
     /// Delivery count and state. A finished state wins, and then the higher pair.
@@ -142,7 +143,7 @@ impl World {
         }
     }
 
-    /// Acknowledges some offsets from one that `member` holds on. They may run into others'.
+    /// Acknowledges a range that starts at a record held by `member`. The range may include other members' records.
     fn acknowledge(&mut self, member: &'static str, kind: Option<AcknowledgeType>) {
         use AcknowledgeType::*;
         let start = self.window.start_offset() as usize;
@@ -232,7 +233,7 @@ impl World {
         self.begin_write(update);
     }
 
-    /// A new leader. Each write that was in flight is stored before its read, or fenced.
+    /// Simulates a leader change. Each write in flight is either stored before the new leader's read, or fenced.
     fn reload(&mut self) {
         for update in std::mem::take(&mut self.writes) {
             if self.prng.chance(0.5) {
@@ -288,7 +289,7 @@ fn run(seed: u64, defect: Option<Defect>) -> [usize; 3] {
 }
 
 #[test]
-fn no_record_is_lost_and_none_returns_after_its_acceptance() {
+fn no_record_is_lost_or_redelivered_after_its_acceptance() {
     let counts = SEEDS.run(|seed| run(seed, None));
     for (at, what) in ["redeliveries", "rollbacks", "reloads"].into_iter().enumerate() {
         assert_coverage(what, 3.0, counts.iter().map(|counts| counts[at]));

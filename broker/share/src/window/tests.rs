@@ -1,4 +1,4 @@
-//! Kafka's rules, one by one.
+//! Tests of Kafka's rules for acquiring and acknowledging records.
 
 use AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
 use kafka_protocol::error::ResponseError::{InvalidRecordState, InvalidRequest};
@@ -70,7 +70,7 @@ impl Queue {
         self.window.acknowledge(member, &all.collect::<Vec<_>>(), self.now, &self.rules)
     }
 
-    /// Acknowledges and stores.
+    /// Acknowledges a range of records, and completes the write.
     fn say(&mut self, member: &str, first: i64, last: i64, kind: AcknowledgeType) -> Update {
         let update = self.begin(member, &[(first, last, &[kind])]).unwrap().unwrap();
         self.window.complete(&update, true);
@@ -125,7 +125,7 @@ fn released_records_come_before_new_ones() {
 }
 
 #[test]
-fn the_stored_start_offset_trails_and_the_finished_count_makes_up_for_it() {
+fn the_finished_count_compensates_for_a_trailing_stored_start_offset() {
     let mut queue = Queue::new(3);
     queue.fetch("a", 30);
     let figures = |update: Update| (update.start_offset, update.finished);
@@ -136,7 +136,7 @@ fn the_stored_start_offset_trails_and_the_finished_count_makes_up_for_it() {
 }
 
 #[test]
-fn the_limit_of_locks_counts_from_the_oldest_unfinished_record() {
+fn the_lock_limit_counts_from_the_oldest_unfinished_record() {
     let mut queue = Queue::new(20);
     assert_eq!(queue.fetch("a", 500), [(0, 99, 1)]);
     queue.say("a", 1, 99, Accept);
@@ -165,7 +165,7 @@ fn an_acceptance_that_is_being_stored_frees_locks_but_does_not_move_the_start_of
 }
 
 #[test]
-fn a_release_is_not_delivered_before_it_is_stored() {
+fn a_released_record_is_not_redelivered_before_the_release_is_stored() {
     let mut queue = Queue::new(1);
     queue.fetch("a", 10);
     let update = queue.begin("a", &[(0, 9, &[Release])]).unwrap().unwrap();
@@ -186,7 +186,7 @@ fn after_a_failed_write_the_member_still_holds_its_records() {
 }
 
 #[test]
-fn a_lock_that_expires_during_a_failing_write_ends_afterwards() {
+fn a_lock_that_expires_during_a_failing_write_is_released_afterwards() {
     let mut queue = Queue::new(1);
     queue.fetch("a", 10);
     let update = queue.begin("a", &[(0, 9, &[Accept])]).unwrap().unwrap();
@@ -196,7 +196,7 @@ fn a_lock_that_expires_during_a_failing_write_ends_afterwards() {
 }
 
 #[test]
-fn the_acknowledgements_of_a_request_apply_all_or_not_at_all() {
+fn the_acknowledgements_of_a_request_apply_atomically() {
     let mut queue = Queue::new(2);
     queue.fetch("a", 10);
     queue.fetch("b", 10);
@@ -206,7 +206,7 @@ fn the_acknowledgements_of_a_request_apply_all_or_not_at_all() {
 }
 
 #[test]
-fn refusals_have_kafkas_codes_and_texts() {
+fn errors_have_kafkas_codes_and_messages() {
     let mut queue = Queue::new(3);
     let check = |queue: &mut Queue, member, first, last, error, text: &str| {
         let (found, message) = queue.refusal(member, first, last);
@@ -226,7 +226,7 @@ fn refusals_have_kafkas_codes_and_texts() {
 }
 
 #[test]
-fn anybody_may_acknowledge_what_lies_before_the_start_offset() {
+fn any_member_may_acknowledge_records_before_the_start_offset() {
     let mut queue = Queue::loaded(3, 15, &[]);
     assert_eq!(queue.begin("b", &[(0, 14, &[Release])]), Ok(None));
     assert_eq!(queue.fetch("a", 1), [(15, 19, 1)]);
@@ -234,7 +234,7 @@ fn anybody_may_acknowledge_what_lies_before_the_start_offset() {
 }
 
 #[test]
-fn a_late_acceptance_after_an_archiving_that_was_not_stored_waits_for_the_start_offset() {
+fn accepting_a_record_whose_archiving_was_not_stored_first_stores_the_start_offset() {
     let mut queue = Queue::loaded(1, 0, &[stored(0, 0, 0, 4)]);
     assert_eq!(queue.fetch("a", 1), [(0, 0, 5)]);
     let archiving = queue.window.expire(queue.now.after(RULES.lock_duration), &RULES).unwrap();
@@ -262,7 +262,7 @@ fn a_renewal_restarts_only_its_own_locks_and_stores_nothing() {
 }
 
 #[test]
-fn deliveries_shrink_from_half_the_limit_and_the_last_goes_alone() {
+fn deliveries_shrink_from_half_the_delivery_limit_down_to_a_single_record() {
     let mut queue = Queue::new(1);
     let mut deliveries = Vec::new();
     for _ in 0..7 {
@@ -282,7 +282,8 @@ fn a_shrunk_delivery_has_no_other_records() {
     assert_eq!(queue.fetch("a", 500), [(5, 6, 4)]);
 }
 
-/// A read for an exact demand ended within an in-flight batch, and so missed the record that should have shrunk the delivery.
+/// Regression: a read in `record_limit` mode ended within an in-flight batch, and missed the record that
+/// should have shrunk the delivery.
 #[test]
 fn a_read_covers_the_whole_batch_of_a_record_that_is_available_again() {
     let mut queue = Queue::new(3);
@@ -293,7 +294,7 @@ fn a_read_covers_the_whole_batch_of_a_record_that_is_available_again() {
 }
 
 #[test]
-fn with_a_limit_of_two_nothing_shrinks() {
+fn deliveries_do_not_shrink_with_a_delivery_limit_of_two() {
     let mut queue = Queue::loaded(1, 0, &[stored(0, 9, 0, 1)]);
     queue.rules.deliveries_max = 2;
     assert_eq!(queue.fetch("a", 500), [(0, 9, 2)]);
@@ -311,7 +312,7 @@ fn the_end_of_a_session_releases_only_its_members_records() {
 }
 
 #[test]
-fn a_revoked_acquisition_is_no_delivery() {
+fn a_revoked_acquisition_does_not_count_as_a_delivery() {
     let mut queue = Queue::new(1);
     queue.fetch("a", 10);
     queue.window.revoke("a", &[Acquired { first_offset: 0, last_offset: 9, delivery_count: 1 }]);
@@ -319,14 +320,14 @@ fn a_revoked_acquisition_is_no_delivery() {
 }
 
 #[test]
-fn a_new_leader_delivers_what_lies_between_the_stored_ranges() {
+fn a_new_leader_delivers_the_records_between_the_stored_ranges() {
     let mut queue = Queue::loaded(4, 0, &[stored(0, 4, 2, 1), stored(12, 19, 2, 1), stored(20, 24, 0, 2)]);
     assert_eq!(queue.window.start_offset(), 5);
     assert_eq!(queue.fetch("a", 500), [(5, 11, 1), (20, 24, 3), (25, 39, 1)]);
 }
 
 #[test]
-fn stored_state_that_is_not_understood_is_refused() {
+fn invalid_stored_state_is_rejected() {
     for state in
         [&[stored(0, 4, 5, 1)][..], &[stored(5, 9, 2, 1), stored(0, 5, 2, 1)], &[stored(0, i64::MAX, 2, 1)]]
     {
@@ -335,7 +336,7 @@ fn stored_state_that_is_not_understood_is_refused() {
 }
 
 #[test]
-fn retention_takes_records_in_any_state() {
+fn retention_removes_records_in_any_state() {
     let mut queue = Queue::new(3);
     queue.fetch("a", 20);
     let pending = queue.begin("a", &[(0, 14, &[Release])]).unwrap().unwrap();
@@ -376,7 +377,7 @@ fn a_gap_behind_an_aborted_batch_is_not_locked() {
 }
 
 #[test]
-fn aborted_records_beyond_the_limit_of_locks_neither_stall_the_queue_nor_pile_up() {
+fn aborted_records_beyond_the_lock_limit_neither_stall_the_queue_nor_pile_up() {
     let mut queue = Queue::new(51);
     queue.log[..50].iter_mut().for_each(|batch| batch.is_aborted = true);
     let deliveries: Vec<_> = (0..51).flat_map(|_| queue.fetch("a", 10)).collect();

@@ -23,14 +23,14 @@ use crate::bounds::{ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL, 
 
 /// How a connection ended.
 pub(super) enum End {
-    /// It could not be established, or it broke.
+    /// The connection could not be established, or was lost.
     Broken(io::Error),
-    /// The server does not know the session any more.
+    /// The session has expired on the server.
     Expired,
     Closed,
     /// SASL authentication failed for this reason.
     Refused(String),
-    /// The server does not hold the data that this client has worked with, for this reason.
+    /// The server does not hold this cluster's data. The string is the reason.
     Foreign(String),
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
     let mut addresses = Vec::new();
     let mut last_warning: Option<Monotonic> = None;
     let mut last_data_error: Option<Monotonic> = None;
-    // The last rejected login in this round over the addresses.
+    // The last SASL authentication failure in this round over the addresses.
     let mut refused = None;
     let mut handshake_timeout = ZOOKEEPER_HANDSHAKE_TIMEOUT;
     let mut has_connected = false;
@@ -159,13 +159,14 @@ async fn connect(shared: &Shared, address: SocketAddr, host: &str) -> io::Result
     let socket = shared.io.connect(address).await?;
     let Some(tls) = &shared.options.tls else { return Ok(Transport::Plain(socket)) };
     let mut outcome = connect_tls(socket, Arc::clone(tls), host).await;
-    // Unlike Kafka's clients, ZooKeeper's also accepts a certificate for the address that the name resolves to.
+    // Unlike Kafka's clients, ZooKeeper's client also accepts a certificate for the IP address that the host
+    // name resolves to.
     let ip = address.ip().to_string();
     if ip != host && outcome.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         let socket = shared.io.connect(address).await?;
         outcome = connect_tls(socket, Arc::clone(tls), &ip).await.or(outcome);
     }
-    // The error names brokers and their settings.
+    // TLS errors mention brokers and their `ssl.*` settings, so reword them for ZooKeeper.
     let named = |error: io::Error| {
         error.to_string().replace("the broker", "ZooKeeper").replace("ssl.", "zookeeper.ssl.")
     };
@@ -204,7 +205,8 @@ async fn run_connection(
     let session = match outcome.map_err(timed_out).flatten() {
         Ok(session) if session.timeout_ms <= 0 => return End::Expired,
         Ok(session) => session,
-        // A server just closes the connection of a client that is ahead of it (ZOOKEEPER-832).
+        // A server closes the connection without an error if the client has seen a later zxid than the server
+        // has (ZOOKEEPER-832).
         Err(error) if shared.last_zxid.get() > 0 && error.kind() != io::ErrorKind::TimedOut => {
             return End::Broken(io::Error::other(format!(
                 "{error}. The server may be starting or have no quorum. If it has lost its data, restore the data: it refuses \
@@ -266,7 +268,7 @@ async fn send(shared: Rc<Shared>, socket: Rc<Transport>, ping_after: Duration) {
             }
             frames.extend(request(xid::PING, kind::PING, &[]));
         }
-        // The receiver sees the end of the connection too, and reports it.
+        // No need to report the error: the receiving task also detects the closed connection.
         if socket.send_counting(frames, |_| ()).await.is_err() {
             return;
         }
@@ -348,7 +350,7 @@ fn changed(shared: &Shared, from: &mut Reader<'_>) -> Result<(), ZkError> {
         2 => Change::Deleted,
         3 => Change::Data,
         4 => Change::Children,
-        // A session state event. The connection task derives these itself.
+        // Ignore session state events, because the connection task derives them itself.
         _ => return Ok(()),
     };
     let _state = from.int()?;

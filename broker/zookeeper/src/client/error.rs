@@ -6,7 +6,7 @@ pub enum ZkError {
     /// The request was sent and got no response: it may have been applied.
     #[error("the connection to ZooKeeper was lost (ConnectionLoss)")]
     ConnectionLoss,
-    /// The session's ephemeral nodes and watches are gone.
+    /// The session has expired, so its ephemeral nodes and watches are gone.
     #[error("the ZooKeeper session has expired")]
     SessionExpired,
     #[error("the ZooKeeper node does not exist (NoNode)")]
@@ -22,7 +22,7 @@ pub enum ZkError {
          Client section of the JAAS file in KAFKA_OPTS) or with a certificate (zookeeper.ssl.keystore.location)"
     )]
     NoAuth,
-    /// The node was to be writable only by its creator, who is not authenticated.
+    /// The node's ACL grants write access only to its creator, but the connection is not authenticated.
     #[error(
         "ZooKeeper has not authenticated this broker, so it cannot set the ACLs that zookeeper.set.acl=true requires (InvalidACL). \
          ZooKeeper's configuration needs \
@@ -53,12 +53,12 @@ const CODES: [(i32, ZkError); 10] = [
     (-111, ZkError::NotEmpty),
     (-112, ZkError::SessionExpired),
     (-114, ZkError::InvalidAcl),
-    // With `sessionRequireClientSASLAuth`, for any request.
+    // With `sessionRequireClientSASLAuth`, the server returns this code for any unauthenticated request.
     (-124, ZkError::NoAuth),
 ];
 
 impl ZkError {
-    /// The error of a code other than 0.
+    /// Converts a non-zero error code.
     pub(super) fn from_code(code: i32) -> ZkError {
         CODES.iter().find(|(known, _)| *known == code).map_or(ZkError::Other(code), |(_, error)| *error)
     }
@@ -73,7 +73,7 @@ impl ZkError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
 pub struct MultiFailure {
-    /// The operation that failed, if it was one of them.
+    /// The index of the operation that failed, or None if the request failed as a whole.
     pub at: Option<usize>,
     pub error: ZkError,
 }

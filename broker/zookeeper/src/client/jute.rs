@@ -2,7 +2,7 @@
 
 use super::error::ZkError;
 
-/// Appends values.
+/// Encodes values in jute format.
 #[derive(Default)]
 pub(super) struct Writer(Vec<u8>);
 
@@ -27,13 +27,13 @@ impl Writer {
     }
 
     pub(super) fn buffer(&mut self, value: &[u8]) -> &mut Writer {
-        // Longer ones than a frame can hold are refused before they are sent.
+        // The length cannot overflow on the wire: a request that exceeds the frame limit is rejected before it is sent.
         self.int(i32::try_from(value.len()).unwrap_or(i32::MAX));
         self.0.extend_from_slice(value);
         self
     }
 
-    /// A node's data. Empty data is written as null, which Kafka distinguishes from an empty buffer.
+    /// Writes a node's data. Empty data is written as null, which Kafka distinguishes from an empty buffer.
     pub(super) fn content(&mut self, value: &[u8]) -> &mut Writer {
         if value.is_empty() { self.int(-1) } else { self.buffer(value) }
     }
@@ -43,7 +43,7 @@ impl Writer {
     }
 }
 
-/// Takes values from the front.
+/// Decodes values in jute format from the front of a slice.
 pub(super) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// Null is read as empty.
+    /// Reads a length-prefixed buffer. Null is read as empty.
     pub(super) fn buffer(&mut self) -> Result<&'a [u8], ZkError> {
         let len = usize::try_from(self.int()?).unwrap_or(0);
         self.take(len)
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map(str::to_owned).map_err(|_not_utf8| ZkError::Malformed)
     }
 
-    /// A vector of strings. The count is trusted only as far as there are bytes.
+    /// Reads a vector of strings. The count is not trusted beyond the bytes that are present.
     pub(super) fn texts(&mut self) -> Result<Vec<String>, ZkError> {
         let count = self.int()?.max(0);
         (0..count).map(|_| self.text()).collect()
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_come_back_and_no_length_is_believed() {
+    fn values_round_trip_and_lengths_are_not_trusted() {
         let mut writer = Writer::default();
         writer.bool(true).int(-7).long(1 << 40).text("a/ü").int(-1).int(2).text("x").text("");
         let bytes = writer.into_bytes();

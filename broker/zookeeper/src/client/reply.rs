@@ -4,18 +4,18 @@ use super::error::{MultiFailure, ZkError};
 use super::jute::Reader;
 use super::request::kind;
 
-/// What ZooKeeper knows of a node besides its data.
+/// A node's metadata (ZooKeeper's `Stat`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stat {
-    /// The transaction that created it.
+    /// The id of the transaction that created the node.
     pub czxid: i64,
-    /// The transaction that changed its data last.
+    /// The id of the transaction that last changed the node's data.
     pub mzxid: i64,
-    /// When it was created, by the servers' clock.
+    /// When the node was created, by the server's clock.
     pub created_ms: i64,
-    /// Counts changes of its data.
+    /// The number of changes to the node's data.
     pub version: i32,
-    /// Counts creations and deletions of its children (`cversion`).
+    /// The number of creations and deletions of the node's children (`cversion`).
     pub child_changes: i32,
     /// The session that owns an ephemeral node; 0 for a persistent one.
     pub owner: i64,
@@ -24,7 +24,7 @@ pub struct Stat {
 /// A node that was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Created {
-    /// With the sequence number, if the node is sequential.
+    /// The node's path, including the sequence number if the node is sequential.
     pub path: String,
 }
 
@@ -33,7 +33,7 @@ pub struct Created {
 pub enum OpReply {
     Created(Created),
     Set(Stat),
-    /// Deleted or checked.
+    /// A delete or a version check has succeeded.
     Done,
 }
 
@@ -51,7 +51,7 @@ pub(super) fn created(from: &mut Reader<'_>, chroot: &str) -> Result<Created, Zk
     Ok(Created { path: unrooted(chroot, &from.text()?) })
 }
 
-/// The path as the caller knows it.
+/// Strips the chroot from a server path.
 pub(super) fn unrooted(chroot: &str, path: &str) -> String {
     match path.strip_prefix(chroot) {
         Some("") => "/".to_owned(),
@@ -72,7 +72,7 @@ pub(super) fn multi(bytes: &[u8], chroot: &str) -> Result<Vec<OpReply>, MultiFai
             kind::CREATE => replies.push(OpReply::Created(created(from, chroot)?)),
             kind::SET => replies.push(OpReply::Set(stat(from)?)),
             kind::DELETE | kind::CHECK => replies.push(OpReply::Done),
-            // 0: this operation would have succeeded.
+            // Error code 0 means that this operation would have succeeded.
             kind::ERROR => match from.int()? {
                 0 => {}
                 code => {

@@ -17,13 +17,13 @@ pub(super) mod kind {
     pub(crate) const SET_WATCHES: i32 = 101;
     pub(crate) const SASL: i32 = 102;
     pub(crate) const CLOSE: i32 = -11;
-    /// Of a part of a multi that failed; also ends the list.
+    /// The opcode of a failed operation in a multi response. It also terminates the list of operations.
     pub(crate) const ERROR: i32 = -1;
 }
 
 /// Reserved xids, which belong to no call.
 pub(super) mod xid {
-    /// Calls are counted from 1.
+    /// The xid of SASL requests. Ordinary calls are numbered from 1.
     pub(crate) const LOGIN: i32 = 0;
     pub(crate) const EVENT: i32 = -1;
     pub(crate) const PING: i32 = -2;
@@ -34,7 +34,7 @@ pub(super) mod xid {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CreateMode {
     Persistent = 0,
-    /// Gone with the session.
+    /// The node is deleted when its session ends.
     Ephemeral = 1,
     PersistentSequential = 2,
 }
@@ -42,9 +42,10 @@ pub enum CreateMode {
 /// The ACL of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Everybody may do everything.
+    /// All clients have all permissions.
     Everybody,
-    /// Everybody may read. The creator, meaning every connection with the same login or certificate, may do everything.
+    /// All clients may read. The creator, meaning every connection with the same login or certificate, has
+    /// all permissions.
     CreatorAndReaders,
     /// Only the creator has access.
     Creator,
@@ -62,7 +63,7 @@ impl Access {
     }
 }
 
-/// A write, by itself or as part of a multi. Paths are relative to the chroot.
+/// A write operation, sent alone or as part of a multi. Paths are relative to the chroot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     Create {
@@ -70,7 +71,7 @@ pub enum Op {
         data: Vec<u8>,
         mode: CreateMode,
     },
-    /// -1 is any version.
+    /// Sets a node's data if it has `version`. -1 matches any version.
     Set {
         path: String,
         data: Vec<u8>,
@@ -138,7 +139,7 @@ impl Op {
     }
 }
 
-/// The path as the server knows it.
+/// Prefixes a path with the chroot.
 pub(super) fn rooted(chroot: &str, path: &str) -> String {
     if path == "/" && !chroot.is_empty() { chroot.to_owned() } else { format!("{chroot}{path}") }
 }

@@ -1,7 +1,8 @@
-//! What a ZooKeeper must hold for a new session with it to be used.
+//! Checks that a ZooKeeper holds the expected data before a new session with it is used.
 //!
-//! A ZooKeeper that has lost its data, or another one at the same address, accepts a new session like the right one. The check
-//! comes before any waiting call is sent, so nothing is written to such a server and nothing is concluded from it.
+//! A ZooKeeper that has lost its data, or a different one at the same address, accepts a new session like the
+//! right one. The check runs before any queued call is sent, so nothing is written to or read from such a
+//! server.
 
 use thalweg_net::Transport;
 
@@ -11,10 +12,10 @@ use super::jute::Reader;
 use super::request::{self, kind};
 use super::transport::{Frames, request};
 
-/// Says why a node's data, or its absence, is not the expected one.
+/// Validates a node's data, or its absence. The error is the reason for the mismatch.
 type Check = Box<dyn Fn(Option<&[u8]>) -> Result<(), String>>;
 
-/// See the module.
+/// A node that every new session reads first, and the check of its data.
 pub(super) struct Requirement {
     pub path: String,
     pub check: Check,
@@ -39,7 +40,7 @@ impl Requirement {
             code => return Err(ZkError::from_code(code).into()),
         };
         let Err(reason) = (self.check)(data) else { return Ok(()) };
-        // If this fails the session expires: it has no nodes.
+        // If closing fails, the session just expires, which is harmless because it owns no nodes.
         let _closed = socket.send_counting(vec![request(2, kind::CLOSE, &[])?], |_| ()).await;
         Err(End::Foreign(reason))
     }

@@ -28,13 +28,13 @@ pub(crate) struct Options {
     pub servers: ConnectString,
     /// The requested session timeout. The servers limit it to between 2 and 20 ticks.
     pub session_timeout: Duration,
-    /// None: plaintext.
+    /// The TLS configuration, or None for plaintext.
     pub tls: Option<Arc<ClientConfig>>,
-    /// None: no SASL authentication.
+    /// The SASL credentials, or None for no SASL authentication.
     pub login: Option<Login>,
     /// The ACL for a new node, by its path.
     pub access: fn(&str) -> Access,
-    /// `zookeeper.max.in.flight.requests`
+    /// The most requests in flight (`zookeeper.max.in.flight.requests`).
     pub in_flight_max: usize,
     /// An existing session to resume.
     pub resume: Option<Credentials>,
@@ -65,12 +65,13 @@ pub enum Change {
 /// A change of the session's state, or a watch that has fired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// `is_new`: a new session has begun, without the ephemeral nodes and watches of an earlier one.
+    /// A connection is established. `is_new`: a new session has begun, without the ephemeral nodes and
+    /// watches of an earlier one.
     Connected {
         credentials: Credentials,
         is_new: bool,
     },
-    /// The session may continue on another connection.
+    /// The connection was lost. The session may continue on another one.
     Disconnected,
     /// No server has accepted the connection, and one has rejected the SASL login for this reason. The client keeps trying.
     Refused(String),
@@ -86,7 +87,7 @@ pub(crate) enum Event {
 pub(super) struct Call {
     pub(super) kind: i32,
     pub(super) body: Vec<u8>,
-    /// The watch that its response sets.
+    /// The watch to register when the response arrives.
     pub(super) watch: Option<(Watched, String)>,
     pub(super) response: OneshotSender<Result<Bytes, ZkError>>,
 }
@@ -95,11 +96,11 @@ pub(super) struct Call {
 pub(super) struct Shared {
     pub(super) io: Io,
     pub(super) options: Options,
-    /// Not sent yet.
+    /// The calls that have not been sent yet.
     pub(super) waiting: RefCell<VecDeque<Call>>,
-    /// Sent with these xids. Responses arrive in this order.
+    /// The calls in flight, with their xids. Responses arrive in this order.
     pub(super) in_flight: RefCell<VecDeque<(i32, Call)>>,
-    /// There is something to send, or room for it.
+    /// Notified when a call is queued, or when a response frees an in-flight slot.
     pub(super) work: Notify,
     pub(super) watches: RefCell<Watches>,
     pub(super) credentials: RefCell<Credentials>,
@@ -161,14 +162,14 @@ impl ZooKeeper {
         ZooKeeper { shared, _connection: connection }
     }
 
-    /// From now on a new session is used only if `check` accepts the data of the node at `path`, or its absence. Until a server
-    /// passes, calls wait and the reason is logged.
+    /// From now on a new session is used only if `check` accepts the data of the node at `path`, or its
+    /// absence. Until a server passes the check, calls wait and the reason is logged.
     pub(crate) fn require(&self, path: &str, check: impl Fn(Option<&[u8]>) -> Result<(), String> + 'static) {
         let requirement = Requirement { path: path.to_owned(), check: Box::new(check) };
         self.shared.requirement.replace(Some(Rc::new(requirement)));
     }
 
-    /// The next event; for one task.
+    /// Waits for the next event. Only one task may call this.
     pub(crate) async fn next_event(&self) -> Event {
         loop {
             let event_added = self.shared.event_added.notified();
@@ -200,7 +201,7 @@ impl ZooKeeper {
         &self.shared.options.servers.chroot
     }
 
-    /// Creates a node. Its parent must be there.
+    /// Creates a node. Its parent must exist.
     pub(crate) fn create(&self, op: Op) -> impl Future<Output = Result<Created, ZkError>> + use<> {
         debug_assert!(matches!(op, Op::Create { .. }));
         let response = self.call(op.kind(), self.body(&op), None);
@@ -208,7 +209,7 @@ impl ZooKeeper {
         async move { reply::created(&mut Reader::new(&received(response).await?), &chroot) }
     }
 
-    /// Changes the data of a node that has this version; -1 is any.
+    /// Sets a node's data if it has this version. -1 matches any version.
     pub(crate) fn set(
         &self,
         path: &str,
@@ -220,7 +221,7 @@ impl ZooKeeper {
         async move { reply::stat(&mut Reader::new(&received(response).await?)) }
     }
 
-    /// Deletes a node without children that has this version; -1 is any.
+    /// Deletes a childless node if it has this version. -1 matches any version.
     pub(crate) fn delete(
         &self,
         path: &str,
@@ -268,7 +269,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Names of the children of a node, in no order.
+    /// The names of a node's children, in no particular order.
     pub(crate) fn children(
         &self,
         path: &str,
@@ -290,13 +291,13 @@ impl ZooKeeper {
         async move { reply::multi(&received(response).await?, &chroot) }
     }
 
-    /// Ready when the server has caught up with what was written elsewhere before the call.
+    /// Resolves when the connected server has caught up with all writes that were committed before the call.
     pub(crate) fn sync(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
         let response = self.call(kind::SYNC, request::sync("/", self.chroot()), None);
         async move { received(response).await.map(drop) }
     }
 
-    /// Ends the session: its ephemeral nodes are gone when this is ready. Calls after it fail.
+    /// Closes the session. Its ephemeral nodes are gone when the future resolves, and later calls fail.
     pub(crate) fn close(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
         let response = self.call(kind::CLOSE, Vec::new(), None);
         async move { received(response).await.map(drop) }
@@ -334,7 +335,7 @@ impl ZooKeeper {
         Ok(found)
     }
 
-    /// Creates the missing ones of these nodes and their ancestors, without data. The requests are pipelined.
+    /// Creates whichever of these nodes and their ancestors are missing, without data. The requests are pipelined.
     ///
     /// # Errors
     /// Any [`ZkError`] that is not transient.
@@ -347,7 +348,7 @@ impl ZooKeeper {
         let in_flight: Vec<_> = paths.iter().map(|path| self.create(Op::create(path, ""))).collect();
         for (path, created) in paths.iter().zip(in_flight) {
             let created = match created.await {
-                // `NoNode`: the creation of the parent has failed that way.
+                // `NoNode` means that the pipelined creation of the parent has failed with one of the other two errors.
                 Err(ZkError::ConnectionLoss | ZkError::SessionExpired | ZkError::NoNode) => {
                     self.with_retries(|zk| zk.create(Op::create(path, ""))).await
                 }
@@ -385,7 +386,7 @@ impl ZooKeeper {
         Ok(())
     }
 
-    /// Why the last connection failed, for a caller without a log.
+    /// Why the last connection failed, for tools that have no log to show it.
     pub(crate) fn last_failure(&self) -> Option<String> {
         self.shared.last_failure.borrow().clone()
     }

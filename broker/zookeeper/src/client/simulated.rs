@@ -30,19 +30,19 @@ use super::tree::Tree;
 struct Session {
     timeout: Duration,
     heard: Monotonic,
-    /// The connection that it has now.
+    /// The session's current connection.
     connection: u64,
-    /// What is to be sent to it.
+    /// The frames that are waiting to be sent to the client.
     outbox: Vec<Bytes>,
     /// The session is closed once its last response has been sent.
     closed: bool,
     data: BTreeSet<String>,
     children: BTreeSet<String>,
-    /// Whether its connection has logged in.
+    /// Whether the session's connection has authenticated.
     is_known: bool,
 }
 
-/// See the module.
+/// A ZooKeeper server on a simulated network.
 pub struct SimulatedZooKeeper {
     io: Io,
     pub tree: RefCell<Tree>,
@@ -173,7 +173,7 @@ impl SimulatedZooKeeper {
         self.write(id, connection, &socket).await
     }
 
-    /// The connection has ended; the session may have another one by now.
+    /// Handles the end of a connection. The session may already have another one.
     fn leave(&self, id: i64, connection: u64) {
         if let Some(session) =
             self.sessions.borrow_mut().get_mut(&id).filter(|there| there.connection == connection)

@@ -1,5 +1,5 @@
-//! The client against a simulated server, whose connections break and whose sessions expire; and against a real one, if
-//! `THALWEG_ZOOKEEPER` names it.
+//! Tests of the client against a simulated server, whose connections break and whose sessions expire, and
+//! against a real one if `THALWEG_ZOOKEEPER` is set.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ async fn speak(io: Io, connect: String) {
     assert_eq!(zk.get("/none", true).await, Ok(None));
     assert_eq!(zk.exists("/t/e", true).await, Ok(None));
     assert!(zk.children("/t", true).await.unwrap().is_empty());
-    // Sent before any of them is answered.
+    // These requests are pipelined: all are sent before the first response.
     let together = [zk.set("/t", b"two", 0), zk.set("/t", b"three", 0), zk.set("/t", b"four", -1)];
     let mut versions = Vec::new();
     for set in together {
@@ -114,7 +114,7 @@ async fn speak(io: Io, connect: String) {
     assert_eq!(changes, expected.map(|(path, change)| (path.to_owned(), change)));
     assert!(matches!(zk.set("/t", &[0; 2 << 20], -1).await, Err(ZkError::TooLarge(_))));
     zk.sync().await.unwrap();
-    // Somebody else takes the session over, as a broker does that was killed.
+    // Another client resumes the session, as a broker does after it was killed.
     let credentials = zk.credentials();
     drop(zk);
     let heir =
@@ -130,7 +130,7 @@ async fn speak(io: Io, connect: String) {
 }
 
 #[test]
-fn every_word_is_understood() {
+fn every_operation_works_against_the_simulated_server() {
     for seed in 0..30 {
         let rig = Rig::new(seed);
         rig.run(speak(rig.runner.io(0).clone(), "127.0.0.1:2181".to_owned()));
@@ -138,10 +138,10 @@ fn every_word_is_understood() {
     }
 }
 
-/// `scripts/check zookeeper` runs it.
+/// `scripts/check zookeeper` runs this test.
 #[test]
 #[ignore = "needs a real ZooKeeper: run it under tests/with-zookeeper"]
-fn a_real_zookeeper_says_the_same() {
+fn every_operation_works_against_a_real_zookeeper() {
     let connect =
         std::env::var("THALWEG_ZOOKEEPER").expect("THALWEG_ZOOKEEPER must name a ZooKeeper as HOST:PORT");
     let io = Io::new(DriverChoice::Auto.open().unwrap());
@@ -162,7 +162,7 @@ fn a_session_and_its_watches_outlive_connections() {
             let before = zk.credentials();
             server.disconnect();
             wait_for(&zk, |event| *event == Event::Disconnected).await;
-            // Also what happens while nobody listens.
+            // A change that happens while the client is disconnected fires the watch too.
             server.tree.borrow_mut().multi(9, &[Op::create("/later", "")]).unwrap();
             wait_for(&zk, |event| matches!(event, Event::Connected { is_new: false, .. })).await;
             assert_eq!(zk.credentials(), before);
@@ -191,7 +191,7 @@ fn an_expired_session_is_reported_and_another_begins() {
 }
 
 #[test]
-fn a_silent_client_keeps_its_session_by_pings() {
+fn an_idle_client_keeps_its_session_alive_with_pings() {
     let rig = Rig::new(2);
     let (zk, server, io) = (rig.client(), Rc::clone(&rig.server), rig.runner.io(0).clone());
     rig.run(async move {
@@ -221,7 +221,7 @@ fn an_unanswered_handshake_is_retried_before_the_session_timeout_and_a_slow_one_
 
 /// A write without a response may or may not have been applied. One with a response was applied once.
 #[test]
-fn answers_are_true_whatever_breaks() {
+fn acknowledged_writes_are_applied_exactly_once_despite_connection_losses() {
     for seed in 0..60 {
         let rig = Rig::new(seed);
         let (zk, server) = (rig.client(), Rc::clone(&rig.server));
@@ -251,7 +251,7 @@ fn login(password: &str) -> Option<Login> {
 
 /// The server rejects every request before the login, including SetWatches.
 #[test]
-fn each_connection_logs_in_before_anything_else() {
+fn each_connection_authenticates_before_any_other_request() {
     for seed in 0..30 {
         let rig = Rig::new(seed);
         rig.server.login.replace(login("right"));
@@ -276,7 +276,7 @@ fn a_rejected_login_is_reported_and_retried() {
     let rig = Rig::new(1);
     let (server, zk, nobody) = (Rc::clone(&rig.server), rig.client_with(login("hidden")), rig.client());
     rig.run(async move {
-        // A login also fails on a server without SASL users.
+        // Authentication also fails on a server without SASL users.
         let refusals =
             [(None, "ZooKeeper has no SASL users"), (login("right"), "rejected the user name or password")];
         for (known, reason) in refusals {

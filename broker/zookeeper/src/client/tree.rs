@@ -12,16 +12,16 @@ use super::session::Change;
 struct Node {
     data: Vec<u8>,
     stat: Stat,
-    /// Children that were ever created: the next sequential one's number.
+    /// How many children were ever created, which is the sequence number of the next sequential child.
     created: u32,
 }
 
-/// See the module.
+/// An in-memory ZooKeeper data tree.
 #[derive(Clone, Debug)]
 pub struct Tree {
     nodes: BTreeMap<String, Node>,
     pub zxid: i64,
-    /// By the servers' clock.
+    /// The current time by the server's clock.
     pub now_ms: i64,
     /// The changes that have not been taken yet.
     pub changes: Vec<(String, Change)>,
@@ -52,7 +52,7 @@ impl Tree {
         below.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned).collect()
     }
 
-    /// Writes of `session`, all or none.
+    /// Applies the writes of `session` atomically.
     pub fn multi(&mut self, session: i64, ops: &[Op]) -> Result<Vec<OpReply>, MultiFailure> {
         let before = self.clone();
         self.zxid += 1;
@@ -140,7 +140,7 @@ impl Tree {
         self.changes.push((parent(path).to_owned(), Change::Children));
     }
 
-    /// The session has ended.
+    /// Deletes the ephemeral nodes of a session that has ended.
     pub fn end_session(&mut self, session: i64) {
         self.zxid += 1;
         let own = self.nodes.iter().filter(|(_, node)| node.stat.owner == session);
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_multi_is_done_whole_or_not_at_all() {
+    fn a_multi_is_atomic() {
         let mut tree = Tree::default();
         tree.multi(7, &[Op::create("/a", "1"), Op::ephemeral("/a/e", "")]).unwrap();
         let failed = tree.multi(7, &[Op::set("/a", "2", 0), Op::check("/a", 0), Op::create("/b", "")]);

@@ -6,7 +6,7 @@ use super::jute::Writer;
 use super::request::rooted;
 use super::session::Change;
 
-/// The bytes of paths in one request. The server limits the size of requests.
+/// The most bytes of paths in one SetWatches request, because the server limits the size of requests.
 const PATHS_BYTES: usize = 128 << 10;
 
 /// The kind of watch that a read requests.
@@ -19,7 +19,7 @@ pub(super) enum Watched {
     Children,
 }
 
-/// See the module. Paths are without the chroot.
+/// The client's active watches. Paths are without the chroot.
 #[derive(Default)]
 pub(super) struct Watches {
     data: BTreeSet<String>,
@@ -38,7 +38,7 @@ impl Watches {
         };
     }
 
-    /// A watch fires only once.
+    /// Removes the watches that an event has fired, because a watch fires only once.
     pub(super) fn fired(&mut self, path: &str, change: Change) {
         match change {
             Change::Created | Change::Data => {

@@ -3,10 +3,10 @@
 
 use crate::client::Access;
 
-/// The nodes below these hold secrets.
+/// The paths whose child nodes hold secrets.
 const PRIVATE: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];
 
-/// Of old consumers, which write there themselves.
+/// The path of legacy ZooKeeper consumers, which write there themselves.
 const OPEN: &str = "/consumers";
 
 pub(super) fn protected(path: &str) -> Access {

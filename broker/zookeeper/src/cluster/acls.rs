@@ -17,13 +17,13 @@ use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
 
-/// For each pattern type, the parent of its resources and the parent of its notifications.
+/// For each pattern type, the parent node of its resources and the parent node of its notifications.
 const PLACES: [(PatternKind, &str, &str); 2] = [
     (PatternKind::Literal, "/kafka-acl", "/kafka-acl-changes"),
     (PatternKind::Prefixed, "/kafka-acl-extended/prefixed", "/kafka-acl-extended-changes"),
 ];
 
-/// This broker's position in the notifications.
+/// This broker's position in the ACL change notifications.
 #[derive(Default)]
 pub(super) struct AclNotifications {
     stale: Stale,
@@ -52,7 +52,7 @@ impl AclNotifications {
     }
 }
 
-/// A resource's node
+/// The JSON in a resource's ACL node.
 #[derive(Debug, Serialize, Deserialize)]
 struct AclNode {
     version: i32,
@@ -158,7 +158,7 @@ fn write_notification(resource: &Resource) -> Vec<u8> {
     }
 }
 
-/// The parent nodes are absent in a cluster that has never had an authorizer.
+/// Lists the resources that have ACLs. The parent nodes are absent in a cluster that has never had an authorizer.
 async fn resources_with_acls(
     zk: &ZooKeeper,
     may_be_absent: bool,
@@ -182,7 +182,7 @@ async fn resources_with_acls(
     Ok(found)
 }
 
-/// Every ACL. A node that cannot be read is an error.
+/// Reads all ACLs. A node that cannot be parsed is an error.
 pub(crate) async fn all_acls(zk: &ZooKeeper) -> Result<Vec<Binding>, ClusterError> {
     let mut bindings = Vec::new();
     for resource in resources_with_acls(zk, true).await? {
@@ -194,11 +194,11 @@ pub(crate) async fn all_acls(zk: &ZooKeeper) -> Result<Vec<Binding>, ClusterErro
     Ok(bindings)
 }
 
-/// Which resources may have other ACLs than before.
+/// The resources whose ACLs may have changed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ChangedAcls {
     These(BTreeSet<Resource>),
-    /// Any.
+    /// The ACLs of any resource may have changed.
     All,
 }
 
@@ -208,7 +208,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`]; a connection loss is retried.
     pub async fn ensure_acl_nodes(&self) -> Result<(), ClusterError> {
-        // Kafka 3.2 does not know of users.
+        // Kafka 3.2 has no User resource type.
         let kinds = ResourceKind::ALL.iter().filter(|kind| **kind != ResourceKind::User);
         let of = |(_, resources, notifications): &(_, &str, &str)| {
             let kinds = kinds.clone().map(|kind| format!("{resources}/{}", kind.name()));
@@ -239,7 +239,8 @@ impl Cluster {
         }
     }
 
-    /// The ACLs to enforce for a resource. A node that cannot be read may hold a DENY, so it denies everything to everybody.
+    /// The ACLs to enforce for a resource. A node that cannot be parsed may hold a DENY, so it denies all
+    /// operations to all principals.
     ///
     /// # Errors
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
@@ -256,7 +257,7 @@ impl Cluster {
         if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
             let error = ClusterError::UnreadableAcls { path: path(resource), why };
             tracing::error!("Denying access to a resource for all but super users: {error}");
-            // Starts the polling.
+            // This starts polling the unreadable node.
             self.acls.stale.mark();
         }
         Ok(BTreeSet::from([Entry {
@@ -267,8 +268,10 @@ impl Cluster {
         }]))
     }
 
+    /// Checks that all ACL nodes could be parsed.
+    ///
     /// # Errors
-    /// If [`enforced_acls`](Self::enforced_acls) has met a node that still cannot be read.
+    /// If [`enforced_acls`](Self::enforced_acls) has found a node that still cannot be parsed.
     pub fn require_readable_acls(&self) -> Result<(), ClusterError> {
         match self.acls.unreadable.borrow().first_key_value() {
             Some((resource, why)) => {
@@ -295,7 +298,8 @@ impl Cluster {
             let mut after = before.clone();
             change(&mut after);
             if after == before {
-                // An attempt without a response may have made the change, and then no notification has been written.
+                // An earlier attempt whose response was lost may have made the change, and then the
+                // notification must still be written.
                 if is_tried { break } else { return Ok(()) }
             }
             is_tried = true;
@@ -307,7 +311,7 @@ impl Cluster {
             };
             match written {
                 Ok(()) => break,
-                // Another broker was faster.
+                // Another broker has changed the node concurrently, so retry.
                 Err(ZkError::BadVersion | ZkError::NodeExists) => {}
                 Err(ZkError::NoNode) if found.is_some() => {}
                 Err(ZkError::NoNode) if resource.kind == ResourceKind::User => {
@@ -363,9 +367,9 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// As Kafka 3.2.0 wrote them.
+    /// The test data was written by Kafka 3.2.0.
     #[test]
-    fn kafkas_nodes_are_understood_and_ours_are_alike() {
+    fn acl_nodes_are_read_and_written_in_kafkas_format() {
         let resource = |kind, pattern, name: &str| Resource { kind, pattern, name: name.to_owned() };
         let text = br#"{"version":1,"acls":[{"principal":"User:a","permissionType":"Allow","operation":"IdempotentWrite","host":"*"}]}"#;
         let entries = read_entries("/a", text).unwrap();

@@ -32,7 +32,7 @@ impl Cluster {
         });
         let (config, Some((topic, _))) = read.await? else { return Ok(None) };
         let stored_id = node::read::<TopicNode>(&topic_path, &topic)?.id();
-        // Topics from before Kafka 2.8 have no id on one side or on both.
+        // Topics from before Kafka 2.8 may lack an id in the request, in ZooKeeper, or in both.
         if !id.is_nil() && stored_id.is_some_and(|stored| !stored.is_nil() && stored != id) {
             return Ok(None);
         }
@@ -53,14 +53,15 @@ impl Cluster {
             }
         });
         let (mark, topic) = read.await?;
-        // With `delete.topic.enable=false` the controller removes the mark, and the topic stays.
+        // With `delete.topic.enable=false` the controller removes the deletion mark, and the topic stays.
         let is_deleted = mark.is_some() && self.candidate.config.deletes_topics;
         let Some((topic, _)) = topic.filter(|_| !is_deleted) else { return Ok(BTreeSet::new()) };
         let topic = node::read::<TopicNode>(&topic_path, &topic)?;
         Ok(topic.partitions.keys().filter_map(|index| index.parse().ok()).collect())
     }
 
-    /// The leader epoch of a partition of the topic with this name and id. None: it has none, or the topic is gone or being deleted.
+    /// The leader epoch of a partition of the topic with this name and id. None if it has never had a leader,
+    /// or the topic is gone or being deleted.
     ///
     /// # Errors
     /// As [`topic_settings`](Self::topic_settings).
@@ -72,7 +73,7 @@ impl Cluster {
     ) -> Result<Option<i32>, ClusterError> {
         let (state_path, mark_path, topic_path) =
             (path::state(name, index), path::delete_topic(name), path::topic(name));
-        // The topic's node is read last: if it still has this id, the others were this topic's.
+        // The topic's node is read last: if it still has this id, the nodes read before belonged to this topic.
         let read = self.zk.with_retries(|zk| {
             let (synced, state) = (zk.sync(), zk.get(&state_path, false));
             let (mark, topic) = (zk.exists(&mark_path, false), zk.get(&topic_path, false));

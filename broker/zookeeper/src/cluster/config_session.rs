@@ -1,4 +1,5 @@
-//! A session of its own for `kafka-configs.sh --zookeeper`, which reads and alters settings while no broker can.
+//! A separate ZooKeeper session for `kafka-configs.sh --zookeeper`, which reads and alters settings without a
+//! running broker.
 //!
 //! Invariant: reading creates no node. Writing creates only what a broker would create, with the same ACLs.
 
@@ -12,7 +13,7 @@ use crate::client::{ConnectString, Event, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node::path;
 
-/// Why a [`ConfigSession`] failed, in words for the user of a tool.
+/// Why a [`ConfigSession`] failed, worded for the user of a command-line tool.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigSessionError {
     #[error(
@@ -50,7 +51,8 @@ impl From<ZkError> for ConfigSessionError {
     }
 }
 
-/// See the module. Calls wait for as long as ZooKeeper is unreachable, so the caller sets a timeout.
+/// A tool's ZooKeeper session for reading and altering settings. Calls wait for as long as ZooKeeper is
+/// unreachable, so the caller must set a timeout.
 pub struct ConfigSession {
     io: Io,
     zk: ZooKeeper,
@@ -96,7 +98,7 @@ impl ConfigSession {
         self.zk.last_failure()
     }
 
-    /// Whether the chroot exists. Without a chroot it does.
+    /// Whether the chroot exists. True if no chroot is configured.
     ///
     /// # Errors
     /// If ZooKeeper refuses the request.

@@ -18,8 +18,8 @@ use crate::stale::Stale;
 const NOTIFICATIONS: NotificationLog =
     NotificationLog { folder: path::CONFIG_CHANGES, prefix: "config_change_" };
 
-/// The kind of entity that Kafka 3.2.0 lacks. As a changed entity, it stands for all groups: a group's node is deleted with its
-/// last setting, so a list of the nodes does not have every group that has changed.
+/// The entity type for groups, which Kafka 3.2.0 lacks. As a changed entity it stands for all groups: a
+/// group's node is deleted with its last setting, so listing the nodes would miss groups that have changed.
 pub(crate) const GROUPS: &str = "groups";
 
 /// The settings of an entity, such as `topics/T`, `brokers/1` or `brokers/<default>`.
@@ -28,7 +28,7 @@ pub type Settings = BTreeMap<String, String>;
 /// Why settings were not altered.
 #[derive(Debug)]
 pub enum SettingsError<E> {
-    /// The edit does not apply to what is stored.
+    /// The edit cannot be applied to the stored settings.
     Refused(E),
     /// The topic has been deleted.
     NoTopic,
@@ -44,7 +44,7 @@ impl<E> From<ZkError> for SettingsError<E> {
 /// This broker's position in the notifications, and the changed entities that have not been applied.
 pub(super) struct ConfigNotifications {
     pub(super) stale: Stale,
-    /// One reader at a time, so that a completed read has seen every notification.
+    /// Allows one reader at a time, so that a completed read has seen every notification.
     lock: Semaphore,
     next: Cell<u64>,
     /// Notifications may have been removed unread, so any entity may have changed.
@@ -84,7 +84,7 @@ impl ConfigNotifications {
         self.changed.borrow_mut().pop_first()
     }
 
-    /// Reads what is new, and watches for more.
+    /// Reads the new notifications, and watches for more.
     pub(super) async fn read(&self, zk: &ZooKeeper, io: &Io) -> Result<(), ClusterError> {
         let _lock = self.lock.acquire(1).await;
         let take = |path: &str, data: &[u8]| {
@@ -95,7 +95,7 @@ impl ConfigNotifications {
             self.news.notify_all();
         };
         let has_gap = NOTIFICATIONS.read(zk, io, &self.next, take).await?;
-        // A start reads all settings anyway.
+        // Notifications missed before the first read do not matter, because startup reads all settings.
         let had_read = self.has_read.replace(true);
         if self.has_missed.take() || (has_gap && had_read) {
             let all = all_entities(zk).await.inspect_err(|_| self.has_missed.set(true))?;
@@ -115,7 +115,7 @@ impl Cluster {
         read(&self.zk, entity).await
     }
 
-    /// Names of all entities of a kind, or of a user's clients, for which something is set.
+    /// The names of all entities of a kind, or of a user's clients, that have any settings.
     ///
     /// # Errors
     /// As [`settings`](Self::settings).
@@ -160,8 +160,8 @@ fn is_group(entity: &str) -> bool {
     entity.split_once('/').is_some_and(|(kind, _)| kind == GROUPS)
 }
 
-/// The data of a notification. For a group it is the bare entity: Kafka 3.2.0 skips what is not JSON, but logs an error for JSON
-/// with an entity that it does not know.
+/// The data of a change notification. For a group it is the bare entity path: Kafka 3.2.0 skips notifications
+/// that are not JSON, but logs an error for JSON with an unknown entity type.
 fn change_of(entity: &str) -> Vec<u8> {
     if is_group(entity) {
         return entity.into();
@@ -202,12 +202,12 @@ async fn alter<E>(
         let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
         match (failure.at, failure.error) {
             (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
-            // A client id of a user who has no node yet, or no broker has ever run.
+            // The parent is missing: this is a client id of a user without a node, or no broker has ever run.
             (Some(0), ZkError::NoNode) => {
                 zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
             }
             (Some(0), ZkError::BadVersion | ZkError::NodeExists) => {}
-            // It may have been written. An edit that is applied twice gives the same settings.
+            // The write may have succeeded. Retrying is safe, because edits are idempotent.
             (_, ZkError::ConnectionLoss | ZkError::SessionExpired) => {}
             (_, error) => return Err(error.into()),
         }
@@ -235,7 +235,7 @@ pub(super) async fn edit(
     })
 }
 
-/// The settings in a node; none in an empty one.
+/// Parses the settings in a node. An empty node has none.
 pub(super) fn parse(path: &str, data: &[u8]) -> Result<Settings, ClusterError> {
     if data.is_empty() { Ok(Settings::new()) } else { Ok(node::read::<ConfigNode>(path, data)?.config) }
 }
@@ -248,7 +248,7 @@ pub(super) async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, 
     }
 }
 
-/// Every entity for which something is set.
+/// Lists all entities that have any settings.
 pub(crate) async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
     let mut kinds = ["brokers", "topics", "users", "clients", "ips"].map(str::to_owned).to_vec();
     let mut all = vec![GROUPS.to_owned()];

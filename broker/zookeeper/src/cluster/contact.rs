@@ -1,8 +1,8 @@
-//! Whether this broker is in contact with its cluster: with ZooKeeper, and with the active controller. Readiness follows from it.
+//! The state of this broker's connections to ZooKeeper and to the active controller, from which readiness is derived.
 
 use thalweg_engine::io::Monotonic;
 
-/// What this broker last heard from ZooKeeper and from controllers.
+/// The latest state that this broker has received from ZooKeeper and from controllers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contact {
     /// The epoch of this broker's registration, while it has one.
@@ -11,13 +11,13 @@ pub struct Contact {
     pub expires: Option<Monotonic>,
     /// The active controller's epoch according to ZooKeeper, while there is one.
     pub controller_epoch: Option<i32>,
-    /// Of the last UpdateMetadata that was applied.
+    /// The epochs of the last UpdateMetadata that was applied.
     pub metadata: Option<Epochs>,
-    /// Of the last LeaderAndIsr that was applied.
+    /// The epochs of the last LeaderAndIsr that was applied.
     pub roles: Option<Epochs>,
 }
 
-/// Which controller sent a request, and to which registration of this broker.
+/// The controller epoch and the broker epoch of a controller request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epochs {
     pub controller: i32,

@@ -19,31 +19,31 @@ use crate::client::{ConnectString, Credentials, Event, Op, Options, ZkError, Zoo
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ClusterIdNode, path};
 
-/// What a broker joins its cluster with.
+/// The identity and credentials with which a broker joins its cluster.
 pub struct JoinOptions {
     pub zookeeper: ConnectString,
-    /// None: the cluster generates one.
+    /// The configured broker id, or None to generate one.
     pub broker_id: Option<i32>,
-    /// Generated ids are above this.
+    /// Generated broker ids are above this value (`reserved.broker.max.id`).
     pub reserved_broker_id_max: i32,
-    /// As `meta.properties` has it.
+    /// The cluster id in `meta.properties`, if there is one.
     pub cluster_id: Option<String>,
-    /// For a cluster that has none yet.
+    /// The cluster id to use if the cluster has none yet.
     pub proposed_cluster_id: String,
-    /// The environment variable that demands the proposed id, if one does.
+    /// The environment variable that requires the proposed cluster id, if there is one.
     pub cluster_id_variable: Option<&'static str>,
     /// The SASL login to ZooKeeper, if there is one.
     pub login: Option<Login>,
-    /// For the controller's connections to the brokers.
+    /// Opens the controller's connections to the brokers.
     pub connector: Arc<Connector>,
     pub store: SessionStore,
 }
 
 impl JoinOptions {
-    /// Checks, in a session of its own, that this broker may join with these advertised addresses (host and port).
+    /// Checks, in a separate session, that this broker may join with these advertised addresses (host and port).
     ///
     /// # Errors
-    /// [`ClusterError`]; without a connection only after `zookeeper.connection.timeout.ms`.
+    /// [`ClusterError`]. If ZooKeeper is unreachable, the call fails only after `zookeeper.connection.timeout.ms`.
     pub async fn check(
         &self,
         io: &Io,
@@ -71,7 +71,8 @@ impl JoinOptions {
         configs::parse(&path, &found?.unwrap_or_default().0)
     }
 
-    /// A new session with the ZooKeeper of this broker's cluster. `left_behind`: a session to close first.
+    /// Opens a new session with the cluster's ZooKeeper. `left_behind` is a previous process's session, which
+    /// is closed first.
     pub(super) async fn connect(
         &self,
         io: &Io,
@@ -103,7 +104,8 @@ impl JoinOptions {
         Ok((zk, credentials))
     }
 
-    /// The cluster's id, which the first broker writes. Later sessions of `zk` are used only with a ZooKeeper that has it.
+    /// Reads the cluster id, or writes it if this is the first broker. Later sessions of `zk` are used only
+    /// with a ZooKeeper that has this id.
     pub(super) async fn settle_cluster_id(&self, zk: &ZooKeeper) -> Result<String, ClusterError> {
         let id = match &self.cluster_id {
             Some(stored) => stored.clone(),
@@ -147,7 +149,7 @@ pub(super) fn session_options(
     })
 }
 
-/// A session without nodes that cannot be closed just expires.
+/// Closes a session that owns no nodes. If that fails, the session just expires.
 pub(super) async fn close(io: &Io, zk: &ZooKeeper) {
     let _closed = io.timeout(ZOOKEEPER_CLOSE_MAX, zk.close()).await;
 }
@@ -158,7 +160,7 @@ async fn new_session(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentia
     loop {
         match zk.next_event().await {
             Event::Connected { credentials, is_new: true } => return Ok((zk, credentials)),
-            // Retrying would not help, unlike with a server that does not respond.
+            // Fail at once: retrying does not fix rejected credentials.
             Event::Refused(why) => return Err(ClusterError::Refused(why)),
             Event::Connected { credentials, is_new: false }
                 if options.resume.as_ref() == Some(&credentials) =>
@@ -175,7 +177,7 @@ async fn new_session(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentia
     }
 }
 
-/// `found`: the data of `/cluster/id`, if there is such a node.
+/// Compares the stored cluster id with `found`, the data of `/cluster/id` if that node exists.
 fn check_cluster_id(stored: &str, found: Option<&[u8]>) -> Result<(), ClusterError> {
     let stored = stored.to_owned();
     let Some(found) = found else { return Err(ClusterError::NoCluster { stored }) };
@@ -196,8 +198,9 @@ async fn propose_cluster_id(zk: &ZooKeeper, proposed: &str) -> Result<String, Cl
     }
 }
 
-/// Waits until no other broker is registered with this id or one of these addresses. A broker that has crashed stays registered
-/// until its session expires, so only one that outlasts that is an error. `is_own`: whether a session is this broker's.
+/// Waits until no other broker is registered with this id or one of these addresses. A crashed broker stays
+/// registered until its session expires, so only a registration that lasts longer is an error. `is_own`
+/// returns whether a session is this broker's.
 pub(super) async fn await_vacancy(
     io: &Io,
     zk: &ZooKeeper,
@@ -206,7 +209,7 @@ pub(super) async fn await_vacancy(
     addresses: &[(String, u16)],
 ) -> Result<(), ClusterError> {
     let limit = 2 * zk.session_timeout() + STALE_REGISTRATION_MARGIN;
-    // Attempts are counted, not time: no session expires while ZooKeeper is down.
+    // Count attempts instead of elapsed time, because no session expires while ZooKeeper is down.
     let mut looks = 0;
     while let Some(conflict) = find_conflict(zk, id, &is_own, addresses).await? {
         if REGISTRATION_PAUSE * looks >= limit {

@@ -27,7 +27,7 @@ use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
 use crate::stale::Stale;
 
-/// See the module.
+/// This broker's membership in a ZooKeeper cluster.
 pub struct Cluster {
     pub(super) io: Io,
     pub(super) zk: Rc<ZooKeeper>,
@@ -38,18 +38,18 @@ pub struct Cluster {
     session: Cell<i64>,
     /// The content of this broker's registration.
     node: RefCell<Option<BrokerNode>>,
-    /// The node in ZooKeeper may have older endpoints.
+    /// The registration in ZooKeeper may have outdated endpoints.
     is_node_outdated: Cell<bool>,
-    /// Goes into the registration whenever that is written.
+    /// Whether all log directories are cordoned. Included whenever the registration is written.
     is_cordoned: Cell<bool>,
-    /// An update that came before the registration.
+    /// An update of the endpoints that arrived before the broker was registered.
     early_node: RefCell<Option<BrokerNode>>,
     /// The session that created the registration, and its broker epoch.
     registered: Cell<Option<(i64, i64)>>,
     registration: Stale,
     registrations: Notify,
     controller: Cell<Option<i32>>,
-    /// Without the broker epoch, which `registered` has.
+    /// The contact state, except for the broker epoch, which is in `registered`.
     contact: Cell<Contact>,
     contact_changes: Notify,
     election: Stale,
@@ -65,7 +65,7 @@ impl Cluster {
     /// [`register`](Self::register).
     ///
     /// # Errors
-    /// [`ClusterError`]; without a connection only after `zookeeper.connection.timeout.ms`.
+    /// [`ClusterError`]. If ZooKeeper is unreachable, the call fails only after `zookeeper.connection.timeout.ms`.
     pub async fn join(
         io: &Io,
         config: &ClusterConfig,
@@ -125,22 +125,22 @@ impl Cluster {
         &self.cluster_id
     }
 
-    /// The transaction that created this broker's node; None while it may not be there.
+    /// The broker epoch: the id of the transaction that created this broker's node. None while the node may not exist.
     pub fn broker_epoch(&self) -> Option<i64> {
         self.registered.get().map(|(_, epoch)| epoch)
     }
 
-    /// The controller's id, as far as known here.
+    /// The id of the active controller, as last read from ZooKeeper.
     pub fn controller(&self) -> Option<i32> {
         self.controller.get()
     }
 
-    /// What this broker last heard from ZooKeeper and from controllers.
+    /// The latest state that this broker has received from ZooKeeper and from controllers.
     pub fn contact(&self) -> Contact {
         Contact { broker_epoch: self.broker_epoch(), ..self.contact.get() }
     }
 
-    /// Ready when [`contact`](Self::contact) or the metadata may have changed since this call.
+    /// Resolves when [`contact`](Self::contact) or the metadata may have changed since this call.
     pub fn contact_changed(&self) -> Notified {
         self.contact_changes.notified()
     }
@@ -155,7 +155,7 @@ impl Cluster {
         self.change_contact(|contact| contact.roles = Some(self.completed(epochs)));
     }
 
-    /// A request without a broker epoch is for the current registration.
+    /// Fills in the current broker epoch if the request had none.
     fn completed(&self, epochs: Epochs) -> Epochs {
         Epochs {
             broker: self.broker_epoch().filter(|_| epochs.broker < 0).unwrap_or(epochs.broker),
@@ -170,7 +170,7 @@ impl Cluster {
         self.contact_changes.notify_all();
     }
 
-    /// The active controller, while it is this broker.
+    /// The active controller, if it runs on this broker.
     pub fn active(&self) -> Option<Rc<ActiveController>> {
         self.candidate.active()
     }
@@ -182,7 +182,7 @@ impl Cluster {
     /// Waits until no other broker advertises one of the addresses of `node`.
     ///
     /// # Errors
-    /// [`ClusterError::AddressTaken`] if one does for longer than a crashed broker stays registered.
+    /// [`ClusterError::AddressTaken`] if the conflict lasts longer than a crashed broker stays registered.
     pub async fn check_addresses(&self, node: &BrokerNode) -> Result<(), ClusterError> {
         let addresses: Vec<_> = node.endpoints().into_iter().map(|at| (at.host, at.port)).collect();
         await_vacancy(&self.io, &self.zk, Some(self.id), |_| true, &addresses).await
@@ -190,13 +190,14 @@ impl Cluster {
 
     /// Registers the broker, now and after each session expiry. Resolves when it is registered.
     pub async fn register(&self, node: BrokerNode) {
-        // The listeners may have changed since the caller looked.
+        // The listeners may have changed since the caller built `node`.
         self.node.replace(Some(self.early_node.take().unwrap_or(node)));
         self.registration.mark();
         self.await_registration().await;
     }
 
-    /// The broker epoch, once this broker is registered. None: it does not try to be, or has left.
+    /// Waits until this broker is registered, and returns the broker epoch. None if it has not begun to
+    /// register, or has left the cluster.
     pub async fn await_registration(&self) -> Option<i64> {
         loop {
             let registered = self.registrations.notified();
@@ -207,7 +208,8 @@ impl Cluster {
         }
     }
 
-    /// Writes other endpoints into this broker's node, in the background. The broker epoch stays, so no leadership moves.
+    /// Updates the endpoints in this broker's registration, in the background. The broker epoch is unchanged,
+    /// so no leadership moves.
     pub fn update_registration(&self, node: BrokerNode) {
         match &mut *self.node.borrow_mut() {
             None => drop(self.early_node.replace(Some(node))),
@@ -220,7 +222,7 @@ impl Cluster {
         }
     }
 
-    /// Tells controllers, in the background, whether all log directories of this broker are cordoned.
+    /// Records in the registration, in the background, whether all log directories of this broker are cordoned.
     pub fn set_cordoned(&self, is_cordoned: bool) {
         if self.is_cordoned.replace(is_cordoned) != is_cordoned && self.node.borrow().is_some() {
             self.is_node_outdated.set(true);
@@ -240,14 +242,14 @@ impl Cluster {
         }
     }
 
-    /// Tells the controller that a topic's settings, or those that all topics inherit, may have changed. `allows_unclean` is the
-    /// default of `unclean.leader.election.enable`.
+    /// Notifies the controller that a topic's settings, or the defaults of all topics, may have changed.
+    /// `allows_unclean` is the default of `unclean.leader.election.enable`.
     pub fn settings_changed(&self, topic: Option<&str>, allows_unclean: bool) {
         self.candidate.allows_unclean.set(allows_unclean);
         self.active().inspect(|active| active.settings_changed(topic));
     }
 
-    /// Tells the controller that a log directory of this broker has failed.
+    /// Notifies the controller that a log directory of this broker has failed.
     ///
     /// # Errors
     /// As [`ZkError`]; a connection loss is retried.
@@ -266,7 +268,7 @@ impl Cluster {
         self.notifications.some().await;
     }
 
-    /// One of them.
+    /// Takes the next entity whose settings may have changed.
     pub fn next_changed_settings(&self) -> Option<String> {
         self.notifications.pop()
     }
@@ -300,7 +302,7 @@ impl Cluster {
                     self.look_again();
                 }
                 Event::Connected { .. } => self.change_contact(|contact| contact.expires = None),
-                // A client learns of the expiry only from a server, and may reach none.
+                // Track the session's expiry locally: a client learns of it only from a server, and may not reach one.
                 Event::Disconnected => {
                     let expires = self.io.now().after(self.zk.session_timeout());
                     self.change_contact(|contact| contact.expires = contact.expires.or(Some(expires)));
@@ -410,12 +412,12 @@ impl Cluster {
         }
     }
 
-    /// Finds out who the controller is, and resigns if that is no longer this broker.
+    /// Reads the controller's id, and resigns if that is no longer this broker.
     async fn read_controller(&self) -> Result<(), ClusterError> {
         let active = self.active();
         let found = self.zk.with_retries(|zk| zk.get(path::CONTROLLER, true)).await?;
         if found.is_none() && self.zk.with_retries(|zk| zk.exists(path::CONTROLLER, true)).await?.is_some() {
-            // It was created between the two reads.
+            // `/controller` was created between the two reads, so read it again.
             self.election.mark();
             return Ok(());
         }
@@ -424,11 +426,12 @@ impl Cluster {
         if own.is_none() || !matches!(&named, Some(Ok(node)) if node.brokerid == self.id) {
             match active {
                 Some(active) => active.end(),
-                // It was elected during the read, which may be older than that.
+                // This broker was elected during the read, so the result may be stale. Read again.
                 None if self.active().is_some() => self.election.mark(),
                 None => {}
             }
-            // This session's node has been overwritten. No broker can be elected while it exists.
+            // This session's `/controller` node has been overwritten. Delete it, because no broker can be
+            // elected while it exists.
             if let Some(stat) = own {
                 match self.zk.with_retries(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
                     Ok(()) | Err(ZkError::NoNode | ZkError::BadVersion) => return Ok(()),
@@ -465,13 +468,13 @@ impl Cluster {
 }
 
 enum Registration {
-    /// With the broker epoch.
+    /// This session owns the registration. Holds the broker epoch.
     Own(i64),
-    /// By this session.
+    /// Another session owns the registration. Holds that session's id.
     Others(i64),
 }
 
-/// Only a node of this session: after an expiry another broker may have the id.
+/// Updates the registration only if this session owns it: after an expiry another broker may have taken the id.
 async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), ZkError> {
     let path = path::broker(id);
     let own =
@@ -482,7 +485,8 @@ async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), Z
 async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Registration, ZkError> {
     let path = path::broker(id);
     let mut ops = vec![Op::ephemeral(&path, ""), Op::set(&path, node::write(node), 0)];
-    // Proves that this was not Kafka, even if the node is gone before any broker has read it.
+    // Bumping this counter proves that the registration was not a Kafka broker's, even if the node is gone
+    // before any broker reads it.
     let counter_at = ops.len();
     ops.extend(node.reads_group_records().then(|| Op::set(path::THALWEG, "", -1)));
     loop {
@@ -501,7 +505,7 @@ async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Regis
                 );
                 ops.truncate(counter_at);
             }
-            // An earlier attempt of this session may have created it without a response.
+            // An earlier attempt of this session may have created the node, and its response was lost.
             Err(failure) if failure.error == ZkError::NodeExists => {
                 if let Some(stat) = zk.exists(&path, false).await? {
                     let is_own = stat.owner == zk.credentials().id;

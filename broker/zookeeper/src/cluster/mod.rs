@@ -1,14 +1,15 @@
-//! Membership in a cluster of Kafka 3.2 with ZooKeeper. On the controller shard.
+//! Membership in a Kafka 3.2 cluster with ZooKeeper. Runs on the controller shard.
 //!
 //! ```text
 //! Cluster: session -> registration, the controller's id, settings, ACLs, tokens, features
 //!                     candidate -> active controller, on one broker at a time
 //! ```
 //!
-//! Invariants: the broker epoch is the id of the transaction that created this broker's node, and there is none while the node
-//! may be gone. Whatever is watched is read again after each change and in each new session, so a lost event is harmless.
+//! Invariants: the broker epoch is the id of the transaction that created this broker's node, and there is
+//! none while the node may be gone. Every watched node is read again after each change and in each new
+//! session, so a lost event is harmless.
 //!
-//! Deliberately absent: partitions and their roles, which brokers learn from the controller's requests.
+//! Deliberately absent: partitions and their roles, which brokers receive in the controller's requests.
 
 mod access;
 mod acls;

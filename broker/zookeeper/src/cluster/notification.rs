@@ -1,4 +1,5 @@
-//! Change notifications in ZooKeeper: sequential nodes that follow a change. Every broker reads them and removes old ones.
+//! Change notifications in ZooKeeper: sequential nodes that announce a change. Every broker reads them and
+//! removes old ones.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -29,8 +30,9 @@ impl NotificationLog {
         zk.with_retries(|zk| zk.create(notification.clone())).await.map(drop)
     }
 
-    /// Gives `take` the path and data of each notification from the number `next` on, advances `next`, and watches for more.
-    /// Returns whether a notification was removed before this broker had read it.
+    /// Calls `take` with the path and data of each notification from sequence number `next` on, advances
+    /// `next`, and watches for more. Returns whether a notification was removed before this broker had read
+    /// it.
     pub(super) async fn read(
         self,
         zk: &ZooKeeper,
@@ -60,13 +62,14 @@ impl NotificationLog {
     }
 }
 
-/// Removes old notifications, oldest first. The newest stays: its number shows a broker that it has missed others.
+/// Removes old notifications, oldest first. The newest stays, so that a broker can detect from its number
+/// that it has missed others.
 async fn remove_old(zk: &ZooKeeper, io: &Io, mut paths: BTreeMap<u64, String>) {
     paths.pop_last();
     for path in paths.values() {
         // After a failure, the next notification triggers another attempt.
         let Ok(found) = zk.exists(path, false).await else { return };
-        // Another broker may have been faster.
+        // Another broker may have removed the notification already.
         let Some(stat) = found else { continue };
         let age_ms = io.wall_clock_ms().saturating_sub(stat.created_ms);
         let is_old = u128::try_from(age_ms).is_ok_and(|age| age > NOTIFICATION_RETENTION.as_millis());

@@ -1,9 +1,9 @@
 //! The last ZooKeeper session's id and password, in the first log directory. After a crash the next start closes that session
 //! and need not wait for its expiry. The file also marks the directories as a cluster member's.
 //!
-//! Invariant: a session is closed only if its process is certainly dead. That holds if the file was written in this very
-//! directory since this machine booted, because this process holds the directory's lock. A copy may have the session of a
-//! running broker.
+//! Invariant: a session is closed only if its process is certainly dead. That holds if the file was written
+//! in this same directory since this machine booted, because this process holds the directory's lock. A
+//! copied directory may hold the session of a running broker.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -21,16 +21,16 @@ use crate::client::Credentials;
 
 pub const FILE_NAME: &str = "thalweg.session";
 
-/// Only the server's user may read it: with these, anybody may act as the broker.
+/// Only the owner may read the file, because the session's credentials allow acting as the broker.
 const MODE: u32 = 0o600;
 
-/// `thalweg.session`, JSON
+/// The JSON in `thalweg.session`.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: i32,
     session: i64,
     password: Vec<u8>,
-    /// Missing in the files of earlier versions.
+    /// Where and when the file was written. Missing in the files of earlier versions.
     #[serde(default)]
     origin: Option<Origin>,
 }
@@ -39,9 +39,9 @@ struct Stored {
 #[derive(Clone)]
 pub enum SessionStore {
     File(PathBuf),
-    /// For simulations, which have no threads.
+    /// In memory, for simulations, which have no threads for file I/O.
     Memory(Arc<Mutex<Option<Credentials>>>),
-    /// A file on a file system that hangs.
+    /// Simulates a file on a hanging file system.
     #[cfg(test)]
     Frozen,
 }
@@ -51,7 +51,8 @@ impl SessionStore {
         SessionStore::File(dir.join(FILE_NAME))
     }
 
-    /// The session of the last process on this directory. Where that is not certain there is none, and it has to expire.
+    /// The session of the previous process on this directory. None if it could be a running broker's: such a
+    /// session is left to expire.
     pub(super) async fn load(&self) -> Option<Credentials> {
         let path = match self {
             SessionStore::File(path) => path.clone(),
@@ -64,8 +65,8 @@ impl SessionStore {
         run_blocking("session file", move || read(&path)).await.ok()?
     }
 
-    /// Waits for a bounded time: a log directory that hangs must not keep the broker from registering. A
-    /// write that ends late may leave an older session in the file, which has expired.
+    /// Stores the credentials, with a timeout: a hanging log directory must not keep the broker from
+    /// registering. A write that completes late may leave an older, expired session in the file.
     pub(super) async fn store_or_give_up(&self, io: &Io, credentials: Credentials) {
         if io.timeout(SESSION_STORE_MAX, self.store(credentials)).await.is_err() {
             tracing::warn!(
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_owner_reads_the_file() {
+    fn only_the_owner_can_read_the_session_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE_NAME);
         for session in [1, 2] {
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_may_be_a_running_brokers_is_left_alone() {
+    fn a_session_that_may_belong_to_a_running_broker_is_not_closed() {
         let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (original, copy) = (original.path().join(FILE_NAME), copy.path().join(FILE_NAME));
         replace(&original, Credentials { id: 1, password: vec![7] }).unwrap();

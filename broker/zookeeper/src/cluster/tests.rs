@@ -1,4 +1,4 @@
-//! Membership on a simulated network, with a ZooKeeper that loses connections and sessions.
+//! Tests of cluster membership on a simulated network, with a ZooKeeper that loses connections and sessions.
 
 mod features;
 
@@ -76,7 +76,7 @@ fn broker() -> BrokerNode {
 }
 
 #[test]
-fn the_first_broker_names_the_cluster_and_ids_are_given_out() {
+fn the_first_broker_sets_the_cluster_id_and_broker_ids_are_generated() {
     let rig = Rig::new(1);
     let io = rig.runner.io(0).clone();
     rig.run(async move {
@@ -91,9 +91,9 @@ fn the_first_broker_names_the_cluster_and_ids_are_given_out() {
     });
 }
 
-/// Otherwise the first start would store ZooKeeper's id, and the second would be refused for it.
+/// Otherwise the first start would store ZooKeeper's cluster id, and the second start would be refused because of it.
 #[test]
-fn a_new_member_does_not_join_another_cluster_than_its_variable_names() {
+fn a_new_member_refuses_a_cluster_whose_id_differs_from_its_environment_variable() {
     let rig = Rig::new(1);
     let io = rig.runner.io(0).clone();
     rig.run(async move {
@@ -135,7 +135,7 @@ fn a_running_member_does_not_use_a_zookeeper_that_comes_back_empty_until_its_dat
         cluster.register(broker()).await;
         server.sessions().into_iter().for_each(|session| server.end_session(session));
         let backup = server.tree.take();
-        // It must neither register nor conclude anything from a missing node.
+        // The broker must neither register nor treat missing nodes as deleted.
         assert!(io.timeout(Duration::from_secs(30), cluster.settings("brokers/3")).await.is_err());
         assert!(server.tree.borrow().children("/").is_empty() && cluster.broker_epoch().is_none());
         server.tree.replace(backup);
@@ -172,7 +172,7 @@ fn an_id_or_an_address_is_refused_while_its_broker_runs_and_free_once_that_has_g
 }
 
 #[test]
-fn a_broker_is_registered_again_after_its_session_with_a_higher_epoch() {
+fn a_broker_registers_again_with_a_higher_epoch_after_its_session_expires() {
     for seed in 0..20 {
         let rig = Rig::new(seed);
         let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
@@ -211,13 +211,13 @@ fn a_log_directory_that_hangs_does_not_keep_a_broker_from_registering_again() {
     });
 }
 
-/// Kafka exits with `NodeExists` until the old session has expired.
+/// A Kafka broker would exit with `NodeExists` until the old session has expired.
 #[test]
-fn a_killed_broker_takes_its_place_at_once_and_a_stranger_waits() {
+fn a_killed_broker_registers_again_at_once_but_another_broker_with_its_id_waits() {
     let rig = Rig::new(4);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
-        // What a killed server leaves: a session that nobody uses.
+        // A killed broker leaves an unused session behind.
         let options = crate::client::Options {
             servers: ConnectString::parse("127.0.0.1:2181/k").unwrap(),
             session_timeout: Duration::from_secs(60),
@@ -248,7 +248,7 @@ fn a_killed_broker_takes_its_place_at_once_and_a_stranger_waits() {
 }
 
 #[test]
-fn changed_settings_are_told_to_every_broker() {
+fn changed_settings_reach_every_broker() {
     let rig = Rig::new(5);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
@@ -290,7 +290,7 @@ fn concurrent_edits_of_one_entity_are_all_kept() {
 }
 
 #[test]
-fn notices_that_were_new_when_they_were_read_are_removed_once_they_are_old() {
+fn notifications_that_were_already_read_are_removed_when_they_expire() {
     let rig = Rig::new(5);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     let world = rig.runner.world().clone();
@@ -308,7 +308,7 @@ fn notices_that_were_new_when_they_were_read_are_removed_once_they_are_old() {
 }
 
 #[test]
-fn a_change_whose_notice_was_removed_during_a_lost_session_is_found() {
+fn a_change_whose_notification_was_removed_during_a_lost_session_is_found() {
     let rig = Rig::new(5);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
@@ -334,7 +334,7 @@ fn the_controller_resigns_when_its_node_is_replaced_or_names_another_broker() {
             assert!(cluster.active().is_some());
             server.change(&change);
             io.sleep(Duration::from_secs(5)).await;
-            // Where the place is vacant, it is elected again in a new epoch.
+            // If `/controller` ends up vacant, the broker is elected again in a new epoch.
             let expected = if change.len() == 2 { (false, Some(1)) } else { (true, Some(2)) };
             assert_eq!((cluster.active().is_some(), cluster.contact().controller_epoch), expected);
         });
@@ -342,7 +342,7 @@ fn the_controller_resigns_when_its_node_is_replaced_or_names_another_broker() {
 }
 
 #[test]
-fn changed_acls_are_told_to_every_broker_and_none_gets_lost() {
+fn changed_acls_reach_every_broker_and_none_is_lost() {
     let rig = Rig::new(8);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
@@ -436,7 +436,7 @@ fn the_controller_is_known_while_there_is_one() {
 }
 
 #[test]
-fn nodes_are_protected_for_who_is_known() {
+fn zookeeper_set_acl_requires_authentication_and_protects_the_nodes() {
     let rig = Rig::new(5);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
@@ -493,7 +493,7 @@ fn a_groups_settings_reach_other_brokers_by_a_notification_that_kafka_skips_and_
 }
 
 #[test]
-fn a_cordon_is_in_the_registration_from_the_start_and_leaves_it_without_a_new_broker_epoch() {
+fn the_cordon_flag_is_in_the_first_registration_and_is_cleared_without_a_new_broker_epoch() {
     let rig = Rig::new(1);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {

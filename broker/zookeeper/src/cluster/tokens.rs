@@ -18,7 +18,7 @@ pub(crate) const TOKENS: &str = "/delegation_token/tokens";
 const NOTIFICATIONS: NotificationLog =
     NotificationLog { folder: "/delegation_token/token_changes", prefix: "token_change_" };
 
-/// A token's node. Its principals are encoded as in a path.
+/// The JSON in a delegation token's node. Its principals are URL-encoded, as in paths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenNode {
@@ -31,12 +31,12 @@ pub struct TokenNode {
     pub token_id: String,
 }
 
-/// This broker's position in the notifications.
+/// This broker's position in the token change notifications.
 pub(super) struct TokenNotifications {
     stale: Stale,
     /// Notifications may have been missed while there was no session.
     are_lost: Cell<bool>,
-    /// The first number that was not read.
+    /// The first sequence number that has not been read.
     next: Cell<u64>,
     lock: Semaphore,
 }
@@ -111,7 +111,7 @@ impl Cluster {
             }
             match self.zk.with_retries(|zk| zk.create(Op::create(&path, data.clone()))).await {
                 Ok(_) => break,
-                // An earlier attempt has created it without a response.
+                // An earlier attempt has created the node, and its response was lost.
                 Err(ZkError::NodeExists) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -142,7 +142,8 @@ impl Cluster {
         self.tokens.stale.marked().await;
     }
 
-    /// Ids of tokens that were changed until now, and whether those are all that there are. Watches for more.
+    /// The ids of the tokens that have changed, and whether the set is a complete list of all tokens. Watches
+    /// for more changes.
     ///
     /// # Errors
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
@@ -162,9 +163,9 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// As Kafka 3.2.0 wrote it.
+    /// The test data was written by Kafka 3.2.0.
     #[test]
-    fn kafkas_nodes_are_understood() {
+    fn kafkas_token_nodes_are_parsed() {
         let text = br#"{"issueTimestamp":1797837919336,"renewers":["User%3Abo"],"tokenId":"BbsMelUpQHGvB4hmRk3ktA","owner":"User%3Aal","expiryTimestamp":1797924319336,"maxTimestamp":1798442719336,"version":1}"#;
         let node = node::read::<TokenNode>("/t", text).unwrap();
         assert_eq!((node.version, node.owner.as_str()), (1, "User%3Aal"));

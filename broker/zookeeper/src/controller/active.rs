@@ -1,8 +1,8 @@
 //! The active controller, from its election until it resigns. It reads changes from ZooKeeper, writes the changes that [`State`]
 //! computes, and sends each broker its updates.
 //!
-//! One task does all of this in rounds, so no decision rests on half of a change. Every watch is set before the read that it
-//! covers.
+//! One task does all of this in rounds, so no decision is based on half of a change. Every watch is set
+//! before the read that it covers.
 
 mod channel;
 mod deletion;
@@ -32,27 +32,27 @@ use super::state::State;
 use crate::bounds::{CONTROLLER_BACKOFF, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
 use crate::client::{Op, ZkError, ZooKeeper};
 
-/// Another broker is controller, or may be.
+/// This controller has resigned, because another broker is or may be the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this broker is no longer the active controller")]
 pub(super) struct Resigned;
 
-/// What has to be read again.
+/// The ZooKeeper state that the next round has to read again.
 #[derive(Default)]
 struct PendingReads {
     brokers: Cell<bool>,
     topics: Cell<bool>,
     deletions: Cell<bool>,
-    /// Brokers that have lost a log directory.
+    /// The notifications of failed log directories.
     failures: Cell<bool>,
-    /// Whether `__consumer_offsets` has records that not every broker can read.
+    /// The marker node that `__consumer_offsets` has records which not every broker can read.
     group_records: Cell<bool>,
-    /// Whether this broker still is the controller.
+    /// The controller epoch, to check that this broker is still the controller.
     election: Cell<bool>,
-    /// The two nodes in which tools ask for reassignments and preferred elections.
+    /// The two nodes in which tools request reassignments and preferred leader elections.
     reassignment_plan: Cell<bool>,
     election_plan: Cell<bool>,
-    /// Topics whose own node has changed, or a `state` node that could not be parsed.
+    /// Topics whose node has changed, or that have a changed `state` node which could not be parsed before.
     changed: RefCell<BTreeSet<String>>,
 }
 
@@ -64,7 +64,7 @@ impl PendingReads {
     }
 }
 
-/// See the module.
+/// The controller, while this broker holds that role.
 pub struct ActiveController {
     pub(super) io: Io,
     pub(super) zk: Rc<ZooKeeper>,
@@ -74,7 +74,7 @@ pub struct ActiveController {
     connector: Arc<Connector>,
     pub(super) fence: Fence,
     pub(super) state: RefCell<State>,
-    /// `unclean.leader.election.enable` of topics that do not set it.
+    /// The default of `unclean.leader.election.enable`, for topics that do not set it.
     allows_unclean: Rc<Cell<bool>>,
     unread: PendingReads,
     commands: RefCell<Vec<Command>>,
@@ -139,7 +139,7 @@ impl ActiveController {
         self.work.notify_all();
     }
 
-    /// The session has ended, and the election with it.
+    /// Resigns, for example because the ZooKeeper session has ended.
     pub fn end(&self) {
         self.has_resigned.set(true);
         self.work.notify_all();
@@ -181,7 +181,7 @@ impl ActiveController {
     /// Runs until another broker is the controller, or may be.
     pub(super) async fn run(self: &Rc<Self>) {
         let mut channels: BTreeMap<i32, (i64, Task<()>)> = BTreeMap::new();
-        // A cluster's first controller inherits no imbalance.
+        // A cluster's first controller inherits no leader imbalance, so it waits for the full interval.
         let first_wait = |interval| if self.fence.epoch > 1 { FIRST_REBALANCE_AFTER } else { interval };
         let mut next_rebalance =
             self.config.rebalance_interval.map(|interval| self.io.now().after(first_wait(interval)));
@@ -221,7 +221,7 @@ impl ActiveController {
 
     async fn run_round(&self, rebalances: bool) -> Result<(), Failure> {
         self.read_changes().await?;
-        // Before the commands, whose validation relies on a settled state.
+        // Write pending changes before running the commands, whose validation relies on an up-to-date state.
         self.settle().await?;
         let commands = std::mem::take(&mut *self.commands.borrow_mut());
         for command in commands {
@@ -255,7 +255,7 @@ impl ActiveController {
         }
         if self.unread.topics.replace(false) || !self.unread.changed.borrow().is_empty() {
             self.read_topics().await?;
-            // A mark may be for a topic that was not known yet.
+            // Read the deletion marks again: one may be for a topic that was unknown until now.
             self.unread.deletions.set(true);
         }
         if self.unread.deletions.replace(false) {

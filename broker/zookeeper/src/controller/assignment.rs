@@ -7,7 +7,7 @@ use super::super::node::TopicNode;
 /// The replicas of one partition. During a reassignment they include both the original and the target replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// The preferred leader first.
+    /// The broker ids, with the preferred leader first.
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,

@@ -1,4 +1,4 @@
-//! Runs for controller whenever there is none, and runs the active controller once it is elected.
+//! Takes part in the controller election whenever there is no controller, and runs the active controller after winning.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -17,15 +17,15 @@ use crate::client::{ZkError, ZooKeeper};
 use crate::node::path;
 use crate::stale::Stale;
 
-/// See the module.
+/// This broker as a candidate in controller elections.
 pub(crate) struct Candidate {
     pub(crate) config: ControllerConfig,
-    /// There may be no controller.
+    /// Marked when there may be no controller.
     pub(crate) vacant: Stale,
-    /// `unclean.leader.election.enable` of topics that do not set it.
+    /// The default of `unclean.leader.election.enable`, for topics that do not set it.
     pub(crate) allows_unclean: Rc<Cell<bool>>,
     active: RefCell<Option<Rc<ActiveController>>>,
-    /// The unclean elections of the controller epochs that have ended.
+    /// The number of unclean leader elections in this broker's earlier controller epochs.
     earlier_unclean_elections: Cell<u64>,
 }
 
@@ -40,7 +40,7 @@ impl Candidate {
         }
     }
 
-    /// The active controller, while this broker is it.
+    /// The active controller, if it runs on this broker.
     pub(crate) fn active(&self) -> Option<Rc<ActiveController>> {
         self.active.borrow().clone()
     }

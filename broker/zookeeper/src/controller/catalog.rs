@@ -1,5 +1,5 @@
-//! The controller's view of brokers and topics, as admin requests are validated against it, and the brokers that new
-//! partitions get.
+//! The controller's view of brokers and topics, used to validate admin requests and to assign the replicas of
+//! new partitions.
 
 use thalweg_config::BrokerConfig;
 use thalweg_metadata::{Catalog, ReplicaLayout, TopicSummary};
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::placement::{Origin, Place, place};
 use super::state::State;
 
-/// See the module.
+/// The brokers and topics against which the controller validates admin requests.
 pub(super) struct ClusterCatalog<'a> {
     pub state: &'a State,
     pub config: &'a BrokerConfig,
@@ -65,7 +65,8 @@ impl ClusterCatalog<'_> {
         let random = || usize::try_from(random() % brokers.len().max(1) as u64).unwrap_or(0);
         let origin = match self.state.topic(topic) {
             None => Origin { broker: random(), shift: random(), partition: 0 },
-            // Continues from the first replica of the first partition.
+            // New partitions of an existing topic continue the round-robin that began at the first replica of
+            // its first partition.
             Some(topic) => {
                 let first =
                     topic.partitions.values().next().and_then(|first| first.assigned.replicas.first());

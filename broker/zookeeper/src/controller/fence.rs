@@ -1,12 +1,12 @@
-//! Fences deposed controllers. Every write of a controller is a multi that first checks that `/controller_epoch` still has the
-//! version from its own election.
+//! Fences replaced controllers. Every write of a controller is a multi that first checks that
+//! `/controller_epoch` still has the version from its own election.
 
 use std::rc::Rc;
 
 use super::super::node::{self, ControllerNode, path};
 use crate::client::{Op, OpReply, ZkError, ZooKeeper};
 
-/// The right to write, as long as nobody has been elected since.
+/// A controller's fencing token, which permits writes until another controller is elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fence {
     pub epoch: i32,
@@ -25,7 +25,7 @@ pub(super) enum WriteError {
 }
 
 impl Fence {
-    /// Tries to become the controller. None: somebody else is.
+    /// Tries to become the controller. Returns None if another broker is the controller.
     ///
     /// # Errors
     /// As [`ZkError`]. The next attempt shows whether this one has succeeded.
@@ -85,7 +85,7 @@ impl Fence {
                 Err(failure) => Err(match (failure.at, failure.error) {
                     (Some(0), _) | (None, ZkError::SessionExpired | ZkError::Closed) => WriteError::Fenced,
                     (Some(at), error) => WriteError::At(at - 1, error),
-                    // It was never sent.
+                    // The request was never sent, so the outcome is certain.
                     (None, error @ ZkError::TooLarge(_)) => WriteError::At(0, error),
                     (None, _) => WriteError::Unknown,
                 }),

@@ -1,18 +1,18 @@
 //! The pending updates for one broker. Pure.
 //!
-//! They are sent in Kafka's order: the live brokers, since a broker follows no others; its roles; the metadata for clients; the
-//! replicas to stop. A failed request is queued again. The first UpdateMetadata has all partitions, however many, because a broker
-//! takes it as the complete picture.
+//! They are sent in Kafka's order: the list of live brokers, because a broker follows only a live leader; its
+//! roles; the metadata for clients; the replicas to stop. A failed request is queued again. The first
+//! UpdateMetadata has all partitions, however many, because a broker treats it as the complete metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use thalweg_protocol::control::{LeaderAndIsrRequest, StopReplicaRequest, UpdateMetadataRequest};
 
-/// Name of the topic and index of the partition.
+/// A topic name and a partition index.
 pub(super) type Name = (Rc<str>, i32);
 
-/// A broker responds only when it has applied all partitions of a request.
+/// The most partitions in one request, because a broker responds only after it has applied all of them.
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// A request to a broker.
@@ -26,21 +26,21 @@ pub(super) enum Message {
 /// The partitions that a request is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// Each with whether the replica is new.
+    /// The partitions of a LeaderAndIsr, each with whether the replica is new.
     Roles(Vec<(Name, bool)>),
     Metadata(Vec<Name>),
-    /// Each with whether the log is deleted.
+    /// The partitions of a StopReplica, each with whether to delete the log.
     Stops(Vec<(Name, bool)>),
 }
 
-/// See the module.
+/// The pending updates for one broker.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
     roles: BTreeMap<Name, bool>,
     metadata: BTreeSet<Name>,
     /// The topics of the UpdateMetadata that is in flight.
     in_flight_topics: BTreeSet<Rc<str>>,
-    /// The live brokers have changed: a message of its own, without any partition.
+    /// The set of live brokers has changed. That is sent as a separate UpdateMetadata without partitions.
     brokers: bool,
     stops: BTreeMap<Name, bool>,
     /// The first UpdateMetadata has succeeded.
@@ -66,7 +66,7 @@ impl Outbox {
         self.roles.remove(name);
     }
 
-    /// Takes the subject of the next request.
+    /// Removes and returns the partitions for the next request.
     pub(super) fn take(&mut self) -> Option<Subject> {
         if !self.has_full_metadata {
             self.brokers = false;
@@ -108,7 +108,7 @@ impl Outbox {
         !is_waiting && !self.in_flight_topics.contains(topic)
     }
 
-    /// Queues the subject of a failed request again.
+    /// Queues the partitions of a failed request again.
     pub(super) fn requeue(&mut self, subject: Subject) {
         self.in_flight_topics.clear();
         match subject {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_metadata_has_all_partitions_until_it_is_answered() {
+    fn the_first_update_metadata_has_all_partitions_until_it_succeeds() {
         let mut outbox = Outbox::default();
         outbox.brokers();
         outbox.role(&name(0), false);
@@ -179,14 +179,14 @@ mod tests {
         outbox.answered();
         assert!(outbox.is_propagated(&Rc::from("t")));
         let stops = outbox.take().unwrap();
-        // It is to come back before the stop has arrived.
+        // The replica gets a role again before the StopReplica has been delivered.
         outbox.role(&name(3), false);
         outbox.requeue(stops);
         assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(3), false)])));
         assert_eq!(outbox.take(), None);
     }
 
-    /// Kafka 3.2.0 does not follow a leader that it has not been told to be live, and does not look again.
+    /// Kafka 3.2.0 does not follow a leader that is not in its list of live brokers, and does not check again later.
     #[test]
     fn the_live_brokers_come_before_any_role() {
         let mut outbox = informed();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_has_a_bound() {
+    fn a_request_has_a_bounded_number_of_partitions() {
         let mut outbox = informed();
         (0..PARTITIONS_PER_REQUEST_MAX as i32 + 1).for_each(|index| outbox.role(&name(index), false));
         let Some(Subject::Roles(first)) = outbox.take() else { panic!("roles") };

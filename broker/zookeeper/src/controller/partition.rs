@@ -8,7 +8,7 @@ use super::assignment::Assignment;
 /// A live broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Broker {
-    /// The transaction that registered it: higher after each start.
+    /// The broker epoch: the id of the transaction that registered the broker. It increases with each restart.
     pub epoch: i64,
     pub node: BrokerNode,
     /// The broker is in controlled shutdown: it keeps only the partitions that no other broker can take over.
@@ -17,26 +17,28 @@ pub(super) struct Broker {
 
 pub(super) type Brokers = BTreeMap<i32, Broker>;
 
-/// What a partition's `state` node says.
+/// The leader and ISR in a partition's `state` node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Leadership {
-    /// -1: none.
+    /// The leader's broker id, or -1 if there is none.
     pub leader: i32,
     pub leader_epoch: i32,
     pub isr: Vec<i32>,
     /// The leader recovery state (KIP-704): 1 after an unclean election, until the leader clears it.
     pub recovery: i8,
-    /// Of the controller that wrote it.
+    /// The epoch of the controller that wrote this state.
     pub controller_epoch: i32,
     /// The node's version, which requests call the partition epoch.
     pub version: i32,
-    /// The leader epoch accounts for the broker registrations up to this ZooKeeper transaction.
+    /// The leader epoch accounts for the broker registrations up to this zxid. A broker with a later epoch
+    /// has restarted since.
     pub as_of: i64,
 }
 
 impl Leadership {
-    /// `written`: the transaction that last changed the node. Its writer may not have seen a registration just before that, so
-    /// it counts only where the node does not say more, or has been copied from a ZooKeeper with higher transaction ids.
+    /// Converts a `state` node. `written` is the zxid of its last change. The writer may have missed a
+    /// registration just before that, so `written` is used only if the node has no `thalweg_broker_epoch`, or
+    /// was copied from a ZooKeeper with higher zxids.
     pub(super) fn read(node: &StateNode, version: i32, written: i64) -> Leadership {
         let as_of = node.thalweg_broker_epoch.map_or(written, |known| known.min(written));
         Leadership {
@@ -50,7 +52,7 @@ impl Leadership {
         }
     }
 
-    /// The same in the next leader epoch, which accounts for these brokers.
+    /// The same leader and ISR in the next leader epoch, which accounts for these brokers' registrations.
     fn next(&self, brokers: &Brokers, controller_epoch: i32) -> Leadership {
         let as_of = self.as_of.max(latest_registration(brokers));
         Leadership { leader_epoch: self.leader_epoch + 1, controller_epoch, as_of, ..self.clone() }
@@ -69,24 +71,25 @@ impl Leadership {
     }
 }
 
-/// One partition.
+/// The controller's state of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Partition {
     pub assigned: Assignment,
-    /// None until it has had a leader.
+    /// None until the partition has had a leader.
     pub leadership: Option<Leadership>,
-    /// Its `state` node cannot be parsed, so nobody knows its ISR: it is offline, and nothing is written.
+    /// The `state` node cannot be parsed, so the ISR is unknown: the partition is offline, and nothing is
+    /// written for it.
     pub is_unreadable: bool,
     /// Live brokers whose replica is offline.
     pub failed: BTreeSet<i32>,
-    /// Brokers that have told this controller, since they registered, that they have the log.
+    /// The brokers that have confirmed to this controller, since they registered, that they have the log.
     pub confirmed: BTreeSet<i32>,
-    /// It may have records of consumer groups (KIP-848) or share groups.
+    /// The partition may have records of consumer groups (KIP-848) or share groups.
     pub has_group_records: bool,
 }
 
 impl Partition {
-    /// Whether it has a `state` node. Brokers may have logs of it then, and must know that it exists.
+    /// Whether the partition has a `state` node. If so, brokers may have logs of it, and it must be in their metadata.
     pub(super) fn has_state(&self) -> bool {
         self.leadership.is_some() || self.is_unreadable
     }
@@ -96,8 +99,9 @@ impl Partition {
         brokers.get(&id).is_some_and(|broker| !broker.stopping) && !self.failed.contains(&id)
     }
 
-    /// Whether a broker could read the partition as its leader. Kafka 3.2.0 fails at the first record of a newer group, and then
-    /// serves the partition without committed offsets. No leader is better than that.
+    /// Whether a broker could load the partition as its leader. Kafka 3.2.0 fails at the first record of a
+    /// new group type, and then serves the partition without committed offsets. Having no leader is better
+    /// than that.
     fn can_read(&self, id: i32, brokers: &Brokers) -> bool {
         !self.has_group_records || brokers.get(&id).is_some_and(|broker| broker.node.reads_group_records())
     }
@@ -113,14 +117,14 @@ impl Partition {
         epochs.is_some_and(|(now, broker)| broker.epoch > now.as_of)
     }
 
-    /// Whether the leader epoch has to rise, to fence the requests that speak for an earlier incarnation of a replica
+    /// Whether the leader epoch must be bumped, to fence requests about an earlier incarnation of a replica
     /// (KAFKA-14139).
     pub(super) fn needs_fencing(&self, brokers: &Brokers) -> bool {
         self.assigned.replicas.iter().any(|id| self.has_restarted(*id, brokers))
     }
 
-    /// The leadership that these live brokers require, if it differs from the current one. Its `version` is that of the node to
-    /// change.
+    /// The leader and ISR that the partition should have with these live brokers, if that is a change. The
+    /// result's `version` is the version of the node to overwrite.
     pub(super) fn settled(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let Some(now) = &self.leadership else { return self.first(brokers, controller_epoch) };
         let (leader, isr) = self.elected(now, brokers)?;
@@ -143,19 +147,20 @@ impl Partition {
         let mut candidates = std::iter::once(&now.leader).chain(&self.assigned.replicas);
         let Some(&leader) = candidates.find(|id| eligible.contains(id) && self.can_read(**id, brokers))
         else {
-            // Any of them has all that was acknowledged, so the first to return leads.
+            // Keep the whole ISR: each member has all acknowledged records, so the first to return can lead.
             return Some((-1, now.isr.clone()));
         };
         if eligible == now.isr || self.confirmed.contains(&leader) {
             return Some((leader, eligible));
         }
-        // The candidate's disk may be empty, so nobody leaves the ISR in its favor yet (KIP-966). A write that keeps a
-        // restarted member would hide that it is less trustworthy than the candidate.
+        // The candidate's disk may be empty, so the ISR does not shrink until it confirms its log (KIP-966).
+        // Wait rather than write an ISR that keeps a restarted member, because the write would erase the
+        // evidence of that restart.
         let waits = !restarted(&leader) && (leader == now.leader || now.isr.iter().any(restarted));
         (!waits).then(|| (leader, now.isr.clone()))
     }
 
-    /// The most trustworthy members of the ISR that can serve.
+    /// The ISR members that may lead. Members that have not restarted are preferred.
     fn eligible(&self, now: &Leadership, brokers: &Brokers) -> Vec<i32> {
         let members = |is_wanted: &dyn Fn(i32) -> bool| -> Vec<i32> {
             now.isr
@@ -169,15 +174,15 @@ impl Partition {
         if !best.is_empty() {
             best
         } else if is_intact(now.leader) {
-            // Nobody can take over from a leader in controlled shutdown.
+            // The leader is in controlled shutdown, and no other member can take over.
             members(&is_intact)
         } else {
-            // A restarted broker may lack what it had not synced. If all have restarted, all are alike.
+            // A restarted broker may have lost unsynced records, but if all members have restarted, none is preferable.
             members(&|id| self.is_available(id, brokers))
         }
     }
 
-    /// A preferred leader election, if the preferred replica can lead and does not.
+    /// A preferred leader election, if the preferred replica can lead and is not the leader yet.
     pub(super) fn preferred(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let (now, first) = (self.leadership.as_ref()?, *self.assigned.replicas.first()?);
         let may_lead =
@@ -186,14 +191,15 @@ impl Partition {
             .then(|| Leadership { leader: first, ..now.next(brokers, controller_epoch) })
     }
 
-    /// An unclean election, where no member of the ISR can lead. What only the other replicas have is lost.
+    /// An unclean election, if no ISR member can lead. Records that the new leader lacks are lost.
     pub(super) fn unclean_election(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let now = self.leadership.as_ref()?;
         let available = |id: &&i32| self.is_available(**id, brokers);
         if self.is_live(now.leader, brokers) || now.isr.iter().any(|id| available(&id)) {
             return None;
         }
-        // A broker that has lost its log reports a storage error only while the ISR has other members.
+        // Fall back to an ISR member without a log. It reports a storage error only while the ISR has other
+        // members, so it can lead alone.
         let is_running = |id: &&i32| brokers.get(id).is_some_and(|broker| !broker.stopping);
         let can_read = |id: &&i32| self.can_read(**id, brokers);
         let without_log = || now.isr.iter().filter(can_read).find(is_running).filter(|_| now.isr.len() > 1);
@@ -201,7 +207,7 @@ impl Partition {
         Some(Leadership { leader, isr: vec![leader], recovery: 1, ..now.next(brokers, controller_epoch) })
     }
 
-    /// The leadership in a new epoch once `members` are the only replicas. None while none of them can lead.
+    /// The leader and ISR in a new epoch, once `members` are the only replicas. None while none of them can lead.
     pub(super) fn among(
         &self,
         members: &[i32],
@@ -220,7 +226,7 @@ impl Partition {
             *members.iter().filter(|id| self.can_read(**id, brokers)).find(can_lead)?
         };
         let next = now.next(brokers, controller_epoch);
-        // A restart that no election has handled yet must stay visible.
+        // Keep the old `as_of` if a restart is still unhandled, so that the next election detects it.
         let as_of = if self.needs_fencing(brokers) { now.as_of } else { next.as_of };
         Some(Leadership { leader, isr, as_of, ..next })
     }
@@ -234,7 +240,7 @@ fn latest_registration(brokers: &Brokers) -> i64 {
 mod tests {
     use super::*;
 
-    /// Brokers by id, with the transaction that registered each; a negative one is stopping.
+    /// Builds live brokers from their ids and broker epochs. A negative value means that the broker is stopping.
     fn brokers(live: &[(i32, i64)]) -> Brokers {
         let broker = |epoch: i64| Broker {
             epoch: epoch.abs(),
@@ -259,7 +265,7 @@ mod tests {
         Partition { assigned, leadership: Some(leadership), confirmed, ..Partition::default() }
     }
 
-    /// Leader, leader epoch and ISR of what it becomes.
+    /// The leader, leader epoch and ISR that the partition gets with these live brokers, if that is a change.
     fn becomes(partition: &Partition, live: &[(i32, i64)]) -> Option<(i32, i32, Vec<i32>)> {
         let settled = partition.settled(&brokers(live), 2)?;
         assert_eq!(settled.controller_epoch, 2);
@@ -274,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_gone_is_replaced_from_the_isr_in_the_order_of_the_assignment() {
+    fn a_failed_leader_is_replaced_from_the_isr_in_assignment_order() {
         let led = partition(&[1, 2, 3], 1, &[1, 3]);
         assert_eq!(becomes(&led, &[(1, 1), (2, 2), (3, 3)]), None);
         assert_eq!(becomes(&led, &[(2, 2), (3, 3)]), Some((3, 6, vec![3])));
@@ -295,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_in_controlled_shutdown_leads_only_what_no_other_can() {
+    fn a_broker_in_controlled_shutdown_keeps_only_partitions_without_another_leader_candidate() {
         let led = partition(&[1, 2], 1, &[1, 2]);
         assert_eq!(becomes(&led, &[(1, -1), (2, 2)]), Some((2, 6, vec![2])));
         assert_eq!(becomes(&led, &[(1, 1), (2, -2)]), Some((1, 6, vec![1])));

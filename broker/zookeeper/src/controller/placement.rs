@@ -1,5 +1,5 @@
-//! Which brokers hold the replicas of new partitions, as Kafka spreads them (`AdminUtils.assignReplicasToBrokers`): leaders go
-//! round the brokers, followers shift against them, and racks are used evenly where every broker names one.
+//! Assigns the replicas of new partitions to brokers, as Kafka does (`AdminUtils.assignReplicasToBrokers`):
+//! leaders round-robin, followers with an increasing shift, and evenly across racks if every broker has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub struct Origin {
     pub partition: usize,
 }
 
-/// Replicas of `partitions` new partitions; None if there are fewer brokers than `replicas`, or none are wanted.
+/// The replicas of `partitions` new partitions. None if `replicas` is zero or exceeds the number of brokers.
 pub fn place(
     brokers: &[Place<'_>],
     partitions: usize,
@@ -55,7 +55,7 @@ pub fn place(
     Some(placed.collect())
 }
 
-/// One broker of each rack in turn.
+/// Orders the brokers so that their racks alternate.
 fn alternated(racks: &BTreeMap<i32, &str>) -> Vec<i32> {
     let mut by_rack: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     racks.iter().for_each(|(id, rack)| by_rack.entry(rack).or_default().push(*id));
@@ -69,7 +69,7 @@ mod tests {
 
     const START: Origin = Origin { broker: 0, shift: 0, partition: 0 };
 
-    /// The example in the comments of `AdminUtils`.
+    /// This is the example in the comments of Kafka's `AdminUtils`.
     #[test]
     fn partitions_are_spread_as_kafka_does() {
         let brokers: Vec<Place<'_>> = (0..5).map(|id| (id, None)).collect();

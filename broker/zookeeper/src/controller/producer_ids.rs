@@ -42,7 +42,8 @@ impl ActiveController {
             match self.fence.write(&self.zk, vec![taken]).await {
                 Ok(_) => return Ok((first, PRODUCER_ID_BLOCK as i32)),
                 Err(WriteError::Fenced) => return Err(TopicError::NotController),
-                // Another writer has taken the block, or the outcome is unknown. The next block is certainly unused.
+                // Another writer has taken the block, or the outcome is unknown. Retry with the next block,
+                // which is certainly unused.
                 Err(WriteError::Unknown | WriteError::At(_, ZkError::BadVersion)) => {}
                 Err(WriteError::At(_, error)) => return Err(error.into()),
             }

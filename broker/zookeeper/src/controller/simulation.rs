@@ -1,9 +1,9 @@
-//! A model test of controllers, brokers and their logs. Brokers crash, pause and restart, some without their logs; reassignments
-//! start and are cancelled; sessions expire unnoticed; controllers do not know that they have been replaced; requests and responses
-//! are lost or delayed.
+//! A model test of controllers, brokers and their logs. Brokers crash, pause and restart, some without their
+//! logs; reassignments start and are cancelled; sessions expire unnoticed; replaced controllers keep running;
+//! requests and responses are lost or delayed.
 //!
-//! ZooKeeper is a tree, and a log is a set of records. The invariants: each epoch has one leader; every leader has all acknowledged
-//! records; once all brokers are back, they all agree with ZooKeeper.
+//! ZooKeeper is modelled as a tree, and a log as a set of records. The invariants: each epoch has one leader;
+//! every leader has all acknowledged records; once all brokers are back, they all agree with ZooKeeper.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,10 +21,10 @@ use crate::client::{Op, OpReply};
 
 const TOPIC: &str = "t";
 const BROKERS: i32 = 4;
-/// Replicas by partition, at first.
+/// The initial replicas of each partition.
 const ASSIGNMENT: [[i32; 3]; 2] = [[1, 2, 3], [2, 3, 4]];
 
-/// What a broker has been told of a partition.
+/// A partition's state as a broker has received it from the controller.
 #[derive(Clone)]
 struct Role {
     leader: i32,
@@ -32,7 +32,7 @@ struct Role {
     isr: Vec<i32>,
     replicas: Vec<i32>,
     version: i32,
-    /// The ISR that it has asked for and does not know about.
+    /// The ISR that the leader has proposed, while the outcome is unknown.
     wanted: Option<Vec<i32>>,
     follows: bool,
 }
@@ -41,7 +41,8 @@ struct Role {
 struct Replica {
     log: BTreeSet<u32>,
     role: Option<Role>,
-    /// The disk was replaced: it reports a storage error until it is told that it is not in the ISR.
+    /// The disk was replaced: the replica reports a storage error until it receives a role in which it is not
+    /// in the ISR.
     is_lost: bool,
 }
 
@@ -74,7 +75,7 @@ struct World {
     leaders: BTreeMap<(usize, i32), i32>,
     elections: usize,
     moves: usize,
-    /// Canary: whoever is live leads, in sync or not.
+    /// Canary: any live replica is elected, in sync or not.
     is_unclean: bool,
 }
 
@@ -105,7 +106,7 @@ impl World {
         }
     }
 
-    /// A broker registers: after a start, or after its session has run out behind its back.
+    /// Registers a broker, after a restart or after its session has expired unnoticed.
     fn register(&mut self, id: i32) {
         if self.tree.get(&path::broker(id)).is_some() {
             return;
@@ -179,7 +180,8 @@ impl World {
         self.rulers[at].state.set_brokers(found);
     }
 
-    /// A controller reads what there is and does what it wants; another one may be elected in between.
+    /// Runs one round of a controller: it reads ZooKeeper and writes its changes. Another controller may be
+    /// elected in between.
     fn rule(&mut self, at: usize) {
         self.read_brokers(at);
         if self.rulers[at].state.topic(TOPIC).is_none() {
@@ -218,7 +220,7 @@ impl World {
         }
     }
 
-    /// Returns false if this controller has been replaced.
+    /// Writes a reassignment step. Returns false if this controller has been replaced.
     fn write_move(&mut self, at: usize, step: ReassignmentStep) -> bool {
         let index = step.name.1;
         let (mut topic, version) = self.topic();
@@ -265,7 +267,7 @@ impl World {
         (0..ASSIGNMENT.len()).map(|index| (index as i32, partition(index))).collect()
     }
 
-    /// Returns false if this controller has been replaced.
+    /// Writes leader and ISR changes. Returns false if this controller has been replaced.
     fn write(&mut self, at: usize, changes: Vec<Change>) -> bool {
         for change in changes {
             let index = change.name.1;
@@ -298,7 +300,7 @@ impl World {
         true
     }
 
-    /// A message of a controller to a broker, which may get lost, as may its answer.
+    /// Delivers a controller's request to a broker. The request or its response may be lost.
     fn deliver(&mut self, at: usize, id: i32, is_calm: bool) -> bool {
         let Some((epoch, about, message)) = self.rulers[at].state.next_message(id) else { return false };
         let arrives = is_calm || self.prng.chance(0.8);
@@ -381,7 +383,8 @@ impl World {
         }
     }
 
-    /// A broker that believes to lead takes a record, and acknowledges it when its whole ISR has it.
+    /// A broker with the leader role, possibly a stale one, appends a record, and acknowledges it when its
+    /// whole ISR has it.
     fn produce(&mut self, id: i32, index: usize) {
         let leads = |role: &&Role| role.leader == id;
         let Some(role) = self.nodes[&id].replicas[index].role.as_ref().filter(leads).cloned() else { return };
@@ -404,7 +407,7 @@ impl World {
         }
     }
 
-    /// A leader proposes the ISR that it sees.
+    /// A leader proposes an ISR based on its followers' progress.
     fn alter(&mut self, at: usize, id: i32, index: usize) {
         let node = &self.nodes[&id];
         let Some(role) = node.replicas[index].role.clone().filter(|role| role.leader == id) else { return };
@@ -448,7 +451,7 @@ impl World {
             return;
         }
         let role = self.role(id, index);
-        // After an error it does not know what its ISR is until it is told a new role.
+        // After an error, the leader's ISR stays uncertain until it receives a new role.
         if answer.error_code == 0
             && answer.leader_epoch == role.epoch
             && answer.partition_epoch >= role.version
@@ -468,7 +471,7 @@ impl World {
         match (self.prng.below(40), ruler) {
             (0, _) if self.prng.chance(0.3) => self.replace_disk(id),
             (0, _) => self.crash(id),
-            // The session runs out, of a broker that is dead, or cannot reach ZooKeeper.
+            // The session of a broker expires, because it has crashed or cannot reach ZooKeeper.
             (1 | 2, _) => self.tree.end_session(self.nodes[&id].session),
             (3..=5, _) => self.register(id),
             (6 | 7, _) => self.stand(id),
@@ -482,7 +485,7 @@ impl World {
         }
     }
 
-    /// Everybody is back and nothing is lost any more.
+    /// Restarts all brokers, and runs without faults.
     fn calm(&mut self) {
         for id in 1..=BROKERS {
             self.tree.end_session(self.nodes[&id].session);
@@ -523,7 +526,7 @@ impl World {
 }
 
 #[test]
-fn no_leader_lacks_what_was_acknowledged_and_all_agree_in_the_end() {
+fn no_leader_lacks_acknowledged_records_and_all_brokers_converge() {
     use thalweg_runtime::testing::{Seeds, assert_coverage};
     let seeds = Seeds {
         package: env!("CARGO_PKG_NAME"),
@@ -545,7 +548,7 @@ fn no_leader_lacks_what_was_acknowledged_and_all_agree_in_the_end() {
 
 #[test]
 #[should_panic(expected = "lacks acknowledged records")]
-fn the_canary_of_unclean_elections_fails() {
+fn the_model_detects_the_unclean_election_canary() {
     for seed in 0..200 {
         let mut world = World { is_unclean: true, ..World::new(seed) };
         (1..=BROKERS).for_each(|id| world.register(id));

@@ -23,7 +23,7 @@ use super::partition::{Broker, Brokers, Leadership, Partition};
 pub(crate) use reassignment::{ReassignmentError, ReassignmentStep};
 pub(crate) use request::{Election, alteration_response, refused_alteration};
 
-/// One topic.
+/// The controller's state of one topic.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Topic {
     pub id: Uuid,
@@ -34,18 +34,18 @@ pub(super) struct Topic {
     pub allows_unclean: Option<bool>,
 }
 
-/// A leadership that is to be written to its node.
+/// A change of a partition's leader or ISR, to be written to its `state` node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     pub name: Name,
     pub new: Leadership,
-    /// There is no node yet.
+    /// The `state` node does not exist yet.
     pub is_first: bool,
     /// The leader has proposed the ISR: the leader epoch stays, and no role changes.
     pub by_leader: bool,
 }
 
-/// See the module.
+/// The controller's state: brokers, topics, and the pending updates for each broker.
 #[derive(Clone, Debug)]
 pub(super) struct State {
     id: i32,
@@ -67,7 +67,7 @@ pub(super) struct State {
 }
 
 impl State {
-    /// A controller that has just been elected and knows nothing yet.
+    /// The empty state of a controller that has just been elected.
     pub(super) fn new(id: i32, epoch: i32, listener: String) -> State {
         State {
             id,
@@ -84,7 +84,7 @@ impl State {
         }
     }
 
-    /// Brokers, topics and deletion marks have all been read once.
+    /// Records that brokers, topics and deletion marks have all been read once.
     pub(super) fn set_loaded(&mut self) {
         self.is_loaded = true;
     }
@@ -164,7 +164,7 @@ impl State {
             if let Some(partition) = self.partition_mut(&name) {
                 partition.failed.retain(|id| !changed.contains(id));
                 partition.confirmed.retain(|id| !changed.contains(id));
-                // The last write may be later than the registration, and still did not know of it.
+                // The last write may be later than the registration, and still have been made without knowledge of it.
                 if let Some((now, epoch)) = partition.leadership.as_mut().zip(registered) {
                     now.as_of = now.as_of.min(epoch - 1);
                 }
@@ -184,10 +184,11 @@ impl State {
         self.resume_deletions(&started);
     }
 
-    /// A topic as ZooKeeper has it, new or with other partitions than before. Leaderships that are known already stay.
+    /// Adds a topic as read from ZooKeeper, or updates its partitions. Leaders and ISRs that are already
+    /// known are kept.
     pub(super) fn set_topic(&mut self, name: &str, id: Uuid, partitions: BTreeMap<i32, Partition>) {
         if self.topics.get(name).is_some_and(|known| known.id != id) {
-            // Somebody has removed the nodes by hand, and created another topic of that name.
+            // The topic's nodes were removed manually, and another topic was created with the same name.
             self.forget_topic(name);
         }
         let name: Rc<str> = Rc::from(name);
@@ -216,7 +217,7 @@ impl State {
         moved.iter().for_each(|(name, before)| self.queue_reassignment(name, before, None));
     }
 
-    /// Sets whether only brokers that can read the records of the newer groups may lead `__consumer_offsets`.
+    /// Sets whether only brokers that can read the records of the new group types may lead `__consumer_offsets`.
     pub(super) fn set_group_records(&mut self, has_records: bool) {
         if std::mem::replace(&mut self.has_group_records, has_records) == has_records {
             return;
@@ -228,7 +229,7 @@ impl State {
         }
     }
 
-    /// The nodes of the topic are gone.
+    /// Removes a topic whose nodes are gone.
     pub(super) fn forget_topic(&mut self, name: &str) {
         self.topics.remove(name);
         self.unsettled.retain(|(topic, _)| **topic != *name);
@@ -296,7 +297,7 @@ impl State {
         } else {
             self.queue_roles(&name, before.map(|before| before.leader), is_first);
         }
-        // Brokers may have come and gone meanwhile.
+        // Check the partition again, because brokers may have registered or failed during the write.
         self.unsettled.insert(name);
     }
 
@@ -304,7 +305,8 @@ impl State {
     pub(super) fn reread(&mut self, name: &Name, mut found: Option<Leadership>) {
         let Some(partition) = self.partition_mut(name) else { return };
         if let Some((found, known)) = found.as_mut().zip(partition.leadership.as_ref()) {
-            // The time of the node's last write does not tell which registrations its writer knew.
+            // Keep the known `as_of`: the zxid of the node's last write does not show which registrations its
+            // writer had seen.
             found.as_of = known.as_of;
         }
         let is_known = partition.leadership == found;
@@ -315,7 +317,7 @@ impl State {
         self.unsettled.insert(name.clone());
     }
 
-    /// The partition's `state` node cannot be parsed.
+    /// Records that the partition's `state` node cannot be parsed.
     pub(super) fn set_unreadable(&mut self, name: &Name) {
         let Some(partition) = self.partition_mut(name) else { return };
         (partition.leadership, partition.is_unreadable) = (None, true);
@@ -326,11 +328,11 @@ impl State {
         self.topics.get_mut(&name.0)?.partitions.get_mut(&name.1)
     }
 
-    /// Queues the role for every replica, and the metadata for every broker. A broker in controlled shutdown is told to stop
-    /// following instead, unless it was the leader: then it has to learn of its successor.
+    /// Queues the role for every replica, and the metadata for every broker. A broker in controlled shutdown
+    /// gets a StopReplica instead, unless it was the leader: then it needs the role that names its successor.
     fn queue_roles(&mut self, name: &Name, leader_before: Option<i32>, is_new: bool) {
         self.queue_metadata(name);
-        // A role would cancel the StopReplica that deletes the log.
+        // Queue no role for a topic that is being deleted: it would cancel the StopReplica that deletes the log.
         let Some(partition) = self.partition(name).filter(|_| !self.is_deleting(&name.0)) else { return };
         let Some(leader) = partition.leadership.as_ref().map(|there| there.leader) else { return };
         for id in partition.assigned.replicas.clone() {
@@ -350,8 +352,8 @@ impl State {
         }
     }
 
-    /// Gives partitions back to their preferred leaders, for each broker that has lost more than `percent_max` of those that
-    /// prefer it. As in Kafka, not while any partition is being reassigned.
+    /// Moves leadership back to the preferred leaders, for each broker whose leader imbalance exceeds
+    /// `percent_max`. As in Kafka, it does nothing while any partition is being reassigned.
     pub(super) fn rebalance(&self, percent_max: usize) -> Vec<Change> {
         if self.reassigning.iter().any(|(topic, _)| !self.is_deleting(topic)) {
             return Vec::new();

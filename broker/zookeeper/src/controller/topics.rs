@@ -1,7 +1,8 @@
 //! CreateTopics, CreatePartitions and DeleteTopics in a cluster: validated by the rules in `metadata`, then written to ZooKeeper.
 //!
-//! The controller finds the nodes there like anybody else's, so it makes no difference who wrote them. One request runs at a
-//! time and ends when the controller has read its nodes, so the next one is validated against its result.
+//! The controller reads these nodes like any others, so it makes no difference whether a request or a tool
+//! wrote them. One request runs at a time and ends when the controller has read its nodes, so the next one is
+//! validated against its result.
 
 use std::time::Duration;
 
@@ -110,7 +111,8 @@ impl ActiveController {
         let settings = node::write(&ConfigNode { version: 1, config: overrides });
         check_size(&spec.name, assignment.len() + settings.len())
             .map_err(|message| CreationError::new(CreationFault::Policy, message))?;
-        // The controller does not know a topic whose node it cannot parse, or that a tool has just written.
+        // Check ZooKeeper too: the controller's state lacks a topic whose node cannot be parsed, or that a
+        // tool has just written.
         let is_free = !self.has_node(&path::topic(&spec.name)).await?;
         if !is_free || !validate_only && !self.write_topic(&spec.name, id, assignment, settings).await? {
             return Err(CreationError::exists(&spec.name));
@@ -119,8 +121,8 @@ impl ActiveController {
         Ok((Creation { id, partitions: replicas.len(), config }, factor))
     }
 
-    /// Writes a topic and its settings in one transaction, which replaces the settings that an earlier topic of the name has
-    /// left. False: the topic exists.
+    /// Writes a topic and its settings in one transaction, which replaces any settings left by an earlier
+    /// topic of that name. Returns false if the topic exists.
     async fn write_topic(
         &self,
         name: &str,
@@ -158,7 +160,7 @@ impl ActiveController {
         responses
     }
 
-    /// Returns the number of new partitions.
+    /// Adds partitions to one topic. Returns the number of new partitions.
     async fn add_partitions(
         &self,
         expansion: &Expansion,
@@ -196,7 +198,7 @@ impl ActiveController {
         Ok(added)
     }
 
-    /// Marks topics for deletion. Each is removed once its replicas are. Returns their names and ids.
+    /// Marks topics for deletion. Each is removed once its replicas are deleted. Returns their names and ids.
     pub async fn delete_topics(
         &self,
         topics: &[TopicRef],
@@ -229,7 +231,7 @@ impl ActiveController {
         }
     }
 
-    /// Waits until the controller has read what a request has written.
+    /// Waits until the controller has read the nodes that a request has written.
     async fn has_read(&self, is_read: impl Fn(&State) -> bool) {
         self.wait_until(|| is_read(&self.state.borrow()), CONTROLLER_REQUEST_TIMEOUT).await;
     }
@@ -296,7 +298,7 @@ impl ActiveController {
         self.wait_until(is_led, limit).await
     }
 
-    /// Waits until nothing is left of the topic, at most for `limit`.
+    /// Waits up to `limit` until the topic is completely deleted.
     pub async fn is_gone(&self, name: &str, limit: Duration) -> bool {
         self.wait_until(|| self.state.borrow().topic(name).is_none(), limit).await
     }

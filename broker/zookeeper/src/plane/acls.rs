@@ -1,4 +1,4 @@
-//! Applies the ACLs in ZooKeeper to the image, and changes them there. On the controller shard.
+//! Applies the ACLs in ZooKeeper to the image, and writes ACL changes to ZooKeeper. Runs on the controller shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use crate::client::ZkError;
 use crate::cluster::{ChangedAcls, Cluster};
 use crate::error::ClusterError;
 
-/// Applies all ACLs. Before the listeners open, so that no client can do what is denied.
+/// Applies all ACLs. Call it before the listeners open, so that no client can bypass them.
 ///
 /// # Errors
 /// [`ClusterError`], also for a node that cannot be read; a connection loss is retried.
@@ -27,7 +27,7 @@ pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError>
     cluster.require_readable_acls()
 }
 
-/// Follows all changes. For as long as the shard runs.
+/// Applies ACL changes for as long as the shard runs.
 pub(super) async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
     loop {
@@ -45,7 +45,7 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
     }
 }
 
-/// Must not be cancelled: each notification is read only once.
+/// Applies the ACLs that have changed. The future must not be cancelled, because each notification is read only once.
 async fn reload_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
     let _lock = member.acls_lock.acquire(1).await;
     let changed = changed(member, cluster).await.inspect_err(|_| cluster.invalidate_acls())?;
@@ -111,7 +111,7 @@ pub(super) async fn create(member: &Rc<ClusterMember>, bindings: Vec<Binding>) -
     Ok(())
 }
 
-/// Removes the ACLs that the filters match from the whole cluster. Returns those of each filter.
+/// Removes the ACLs that the filters match from the whole cluster. Returns the removed ACLs for each filter.
 ///
 /// # Errors
 /// As [`create`].
@@ -150,7 +150,7 @@ pub(super) async fn refresh(member: &Rc<ClusterMember>) {
         let (known, here) = (Latch::new(), Rc::clone(&there));
         let sent = known.clone();
         let reloading = async move {
-            // `follow` logs an error and retries.
+            // An error can be ignored here, because `follow` logs it and retries.
             let _known = reload_changed(&here, &cluster).await;
             sent.set();
         };

@@ -18,7 +18,7 @@ use super::member::ClusterMember;
 use super::to_controller::{ControllerChannel, NO_ERROR};
 use crate::bounds::CONTROLLER_BACKOFF;
 
-/// The proposals that wait to be sent. On the controller shard.
+/// The ISR proposals that are waiting to be sent. Lives on the controller shard.
 #[derive(Default)]
 pub(super) struct ProposalQueue {
     waiting: RefCell<Vec<QueuedProposal>>,
@@ -46,7 +46,7 @@ pub(super) async fn propose(
     submitted.await.unwrap_or(IsrOutcome::Stale)
 }
 
-/// Sends the queued proposals, with retries. For as long as the shard runs.
+/// Sends the queued proposals, with retries, for as long as the shard runs.
 pub(super) async fn run(member: Rc<ClusterMember>) {
     let mut controller = ControllerChannel::default();
     // A response has one entry for each partition, so a later proposal replaces an earlier one, which ends as stale.

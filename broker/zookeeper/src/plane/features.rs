@@ -1,4 +1,5 @@
-//! Switches the image's features on and off as brokers come and go, and logs why. On the controller shard.
+//! Enables and disables consumer groups (KIP-848) and share groups in the image as brokers join and leave,
+//! and logs why. Runs on the controller shard.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -15,7 +16,7 @@ use crate::node::path;
 
 const GROUPS: &str = "Consumer groups with group.protocol=consumer and share groups";
 
-/// The error is why ZooKeeper could not tell.
+/// The brokers' support for the new group types, or why it could not be read from ZooKeeper.
 type Finding = Result<GroupSupport, String>;
 
 /// Decides the features, before the listeners open, and keeps them current for as long as the shard runs.
@@ -35,7 +36,7 @@ pub(super) async fn start(member: &Rc<ClusterMember>) {
     member.io.spawn("features", follow).detach();
 }
 
-/// None once the session is closed.
+/// Reads the brokers' support again, and updates the features. None once the session is closed.
 async fn refresh(member: &ClusterMember, cluster: &Cluster, last: Option<&Finding>) -> Option<Finding> {
     let finding = match cluster.group_support().await {
         Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
@@ -84,7 +85,8 @@ fn describe(finding: &Finding) -> String {
     }
 }
 
-/// Has ZooKeeper store that `__consumer_offsets` has records of the newer groups, unless it does. On any shard.
+/// Records in ZooKeeper that `__consumer_offsets` has records of the new group types, unless that is already
+/// done. Callable on any shard.
 pub(super) fn note_records(member: &Rc<ClusterMember>) {
     let is_known = &member.ensemble.has_group_records;
     if is_known.load(Ordering::Relaxed) || is_known.swap(true, Ordering::Relaxed) {

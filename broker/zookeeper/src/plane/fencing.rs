@@ -32,7 +32,8 @@ impl ControllerEpochs {
         if epoch < highest { Err(ResponseError::StaleControllerEpoch) } else { Ok(()) }
     }
 
-    /// Whether an UpdateMetadata is the first of its controller to this registration, so that earlier ones may have been missed.
+    /// Whether an UpdateMetadata is the first one from its controller to this registration, so that earlier
+    /// updates may have been missed.
     pub(super) fn begins_metadata(&self, epochs: Epochs) -> bool {
         self.last_metadata.lock().unwrap_or_else(PoisonError::into_inner).replace(epochs) != Some(epochs)
     }
@@ -47,8 +48,8 @@ pub(super) async fn check(
     controller_epoch: i32,
     broker_epoch: i64,
 ) -> Result<(), ResponseError> {
-    // Without a registration, a request for the next one, which may overtake ZooKeeper's response, cannot be told from a request
-    // for a previous process, which may have had another disk.
+    // Wait for the registration: a request for it may arrive before ZooKeeper's response, and until then it
+    // is indistinguishable from a request for a previous process, which may have had another disk.
     let ours = detached_call_on(member, CONTROLLER_SHARD, move |there| async move {
         match there.cluster.get() {
             Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await.unwrap_or(i64::MAX),
@@ -61,12 +62,12 @@ pub(super) async fn check(
     member.ensemble.epochs.check(controller_epoch)
 }
 
-/// The epoch of this broker's registration; -1 while it has none. On the controller's shard.
+/// The epoch of this broker's registration, or -1 while it has none. Call it on the controller shard.
 pub(super) fn broker_epoch_on(member: &ClusterMember) -> i64 {
     member.cluster.get().and_then(|cluster| cluster.broker_epoch()).unwrap_or(-1)
 }
 
-/// Notes that a LeaderAndIsr with these epochs has been applied: a broker with replicas is not ready before.
+/// Records that a LeaderAndIsr with these epochs has been applied. A broker with replicas is not ready until then.
 pub(super) async fn note_roles(member: &Rc<ClusterMember>, controller_epoch: i32, broker_epoch: i64) {
     let epochs = Epochs { controller: controller_epoch, broker: broker_epoch };
     let noted = call_on(member, CONTROLLER_SHARD, move |there| async move {

@@ -1,5 +1,5 @@
-//! The [`ControlPlane`] of a member of a ZooKeeper cluster. Each method takes its work to the controller shard, which has the
-//! ZooKeeper session; a shard that has ended means that the broker is shutting down.
+//! The [`ControlPlane`] of a member of a ZooKeeper cluster. Each method runs its work on the controller
+//! shard, which has the ZooKeeper session. If that shard has stopped, the broker is shutting down.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -35,7 +35,7 @@ use crate::bounds::DELETION_CHECK_MAX;
 use crate::cluster::Cluster;
 use crate::node::BrokerNode;
 
-/// See the module.
+/// The ZooKeeper control plane on one shard.
 pub(crate) struct ZooKeeperPlane(Rc<ClusterMember>);
 
 impl ZooKeeperPlane {
@@ -48,7 +48,7 @@ impl ZooKeeperPlane {
         ZooKeeperPlane(ClusterMember::new(shard, context, ensemble, budget))
     }
 
-    /// On the controller shard, once the broker has joined.
+    /// The cluster membership. Available only on the controller shard, once the broker has joined.
     pub(crate) fn cluster(&self) -> Option<&Rc<Cluster>> {
         self.0.cluster.get()
     }
@@ -61,7 +61,7 @@ impl ZooKeeperPlane {
         call_on(&self.0, CONTROLLER_SHARD, |there| work(there)).await.ok()
     }
 
-    /// As [`call`](Self::call), for work that must run to its end even if the caller goes away.
+    /// As [`call`](Self::call), for work that must run to completion even if the caller is cancelled.
     async fn detached_call<R: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(Rc<ClusterMember>) -> R + Send + 'static,
@@ -95,7 +95,7 @@ impl ControlPlane for ZooKeeperPlane {
         Some(self.cluster().map(|cluster| cluster.controller_statistics()).unwrap_or_default())
     }
 
-    /// A controller sends the metadata in parts, and to one broker before another.
+    /// The image is not authoritative: a controller sends the metadata in parts, and to one broker before another.
     fn image_is_authoritative(&self) -> bool {
         false
     }
@@ -214,7 +214,7 @@ impl Admin for ZooKeeperPlane {
         Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
     }
 
-    /// ZooKeeper has a node for each user.
+    /// Changes of several users are not atomic, because ZooKeeper has a separate node for each user.
     fn sets_users_atomically(&self) -> bool {
         false
     }

@@ -1,7 +1,8 @@
-//! Recognises what is outdated in a request of the current controller. Pure.
+//! Detects the outdated parts of a delayed request from the current controller. Pure.
 //!
-//! A controller whose request fails sends it again on a new connection, and goes on. The first copy may arrive after all that, and
-//! has the same epochs, so [`fencing`](super::fencing) lets it pass. Only what the controller has said since shows that it is late.
+//! When a request fails, the controller resends it on a new connection and continues. The first copy may
+//! still arrive later, and has the same epochs, so [`fencing`](super::fencing) accepts it. It can be
+//! recognized as stale only by comparing it with the controller's later requests.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -13,18 +14,18 @@ use uuid::Uuid;
 
 use crate::bounds::DELETED_TOPICS_KEPT;
 
-/// In place of a leader or a leader epoch: the topic is being deleted.
+/// The value of a leader id or leader epoch which means that the topic is being deleted.
 pub(super) const DELETED: i32 = -2;
 
-/// What one controller has said in UpdateMetadata requests. The next controller starts over: it may have found a deletion
-/// cancelled, or ZooKeeper restored from a backup.
+/// The state that one controller has sent in UpdateMetadata requests. It is reset for the next controller,
+/// which may have found a deletion cancelled, or ZooKeeper restored from a backup.
 #[derive(Default)]
 pub(super) struct Announced {
     controller_epoch: i32,
     /// The leader epoch and the partition epoch, by topic id and partition.
     epochs: HashMap<Uuid, HashMap<i32, (i32, i32)>>,
     deleted: BTreeSet<(String, Uuid)>,
-    /// The same, oldest first.
+    /// The deleted topics, oldest first, for eviction.
     deletion_order: VecDeque<(String, Uuid)>,
     brokers: Vec<UpdateMetadataBroker>,
 }
@@ -46,7 +47,8 @@ impl Announced {
         self.is_from(controller_epoch) && namesakes.any(|(_, deleted)| *deleted != id)
     }
 
-    /// Removes the topics that have been deleted, and the partitions that have had later epochs.
+    /// Removes from `request` the topics that have since been deleted, and the partitions for which later
+    /// epochs are known.
     pub(super) fn remove_outdated(&self, request: &mut UpdateMetadataRequest) {
         let controller_epoch = request.controller_epoch;
         request.topics.retain(|topic| !self.is_deleted(controller_epoch, &topic.name, topic.id));
@@ -63,7 +65,7 @@ impl Announced {
         if !self.is_from(request.controller_epoch) {
             *self = Announced { controller_epoch: request.controller_epoch, ..Announced::default() };
         }
-        // Without an id, a topic cannot be told from the next one of its name.
+        // Skip topics without an id, which cannot be distinguished from a later topic with the same name.
         for topic in request.topics.iter().filter(|topic| !topic.id.is_nil()) {
             if is_deletion(topic) {
                 self.note_deletion(topic);
@@ -78,7 +80,7 @@ impl Announced {
         gone
     }
 
-    /// Notes a broker that only a late request has lacked.
+    /// Records a live broker that was missing only because a request was stale.
     pub(super) fn note_live(&mut self, broker: UpdateMetadataBroker) {
         self.brokers.push(broker);
     }
@@ -100,7 +102,7 @@ pub(super) fn is_deletion(topic: &UpdateMetadataTopic) -> bool {
     topic.partitions.iter().any(|partition| partition.leader == DELETED)
 }
 
-/// None if the controller does not know them.
+/// The partition's leader epoch and partition epoch, or None if the controller has sent none.
 fn epochs(partition: &UpdateMetadataPartition) -> Option<(i32, i32)> {
     (partition.leader_epoch >= 0).then_some((partition.leader_epoch, partition.partition_epoch))
 }
@@ -109,7 +111,7 @@ fn epochs(partition: &UpdateMetadataPartition) -> Option<(i32, i32)> {
 mod tests {
     use super::*;
 
-    /// For partition 0 of topic `t`.
+    /// An UpdateMetadata request for partition 0 of topic `t`.
     fn request(controller_epoch: i32, id: u128, leader: i32, epochs: (i32, i32)) -> UpdateMetadataRequest {
         let partition = UpdateMetadataPartition {
             index: 0,
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_deletion_passes_although_its_epochs_are_zero() {
+    fn a_deletion_from_kafka_is_applied_although_its_epochs_are_zero() {
         assert!(passes_after(&request(1, 7, 1, (3, 5)), request(1, 7, DELETED, (0, 0))));
     }
 

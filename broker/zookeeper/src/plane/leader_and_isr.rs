@@ -1,4 +1,4 @@
-//! Applies LeaderAndIsr: the controller says which partitions this broker leads and which it follows.
+//! Applies LeaderAndIsr, in which the controller assigns the partitions that this broker leads and follows.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -26,7 +26,8 @@ pub(super) async fn handle(
     mut request: LeaderAndIsrRequest,
 ) -> Result<Vec<LeaderAndIsrTopicErrors>, ResponseError> {
     let options = log_options(&member, &request).await?;
-    // A late request would create a log that nobody deletes. Its controller does not wait for the response any more.
+    // Skip deleted topics: a delayed request would create a log that is never deleted. The controller no
+    // longer waits for its response.
     for topic in &mut request.topics {
         if member.ensemble.announced().is_deleted(request.controller_epoch, &topic.name, topic.id) {
             topic.partitions.clear();
@@ -55,14 +56,15 @@ async fn log_options(
     let options =
         request.topics.iter().map(|topic| super::settings::log_options(member, &topic.name, topic.id));
     let options = join_in_batches(options, LOG_CHANGES_MAX).await;
-    // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
+    // Check the epochs again: while waiting for ZooKeeper, this broker may have registered again, and a topic
+    // of the request may have been deleted.
     fencing::check(member, request.controller_epoch, request.broker_epoch).await?;
     Ok(options)
 }
 
-/// `options`: of each topic's logs.
+/// Converts the request to role changes. `options` has the log options of each topic.
 fn role_changes(request: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> Vec<RoleChange> {
-    // A host is copied for each partition, and DNS has no longer one.
+    // Ignore host names that are longer than DNS allows, because the name is copied for each partition.
     let reachable = request.live_leaders.iter().filter(|live| live.host.len() <= USUAL_NAME_BYTES_MAX);
     let leaders: HashMap<_, _> = reachable.map(|live| (live.broker_id, live)).collect();
     let leader_at = |leader: i32| {

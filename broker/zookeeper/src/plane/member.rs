@@ -23,7 +23,7 @@ use super::to_controller::ProducerIds;
 use crate::cluster::{Cluster, JoinOptions, SessionStore};
 use crate::error::ClusterError;
 
-/// The cluster that this broker belongs to, as all its shards know it.
+/// The cluster membership state that all shards of this broker share.
 pub(crate) struct Ensemble {
     servers: ConnectString,
     store: SessionStore,
@@ -31,7 +31,8 @@ pub(crate) struct Ensemble {
     pub(super) reason: String,
     pub(super) epochs: ControllerEpochs,
     announced: Mutex<Announced>,
-    /// ZooKeeper says, or is about to, that `__consumer_offsets` has records of the newer kinds of groups.
+    /// ZooKeeper records, or is about to record, that `__consumer_offsets` has records of consumer groups
+    /// (KIP-848) or share groups.
     pub(super) has_group_records: AtomicBool,
 }
 
@@ -51,6 +52,8 @@ impl Ensemble {
         self.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The options with which this broker joins its cluster.
+    ///
     /// # Errors
     /// If the ZooKeeper login cannot be read.
     pub(crate) fn join_options(&self, context: &BrokerContext) -> Result<JoinOptions, ClusterError> {
@@ -69,7 +72,7 @@ impl Ensemble {
     }
 }
 
-/// See the module.
+/// The per-shard service of a ZooKeeper cluster member.
 pub(super) struct ClusterMember {
     shard: Rc<Shard>,
     pub context: Arc<BrokerContext>,
@@ -78,13 +81,13 @@ pub(super) struct ClusterMember {
     pub ensemble: Arc<Ensemble>,
     pub budget: Arc<MemoryBudget>,
     pub replicas: OnceCell<Weak<ReplicaManager>>,
-    /// Set on the controller shard at the start. The fields below are used only there.
+    /// The server. Set on the controller shard at startup; the fields below are used only there.
     pub host: OnceCell<Weak<dyn Host>>,
-    /// Set before the listeners open.
+    /// The cluster membership. Set before the listeners open.
     pub cluster: OnceCell<Rc<Cluster>>,
     pub proposals: ProposalQueue,
     pub producer_ids: ProducerIds,
-    /// This shard's part of them.
+    /// This shard's lease on a part of the producer id block.
     pub producer_id_lease: ProducerIdLease,
     /// Held while changed settings are applied.
     pub settings_lock: Semaphore,
@@ -128,13 +131,15 @@ impl ClusterMember {
         })
     }
 
+    /// This shard's replica manager.
+    ///
     /// # Errors
     /// BROKER_NOT_AVAILABLE once the broker has shut down.
     pub(super) fn replicas(&self) -> Result<Rc<ReplicaManager>, ResponseError> {
         self.replicas.get().and_then(Weak::upgrade).ok_or(ResponseError::BrokerNotAvailable)
     }
 
-    /// None once the broker has shut down.
+    /// The server, or None once the broker has shut down.
     pub(super) fn host(&self) -> Option<Rc<dyn Host>> {
         self.host.get()?.upgrade()
     }

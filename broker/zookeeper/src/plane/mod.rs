@@ -1,7 +1,8 @@
-//! The control plane that the server sees: it applies what ZooKeeper and the active controller say to this broker, and sends this
-//! broker's changes to them.
+//! The server's interface to the ZooKeeper control plane: it applies changes from ZooKeeper and the active
+//! controller to this broker, and sends this broker's changes to them.
 //!
-//! Settings, quotas, ACLs and tokens in ZooKeeper become metadata records, so that only the replay decides what they mean.
+//! Settings, quotas, ACLs and tokens in ZooKeeper are converted to metadata records, so that only the replay
+//! code interprets them.
 
 mod acls;
 mod alter_partition;

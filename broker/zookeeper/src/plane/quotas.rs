@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_different_becomes_a_record() {
+    fn only_changed_quotas_produce_records() {
         let entity = Entity::ClientId(Name::Default);
         let set = |key: &str, value| quota_record(&entity, key, value);
         let image = MetadataImage::sample(1, &[])

@@ -1,4 +1,4 @@
-//! When a cluster member serves clients, and when it reports itself as ready. On the controller shard.
+//! Decides when a cluster member serves clients, and when it reports itself as ready. Runs on the controller shard.
 //!
 //! Client requests are held until the controller has sent the complete metadata once. Later ones are served from the last
 //! metadata, as in Kafka. Readiness is stricter, and is lost again with the ZooKeeper session or the controller.
@@ -28,9 +28,10 @@ pub const PARTIAL_METADATA: NotReady = NotReady("the controller has not sent the
 pub const NO_ROLES: NotReady =
     NotReady("the controller has not sent its leader and follower assignments (LeaderAndIsr) yet");
 
-/// Holds client requests on every shard from now on, and admits them once the metadata is complete. Before the listeners open.
+/// Holds client requests on every shard from now on, and admits them once the metadata is complete. Call it
+/// before the listeners open.
 pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, host: &Rc<dyn Host>) {
-    // An image begins with this broker as its own controller.
+    // Clear the controller id, because the initial image names this broker as the controller.
     member.metadata.set_controller(None);
     host.set_not_ready(Some(UNREGISTERED));
     host.hold_clients().await;
@@ -68,7 +69,7 @@ async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(
     loop {
         let changed = cluster.contact_changed();
         let image = member.metadata.snapshot();
-        // A part may end in the middle of a topic.
+        // The last topic may be incomplete, because an UpdateMetadata may end in the middle of a topic.
         let last = image.topics().last().map(|topic| &topic.name);
         missing.retain(|name| image.topic(name).is_none() || Some(name) == last);
         let (topic, index) = loop {
@@ -93,9 +94,10 @@ async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(
     }
 }
 
-/// Keeps what `/readyz` says up to date, and logs an obstacle that lasts. For as long as the shard runs.
+/// Keeps the `/readyz` status up to date, and logs a persistent reason for not being ready, for as long as
+/// the shard runs.
 async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Host>, admitted: Latch) {
-    // Replicas that are added later must not make a broker that serves unready.
+    // Once the broker is serving, replicas that are added later must not make it unready.
     let mut was_ready_in = None;
     let (mut reported, mut warn_at, mut has_warned) = (None, None, false);
     loop {
@@ -139,7 +141,7 @@ fn has_replicas(image: &MetadataImage) -> bool {
     partitions.any(|partition| partition.placement.replicas.contains(&image.broker.id))
 }
 
-/// The first thing that keeps the broker from being ready.
+/// The first reason why the broker is not ready, if any.
 fn obstacle(
     contact: &Contact,
     now: Monotonic,

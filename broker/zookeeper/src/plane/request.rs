@@ -1,4 +1,4 @@
-//! Takes a request from any shard to the active controller, if that is this broker.
+//! Passes a request from any shard to the active controller, if that runs on this broker.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -34,14 +34,14 @@ where
     call.await.ok().flatten()
 }
 
-/// The active controller, if it is this broker, once it has loaded all brokers and topics: it decides nothing from partial
-/// state.
+/// The active controller, if it runs on this broker. Waits until it has loaded all brokers and topics, so
+/// that no decision is based on partial state.
 async fn active_controller(cluster: &Cluster) -> Option<Rc<ActiveController>> {
     let active = cluster.active()?;
     active.wait_until_loaded().await.then_some(active)
 }
 
-/// As [`in_cluster`], with the active controller; NOT_CONTROLLER if this broker is not it.
+/// As [`in_cluster`], with the active controller. Returns NOT_CONTROLLER if this broker is not the controller.
 async fn as_controller<R, Fut>(
     member: &Rc<ClusterMember>,
     work: impl FnOnce(Rc<ActiveController>) -> Fut + Send + 'static,
@@ -59,7 +59,7 @@ where
     in_cluster(member, run).await.unwrap_or(Err(ResponseError::NotController))
 }
 
-/// AlterPartition, on the active controller.
+/// Handles AlterPartition on the active controller.
 pub(super) async fn alter_partition(
     member: &Rc<ClusterMember>,
     request: AlterPartitionRequest,
@@ -67,7 +67,7 @@ pub(super) async fn alter_partition(
     as_controller(member, |active| async move { active.alter_partition(request).await }).await
 }
 
-/// ControlledShutdown. Returns the partitions that the broker still leads.
+/// Handles ControlledShutdown. Returns the partitions that the broker still leads.
 ///
 /// # Errors
 /// The error code of the response.
@@ -83,7 +83,7 @@ pub(super) async fn stop_broker(
     as_controller(member, stop).await?
 }
 
-/// AllocateProducerIds. Returns the first id of a block, and its length.
+/// Handles AllocateProducerIds. Returns the first id of a block, and its length.
 ///
 /// # Errors
 /// The error code of the response.
@@ -98,7 +98,7 @@ pub(super) async fn next_producer_ids(
         }
         active.next_producer_ids(id).await.map_err(|error| {
             tracing::warn!("Failed to allocate a block of producer ids for broker {id}: {error}");
-            // Kafka's brokers repeat the request after this error, and pass any other on to the producer.
+            // Kafka brokers retry the request after this error, and pass any other on to the producer.
             ResponseError::NotController
         })
     };

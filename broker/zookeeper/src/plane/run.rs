@@ -1,4 +1,4 @@
-//! A cluster member from its start to its controlled shutdown. On the controller shard.
+//! Runs a cluster member from startup to controlled shutdown, on the controller shard.
 //!
 //! ```text
 //! join -> meta.properties -> settings -> features -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
@@ -34,7 +34,8 @@ pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Resu
 async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -> Result<(), FatalError> {
     let (io, stop) = (&member.io, &member.context.stop);
     let replicas = member.replicas().map_err(FatalError::new)?;
-    // Before retention and compaction start, and before any topic inherits from the broker's settings.
+    // Load the settings before retention and compaction start, and before any topic inherits from the
+    // broker's settings.
     let Some(()) = stop.unless_requested(settings::load(member)).await.transpose()? else { return Ok(()) };
     cluster.set_cordoned(member.metadata.image().config.is_fully_cordoned());
     let Some(()) = stop.unless_requested(features::start(member)).await else { return Ok(()) };
@@ -48,7 +49,7 @@ async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -
         io.spawn("ACLs", acls::follow(Rc::clone(member))).detach();
     }
     let node = BrokerNode::new(&host.open_listeners().await?, member.config.rack.clone(), io.wall_clock_ms());
-    // Again: recovery may have taken long, and only now is every port known.
+    // Check the addresses again: recovery may have taken a long time, and only now is every port known.
     let Some(()) = stop.unless_requested(cluster.check_addresses(&node)).await.transpose()? else {
         return Ok(());
     };

@@ -1,7 +1,8 @@
-//! Applies the configurations in ZooKeeper to the image, and alters them there. On the controller shard.
+//! Applies the configurations in ZooKeeper to the image, and writes configuration changes to ZooKeeper. Runs
+//! on the controller shard.
 //!
-//! Invariant: a topic never gets the broker's defaults in place of settings that could not be read. A slow ZooKeeper is waited
-//! for, and a topic whose settings are unreadable or gone keeps every record.
+//! Invariant: a topic never gets the broker's defaults in place of settings that could not be read. The
+//! broker waits for a slow ZooKeeper, and a topic whose settings are unreadable or gone retains every record.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ use crate::cluster::{Cluster, GROUPS, Settings, SettingsError};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
 
-/// Topics whose settings are asked for at the same time.
+/// How many topics' settings are read concurrently.
 const READ_AT_ONCE: usize = 100;
 
 /// Used if a topic's settings are unknown: no record is deleted, and every acknowledgement is durable.
@@ -38,7 +39,7 @@ const KEEP_EVERYTHING: [(&str, &str); 4] =
 /// An entity whose settings the image keeps.
 enum Entity<'a> {
     Topic(&'a str),
-    /// By id; empty for all of them.
+    /// A broker by id, or the defaults of all brokers if the id is empty.
     Broker(&'a str),
     User(Cow<'a, str>),
     Group(Cow<'a, str>),
@@ -56,7 +57,7 @@ impl Entity<'_> {
         }
     }
 
-    /// Its settings in the image, as they were stored.
+    /// The entity's settings in the image, as they were stored.
     fn known(&self, image: &MetadataImage) -> Settings {
         match self {
             Entity::Topic(name) => image.topic(name).map_or_else(Settings::new, |topic| {
@@ -68,7 +69,7 @@ impl Entity<'_> {
         }
     }
 
-    /// What turns `known` into `wanted`.
+    /// The metadata records that turn the `known` settings into the `wanted` ones.
     fn records(&self, known: &Settings, wanted: &Settings) -> Vec<MetadataRecord> {
         let (resource_type, resource_name) = match self {
             Entity::Topic(name) => (ConfigRecord::TOPIC, *name),
@@ -88,7 +89,7 @@ impl Entity<'_> {
     }
 }
 
-/// ZooKeeper does not allow `.` and `..` as names of nodes.
+/// The entity path of a group. ZooKeeper does not allow `.` and `..` as node names, so those are escaped.
 fn group_entity(group: &str) -> String {
     match group {
         "." | ".." => format!("{GROUPS}/{}", group.replace('.', "%2E")),
@@ -106,7 +107,7 @@ async fn reload_groups(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Reads an entity's settings, applies them on all shards, and tells the controller.
+/// Reads an entity's settings, applies them on all shards, and notifies the controller.
 pub(super) async fn reload(member: &Rc<ClusterMember>, entity: &str) {
     if let Err(error) = try_reload(member, entity).await {
         tracing::warn!(
@@ -135,7 +136,7 @@ async fn read_and_apply(member: &Rc<ClusterMember>, entity: &str) -> Result<(), 
         None if quotas_of.is_none() => return Ok(()),
         Some(Entity::Topic(name)) => {
             let known = || member.metadata.image().topic(name).map(|topic| topic.id);
-            // One that is not known yet gets its settings when the controller announces it.
+            // A topic that is not in the image yet gets its settings when the controller announces it.
             let Some(id) = known() else { return Ok(()) };
             match cluster.topic_settings(name, id).await? {
                 Some(wanted) if known() == Some(id) => wanted,
@@ -176,7 +177,7 @@ async fn broker_settings(
         if !host.read_providers(stored).await {
             break;
         }
-        // Newer settings may have been applied meanwhile, and these must not replace them.
+        // Read the settings again: newer ones may have been applied in the meantime, and must not be overwritten.
         let before = std::mem::replace(&mut wanted, cluster.settings(entity).await?);
         if before == wanted {
             break;
@@ -197,8 +198,8 @@ pub(super) async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDel
     reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
 }
 
-/// Alters configurations for the whole cluster, or only validates. One result for each, in order. An acknowledged change is
-/// applied here, and the other brokers have been notified.
+/// Alters configurations for the whole cluster, or only validates them. Returns one result for each, in
+/// order. On success the change is applied on this broker, and the other brokers have been notified.
 pub(super) async fn alter(
     member: &Rc<ClusterMember>,
     alterations: Vec<Alteration>,
@@ -226,10 +227,11 @@ async fn alter_one(
         ConfigResource::Group(name) => (group_entity(name), Entity::Group(Cow::Borrowed(name))),
     };
     if matches!(of, Entity::Topic(name) if member.metadata.image().topic(name).is_none()) {
-        // Its name may not even be a valid path.
+        // Do not look up an unknown topic in ZooKeeper: its name may not even be a valid path.
         return metadata::settings_after(alteration, &member.metadata.snapshot(), &[]).map(drop);
     }
-    // The edits apply to what ZooKeeper has: the image lacks what was just altered at another broker.
+    // Apply the edits to the settings in ZooKeeper, because the image may lack a recent change made through
+    // another broker.
     let altered = cluster.alter_settings(&entity, |stored| {
         let stored = match stored {
             _ if Canary::SettingsOverwritten.is_active() => of.known(&member.metadata.image()),
@@ -263,7 +265,7 @@ pub(super) async fn set_users(
 ) -> Result<(), ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
-    // The settings of a user follow each other, and are one write.
+    // A user's settings are consecutive, and are written together.
     for of_user in settings.chunk_by(|one, next| one.0 == next.0) {
         let entity = format!("users/{}", sanitized(&of_user[0].0));
         let edits: Vec<_> =
@@ -274,14 +276,15 @@ pub(super) async fn set_users(
     Ok(())
 }
 
-/// Applies this broker's settings, those of groups, and all credentials and quotas. Before the listeners open, or clients and other
-/// brokers could not authenticate.
+/// Applies this broker's settings, those of groups, and all credentials and quotas. Call it before the
+/// listeners open, or clients and other brokers could not authenticate.
 ///
 /// # Errors
-/// When the brokers' settings cannot be read. Topics inherit from them, so the file's values must not take their place.
+/// If the dynamic broker settings cannot be read. Topics inherit from them, so the values in
+/// `server.properties` must not take their place.
 pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return Ok(()) };
-    // First, so that a notification that is removed unread from now on leaves a gap.
+    // Read the notifications first, so that one which is removed unread from now on is detected as a gap.
     cluster.read_changed_settings().await?;
     let own = format!("brokers/{}", cluster.id());
     for entity in ["brokers/<default>", &own] {
@@ -302,7 +305,7 @@ pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError>
     Ok(())
 }
 
-/// Follows all changes. For as long as the shard runs.
+/// Applies changes of settings for as long as the shard runs.
 pub(super) async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
     loop {
@@ -349,11 +352,11 @@ pub(super) async fn of_topics(
     Some(read?.concat())
 }
 
-/// None if the broker stops.
+/// Reads one topic's settings. None if the broker stops.
 async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settings> {
     match member.cluster.get()?.topic_settings(name, id).await {
         Ok(Some(settings)) => return Some(settings),
-        // Deleted since the controller sent its request. It will say so.
+        // The topic was deleted after the controller sent its request. A later request will announce that.
         Ok(None) => {}
         Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
         Err(error) => tracing::error!(
@@ -364,8 +367,8 @@ async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settin
     Some(KEEP_EVERYTHING.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
 }
 
-/// The options of the logs of the topic with this name and id. Waits for ZooKeeper if the metadata does not have the topic yet:
-/// a controller may tell replicas of a topic before it tells clients.
+/// The log options of the topic with this name and id. Waits for ZooKeeper if the metadata does not have the
+/// topic yet: a controller may send LeaderAndIsr before UpdateMetadata.
 pub(super) async fn log_options(member: &Rc<ClusterMember>, name: &str, id: Uuid) -> Arc<LogOptions> {
     let known = || {
         let image = member.metadata.image();

@@ -56,8 +56,9 @@ pub(super) async fn handle(
     Ok(partitions.collect())
 }
 
-/// StopReplica has no topic ids, so a late request may mean an earlier topic of the same name. Takes the replicas that it cannot
-/// mean out of `stored`: ZooKeeper says that their topic is not being deleted, or has not reached the request's leader epoch.
+/// StopReplica has no topic ids, so a delayed request may refer to an earlier topic of the same name. Removes
+/// from `stored` the replicas that it cannot refer to: in ZooKeeper their topic is not being deleted, or has
+/// not reached the request's leader epoch.
 async fn spare_recreated(
     member: &Rc<ClusterMember>,
     request: &StopReplicaRequest,
@@ -78,7 +79,7 @@ async fn spare_recreated(
             }
         }
     }
-    // ZooKeeper may have taken long.
+    // Check the controller epoch again, because the ZooKeeper reads may have taken a long time.
     member.ensemble.epochs.check(request.controller_epoch)
 }
 
@@ -97,7 +98,8 @@ async fn leader_epoch(
     read.await.ok().flatten().unwrap_or(Err(ResponseError::BrokerNotAvailable))
 }
 
-/// The controller repeats the request after BROKER_NOT_AVAILABLE, and sends nothing else meanwhile.
+/// The error code for a failed ZooKeeper read. After BROKER_NOT_AVAILABLE the controller retries the request,
+/// and sends nothing else meanwhile.
 fn refusal(error: &ClusterError) -> ResponseError {
     match error {
         ClusterError::ZooKeeper(ZkError::Closed) => ResponseError::BrokerNotAvailable,
@@ -110,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unreadable_znode_does_not_make_the_controller_repeat_its_request() {
+    fn an_unreadable_znode_does_not_make_the_controller_retry_its_request() {
         let malformed = ClusterError::Malformed { path: String::new(), what: String::new() };
         assert_eq!(refusal(&malformed), ResponseError::UnknownServerError);
         assert_eq!(refusal(&ZkError::Closed.into()), ResponseError::BrokerNotAvailable);

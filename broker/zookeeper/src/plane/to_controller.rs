@@ -1,4 +1,4 @@
-//! This broker's requests to the active controller, wherever it runs. On the controller shard.
+//! Sends this broker's requests to the active controller, whichever broker that is. Runs on the controller shard.
 
 use std::io;
 use std::ops::Range;
@@ -60,7 +60,7 @@ impl ControllerChannel {
 
 /// The block of producer ids that the controller has allocated to this broker.
 pub(super) struct ProducerIds {
-    /// The next one, and the one behind the last.
+    /// The unused producer ids: the next one, and the exclusive end of the block.
     left: std::cell::Cell<(i64, i64)>,
     lock: Semaphore,
 }
@@ -71,7 +71,8 @@ impl Default for ProducerIds {
     }
 }
 
-/// Between one and `count` unused producer ids. None if the controller allocates no block within the time that a client waits.
+/// Takes between one and `count` unused producer ids. None if the controller allocates no block within the
+/// client's timeout.
 pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) -> Option<Range<i64>> {
     let ids = &member.producer_ids;
     let _lock = ids.lock.acquire(1).await;
@@ -95,8 +96,8 @@ pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) ->
     }
 }
 
-/// Controlled shutdown: asks the controller to move this broker's leaderships. A partition without another in-sync replica goes
-/// offline.
+/// Controlled shutdown: requests that the controller move this broker's leaderships. A partition without
+/// another in-sync replica goes offline.
 pub(super) async fn controlled_shutdown(member: &Rc<ClusterMember>) {
     let mut controller = ControllerChannel::default();
     for _ in 0..CONTROLLED_SHUTDOWN_ATTEMPTS {
@@ -138,10 +139,11 @@ pub(super) async fn controlled_shutdown(member: &Rc<ClusterMember>) {
     );
 }
 
-/// Of Kafka 3.2.0.
+/// The API key and version of CreateTopics, as in Kafka 3.2.0.
 const CREATE_TOPICS: (i16, i16) = (19, 7);
 
-/// Asks the controller to create topics that a client or a coordinator needs now. One result for each, in order.
+/// Sends CreateTopics to the controller, for topics that a client or a coordinator needs now. Returns one
+/// result for each, in order.
 pub(super) async fn create_topics(
     member: &Rc<ClusterMember>,
     specs: &[TopicSpec],
@@ -198,7 +200,7 @@ fn creation(
     }
 }
 
-/// Kafka 3.2.0's only version.
+/// The API key of AllocateProducerIds, and its only version in Kafka 3.2.0.
 const ALLOCATE_PRODUCER_IDS: (i16, i16) = (67, 0);
 
 async fn allocate(member: &ClusterMember, controller: &mut ControllerChannel) -> io::Result<(i64, i64)> {

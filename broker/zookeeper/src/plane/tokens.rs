@@ -1,4 +1,5 @@
-//! Applies the delegation tokens in ZooKeeper to the image, and changes them there. On the controller shard.
+//! Applies the delegation tokens in ZooKeeper to the image, and writes token changes to ZooKeeper. Runs on
+//! the controller shard.
 //!
 //! As in Kafka, concurrent changes of one token through two brokers may overwrite each other.
 
@@ -29,11 +30,11 @@ fn node(record: &DelegationTokenRecord) -> TokenNode {
     }
 }
 
-/// None if a principal cannot be decoded.
+/// Converts a token's node to a metadata record. None if a principal cannot be decoded.
 pub(crate) fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
     let owner = plain(&node.owner)?.into_owned();
     Some(DelegationTokenRecord {
-        // Kafka 3.2.0 does not know of others.
+        // In Kafka 3.2.0, a token's requester is always its owner.
         requester: owner.clone(),
         owner,
         renewers: node.renewers.iter().map(|name| Some(plain(name)?.into_owned())).collect::<Option<_>>()?,
@@ -44,7 +45,7 @@ pub(crate) fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
     })
 }
 
-/// Follows all changes. For as long as the shard runs.
+/// Applies token changes for as long as the shard runs.
 pub(super) async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone).filter(|_| member.config.delegation.is_some())
     else {
@@ -72,7 +73,7 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
 
 /// Applies the changes made through any broker so far. The caller holds the lock.
 async fn reload(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
-    // The notifications that were read would not be read again.
+    // After an error, reload all tokens, because the notifications that were already read would not be read again.
     reload_changed(member, cluster).await.inspect_err(|_| cluster.invalidate_tokens())
 }
 
@@ -109,7 +110,7 @@ fn apply(member: &ClusterMember, record: &MetadataRecord) {
 /// Changes tokens for the whole cluster, as `update` computes.
 ///
 /// # Errors
-/// [`TokenError`]; some of them may have changed.
+/// [`TokenError`]. Some of the tokens may have been changed.
 pub(super) async fn update(member: &Rc<ClusterMember>, update: TokenUpdate) -> Result<(), TokenError> {
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;

@@ -36,15 +36,15 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
     let updated = detached_call_on(member, CONTROLLER_SHARD, |there| async move {
         // Requests are applied in the order of their arrival.
         let _lock = there.metadata_lock.acquire(1).await;
-        // A request from another shard may have come first, from a later controller.
+        // A request from a later controller may have overtaken this one, through another shard.
         there.ensemble.epochs.check(request.controller_epoch)?;
         there.ensemble.announced().remove_outdated(&mut request);
         check_growth(&there, &request)?;
-        // A topic has its settings from the moment that it is visible.
+        // Read the settings of new topics first, so that a topic has them from the moment that it is visible.
         let new = new_topics(&there.metadata.image(), &request);
         let settings =
             super::settings::of_topics(&there, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
-        // ZooKeeper may have taken long.
+        // Check the controller epoch again, because the ZooKeeper reads may have taken a long time.
         there.ensemble.epochs.check(request.controller_epoch)?;
         there.metadata.set_controller(Some(request.controller_id));
         let mut records = records(&there.metadata.image(), &request);
@@ -91,7 +91,8 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
     updated.await.unwrap_or(Err(ResponseError::BrokerNotAvailable))
 }
 
-/// For each partition that another broker has come to lead. Usually LeaderAndIsr has ended this broker's leadership already.
+/// A resignation for each partition whose leadership has moved to another broker. Usually LeaderAndIsr has
+/// already ended this broker's leadership.
 fn resignations(image: &MetadataImage, change: &MetadataDelta) -> Vec<RoleChange> {
     let elected = change.partitions.iter().filter(|(_, what)| what.has_leader).map(|(id, _)| *id);
     let is_elsewhere = |id: &PartitionId| {
@@ -101,7 +102,8 @@ fn resignations(image: &MetadataImage, change: &MetadataDelta) -> Vec<RoleChange
     elected.filter(is_elsewhere).map(|id| RoleChange::Resign { id }).collect()
 }
 
-/// Every partition below the highest index of a topic gets a record, so a small request can add many.
+/// Limits how many partitions a request adds. Every partition below a topic's highest index gets a record, so
+/// a small request can add many.
 fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Result<(), ResponseError> {
     let (image, limit) = (member.metadata.image(), member.budget.controller_partitions_max);
     let added = |topic: &UpdateMetadataTopic| {
@@ -121,8 +123,9 @@ fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Resu
     Err(ResponseError::UnknownServerError)
 }
 
-/// A broker is not told of topics that were deleted while it was not registered. `absent` are those that the controller's first
-/// request lacks; only ZooKeeper can say that they are gone.
+/// Removes the topics that were deleted while this broker was not registered, which the controller does not
+/// announce. `absent` are the topics missing from the controller's first request; each is checked in
+/// ZooKeeper.
 async fn forget_deleted(member: Rc<ClusterMember>, absent: Vec<Arc<Topic>>) {
     let Some(cluster) = member.cluster.get() else { return };
     for topic in absent {
@@ -140,7 +143,8 @@ async fn forget_deleted(member: Rc<ClusterMember>, absent: Vec<Arc<Topic>>) {
     }
 }
 
-/// The list of live brokers has no epoch, so only ZooKeeper can say whether the request that lacks `gone` was a late one.
+/// Restores the brokers in `gone` that are still registered. The list of live brokers has no epoch, so only
+/// ZooKeeper can show whether the request that omitted them was stale.
 async fn restore_registered(member: Rc<ClusterMember>, gone: Vec<UpdateMetadataBroker>) {
     let Some(cluster) = member.cluster.get() else { return };
     for broker in gone {
@@ -170,11 +174,12 @@ async fn follow_up(member: &Rc<ClusterMember>, change: MetadataDelta) {
     let image = member.metadata.snapshot();
     let created = change.created.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.clone()));
     let created: Vec<String> = created.collect();
-    // A log that was created before the image had its partition, or while the settings changed, may have older ones.
+    // A log that was created before the image had its partition, or during a change of settings, may have
+    // outdated settings.
     let placed = change.partitions.iter().filter(|(_, what)| what.is_added || what.has_replicas);
     let configured = placed.map(|(id, _)| id.topic).chain(change.created).collect();
     super::settings::reconfigure(member, &MetadataDelta { configured, ..MetadataDelta::default() }).await;
-    // They may have been altered meanwhile.
+    // Reload the settings of new topics, which may have been altered since they were read.
     for topic in created {
         super::settings::reload(member, &format!("topics/{topic}")).await;
     }
@@ -195,7 +200,8 @@ fn records(image: &MetadataImage, request: &UpdateMetadataRequest) -> Vec<Metada
         gone.map(|broker| UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into());
     let mut records: Vec<MetadataRecord> = gone.collect();
     records.extend(request.live_brokers.iter().map(|broker| registration(broker).into()));
-    // The replay copies a topic each time it turns to it, so a request that alternated between two would take quadratic time.
+    // Sort by topic: the replay copies a topic each time it switches to it, so a request that alternated
+    // between two would take quadratic time.
     let mut topics: Vec<_> = request.topics.iter().collect();
     topics.sort_by_key(|topic| &topic.name);
     topics.into_iter().for_each(|topic| update_topic(image, topic, &mut records));
@@ -240,7 +246,7 @@ fn update_topic(image: &MetadataImage, topic: &UpdateMetadataTopic, records: &mu
     partitions.sort_by_key(|partition| partition.index);
     let mut next = i32::try_from(known.map_or(0, |known| known.partitions.len())).unwrap_or(i32::MAX);
     for partition in partitions {
-        // Those between have not got a leader yet.
+        // Add placeholders for the skipped partitions, which have no leader yet.
         records.extend((next..partition.index).map(|index| undecided(topic.id, index).into()));
         next = next.max(partition.index.saturating_add(1));
         records.push(state(topic.id, partition).into());

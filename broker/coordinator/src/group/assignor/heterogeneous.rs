@@ -1,9 +1,10 @@
 //! The `uniform` assignor for members with different subscriptions.
 //!
-//! Members keep what they have, and each free partition goes to the least loaded subscriber of its topic. Then, topic by topic,
-//! partitions move from the most to the least loaded subscribers, until a whole pass moves nothing.
+//! Members keep their partitions, and each free partition goes to the least loaded subscriber of its topic.
+//! Then, topic by topic, partitions move from the most to the least loaded subscribers, until a whole pass
+//! moves nothing.
 //!
-//! Here a member is known by its position in the visiting order.
+//! In this module a member is identified by its position in the visiting order.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -11,7 +12,8 @@ use std::ops::Range;
 use super::table::{Table, positions_by_subscription, visiting_order};
 use super::{Assignment, GroupSpec};
 
-/// Bounds the work for subscriptions in which a move only enables the next one, such as a long chain.
+/// The most balancing passes. This bounds the work for subscriptions in which each move only enables the
+/// next, such as a long chain.
 const PASSES_MAX: usize = 16;
 
 pub(super) fn assign(spec: &GroupSpec<'_>) -> Vec<Assignment> {
@@ -37,7 +39,7 @@ struct Balancer {
     members: Vec<Vec<usize>>,
 }
 
-/// The subscribers of a topic, each behind its load, ascending.
+/// The subscribers of a topic as `(load, member)` pairs, in ascending order.
 type Ranking = Vec<(usize, usize)>;
 
 impl Balancer {
@@ -99,14 +101,14 @@ impl Balancer {
         }
     }
 
-    /// Whether an owner of one of the topic's partitions has at least two more than another subscriber.
+    /// Whether an owner of one of the topic's partitions has at least two more partitions than another subscriber.
     fn is_unbalanced(&self, topic: usize) -> bool {
         let owners = self.table.owners[self.table.topics[topic].cells.clone()].iter().flatten();
         let most = owners.map(|owner| self.loads[*owner]).max().unwrap_or(0);
         self.subscribers(topic).any(|member| self.loads[member] + 1 < most)
     }
 
-    /// Returns whether a partition has moved.
+    /// Moves the topic's partitions from more to less loaded subscribers. Returns whether any has moved.
     fn balance_topic(&mut self, topic: usize) -> bool {
         if !self.is_unbalanced(topic) {
             return false;
@@ -132,16 +134,17 @@ impl Balancer {
     }
 }
 
-/// Walks up from the least loaded members. Each round visits all that have the current load, which then is one higher.
+/// Iterates over the members that receive partitions, least loaded first. Each round visits all members with
+/// the current load, and then increments that load.
 #[derive(Default)]
 struct Takers {
     load: usize,
-    /// The positions in the ranking that this round has yet to visit. It began at 0.
+    /// The positions in the ranking that this round has yet to visit. Each round starts at position 0.
     round: Range<usize>,
 }
 
 impl Takers {
-    /// The next member to take a partition, behind its load.
+    /// The next member to receive a partition, as `(load, member)`.
     fn next(&mut self, ranking: &Ranking) -> (usize, usize) {
         if self.round.is_empty() {
             let end = self.round.end;
@@ -153,10 +156,10 @@ impl Takers {
     }
 }
 
-/// Walks down from the most loaded members, as [`Takers`] walks up.
+/// Iterates over the members that give up partitions, most loaded first. The counterpart of [`Takers`].
 struct Givers {
     load: usize,
-    /// The positions in the ranking of the members that give.
+    /// The positions in the ranking of the members that currently give up partitions.
     active: Range<usize>,
     /// The position that was visited last.
     last: usize,
@@ -167,7 +170,7 @@ impl Givers {
         Givers { load: 0, active: members..members, last: members }
     }
 
-    /// The next member to give up a partition, behind its load.
+    /// The next member to give up a partition, as `(load, member)`.
     fn next(&mut self, ranking: &Ranking) -> Option<(usize, usize)> {
         if self.last == self.active.start {
             let below = &ranking[..self.active.start];
@@ -179,7 +182,7 @@ impl Givers {
         Some((self.load, ranking[self.last].1))
     }
 
-    /// The member that was visited last has no partition of the topic left.
+    /// Excludes the last visited member, because it has no partition of the topic left.
     fn dismiss_last(&mut self, ranking: &mut Ranking) {
         self.active.end -= 1;
         ranking.swap(self.last, self.active.end);

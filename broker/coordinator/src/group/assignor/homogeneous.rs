@@ -29,7 +29,7 @@ pub(super) fn assign(spec: &GroupSpec<'_>) -> Vec<Assignment> {
     table.into_assignments(order.len())
 }
 
-/// Adds to `free` what a member holds beyond its `quota`.
+/// Adds the partitions that a member holds beyond its `quota` to `free`.
 fn release_surplus(table: &Table, held: &[Vec<usize>], mut quota: usize, free: &mut Vec<usize>) {
     for cells in held {
         if cells.len() > quota {

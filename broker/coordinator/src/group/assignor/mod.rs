@@ -1,7 +1,8 @@
 //! The server-side assignors: pure functions from subscriptions and the previous target assignment to the next.
 //!
-//! They run on the group's shard, beside producers, so their cost is close to linear in members and partitions. Ties are broken
-//! in the [`order`] in which Kafka's assignors break them, so that both give a small group the same assignment.
+//! They run on the group's shard, which also serves producers, so their cost must stay close to linear in
+//! members and partitions. Ties are broken in the same [`order`] as in Kafka's assignors, so that both give a
+//! small group the same assignment.
 
 mod heterogeneous;
 mod homogeneous;
@@ -21,19 +22,19 @@ use super::topics::TopicInfo;
 /// Partitions by topic id. Each list is ascending and not empty.
 pub(crate) type Assignment = BTreeMap<Uuid, Vec<i32>>;
 
-/// A member, as an assignor sees it.
+/// A member, as input to an assignor.
 pub(crate) struct MemberSpec<'a> {
     pub id: &'a str,
     pub instance_id: Option<&'a str>,
     /// An index into [`GroupSpec::subscriptions`].
     pub subscription: usize,
-    /// Its previous target assignment.
+    /// The member's previous target assignment.
     pub target: &'a Assignment,
 }
 
 /// The input of an assignor.
 pub(crate) struct GroupSpec<'a> {
-    /// In any order.
+    /// The members, in any order.
     pub members: Vec<MemberSpec<'a>>,
     /// The distinct subscriptions of the members, without topics that do not exist. A group with only one is homogeneous.
     pub subscriptions: Vec<Vec<TopicInfo>>,
@@ -44,7 +45,7 @@ pub(crate) struct GroupSpec<'a> {
 pub(crate) enum Assignor {
     /// Balances the partition counts, and moves as few partitions as it can.
     Uniform,
-    /// Gives each member a run of each topic, so that equal partition numbers of equally large topics meet in one member.
+    /// Gives each member a contiguous range of each topic, so that equally large topics are co-partitioned.
     Range,
 }
 

@@ -2,10 +2,10 @@
 
 use uuid::Uuid;
 
-/// The buckets of a new table. It doubles whenever it is more than three quarters full.
+/// The initial number of buckets in a Java hash table. It doubles whenever the table is more than three quarters full.
 const BUCKETS_MIN: usize = 16;
 
-/// `String.hashCode`.
+/// Java's `String.hashCode`.
 pub(crate) fn string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }

@@ -1,4 +1,5 @@
-//! The `range` assignor: each topic is cut into runs, one for each of its subscribers. The first ones get the longer runs.
+//! The `range` assignor: each topic is split into contiguous ranges, one for each of its subscribers. The
+//! first subscribers get the longer ranges.
 //!
 //! It ignores the previous targets. Static members are ordered by instance id, so they keep their partitions across restarts.
 

@@ -1,8 +1,8 @@
 //! The `simple` assignor of share groups. A partition goes to several members if there are more members than partitions.
 //!
-//! Every partition is to have the same number of members, the lowest that leaves no member without a partition. Members keep what they
-//! have as far as that allows. If all members subscribe to the same topics, the partitions of all topics are balanced together;
-//! otherwise each topic is balanced on its own.
+//! Every partition should have the same number of members: the lowest that leaves no member without a
+//! partition. Members keep their partitions as far as that allows. If all members subscribe to the same
+//! topics, the partitions of all topics are balanced together; otherwise each topic is balanced separately.
 //!
 //! As in Kafka, a member that loses its last partition of a topic keeps the topic, with an empty list.
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::Assignment;
 use super::order::{hash_map_order, string_hash, uuid_hash};
 
-/// The name in ShareGroupDescribe.
+/// The assignor's name in ShareGroupDescribe.
 pub(crate) const NAME: &str = "simple";
 
 /// One member of the group.
@@ -76,15 +76,15 @@ fn java_order<T>(mut items: Vec<T>, expected: usize, hash: impl Fn(&T) -> i32) -
     items
 }
 
-/// Partitions that are balanced together. Members are known by their position.
+/// Partitions that are balanced together. Members are identified by their position.
 struct Pool {
-    /// In the order in which partitions are visited.
+    /// The partitions, in the order in which they are visited.
     order: Vec<Partition>,
     owners: BTreeMap<Partition, Vec<usize>>,
-    /// How many partitions each member has, and is to have.
+    /// How many partitions each member has, and how many it should have.
     counts: Vec<usize>,
     quotas: Vec<usize>,
-    /// How many members each partition is to have.
+    /// How many members each partition should have.
     sharing: usize,
 }
 
@@ -114,7 +114,7 @@ impl Pool {
             kept.iter().for_each(|partition| owners.entry(*partition).or_default().push(position));
             counts.push(kept.len());
         }
-        // Within a bucket, Kafka visits the partition first that it has met last.
+        // Within a hash bucket, Kafka visits the partitions in reverse order of insertion.
         let mut seen = BTreeSet::new();
         visited.extend(&all);
         visited.retain(|partition| seen.insert(*partition));
@@ -138,7 +138,8 @@ impl Pool {
         }
     }
 
-    /// Deals the open places to the members below their quota, in rounds. It ends after a round in which nobody could take one.
+    /// Assigns partitions that need more members to the members below their quota, round-robin. Stops after a
+    /// round without an assignment.
     fn fill(&mut self) {
         let mut unfilled: Vec<usize> =
             (0..self.counts.len()).filter(|at| self.counts[*at] < self.quotas[*at]).collect();
@@ -176,7 +177,8 @@ impl Pool {
     }
 }
 
-/// The members per partition, and the partitions of each member. Floating point, because Kafka's rounding decides who gets one more.
+/// Computes the number of members per partition, and each member's quota. Uses floating point, because
+/// Kafka's rounding decides which members get one more.
 fn quotas(is_subscribed: &[bool], partitions: usize) -> (usize, Vec<usize>) {
     let subscribers = is_subscribed.iter().filter(|is_subscribed| **is_subscribed).count();
     let sharing = if partitions == 0 { 0 } else { subscribers.div_ceil(partitions) };
@@ -207,7 +209,7 @@ mod tests {
         text.split(',').filter_map(|number| number.parse().ok()).collect()
     }
 
-    /// Our targets for a line of [`KAFKA`], and Kafka's.
+    /// This assignor's targets and Kafka's, for a line of [`KAFKA`].
     fn compare(line: &str) -> (Vec<Assignment>, Vec<Assignment>) {
         let words: Vec<&str> = line.split(' ').collect();
         let topic =

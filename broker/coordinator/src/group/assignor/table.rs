@@ -12,13 +12,13 @@ use crate::group::topics::TopicInfo;
 /// A topic with its subscribers.
 pub(super) struct Topic {
     pub id: Uuid,
-    /// Where its partitions are in [`Table::owners`].
+    /// The range of the topic's partitions in [`Table::owners`].
     pub cells: Range<usize>,
-    /// The indices of the subscriptions that have it, ascending.
+    /// The indices of the subscriptions that include the topic, ascending.
     pub subscriptions: Vec<usize>,
 }
 
-/// See the module.
+/// The owner of each subscribed partition, with one cell per partition.
 pub(super) struct Table {
     pub topics: Vec<Topic>,
     by_id: HashMap<Uuid, usize>,
@@ -50,8 +50,9 @@ impl Table {
         self.topics.push(Topic { id, cells: start..self.owners.len(), subscriptions: Vec::new() });
     }
 
-    /// Gives a member what it may keep of its previous target: the partitions that still exist, that it still subscribes to, and
-    /// that nobody has claimed before it. Returns their cells, one list per topic, in the order of the table.
+    /// Assigns to a member the partitions of its previous target that still exist, that it still subscribes
+    /// to, and that no other member has claimed. Returns their cells, one list per topic, in the order of the
+    /// table.
     pub(super) fn claim(&mut self, index: usize, member: &MemberSpec<'_>) -> Vec<Vec<usize>> {
         let mut claimed = Vec::new();
         for (id, partitions) in member.target {

@@ -1,4 +1,4 @@
-//! The assignors of consumer groups: against results of Kafka's own, and by their properties on random groups.
+//! Tests of the consumer group assignors: against results from Kafka, and property tests on random groups.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ impl Group {
         Group { partitions, members: (0..members).map(member).collect() }
     }
 
-    /// Replaces the targets. Returns how many partitions their members have lost.
+    /// Runs the assignor and replaces the targets. Returns how many partitions were taken from their members.
     fn assign(&mut self, assignor: Assignor) -> usize {
         let distinct: BTreeSet<_> = self.members.iter().map(|member| &member.topics).collect();
         let distinct = Vec::from_iter(distinct);
@@ -82,7 +82,7 @@ impl Group {
         }
     }
 
-    /// No member could hand a partition to another subscriber that has at least two fewer.
+    /// Asserts that no member could hand a partition to another subscriber that has at least two fewer.
     fn assert_balanced(&self) {
         let loads = self.loads();
         for topic in 0..self.partitions.len() {
@@ -174,7 +174,7 @@ fn uniform_balances_different_subscriptions_and_then_moves_nothing() {
 }
 
 #[test]
-fn range_gives_each_member_one_run_of_a_topic() {
+fn range_gives_each_member_one_contiguous_range_of_a_topic() {
     for_random_groups("assignor::tests::range_gives", false, |group| {
         group.assign(Assignor::Range);
         let mut runs = group.members.iter().flat_map(|member| member.target.values());
@@ -183,7 +183,7 @@ fn range_gives_each_member_one_run_of_a_topic() {
 }
 
 #[test]
-fn range_keeps_equal_partition_numbers_together_and_a_static_member_in_its_place() {
+fn range_co_partitions_topics_and_keeps_a_static_members_partitions() {
     let mut group = Group::with_members(vec![7, 7], 3, |_| [0, 1].into());
     (0..3).for_each(|index| group.members[index].instance_id = Some(format!("host-{index}")));
     group.assign(Assignor::Range);

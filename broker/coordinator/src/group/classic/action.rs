@@ -12,9 +12,9 @@ use crate::group::record::GroupMetadata;
 /// The time of an event. The state machine itself reads no clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Clock {
-    /// For timeouts.
+    /// Monotonic time, for timeouts.
     pub now: Monotonic,
-    /// Milliseconds since the epoch, for records.
+    /// Milliseconds since the Unix epoch, for record timestamps.
     pub wall_ms: i64,
 }
 
@@ -41,7 +41,7 @@ pub struct Join {
     pub session_timeout_ms: i32,
     pub rebalance_timeout_ms: i32,
     pub protocol_type: StrBytes,
-    /// Name and metadata, in order of preference.
+    /// Each protocol's name and metadata, in order of preference.
     pub protocols: Vec<(StrBytes, Bytes)>,
     /// From version 4, a dynamic member first gets its id and then joins with it (KIP-394).
     pub requires_member_id: bool,
@@ -56,13 +56,13 @@ pub struct Join {
 pub struct Joined {
     pub error: Option<GroupError>,
     pub member_id: StrBytes,
-    /// -1 with an error.
+    /// The generation, or -1 if there is an error.
     pub generation: i32,
     pub protocol_type: Option<StrBytes>,
     pub protocol: Option<StrBytes>,
     pub leader: StrBytes,
     pub skip_assignment: bool,
-    /// Only the leader gets the members.
+    /// The group's members. Empty except in the leader's response.
     pub members: Vec<JoinedMember>,
 }
 
@@ -122,7 +122,7 @@ pub struct Identity {
     pub generation: i32,
 }
 
-/// What the state machine asks its coordinator to do.
+/// An action that the coordinator must execute for the state machine.
 #[derive(Debug)]
 pub(crate) enum Action {
     RespondToJoin(Ticket, Joined),

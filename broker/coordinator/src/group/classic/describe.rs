@@ -5,12 +5,12 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::state::{Group, Phase};
 
-/// See the module.
+/// The description of a classic group, for DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub phase: Phase,
     pub protocol_type: StrBytes,
-    /// Empty unless the group is stable.
+    /// The selected protocol. Empty unless the group is stable.
     pub protocol: StrBytes,
     pub members: Vec<DescribedMember>,
 }
@@ -21,7 +21,7 @@ pub struct DescribedMember {
     pub instance_id: Option<StrBytes>,
     pub client_id: StrBytes,
     pub client_host: StrBytes,
-    /// Empty unless the group is stable.
+    /// The member's protocol metadata. Empty unless the group is stable.
     pub metadata: Bytes,
     pub assignment: Bytes,
 }
@@ -47,7 +47,7 @@ impl Group {
 }
 
 impl Described {
-    /// Its approximate size in a response.
+    /// The approximate size of the description in a response.
     pub(crate) fn bytes(&self) -> usize {
         self.members.iter().map(DescribedMember::bytes).sum()
     }

@@ -41,7 +41,8 @@ impl Group {
         }
     }
 
-    /// During PreparingRebalance only members that have rejoined count, so an absent member makes room.
+    /// Whether the group's size limit admits this join. During PreparingRebalance only members that have
+    /// rejoined count.
     fn admits(&self, join: &Join) -> bool {
         if !self.has_room_for(join) {
             return false;
@@ -66,13 +67,13 @@ impl Group {
             && (growth == 0 || self.held_bytes() + growth <= self.limits.member_bytes_max)
     }
 
-    /// Bytes that a join adds to what its member holds. The member keeps its assignment.
+    /// How many bytes a join adds to its member's memory. The member keeps its assignment.
     pub(crate) fn growth(&self, join: &Join) -> usize {
         let replaced = self.member_of(join).map_or(0, |member| member.bytes() - member.assignment.len());
         join_bytes(join).saturating_sub(replaced)
     }
 
-    /// The member that sent the request. A static member may come without its member id.
+    /// The member that sent the request. A static member may join without its member id.
     fn member_of(&self, join: &Join) -> Option<&Member> {
         let id = match &join.instance_id {
             Some(instance) if join.member_id.is_empty() => self.statics.get(instance.as_bytes())?,
@@ -148,7 +149,8 @@ impl Group {
         self.try_complete_join(clock, out);
     }
 
-    /// Parks the request until the join phase completes. The client has abandoned any earlier one.
+    /// Holds the request until the join phase completes. It replaces any earlier request, which the client
+    /// has abandoned.
     pub(super) fn await_join(&mut self, id: &[u8], ticket: Ticket, out: &mut Vec<Action>) {
         let Some(member) = self.members.get_mut(id) else { return };
         match member.joining.replace(ticket) {

@@ -6,7 +6,7 @@ use thalweg_engine::io::Monotonic;
 
 use super::action::{Join, JoinedMember, Ticket};
 
-/// See the module.
+/// One member of a classic group.
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     pub id: StrBytes,
@@ -15,16 +15,16 @@ pub(super) struct Member {
     pub client_host: StrBytes,
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    /// Name and metadata, in order of preference.
+    /// Each protocol's name and metadata, in order of preference.
     pub protocols: Vec<(StrBytes, Bytes)>,
     pub assignment: Bytes,
-    /// Its waiting JoinGroup request.
+    /// The member's JoinGroup request that is waiting for its response.
     pub joining: Option<Ticket>,
-    /// Its waiting SyncGroup request.
+    /// The member's SyncGroup request that is waiting for its response.
     pub syncing: Option<Ticket>,
-    /// It has not been in a generation yet, so it cannot send heartbeats.
+    /// The member has not been in a generation yet, so it cannot send heartbeats.
     pub is_new: bool,
-    /// When its session expires.
+    /// When the member's session expires.
     pub session_due: Option<Monotonic>,
 }
 
@@ -39,12 +39,12 @@ impl Member {
         found.map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
     }
 
-    /// Its most preferred protocol among the candidates.
+    /// The member's most preferred protocol among the candidates.
     pub(super) fn vote(&self, is_candidate: impl Fn(&StrBytes) -> bool) -> Option<&StrBytes> {
         self.protocols.iter().map(|(name, _)| name).find(|name| is_candidate(name))
     }
 
-    /// Its approximate memory.
+    /// The approximate memory usage of the member.
     pub(super) fn bytes(&self) -> usize {
         held_bytes(self.id.len(), &self.client_id, &self.client_host, &self.protocols) + self.assignment.len()
     }

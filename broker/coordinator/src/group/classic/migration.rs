@@ -5,13 +5,14 @@ use super::state::{Group, Limits};
 use crate::group::consumer::{ClassicState, Downgrade};
 
 impl Group {
-    /// What a consumer group takes over.
+    /// The state that a consumer group takes over in an upgrade.
     pub(crate) fn to_state(&self) -> ClassicState {
         let protocols = self.members.values().map(|member| member.protocols.clone()).collect();
         ClassicState { metadata: self.metadata(None), protocols }
     }
 
-    /// The group that continues a consumer group with only classic members. Each starts a new session.
+    /// Creates the classic group that replaces a consumer group with only classic members. Each member starts
+    /// a new session.
     pub(crate) fn downgraded(
         limits: Limits,
         Downgrade { state, rebalance }: Downgrade,

@@ -1,4 +1,4 @@
-//! What the state of a classic group means for its offsets: who may commit, when they expire, and when they may be deleted.
+//! The offset rules of a classic group: who may commit, when offsets expire, and when they may be deleted.
 
 use kafka_protocol::protocol::StrBytes;
 
@@ -51,8 +51,9 @@ impl Group {
         self.check_generation(who)
     }
 
-    /// The offsets that have outlived their retention (KIP-211). It counts from when the group became empty. It counts from the
-    /// commit if the group never had members, or if a consumer group is no longer subscribed to the topic.
+    /// The offsets whose retention has expired (KIP-211). Retention starts when the group becomes empty. It
+    /// starts at the commit if the group never had members, or if its consumers are no longer subscribed to
+    /// the topic.
     pub(crate) fn expired_offsets(
         &self,
         offsets: &Offsets,

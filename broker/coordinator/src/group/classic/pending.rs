@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::io::Monotonic;
 
-/// See the module.
+/// The member ids that were assigned and have not joined yet.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     /// When each id expires.
@@ -24,7 +24,7 @@ impl Pending {
         self.due.is_empty()
     }
 
-    /// Their approximate memory.
+    /// The approximate memory usage of the pending ids.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -40,7 +40,7 @@ impl Pending {
         }
     }
 
-    /// Returns whether the id was pending.
+    /// Removes an id. Returns whether it was pending.
     pub(super) fn remove(&mut self, id: &[u8]) -> bool {
         let Some((id, _)) = self.due.remove_entry(id) else { return false };
         self.bytes -= held_bytes(&id);

@@ -53,7 +53,7 @@ impl Group {
         }
     }
 
-    /// The deadline of the join phase has passed.
+    /// Handles the deadline of the join phase.
     pub(super) fn window_closed(&mut self, clock: Clock, out: &mut Vec<Action>) {
         let Some(window) = self.window.take() else { return };
         match window.initial {
@@ -88,7 +88,7 @@ impl Group {
         self.open_window(JoinWindow { due, initial: None });
     }
 
-    /// Replaces a leader that has not rejoined. False: there are members, and none of them has rejoined.
+    /// Replaces a leader that has not rejoined. Returns false if there are members, and none of them has rejoined.
     fn elect_leader(&mut self) -> bool {
         let Some(leader) = &self.leader else { return true };
         if self.members.get(leader.as_bytes()).is_some_and(|member| member.joining.is_some()) {

@@ -83,7 +83,7 @@ impl Group {
         }
     }
 
-    /// Removes a member and fails its waiting requests. False: there is no such member.
+    /// Removes a member and fails its waiting requests. Returns false if there is no such member.
     pub(super) fn dismiss(&mut self, id: &[u8], out: &mut Vec<Action>) -> bool {
         let Some(member) = self.take(id) else { return false };
         if let Some(ticket) = member.joining {

@@ -1,6 +1,6 @@
-//! A group under random events, all from one seed: clients join, sync, beat, leave, fall silent and come
-//! back, records are stored late or not at all, time passes in jumps. After every event the invariants hold;
-//! and once everybody is silent, time alone ends whatever is going on.
+//! Simulates a classic group under seeded random events: clients join, sync, send heartbeats, leave, go
+//! silent and return, writes are delayed or fail, and time jumps. The invariants are checked after every
+//! event. Once all clients are silent, timeouts alone must end any rebalance.
 //!
 //! A failure prints its seed; `GROUP_SEED=N cargo test -p thalweg-coordinator group::classic::simulation` replays it.
 
@@ -23,7 +23,7 @@ const STEPS: usize = 600;
 const CLIENTS: usize = 12;
 const MEMBERS_MAX: usize = 8;
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 struct Prng(u64);
 
 impl Prng {
@@ -44,7 +44,7 @@ impl Prng {
     }
 }
 
-/// What a client knows of itself.
+/// The state of a simulated client.
 #[derive(Default, Clone)]
 struct Client {
     member_id: StrBytes,
@@ -52,7 +52,7 @@ struct Client {
     is_leader: bool,
     others: Vec<StrBytes>,
     instance_id: Option<StrBytes>,
-    /// Its request that waits.
+    /// The client's request that is waiting for a response.
     waits: Option<Ticket>,
 }
 
@@ -170,7 +170,7 @@ impl World {
         self.act(out);
     }
 
-    /// Whether the join is of the group's kind, and every member has one of its protocols.
+    /// Whether the join has the group's protocol type, and a protocol that every member supports.
     fn fits(&self, join: &Join) -> bool {
         let have = |name: &StrBytes| {
             self.group.members.values().all(|member| member.protocols.iter().any(|(own, _)| own == name))
@@ -251,7 +251,7 @@ impl World {
     fn answered(&mut self, ticket: Ticket) -> Option<usize> {
         assert!(self.answered.insert(ticket), "answered twice");
         let client = self.tickets.remove(&ticket).expect("nobody asked");
-        // It may have given up and asked again.
+        // The client may have abandoned this request and sent a new one.
         (self.clients[client].waits == Some(ticket)).then(|| {
             self.clients[client].waits = None;
             client
@@ -329,7 +329,7 @@ impl World {
         assert_eq!(group.phase == Phase::PreparingRebalance, group.window.is_some(), "{:?}", group.phase);
     }
 
-    /// Nobody says anything any more: records are still stored, and time passes.
+    /// Runs with all clients silent: writes still complete, and time passes.
     fn run_out(&mut self) {
         for _ in 0..200 {
             while !self.stores.is_empty() {
@@ -362,10 +362,10 @@ fn a_group_holds_its_invariants_and_is_never_stuck() {
     });
 }
 
-/// The simulation must be able to fail: a client whose answer is thrown away is found.
+/// The simulation must be able to fail: it detects a response that is dropped.
 #[test]
 #[should_panic(expected = "never answered")]
-fn canary_a_lost_answer_is_found() {
+fn canary_a_lost_response_is_detected() {
     let mut world = World::new(1);
     world.join(0);
     world.ticket(1);

@@ -64,9 +64,9 @@ impl Phase {
 pub(crate) struct Limits {
     /// `group.max.size`, capped by the broker's own limit.
     pub members_max: usize,
-    /// The memory of all members together.
+    /// The memory limit for all members together.
     pub member_bytes_max: usize,
-    /// `group.initial.rebalance.delay.ms`.
+    /// The delay of an empty group's first rebalance (`group.initial.rebalance.delay.ms`).
     pub initial_delay: Duration,
 }
 
@@ -74,8 +74,8 @@ pub(crate) struct Limits {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct JoinWindow {
     pub due: Monotonic,
-    /// Set in the first rebalance of an empty group, which always waits for the deadline and extends it while members keep joining.
-    /// It is the total extension that is left.
+    /// The remaining time by which the deadline may be extended. Set only in the first rebalance of an empty
+    /// group, which always waits for the deadline and extends it while members keep joining.
     pub initial: Option<Duration>,
 }
 
@@ -90,7 +90,7 @@ pub(super) enum Purpose {
     Empty,
 }
 
-/// See the module.
+/// The state machine of one classic group.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(super) limits: Limits,
@@ -121,7 +121,7 @@ pub(crate) struct Group {
     pub(super) stores: u64,
     /// The topics that the members subscribe to; None if unknown.
     pub(super) subscribed: Option<BTreeSet<String>>,
-    /// No deadline is earlier than this.
+    /// A lower bound of the group's earliest deadline.
     pub(super) due: Option<Monotonic>,
 }
 
@@ -190,15 +190,16 @@ impl Group {
             group.renew_session(&id, clock);
         }
         if group.members.len() > limits.members_max {
-            // The rebalance will reject some members, and lets them commit first. No request is waiting yet.
+            // The group is too large, so rebalance: that rejects some members, but lets them commit first. No
+            // request is waiting yet.
             group.prepare_if_possible(clock, &mut Vec::new());
         }
         group
     }
 
-    /// The memory that its members take.
+    /// The memory usage of the group's members.
     pub(crate) fn held_bytes(&self) -> usize {
-        // The protocol type outlasts the members.
+        // The group keeps its protocol type after the last member has left.
         let protocol_type = self.protocol_type.as_ref().map_or(0, |kind| occupancy::long_bytes(kind.len()));
         let subscribed = self.subscribed.as_ref().map_or(0, BTreeSet::len) * SUBSCRIBED_TOPIC_BYTES;
         self.member_bytes + self.pending.bytes() + protocol_type + subscribed
@@ -230,7 +231,7 @@ impl Group {
         self.due
     }
 
-    /// Whether it has no members, no pending member ids and no write in flight.
+    /// Whether the group has no members, no pending member ids and no write in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.phase == Phase::Empty && self.pending.is_empty() && self.storing.is_empty()
     }

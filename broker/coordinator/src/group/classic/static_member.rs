@@ -9,7 +9,7 @@ use super::state::{Group, Phase, Purpose};
 use crate::group::error::GroupError;
 use crate::runtime::StoreError;
 
-/// What is needed to respond, or to roll back, when the write of a replacement completes.
+/// The state that is needed to respond, or to roll back, when the write of a static member's replacement completes.
 #[derive(Debug)]
 pub(super) struct Replacement {
     ticket: Ticket,
@@ -110,7 +110,7 @@ impl Group {
         if let Err(error) = stored {
             return self.revert(clock, replacement, error, out);
         }
-        // A rebalance has started and will respond.
+        // A rebalance has started, and will respond to this join.
         if self.phase != Phase::Stable {
             return;
         }
@@ -118,7 +118,8 @@ impl Group {
         let mut response = self.joined(id, replacement.can_skip_assignment);
         response.skip_assignment = replacement.can_skip_assignment && is_leader;
         if !replacement.can_skip_assignment {
-            // An old client that sees itself as the leader would compute an assignment that the group ignores.
+            // Report the old leader id: an old client that sees itself as the leader would compute an
+            // assignment that the group ignores.
             response.leader = replacement.old_leader;
         }
         self.respond_to_join(id, response, out);

@@ -1,4 +1,4 @@
-//! What a group does, event by event, as Kafka 3.2.0's does it.
+//! Tests of a classic group's behaviour, event by event, against that of Kafka 3.2.0.
 
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ impl Room {
         }
     }
 
-    /// Returns the number of its ticket.
+    /// Sends a JoinGroup request, and returns the number of its ticket.
     fn join(&mut self, request: Join) -> u64 {
         let (ticket, mut out) = (self.ticket(), Vec::new());
         self.group.join(self.clock(), ticket, request, &mut out);
@@ -143,7 +143,7 @@ impl Room {
         self.synced.remove(at).1
     }
 
-    /// A stable group of `count`, leader first.
+    /// Builds a stable group of `count` members, and returns their JoinGroup responses, the leader's first.
     fn stable(&mut self, count: usize) -> Vec<Joined> {
         let tickets: Vec<_> = (0..count).map(|_| self.join(self.request(""))).collect();
         self.pass(DELAY_MS);
@@ -165,7 +165,7 @@ fn identity(who: &Joined) -> Identity {
 }
 
 #[test]
-fn a_dynamic_member_is_told_its_id_first_and_then_waits_for_others() {
+fn a_dynamic_member_first_gets_its_id_and_then_waits_for_other_members() {
     let mut room = Room::new();
     let first = room.join(Join { requires_member_id: true, ..room.request("") });
     let told = room.told(first);
@@ -183,7 +183,7 @@ fn a_dynamic_member_is_told_its_id_first_and_then_waits_for_others() {
 }
 
 #[test]
-fn members_that_come_prolong_the_initial_delay_up_to_the_rebalance_timeout() {
+fn new_members_extend_the_initial_delay_up_to_the_rebalance_timeout() {
     let mut room = Room::new();
     room.join(Join { rebalance_timeout_ms: 7_000, ..room.request("") });
     for _ in 0..2 {
@@ -197,7 +197,7 @@ fn members_that_come_prolong_the_initial_delay_up_to_the_rebalance_timeout() {
 }
 
 #[test]
-fn an_assignment_is_handed_out_when_it_is_stored_and_not_before() {
+fn an_assignment_is_sent_only_after_it_is_stored() {
     let mut room = Room::new();
     let ticket = room.join(room.request(""));
     room.pass(DELAY_MS);
@@ -211,7 +211,7 @@ fn an_assignment_is_handed_out_when_it_is_stored_and_not_before() {
 }
 
 #[test]
-fn an_assignment_that_cannot_be_stored_is_refused_and_made_anew() {
+fn an_assignment_that_cannot_be_stored_fails_the_sync_and_triggers_a_rebalance() {
     let mut room = Room::new();
     let ticket = room.join(room.request(""));
     room.pass(DELAY_MS);
@@ -223,7 +223,7 @@ fn an_assignment_that_cannot_be_stored_is_refused_and_made_anew() {
 }
 
 #[test]
-fn a_new_member_has_the_others_join_again() {
+fn a_new_member_makes_the_others_rejoin() {
     let mut room = Room::new();
     let members = room.stable(2);
     let third = room.join(room.request(""));
@@ -237,7 +237,7 @@ fn a_new_member_has_the_others_join_again() {
 }
 
 #[test]
-fn who_is_silent_for_a_session_is_removed_and_who_beats_is_not() {
+fn only_a_member_without_heartbeats_is_removed_after_the_session_timeout() {
     let mut room = Room::new();
     let members = room.stable(2);
     for _ in 0..3 {
@@ -252,7 +252,7 @@ fn who_is_silent_for_a_session_is_removed_and_who_beats_is_not() {
 }
 
 #[test]
-fn who_does_not_join_again_in_the_rebalance_timeout_is_left_behind() {
+fn a_member_that_does_not_rejoin_within_the_rebalance_timeout_is_removed() {
     let mut room = Room::new();
     let members = room.stable(2);
     let again = room.join(room.request(&members[0].member_id));
@@ -267,7 +267,7 @@ fn who_does_not_join_again_in_the_rebalance_timeout_is_left_behind() {
 }
 
 #[test]
-fn who_never_fetches_its_assignment_is_removed() {
+fn a_member_that_never_sends_sync_group_is_removed() {
     let mut room = Room::new();
     let ticket = room.join(room.request(""));
     room.pass(DELAY_MS);
@@ -281,7 +281,7 @@ fn who_never_fetches_its_assignment_is_removed() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
+fn a_static_member_rejoins_without_a_rebalance() {
     let mut room = Room::new();
     let request = |room: &Room, member: &str| Join { instance_id: Some(text("i")), ..room.request(member) };
     let ticket = room.join(request(&room, ""));
@@ -313,7 +313,7 @@ fn a_static_member_that_comes_back_takes_its_place_without_a_rebalance() {
 }
 
 #[test]
-fn a_full_group_takes_no_more() {
+fn a_full_group_rejects_new_members() {
     let mut room = Room::with_size(2);
     room.stable(2);
     let third = room.join(room.request(""));
@@ -322,7 +322,7 @@ fn a_full_group_takes_no_more() {
 }
 
 #[test]
-fn protocols_must_be_those_of_the_group() {
+fn a_join_with_incompatible_protocols_is_rejected() {
     let mut room = Room::new();
     room.stable(1);
     let other = room.join(Join { protocol_type: text("connect"), ..room.request("") });
@@ -333,11 +333,11 @@ fn protocols_must_be_those_of_the_group() {
     assert!(!empty, "a member without a protocol");
 }
 
-/// Every join was refused with INCONSISTENT_GROUP_PROTOCOL for as long as the window was open: nobody had the
-/// protocol, which counted as if somebody lacked it. An id that was given out holds the group in that phase
-/// when the last member has left.
+/// Regression: every join was rejected with INCONSISTENT_GROUP_PROTOCOL until the join phase ended, because a
+/// protocol that no member had counted as unsupported. A pending member id keeps the group in that phase
+/// after the last member has left.
 #[test]
-fn a_group_that_everybody_left_while_an_id_is_out_takes_whoever_joins() {
+fn a_group_with_only_a_pending_member_id_left_accepts_a_join() {
     let mut room = Room::new();
     let members = room.stable(2);
     let asking = room.join(Join { requires_member_id: true, ..room.request("") });
@@ -351,9 +351,9 @@ fn a_group_that_everybody_left_while_an_id_is_out_takes_whoever_joins() {
     assert_eq!((told.error, told.generation, told.members.len()), (None, 2, 1));
 }
 
-/// As above: the members of a new group leave before the initial delay is over.
+/// The same regression as above, when the members of a new group leave before the initial delay is over.
 #[test]
-fn a_group_that_everybody_left_in_its_initial_delay_takes_whoever_joins() {
+fn a_group_that_became_empty_during_its_initial_delay_accepts_a_join() {
     let mut room = Room::new();
     let asking = room.join(Join { requires_member_id: true, ..room.request("") });
     let id = room.told(asking).member_id;
@@ -370,7 +370,7 @@ fn a_group_that_everybody_left_in_its_initial_delay_takes_whoever_joins() {
 }
 
 #[test]
-fn only_members_commit_while_there_are_any() {
+fn only_members_may_commit_to_a_non_empty_group() {
     let mut room = Room::new();
     let nobody = Identity { generation: -1, ..Identity::default() };
     assert_eq!(room.group.check_commit(room.clock(), &nobody), Ok(()));
@@ -385,7 +385,7 @@ fn only_members_commit_while_there_are_any() {
 }
 
 #[test]
-fn the_last_to_leave_empties_the_group_and_that_is_stored() {
+fn the_empty_group_is_stored_when_the_last_member_leaves() {
     let mut room = Room::new();
     let members = room.stable(1);
     let mut out = Vec::new();
@@ -397,7 +397,7 @@ fn the_last_to_leave_empties_the_group_and_that_is_stored() {
 }
 
 #[test]
-fn a_stored_group_comes_back_stable_with_a_session_to_be_heard_of() {
+fn a_loaded_group_is_stable_and_its_members_start_new_sessions() {
     let mut room = Room::new();
     let members = room.stable(2);
     let record = room.group.metadata(None);
@@ -415,7 +415,7 @@ fn committed(commit_ms: i64) -> CommittedOffset {
 }
 
 #[test]
-fn offsets_expire_as_kip_211_says() {
+fn offsets_expire_as_in_kip_211() {
     let (mut room, mut offsets) = (Room::new(), Offsets::default());
     offsets.load("t", 0, committed(1_000));
     assert_eq!(room.group.expired_offsets(&offsets, 1_999, 1_000), []);
@@ -437,7 +437,7 @@ fn offsets_expire_as_kip_211_says() {
 }
 
 #[test]
-fn offsets_of_a_group_with_members_go_only_for_other_topics() {
+fn a_group_with_members_allows_offset_deletion_only_for_unsubscribed_topics() {
     let mut room = Room::new();
     assert_eq!(room.group.check_offset_delete("t"), Ok(()));
     let members = room.stable(1);
@@ -453,7 +453,7 @@ fn offsets_of_a_group_with_members_go_only_for_other_topics() {
 }
 
 #[test]
-fn a_removed_offset_with_a_commit_behind_it_comes_back() {
+fn a_commit_in_flight_restores_a_removed_offset() {
     let mut offsets = Offsets::default();
     offsets.begin("t", 0);
     offsets.remove("t", 0);
@@ -465,13 +465,13 @@ fn a_removed_offset_with_a_commit_behind_it_comes_back() {
     assert_eq!(offsets.len(), 1, "what could not be stored leaves nothing behind");
 }
 
-/// Below: a static member comes back under a new id.
+/// Support for the tests below, in which a static member rejoins under a new member id.
 impl Room {
     fn static_request(&self) -> Join {
         Join { instance_id: Some(text("i")), ..self.request("") }
     }
 
-    /// A stable group of a static member and, if asked for, of a dynamic one that leads.
+    /// Builds a stable group with a static member and, if `with_leader`, a dynamic member as the leader.
     fn stable_with_static(&mut self, with_leader: bool) -> Vec<Joined> {
         let leader = with_leader.then(|| self.join(self.request("")));
         let stays = self.join(self.static_request());
@@ -487,10 +487,10 @@ impl Room {
     }
 }
 
-/// While its record was being stored its session ran out, which counts for nothing as it waits. No new one
-/// began with the answer, so it stayed a member for ever.
+/// Regression: the member's session expired while its record was being written, which is ignored for a
+/// waiting member. The response did not start a new session, so the member was never removed.
 #[test]
-fn a_static_member_that_came_back_has_a_session() {
+fn a_rejoined_static_member_starts_a_new_session() {
     let mut room = Room::new();
     room.stable_with_static(false);
     let back = room.join(room.static_request());
@@ -503,9 +503,9 @@ fn a_static_member_that_came_back_has_a_session() {
     assert_eq!(room.group.phase(), Phase::Empty);
 }
 
-/// Its join was never answered.
+/// Regression: the member's JoinGroup request never got a response.
 #[test]
-fn a_static_member_that_is_removed_while_it_comes_back_is_told() {
+fn a_static_member_that_is_removed_while_it_rejoins_gets_an_error_response() {
     let mut room = Room::new();
     let members = room.stable_with_static(true);
     let leader = members.iter().find(|member| !member.member_id.starts_with("i-")).unwrap();
@@ -519,9 +519,9 @@ fn a_static_member_that_is_removed_while_it_comes_back_is_told() {
     assert!(room.joined.is_empty());
 }
 
-/// It was given its old id again under which it no longer spoke.
+/// Regression: the failed write restored the member's old id, which the client no longer used.
 #[test]
-fn a_failed_record_of_a_static_member_changes_nothing_once_a_rebalance_has_answered() {
+fn a_failed_static_member_write_changes_nothing_once_a_rebalance_has_responded() {
     let mut room = Room::new();
     room.stable_with_static(false);
     let back = room.join(room.static_request());
@@ -534,7 +534,7 @@ fn a_failed_record_of_a_static_member_changes_nothing_once_a_rebalance_has_answe
 }
 
 #[test]
-fn a_stored_group_that_is_too_large_rebalances_and_turns_away_whoever_comes_last() {
+fn a_loaded_group_that_is_too_large_rebalances_and_rejects_the_last_members_to_rejoin() {
     let mut room = Room::new();
     let members = room.stable(3);
     let limits = Limits { members_max: 2, ..room.group.limits };
@@ -548,7 +548,7 @@ fn a_stored_group_that_is_too_large_rebalances_and_turns_away_whoever_comes_last
 }
 
 #[test]
-fn a_member_that_comes_again_counts_with_what_it_brings() {
+fn the_metadata_of_a_rejoining_member_counts_against_the_memory_limit() {
     let mut room = Room::new();
     let members = room.stable(2);
     let bringing = |room: &Room, member: &Joined, bytes: usize| Join {
@@ -565,7 +565,7 @@ fn a_member_that_comes_again_counts_with_what_it_brings() {
 }
 
 #[test]
-fn ids_that_are_given_out_count_with_their_bytes() {
+fn pending_member_ids_count_against_the_memory_limit() {
     let mut room = Room::new();
     let asking = |room: &Room| Join {
         client_id: StrBytes::from_string("c".repeat(16 << 10)),
@@ -581,9 +581,9 @@ fn ids_that_are_given_out_count_with_their_bytes() {
     assert_eq!(room.told(ticket).error, Some(GroupError::MemberIdRequired), "they are forgotten");
 }
 
-/// A group looks through all its ids and members whenever one is due.
+/// Each deadline makes the group scan all pending ids and members, so deadlines must be coalesced.
 #[test]
-fn ids_that_are_given_out_one_by_one_are_forgotten_together() {
+fn pending_member_ids_expire_in_batches() {
     let mut room = Room::new();
     for _ in 0..1000 {
         room.pass(1);
@@ -601,14 +601,14 @@ fn ids_that_are_given_out_one_by_one_are_forgotten_together() {
 }
 
 #[test]
-fn empty_protocols_count_with_the_memory_that_they_take() {
+fn empty_protocols_count_against_the_memory_limit() {
     let mut room = Room::new();
     let ticket = room.join(Join { protocols: vec![(text(""), Bytes::new()); 10_000], ..room.request("") });
     assert_eq!(room.told(ticket).error, Some(GroupError::Full));
 }
 
 #[test]
-fn assignments_count_as_memory_of_the_members() {
+fn assignments_count_toward_the_members_memory() {
     let mut room = Room::new();
     let ticket = room.join(room.request(""));
     room.pass(DELAY_MS);

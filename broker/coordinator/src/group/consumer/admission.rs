@@ -1,5 +1,5 @@
-//! The first steps of a heartbeat and of a classic member's join: which member it is, whether the group has room for it, and
-//! storing its profile.
+//! The first steps of a heartbeat and of a classic member's join: identifying the member, checking the
+//! group's limits, and storing the member's metadata (its `Profile`).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,27 +18,28 @@ use crate::group::machine::{Output, own};
 /// The sender of a request.
 pub(super) struct Sender {
     pub id: StrBytes,
-    /// The member id under which the group knows it; None if it is new.
+    /// The sender's current member id in the group; None if it is a new member.
     pub known_as: Option<StrBytes>,
-    /// It is a static member that returns, and takes over what `known_as` has.
+    /// The sender is a returning static member, which takes over the assignment of `known_as`.
     pub returns: bool,
 }
 
-/// What a new profile has changed.
+/// What has changed with a member's new metadata.
 #[derive(Default)]
 pub(super) struct Change {
-    /// The member's topic names or its regular expression.
+    /// The member's subscribed topic names or its regular expression have changed.
     pub subscription: bool,
-    /// The input of the assignor. A new regular expression changes it only once it is resolved.
+    /// The assignor's input has changed, so the group epoch must be bumped. A new regular expression counts
+    /// only once it is resolved.
     pub needs_epoch: bool,
 }
 
-/// Kafka's text for a random id.
+/// Formats a random member id as Kafka does.
 pub(super) fn fresh_member_id(fresh: Uuid) -> StrBytes {
     StrBytes::from_string(URL_SAFE_NO_PAD.encode(fresh.as_bytes()))
 }
 
-/// The string that the group has if it is equal to that of the request, or else a copy.
+/// Reuses the group's string if it equals the request's, and otherwise copies the request's.
 pub(super) fn kept(old: &StrBytes, new: &StrBytes) -> StrBytes {
     if old == new { old.clone() } else { own(new) }
 }
@@ -48,7 +49,7 @@ pub(super) fn kept_optional(old: &Option<StrBytes>, new: &Option<StrBytes>) -> O
     if new.is_none() || old == new { old.clone() } else { new.as_deref().map(own) }
 }
 
-/// The error for a record that the offsets topic would reject. Kafka has no code for it either.
+/// The error for a record that is too large for the offsets topic. Kafka has no specific error code for that either.
 pub(super) fn too_large(what: &str) -> Refusal {
     GroupError::Internal
         .with(format!("{what} exceeds max.message.bytes of __consumer_offsets. Raise that setting."))
@@ -83,7 +84,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The sender of a join, which may be new, known by its member id, or known by its instance id.
+    /// Identifies the sender of a join: a new member, or an existing one by its member id or instance id.
     pub(super) fn joining(&self, id: &StrBytes, instance_id: Option<&StrBytes>) -> Sender {
         let holder = self.static_member(instance_id);
         let known_as = holder.or_else(|| self.members.get_key_value(id)).map(|(id, _)| id.clone());
@@ -94,7 +95,7 @@ impl ConsumerGroup {
         self.members.get(sender.known_as.as_ref()?)
     }
 
-    /// The sender's profile before its request.
+    /// The sender's metadata before its request.
     pub(super) fn profile_of(&self, sender: &Sender) -> Profile {
         self.known_member(sender).map(|member| member.profile.clone()).unwrap_or_default()
     }
@@ -116,10 +117,10 @@ impl ConsumerGroup {
             .with(format!("The consumer group has reached its maximum capacity of {limit} members.")))
     }
 
-    /// Stores the sender's profile, unless it is unchanged.
+    /// Stores the sender's metadata, unless it is unchanged.
     ///
     /// # Errors
-    /// It exceeds a limit. Nothing has changed then.
+    /// If the metadata exceeds a limit. Nothing has changed then.
     pub(super) fn admit(
         &mut self,
         sender: &Sender,
@@ -164,7 +165,7 @@ impl ConsumerGroup {
         if record_bytes(cx.name, &sender.id, content_bytes) > cx.settings.record_set_bytes_max {
             return Err(too_large("The subscription of the member"));
         }
-        // A list of names takes memory for its first member only.
+        // Members share equal topic lists, so a list's memory counts only if no other member uses it.
         let bytes = |id: &str, profile: &Profile, sharing: usize| {
             let is_alone =
                 self.subscriptions.members_with(&profile.topics) == sharing && old.topics != new.topics;
@@ -197,7 +198,7 @@ impl ConsumerGroup {
         self.write(Record::Current(id.clone(), Some(current)), cx, out);
     }
 
-    /// Kafka checks the order of these tombstones when it loads them.
+    /// Writes a member's tombstones, in the order that Kafka requires when it loads them.
     pub(super) fn delete_member(&mut self, id: &StrBytes, cx: &Context, out: &mut Output) {
         self.write(Record::Current(id.clone(), None), cx, out);
         self.write(Record::Target(id.clone(), None), cx, out);

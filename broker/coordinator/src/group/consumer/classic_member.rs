@@ -1,7 +1,8 @@
 //! Members with the classic protocol in a consumer group, as during a rolling upgrade of the clients.
 //!
-//! JoinGroup acts as their heartbeat and makes nobody the leader, SyncGroup hands over their assignment, and Heartbeat tells them
-//! when to rejoin. Their generation is their member epoch. No request waits for another member.
+//! JoinGroup acts as their heartbeat and makes no member the leader, SyncGroup returns their assignment, and
+//! Heartbeat signals when to rejoin. Their generation is their member epoch. No request waits for another
+//! member.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -56,7 +57,7 @@ impl ConsumerGroup {
         self.index.protocols.count(protocol) == self.index.classic_members
     }
 
-    /// Returns the member's generation.
+    /// Joins a classic member, and returns its generation.
     fn join(&mut self, id: &StrBytes, join: &Join, cx: &Context, out: &mut Output) -> Result<i32, Refusal> {
         let sender = self.classic_sender(id, join, cx)?;
         let subscription = join.protocols.first().and_then(|(_, data)| decode_subscription(data, cx.topics));
@@ -158,7 +159,8 @@ impl ConsumerGroup {
             MemberState::Unrevoked | MemberState::Unknown => true,
         };
         self.renew_classic_session(&id, cx);
-        // Only ConsumerGroupHeartbeat and JoinGroup renew the target. If nobody sends the former, a classic member has to rejoin.
+        // Only ConsumerGroupHeartbeat and JoinGroup recompute the target assignment. If all members are
+        // classic, one has to rejoin to trigger that.
         let renews_target = self.index.classic_members == self.members.len()
             && (self.is_target_due(cx) || self.is_epoch_outdated(cx.topics));
         if has_next_step || renews_target { Err(self.ask_to_rejoin(&id, cx)) } else { Ok(()) }
@@ -174,7 +176,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// A rejoin is costly, so the member waits until all that it lacks is free.
+    /// Whether another member still owns a partition of this member's target. A rejoin is costly, so it waits
+    /// until all of them are free.
     fn waits_for_release(&self, member: &Member) -> bool {
         partitions_of(member.target()).any(|partition| {
             member.current.assigned.epoch_of(partition).is_none() && self.index.owned.is_owned(partition)
@@ -187,7 +190,7 @@ impl ConsumerGroup {
         self.set_deadlines(id, |deadlines| deadlines.session = due);
     }
 
-    /// Starts the member's rebalance timeout, unless it is running.
+    /// Returns the error that makes the member rejoin, and starts its rebalance timeout unless that is running.
     fn ask_to_rejoin(&mut self, id: &StrBytes, cx: &Context) -> GroupError {
         let due = self
             .members

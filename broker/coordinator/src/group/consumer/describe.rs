@@ -9,7 +9,7 @@ use super::state::ConsumerGroup;
 use crate::group::assignor::Assignment;
 use crate::group::machine::own;
 
-/// See the module.
+/// The description of a consumer group, for ConsumerGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub state: &'static str,
@@ -28,10 +28,10 @@ pub struct DescribedMember {
     pub client_id: StrBytes,
     pub client_host: StrBytes,
     pub topics: Vec<StrBytes>,
-    /// Empty if it has none, as in Kafka.
+    /// The subscribed regular expression. Empty if the member has none, as in Kafka.
     pub regex: Option<StrBytes>,
     pub is_classic: bool,
-    /// What it owns, including what it has been told to revoke.
+    /// The partitions that the member owns, including those pending revocation.
     pub assignment: Vec<DescribedTopic>,
     pub target: Vec<DescribedTopic>,
 }
@@ -79,7 +79,7 @@ fn describe_topics(assignment: Assignment, cx: &Context) -> Vec<DescribedTopic> 
 }
 
 impl Described {
-    /// Its approximate size in a response.
+    /// The approximate size of the description in a response.
     pub(crate) fn bytes(&self) -> usize {
         self.members.iter().map(DescribedMember::bytes).sum()
     }

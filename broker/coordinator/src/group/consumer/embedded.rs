@@ -1,5 +1,5 @@
-//! The subscriptions and assignments that classic members embed in JoinGroup and SyncGroup. They name topics, where the group
-//! uses ids.
+//! The subscriptions and assignments that classic members embed in JoinGroup and SyncGroup. They use topic
+//! names, whereas the group uses topic ids.
 //!
 //! ```text
 //! subscription  version int16 | topics | user data | 1: owned partitions | 2: generation int32 | 3: rack
@@ -23,25 +23,26 @@ use crate::group::topics::Topics;
 /// The protocol type of Kafka's consumers.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// Version 0, without topics and user data.
+/// An empty subscription: version 0, without topics and user data.
 pub(super) const NO_SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\0\xff\xff\xff\xff";
 
-/// A later version only appends fields, and is read as this one.
+/// The highest known version. A later version only appends fields, and is read as this one.
 const VERSION_MAX: i16 = 3;
 
-/// What a classic member says in the metadata of a protocol.
+/// A classic member's subscription, decoded from its protocol metadata.
 pub(super) struct Subscription {
     pub topics: Vec<StrBytes>,
-    /// Without partitions that do not exist. A member with the eager protocol owns none when it joins.
+    /// The partitions that the member owns, except those that do not exist. A member with the eager protocol
+    /// owns none when it joins.
     pub owned: BTreeSet<Partition>,
     pub rack_id: Option<StrBytes>,
 }
 
-/// Why an assignment cannot be taken over.
+/// Why a classic assignment cannot be converted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unusable {
     Malformed,
-    /// A custom assignor has put data into it that the group cannot keep.
+    /// The assignment has user data from a custom assignor, which a consumer group cannot keep.
     UserData,
 }
 
@@ -57,7 +58,8 @@ fn existing(topics: &dyn Topics, name: &str, index: i32) -> Option<Partition> {
     topics.get(name).filter(|topic| (0..topic.partitions).contains(&index)).map(|topic| (topic.id, index))
 }
 
-/// None if the bytes are malformed or name too many topics. A name of two bytes takes many times that in memory.
+/// Decodes a subscription. None if it is malformed or has too many topics, because a name of two bytes takes
+/// many times that in memory.
 pub(super) fn decode_subscription(bytes: &[u8], topics: &dyn Topics) -> Option<Subscription> {
     let version = version(bytes)?;
     let mut reader = Reader::at(bytes, 2, false);
@@ -78,7 +80,7 @@ pub(super) fn decode_subscription(bytes: &[u8], topics: &dyn Topics) -> Option<S
     Some(Subscription { topics: names, owned, rack_id: rack.filter(|rack| !rack.is_empty()).map(own) })
 }
 
-/// The partitions of an assignment that exist.
+/// Decodes an assignment, leaving out partitions that do not exist.
 pub(super) fn decode_assignment(bytes: &[u8], topics: &dyn Topics) -> Result<BTreeSet<Partition>, Unusable> {
     let assignment =
         version(bytes).and(consumer::Assignment::decode(bytes).ok()).ok_or(Unusable::Malformed)?;
@@ -88,7 +90,7 @@ pub(super) fn decode_assignment(bytes: &[u8], topics: &dyn Topics) -> Result<BTr
     Ok(assignment.partitions.into_iter().filter_map(|(name, index)| existing(topics, name, index)).collect())
 }
 
-/// An assignment in the version of the member's `subscription`, without topics that no longer exist.
+/// Encodes an assignment in the version of the member's `subscription`, without topics that no longer exist.
 pub(super) fn encode_assignment(assignment: &Assignment, subscription: &[u8], topics: &dyn Topics) -> Bytes {
     let named: Vec<_> =
         assignment.iter().filter_map(|(id, indexes)| Some((topics.by_id(*id)?.0, indexes))).collect();
@@ -107,7 +109,8 @@ pub(super) fn encode_assignment(assignment: &Assignment, subscription: &[u8], to
     Bytes::from(out)
 }
 
-/// For the fuzz target: decodes `bytes` as both kinds, and asserts that an assignment is read the same after it is written again.
+/// For the fuzz target: decodes `bytes` as a subscription and as an assignment, and asserts that the
+/// assignment round-trips.
 pub(crate) fn check_embedded(bytes: &[u8], topics: &dyn Topics) {
     if let Some(subscription) = decode_subscription(bytes, topics) {
         assert!(2 * subscription.topics.len() + 4 * subscription.owned.len() <= bytes.len());

@@ -41,7 +41,8 @@ impl ConsumerGroup {
         }
         self.update_epoch(change.needs_epoch, cx, out);
         self.update_target(&sender.id, cx, out)?;
-        // A join is not refused for an earlier result: the limit may have been raised since.
+        // A join is not rejected because an earlier regex resolution was too large: the limit may have been
+        // raised since.
         if request.member_epoch != JOIN_EPOCH {
             self.check_regex_result(&sender.id)?;
         }
@@ -73,7 +74,8 @@ impl ConsumerGroup {
         Ok(Sender { id: id.clone(), known_as: Some(id.clone()), returns: false })
     }
 
-    /// A classic member does not leave when it restarts, so its instance id can be taken at any time.
+    /// Checks that no other member holds the instance id. A classic member does not leave when it restarts,
+    /// so its instance id can be taken at any time.
     fn check_instance_released(&self, id: &str, instance_id: Option<&StrBytes>) -> Result<(), Refusal> {
         match self.static_member(instance_id).zip(instance_id) {
             Some(((holder, member), instance))
@@ -118,7 +120,8 @@ impl ConsumerGroup {
         let (id, member) = self.identify(&request.member_id, request.instance_id.as_ref(), cx.name)?;
         let id = id.clone();
         if request.member_epoch == STATIC_LEAVE_EPOCH {
-            // Its successor starts at epoch 0, and may commit for these partitions from then on.
+            // Reset the assignment epochs to 0: the returning member starts at epoch 0, and must be able to
+            // commit for these partitions.
             let assigned = member.current.assigned.partitions().map(|partition| (partition, 0)).collect();
             let away =
                 Current { epoch: STATIC_LEAVE_EPOCH, assigned, revoking: Owned::default(), ..member.current };
@@ -134,7 +137,8 @@ impl ConsumerGroup {
     }
 }
 
-/// The previous epoch passes if the member has only missed the response with the current one.
+/// Validates the member epoch. The previous epoch is accepted if the member has only missed the response with
+/// the current one.
 fn check_epoch(current: &Current, request: &Heartbeat) -> Result<(), Refusal> {
     let (received, known) = (request.member_epoch, current.epoch);
     let reported = Reported(request.owned.as_deref());

@@ -19,7 +19,7 @@ const PROTOCOL_BYTES: usize = 192;
 /// Sorted, distinct topic names. Members with the same subscription share one list.
 pub(super) type TopicNames = Rc<Vec<StrBytes>>;
 
-/// See the module.
+/// One member of a consumer group.
 #[derive(Debug, Default)]
 pub(super) struct Member {
     pub profile: Profile,
@@ -29,7 +29,7 @@ pub(super) struct Member {
     pub deadlines: Deadlines,
 }
 
-/// What a member has said about itself (record type 5).
+/// The member's metadata from its requests, such as its subscription (record type 5).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Profile {
     pub instance_id: Option<StrBytes>,
@@ -37,40 +37,40 @@ pub(super) struct Profile {
     pub client_id: StrBytes,
     pub client_host: StrBytes,
     pub topics: TopicNames,
-    /// Empty if it has none.
+    /// The subscribed regular expression. Empty if the member has none.
     pub regex: StrBytes,
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<StrBytes>,
     pub classic: Option<Classic>,
 }
 
-/// The part of a profile that only a member with the classic protocol has.
+/// The metadata that only a member with the classic protocol has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Classic {
     pub session_timeout_ms: i32,
-    /// Name and metadata, in order of preference. Never empty.
+    /// Each protocol's name and metadata, in order of preference. Never empty.
     pub protocols: Vec<(StrBytes, Bytes)>,
 }
 
-/// How far a member has come towards its target (record type 8).
+/// The member's current assignment: its progress towards its target assignment (record type 8).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Current {
     pub epoch: i32,
     pub previous_epoch: i32,
     pub state: MemberState,
     pub assigned: Owned,
-    /// It was told to give these up and has not confirmed that yet.
+    /// The partitions pending revocation: the member has not confirmed releasing them yet.
     pub revoking: Owned,
 }
 
-/// The numbers are those of the record.
+/// A member's reconciliation state. The values are those in Kafka's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// It has the whole target of its epoch.
+    /// The member has its whole target assignment for its epoch.
     Stable = 0,
-    /// It must revoke partitions before it can move to the next epoch.
+    /// The member must revoke partitions before it can move to the next epoch.
     Unrevoked = 1,
-    /// Another member still owns a part of its target.
+    /// Another member still owns a part of this member's target assignment.
     Unreleased = 2,
     /// A newer broker stored the state. The member has to rejoin.
     Unknown = 127,
@@ -111,7 +111,7 @@ impl Member {
 }
 
 impl Profile {
-    /// The approximate memory of a member with this profile, without its shared topic names and its partitions.
+    /// The approximate memory usage of a member with this metadata, without its shared topic names and its partitions.
     pub(super) fn bytes(&self, id: &str) -> usize {
         let optional = [&self.instance_id, &self.rack_id, &self.assignor].into_iter().flatten();
         let texts = optional.chain([&self.client_id, &self.client_host, &self.regex]);
@@ -119,7 +119,7 @@ impl Profile {
         FIXED_BYTES + id.len() + texts.map(|text| text.len()).sum::<usize>() + protocols.sum::<usize>()
     }
 
-    /// Empty unless the member uses the classic protocol.
+    /// The member's classic protocols. Empty unless it uses the classic protocol.
     pub(super) fn protocols(&self) -> &[(StrBytes, Bytes)] {
         self.classic.as_ref().map_or(&[], |classic| &classic.protocols)
     }

@@ -27,7 +27,7 @@ const TOO_LARGE: &str = "its records exceed max.message.bytes of __consumer_offs
 const CUSTOM_ASSIGNOR: &str = "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
                                default assignor before re-attempting the upgrade";
 
-/// A classic group, as a conversion sees it.
+/// The state of a classic group, as the input or output of a conversion.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClassicState {
     pub metadata: GroupMetadata,
@@ -39,7 +39,7 @@ pub(crate) struct ClassicState {
 #[derive(Debug)]
 pub(crate) struct Downgrade {
     pub state: ClassicState,
-    /// Its members do not all have their assignments, so it has to rebalance.
+    /// Not all members have their target assignments, so the classic group has to rebalance.
     pub rebalance: bool,
 }
 
@@ -47,9 +47,9 @@ pub(crate) struct Downgrade {
 struct Converted {
     id: StrBytes,
     profile: Profile,
-    /// None between JoinGroup and SyncGroup.
+    /// The member's assignment. None between JoinGroup and SyncGroup.
     assigned: Option<BTreeSet<Partition>>,
-    /// What it owned when it last joined.
+    /// The partitions that the member owned when it last joined.
     reported: BTreeSet<Partition>,
 }
 
@@ -147,12 +147,13 @@ impl ConsumerGroup {
         Ok(Converted { id: member.member_id.clone(), profile, assigned, reported: subscription.owned })
     }
 
-    /// The classic group that this one has become in the last event, if it has.
+    /// The classic group to which the last event has downgraded this group, if any.
     pub(crate) fn take_downgrade(&mut self) -> Option<Downgrade> {
         self.downgrade.take().map(|downgrade| *downgrade)
     }
 
-    /// Whether the group may become a classic one once `leaving` members have left, of which `classic` use that protocol.
+    /// Whether the group may be downgraded once `leaving` members have left, of which `classic` use the
+    /// classic protocol.
     pub(super) fn may_downgrade(&self, leaving: usize, classic: usize, cx: &Context) -> bool {
         let remaining = self.members.len() - leaving;
         self.index.classic_members - classic == remaining
@@ -160,7 +161,7 @@ impl ConsumerGroup {
             && cx.settings.migration_policy.allows_downgrade()
     }
 
-    /// Converts the group if only classic members remain besides `leaving`. Returns whether it has.
+    /// Downgrades the group if only classic members remain besides `leaving`. Returns whether it was downgraded.
     pub(super) fn downgrade_without(
         &mut self,
         leaving: &BTreeSet<StrBytes>,
@@ -172,7 +173,8 @@ impl ConsumerGroup {
         self.may_downgrade(leaving.len(), classic, cx) && self.hand_over(leaving, self.epoch, true, cx, out)
     }
 
-    /// Converts the group after its last other member has returned as a classic static member. Returns whether it has.
+    /// Downgrades the group after its last non-classic member has returned as a classic static member.
+    /// Returns whether it was downgraded.
     ///
     /// Unlike in Kafka, the classic group also rebalances if a member still owns a part of another's target.
     pub(super) fn downgrade_after_replacement(
@@ -210,7 +212,8 @@ impl ConsumerGroup {
     }
 }
 
-/// The size is checked before anything is decoded, because decoded subscriptions take many times their bytes.
+/// Checks that the group can be upgraded. The size is checked before anything is decoded, because decoded
+/// subscriptions take many times their encoded size.
 fn check_upgrade(
     ClassicState { metadata: classic, protocols }: &ClassicState,
     cx: &Context,
@@ -232,8 +235,9 @@ fn check_upgrade(
 
 /// The current assignments of converted members. No partition gets two owners, whatever the leader has assigned.
 ///
-/// A cooperative member goes on consuming through a rebalance. Unlike in Kafka, what it reported when it joined stays its own unless
-/// it has been assigned to another member. Otherwise a conversion between JoinGroup and SyncGroup would hand it to the new member.
+/// A cooperative member keeps consuming during a rebalance. Unlike in Kafka, it keeps the partitions that it
+/// reported when it joined, unless they have been assigned to another member. Otherwise a conversion between
+/// JoinGroup and SyncGroup would hand them to the new member.
 fn currents(members: &[Converted], epoch: i32) -> BTreeMap<StrBytes, Current> {
     let mut taken = BTreeSet::new();
     let mut take = |partitions: Option<&BTreeSet<Partition>>| -> Owned {
@@ -250,8 +254,9 @@ fn currents(members: &[Converted], epoch: i32) -> BTreeMap<StrBytes, Current> {
     currents.collect()
 }
 
-/// A member that has left, for the record only. A classic group is loaded as Stable, so if the coordinator changes before the
-/// rebalance is stored, only this member's session timeout starts it again and gives its partitions new owners.
+/// A placeholder in the classic group's record for a member that has left. A classic group is loaded as
+/// Stable, so if the coordinator changes before the rebalance is stored, only this member's session timeout
+/// restarts the rebalance and reassigns its partitions.
 fn departed(id: &StrBytes, cx: &Context) -> MemberMetadata {
     let timeout_ms = i32::try_from(cx.settings.session_timeout.as_millis()).unwrap_or(i32::MAX);
     MemberMetadata {
@@ -263,7 +268,8 @@ fn departed(id: &StrBytes, cx: &Context) -> MemberMetadata {
     }
 }
 
-/// Each member keeps what it has been assigned, which no other member owns. None if the members have no protocol in common.
+/// The classic state after a downgrade. Each member keeps its assigned partitions, which no other member
+/// owns. None if the members have no protocol in common.
 fn classic_state(members: &[(&StrBytes, &Member)], generation: i32, cx: &Context) -> Option<ClassicState> {
     let protocol = select_protocol(members)?;
     let stored = members.iter().map(|(id, member)| {

@@ -5,9 +5,9 @@
 //!                                       \___________________ record -> state (the one place that applies records) <- replay
 //! ```
 //!
-//! Invariants: a [`ConsumerGroup`] does no I/O, reads no clock and holds no offsets. What is stored changes only by applying a
-//! record. A partition is assigned only while no other member owns it. A heartbeat that changes nothing writes nothing, and takes
-//! time in proportion to the member's own partitions.
+//! Invariants: a [`ConsumerGroup`] does no I/O, reads no clock and holds no offsets. Persistent state changes
+//! only by applying a record. A partition is assigned only while no other member owns it. A heartbeat that
+//! changes nothing writes nothing, and takes time in proportion to the member's own partitions.
 
 mod admission;
 mod classic_member;

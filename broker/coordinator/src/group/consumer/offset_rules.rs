@@ -1,4 +1,4 @@
-//! What the state of a consumer group means for its offsets: who may commit and fetch them, and which topics are in use.
+//! The offset rules of a consumer group: who may commit and fetch offsets, and which topics are in use.
 
 use uuid::Uuid;
 
@@ -69,7 +69,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A classic client does not know STALE_MEMBER_EPOCH.
+/// The error for a stale epoch. A classic client does not support STALE_MEMBER_EPOCH.
 fn stale(member: &Member) -> GroupError {
     if member.is_classic() { GroupError::IllegalGeneration } else { GroupError::StaleMemberEpoch }
 }

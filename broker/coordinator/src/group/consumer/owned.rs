@@ -1,7 +1,8 @@
 //! The partitions that one member owns, and how many members own each partition.
 //!
-//! The first member of a group gets all of its partitions and soon gives nearly all of them up, each in one heartbeat that producers
-//! on the shard wait for. So both collections take a few bytes for a partition, and no allocation.
+//! The first member of a group gets all partitions and soon releases nearly all of them, each in a single
+//! heartbeat that delays producers on the same shard. So both collections use only a few bytes per partition,
+//! and no allocation per partition.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -53,7 +54,7 @@ impl Owned {
         self.iter().map(|(partition, _)| partition)
     }
 
-    /// The epoch in which the partition was assigned, if it is here.
+    /// The epoch in which the partition was assigned, if it is in this set.
     pub(super) fn epoch_of(&self, (topic, index): Partition) -> Option<i32> {
         epoch_in(self.of_topic(topic), index)
     }
@@ -62,7 +63,8 @@ impl Owned {
         self.topics().map(|(topic, held)| (topic, held.iter().map(|(index, _)| *index).collect())).collect()
     }
 
-    /// The partitions that are kept, and the others. `keeps` gives the test for the partition indexes of a topic.
+    /// Splits the set into the partitions to keep and the others. `keeps` returns the predicate for the
+    /// partition indexes of a topic.
     pub(super) fn split<K: Fn(i32) -> bool>(&self, keeps: impl Fn(Uuid) -> K) -> (Owned, Owned) {
         let (mut kept, mut others) = (Owned::default(), Owned::default());
         for (topic, held) in self.topics() {
@@ -80,7 +82,7 @@ pub(super) fn epoch_in(held: &[Held], index: i32) -> Option<i32> {
     held.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| held[at].1)
 }
 
-/// In any order. A partition that is repeated gets its last epoch.
+/// Accepts partitions in any order. A repeated partition gets its last epoch.
 impl FromIterator<(Partition, i32)> for Owned {
     fn from_iter<I: IntoIterator<Item = (Partition, i32)>>(partitions: I) -> Owned {
         let mut topics: BTreeMap<Uuid, BTreeMap<i32, i32>> = BTreeMap::new();
@@ -91,12 +93,12 @@ impl FromIterator<(Partition, i32)> for Owned {
     }
 }
 
-/// So many consecutive partitions of a topic share an entry of [`Owners`].
+/// This many consecutive partitions of a topic share an entry of [`Owners`].
 const BLOCK_PARTITIONS: i32 = 16;
 
 type Block = [u32; BLOCK_PARTITIONS as usize];
 
-/// How many members own each partition. No client chooses a topic id, so a quick hash will do.
+/// How many members own each partition. Clients cannot choose topic ids, so a fast hash function is safe.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Owners {
     blocks: HashMap<(Uuid, i32), Block, foldhash::fast::FixedState>,
@@ -175,7 +177,7 @@ mod tests {
         assert_eq!(others.to_assignment(), [(A, vec![7]), (B, vec![0])].into());
     }
 
-    /// A replayed log may name any index, and two owners while it is only partly compacted.
+    /// A replayed log may contain any partition index, and two owners of a partition while it is only partly compacted.
     #[test]
     fn a_partition_is_owned_until_its_last_owner_has_released_it() {
         let of = |indexes: &[i32]| Owned::from_iter(indexes.iter().map(|index| ((A, *index), 0)));

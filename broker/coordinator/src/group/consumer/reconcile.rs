@@ -1,7 +1,8 @@
-//! Moves one member a step towards its target.
+//! Reconciliation: moves one member a step towards its target assignment.
 //!
-//! A member first revokes what its target lacks, and keeps its epoch until it confirms that. Then it moves to the target's epoch,
-//! and gets each partition of the target once no other member owns it.
+//! A member first revokes the partitions that are not in its target, and keeps its epoch until it confirms
+//! that. Then it moves to the target's epoch, and gets each partition of the target once no other member owns
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use super::state::ConsumerGroup;
 use crate::group::machine::Output;
 use crate::group::topics::Topics;
 
-/// The partitions that a member says it owns. None: its request does not say.
+/// The partitions that a member reports as owned. None if its request omits them.
 #[derive(Clone, Copy)]
 pub(super) struct Reported<'a>(pub Option<&'a [(Uuid, Vec<i32>)]>);
 
@@ -100,7 +101,7 @@ impl ConsumerGroup {
         let (mut state, mut assigned) = (MemberState::Stable, Owned::default());
         for (topic, indexes) in wanted {
             let (kept, revoked) = (kept.of_topic(topic), current.revoking.of_topic(topic));
-            // What the member itself has just revoked is free for it.
+            // A partition that this member itself has just revoked counts as free.
             let is_free = |index| {
                 !self.index.owned.is_owned((topic, index))
                     || epoch_in(revoked, index).is_some()

@@ -34,19 +34,20 @@ use crate::runtime::RecordSet;
 /// One change of a group. None is a tombstone. The string is a member id or a regular expression.
 #[derive(Debug)]
 pub(super) enum Record {
-    /// Type 3.
+    /// The group epoch (record type 3).
     Epoch(Option<EpochValue>),
-    /// Type 4, which Kafka 4.0 wrote in place of the hash. Only its tombstone is written.
+    /// The subscribed topics' metadata (record type 4), which Kafka 4.0 wrote in place of the hash. Only its
+    /// tombstone is written.
     Topics(Option<TopicsValue>),
-    /// Type 5.
+    /// A member's metadata (record type 5).
     Profile(StrBytes, Option<Profile>),
-    /// Type 6.
+    /// The epoch of the target assignment (record type 6).
     TargetEpoch(Option<TargetEpochValue>),
-    /// Type 7.
+    /// A member's target assignment (record type 7).
     Target(StrBytes, Option<Assignment>),
-    /// Type 8.
+    /// A member's current assignment (record type 8).
     Current(StrBytes, Option<Current>),
-    /// Type 16.
+    /// A resolved regular expression (record type 16).
     Regex(StrBytes, Option<RegexValue>),
 }
 
@@ -60,7 +61,8 @@ impl Record {
         Record::TargetEpoch(Some(TargetEpochValue { assignment_epoch, assignment_timestamp }))
     }
 
-    /// The version is an offset in Kafka's metadata log. With 0, Kafka resolves the expression again after it loads the record.
+    /// The record of a resolved regular expression. Its version, an offset in Kafka's metadata log, is 0, so
+    /// Kafka resolves the expression again after it loads the record.
     pub(super) fn resolved(regex: StrBytes, topics: Vec<StrBytes>, timestamp: i64) -> Record {
         Record::Regex(regex, Some(RegexValue { topics, version: 0, timestamp }))
     }
@@ -89,7 +91,7 @@ impl Record {
         }
     }
 
-    /// None: the key is not of a consumer group's record.
+    /// Decodes a record. None if the key does not belong to a consumer group record.
     pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, CodecError> {
         Ok(Some(match prefix(key)? {
             EpochKey::TYPE => Record::Epoch(read(value)?),

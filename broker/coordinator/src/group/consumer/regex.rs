@@ -16,12 +16,12 @@ use crate::bounds::REGEX_REFRESH_INTERVAL_MIN;
 use crate::group::error::Refusal;
 use crate::group::machine::Output;
 
-/// The progress of resolving. All expressions of a group are resolved together.
+/// The state of a group's regex resolution. All expressions of a group are resolved together.
 #[derive(Debug, Default)]
 pub(super) struct Refresh {
-    /// The coordinator has not taken the request yet.
+    /// A resolution is needed, and the coordinator has not started it yet.
     is_requested: bool,
-    /// The version of the metadata when the unanswered request was made.
+    /// The metadata version at the start of the resolution in flight.
     in_flight: Option<u64>,
     /// When the last result came, and the version of the metadata that it is valid for.
     last: Option<(Monotonic, u64)>,
@@ -35,7 +35,7 @@ impl ConsumerGroup {
         self.refresh.in_flight.is_none() && self.refresh.last.is_none_or(has_waited)
     }
 
-    /// Asks for a resolution if an expression is new, the topics may have changed, or the clients' permissions may have.
+    /// Requests a resolution if an expression is new, or if the topics or the clients' permissions may have changed.
     pub(super) fn request_regexes(&mut self, cx: &Context) {
         let in_use = self.subscriptions.regexes.len();
         let is_outdated = |(at, version)| {
@@ -49,7 +49,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The expressions that the last request wants resolved. The caller must call [`resolve_regexes`](Self::resolve_regexes).
+    /// The expressions to resolve, if a resolution was requested. The caller must then call
+    /// [`resolve_regexes`](Self::resolve_regexes).
     pub(crate) fn take_regex_request(&mut self) -> Option<Vec<StrBytes>> {
         let is_requested = std::mem::take(&mut self.refresh.is_requested);
         is_requested.then(|| self.subscriptions.regexes.keys().cloned().collect())
@@ -62,7 +63,7 @@ impl ConsumerGroup {
         cx: &Context,
         out: &mut Output,
     ) {
-        // Without a request, the results are for a group of the same name that has been deleted.
+        // If no resolution is in flight, the results are for a deleted group of the same name.
         let Some(version) = self.refresh.in_flight.take().filter(|_| !results.is_empty()) else { return };
         let (mut changed, mut stored, mut room) = (false, false, cx.room);
         self.refresh.refused.clear();
@@ -94,7 +95,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns the bytes by which the group grows.
+    /// Checks a resolution against the limits. Returns the bytes by which the group grows.
     fn check_resolved(&self, regex: &StrBytes, names: &[StrBytes], cx: &Context) -> Result<usize, Refusal> {
         if record_bytes(cx.name, regex, names_bytes(names)) > cx.settings.record_set_bytes_max {
             return Err(too_large("The list of matching topics"));
@@ -104,8 +105,10 @@ impl ConsumerGroup {
         self.check_growth(growth, cx).map(|()| growth)
     }
 
+    /// Checks the last resolution of a member's regular expression.
+    ///
     /// # Errors
-    /// The topics that the member's expression matches exceed a limit, and it has nothing else to consume.
+    /// If the matching topics exceed a limit, and the member has nothing else to consume.
     pub(super) fn check_regex_result(&self, id: &StrBytes) -> Result<(), Refusal> {
         let Some(member) = self.members.get(id) else { return Ok(()) };
         let is_idle = || {

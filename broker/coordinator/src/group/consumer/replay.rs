@@ -12,13 +12,15 @@ use super::state::ConsumerGroup;
 /// The records of one group id that have been read so far.
 #[derive(Default)]
 pub(crate) struct Replay {
-    /// By encoded key.
+    /// The latest record for each encoded key.
     latest: BTreeMap<Vec<u8>, Record>,
 }
 
 impl Replay {
+    /// Adds one record from the log.
+    ///
     /// # Errors
-    /// The record is malformed, has an unknown version, or is not one of a consumer group.
+    /// If the record is malformed, has an unknown version, or is not a consumer group record.
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         let decoded = Record::decode(key, value).map_err(|error| error.to_string())?;
         match decoded.ok_or("the record type is not one of a consumer group")? {
@@ -37,7 +39,7 @@ impl Replay {
         let mut group = ConsumerGroup::new();
         self.latest.into_values().for_each(|record| group.apply(record));
         group.start_sessions(cx);
-        // The log may end within a step that did not fit one batch.
+        // The log may end in the middle of a change that did not fit into one batch.
         group.needs_epoch = group.has_incomplete_target(cx.topics);
         Some(group)
     }

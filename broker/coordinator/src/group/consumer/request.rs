@@ -16,11 +16,12 @@ pub(super) const LEAVE_EPOCH: i32 = -1;
 /// The member epoch of a static member that leaves and will return. It keeps its partitions until its session ends.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// A request. None, and -1 as the timeout, mean "unchanged". The group copies the strings that it keeps.
+/// A ConsumerGroupHeartbeat request. None, and -1 as the timeout, mean "unchanged". The group copies the
+/// strings that it keeps.
 #[derive(Debug, Clone, Default)]
 pub struct Heartbeat {
     pub version: i16,
-    /// In version 0 it is empty for a new member.
+    /// The member id. In version 0 it is empty for a new member.
     pub member_id: StrBytes,
     pub member_epoch: i32,
     pub instance_id: Option<StrBytes>,
@@ -29,14 +30,14 @@ pub struct Heartbeat {
     pub client_host: StrBytes,
     pub rebalance_timeout_ms: i32,
     pub topics: Option<Vec<StrBytes>>,
-    /// An empty one ends the subscription by regular expression.
+    /// The subscribed regular expression. An empty string ends that subscription.
     pub regex: Option<StrBytes>,
     /// Why `regex` does not compile.
     pub regex_error: Option<String>,
     pub assignor: Option<StrBytes>,
     /// The partitions that the member owns, by topic id.
     pub owned: Option<Vec<(Uuid, Vec<i32>)>>,
-    /// The id of a new member that has none.
+    /// A random id, used for a new member that has none.
     pub fresh: Uuid,
 }
 
@@ -46,15 +47,15 @@ pub struct HeartbeatResponse {
     pub member_id: StrBytes,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    /// None if it is unchanged.
+    /// The member's assignment, or None if it is unchanged.
     pub assignment: Option<Vec<(Uuid, Vec<i32>)>>,
 }
 
 impl Heartbeat {
-    /// Checks the request by itself. `assignors` is `group.consumer.assignors`.
+    /// Validates the request without the group's state. `assignors` is `group.consumer.assignors`.
     ///
     /// # Errors
-    /// The first fault, in Kafka's order.
+    /// The first error, in the order of Kafka's checks.
     pub fn validate(&self, group: &str, assignors: &[ConsumerAssignor]) -> Result<(), Refusal> {
         if let Some(fault) = self.blank_field(group).or_else(|| self.epoch_fault()) {
             return Err(GroupError::InvalidRequest.with(fault.to_owned()));
@@ -121,7 +122,8 @@ impl Heartbeat {
         Ok(())
     }
 
-    /// A client sends all fields after an error or a timeout, when it may have missed an assignment.
+    /// Whether the request has all fields. A client sends those after an error or a timeout, when it may have
+    /// missed an assignment.
     pub(super) fn is_full(&self) -> bool {
         self.rebalance_timeout_ms != -1
             && (self.topics.is_some() || self.regex.is_some())

@@ -14,18 +14,18 @@ use crate::group::classic::Identity;
 use crate::group::error::GroupError;
 use crate::group::machine::Output;
 
-/// By when a member must do each thing.
+/// The deadlines of one member.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Deadlines {
     pub session: Option<Monotonic>,
     pub revoke: Option<Monotonic>,
-    /// Only classic members have these two.
+    /// The deadlines for JoinGroup and SyncGroup, which only classic members have.
     pub join: Option<Monotonic>,
     pub sync: Option<Monotonic>,
 }
 
 impl Deadlines {
-    /// The member has sent a ConsumerGroupHeartbeat request.
+    /// Renews the session after a ConsumerGroupHeartbeat request.
     pub(super) fn renew(&mut self, session: Monotonic) {
         *self = Deadlines { session: Some(session), revoke: self.revoke, join: None, sync: None };
     }
@@ -45,7 +45,7 @@ impl Deadlines {
     }
 }
 
-/// A timeout from a request. A negative one has passed already.
+/// Converts a timeout from a request. A negative one counts as already expired.
 pub(super) fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
@@ -56,7 +56,7 @@ impl ConsumerGroup {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// From then on no member may rely on its partitions, unless it sends another request.
+    /// When the last session expires. After that, no member may rely on its partitions unless it sends another request.
     pub(crate) fn last_session_end(&self) -> Option<Monotonic> {
         self.members.values().filter_map(|member| member.deadlines.session).max()
     }
@@ -70,7 +70,7 @@ impl ConsumerGroup {
                 out.notice(format!("Removed member {id}: {reason}."));
             }
         }
-        // Kafka removes them one by one, with an epoch for each.
+        // Bump the epoch once per member, as Kafka does, which removes them one by one.
         self.remove(&late, u32::try_from(late.len()).unwrap_or(u32::MAX), cx, out);
     }
 

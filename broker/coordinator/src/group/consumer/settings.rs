@@ -8,7 +8,7 @@ use thalweg_metadata::MetadataImage;
 use crate::bounds::{GROUP_MEMBER_BYTES_MAX, GROUP_MEMBERS_MAX};
 use crate::group::assignor::Assignor;
 
-/// See the module.
+/// The settings and limits of one consumer group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Settings {
     pub session_timeout: Duration,
@@ -23,9 +23,9 @@ pub(crate) struct Settings {
     pub members_max: usize,
     /// `group.max.size`. A larger group is not converted to a classic one.
     pub classic_members_max: usize,
-    /// The memory of all members together.
+    /// The memory limit for all members together.
     pub member_bytes_max: usize,
-    /// What one batch of the offsets topic can hold.
+    /// The most bytes that one batch of the offsets topic can hold.
     pub record_set_bytes_max: usize,
 }
 

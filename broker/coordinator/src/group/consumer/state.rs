@@ -25,25 +25,25 @@ use crate::group::assignor::Assignment;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;
 
-/// The memory of a partition: its place in a target, in a current assignment and among the owned partitions.
+/// The memory usage of a partition: its entries in a target assignment, a current assignment and the owned partitions.
 pub(super) const PARTITION_BYTES: usize = 128;
 
-/// See the module.
+/// The state machine of one consumer group.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
     pub(super) epoch: i32,
-    /// The hash of the subscribed topics when the epoch last rose.
+    /// The hash of the subscribed topics when the group epoch was last bumped.
     pub(super) metadata_hash: i64,
     pub(super) assignment_epoch: i32,
     /// When the target assignment was computed, in milliseconds since the Unix epoch, or 0.
     pub(super) assignment_ms: i64,
-    /// The log has a record of type 4.
+    /// The log has a subscribed-topics record from Kafka 4.0 (type 4).
     pub(super) has_topics_record: bool,
     pub(super) members: BTreeMap<StrBytes, Member>,
     pub(super) subscriptions: Subscriptions,
     pub(super) index: Index,
 
-    // The rest is not stored.
+    // The remaining fields are not stored in the log.
     /// The earliest deadline of each member.
     pub(super) deadlines: BTreeSet<(Monotonic, StrBytes)>,
     /// The version of the metadata that `metadata_hash` was last compared with, or 0.
@@ -55,20 +55,20 @@ pub(crate) struct ConsumerGroup {
     pub(super) downgrade: Option<Box<Downgrade>>,
 }
 
-/// What is derived from the members, so that no heartbeat has to visit them all.
+/// Indexes derived from the members, so that no heartbeat has to visit them all.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
     /// Member id by instance id.
     pub statics: BTreeMap<StrBytes, StrBytes>,
     /// The partitions that are assigned or being revoked.
     pub owned: Owners,
-    /// The partitions in all targets.
+    /// The number of partitions in all target assignments.
     pub targeted: usize,
-    /// The members in state Stable, by their epoch.
+    /// The number of members in state Stable, by member epoch.
     pub stable: Tally<i32>,
     pub assignors: Tally<StrBytes>,
     pub classic_members: usize,
-    /// The classic members that support each protocol.
+    /// The number of classic members that support each protocol.
     pub protocols: Tally<StrBytes>,
     pub profile_bytes: usize,
 }
@@ -105,7 +105,7 @@ impl ConsumerGroup {
         self.index.stable.count(&self.assignment_epoch) == self.members.len()
     }
 
-    /// The memory that its members take. A partition counts from when it is in a target.
+    /// The memory usage of the group's members. A partition counts as soon as it is in a target assignment.
     pub(crate) fn held_bytes(&self) -> usize {
         self.index.profile_bytes + self.subscriptions.bytes() + self.held_partitions() * PARTITION_BYTES
     }
@@ -177,7 +177,7 @@ impl ConsumerGroup {
     }
 
     fn set_profile(&mut self, id: &StrBytes, mut profile: Profile) {
-        // The new subscription is counted first, so that what both have in common stays.
+        // Add the new subscription before removing the old one, so that entries common to both are kept.
         self.subscriptions.add(&mut profile);
         let old = mem::replace(&mut self.member_or_new(id).profile, profile.clone());
         self.subscriptions.remove(&old);

@@ -1,4 +1,4 @@
-//! What the members of a group subscribe to, by name and by regular expression.
+//! The subscriptions of a group's members, by topic name and by regular expression.
 //!
 //! Equal lists of names are kept once, so a thousand members with the same thousand topics cost the memory of one.
 
@@ -15,16 +15,16 @@ use crate::group::topics::{Topics, metadata_hash};
 /// The memory of a name in a list, without its characters.
 const NAME_BYTES: usize = 128;
 
-/// See the module.
+/// The subscriptions of all members of a group.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    /// The members with each list.
+    /// The number of members with each list of topic names.
     lists: Tally<TopicNames>,
-    /// The members with each regular expression.
+    /// The number of members with each regular expression.
     pub regexes: Tally<StrBytes>,
     /// The sorted names that each regular expression matches.
     resolved: BTreeMap<StrBytes, Vec<StrBytes>>,
-    /// The lists and resolved regular expressions with each name.
+    /// For each topic name, the number of lists and resolved regular expressions that contain it.
     names: Tally<StrBytes>,
     bytes: usize,
     /// The hash of `names`, with the version of the metadata that it is valid for.
@@ -43,14 +43,14 @@ pub(super) fn sorted(mut names: Vec<StrBytes>) -> Vec<StrBytes> {
 }
 
 impl Subscriptions {
-    /// The list for the names in a request: one that is in use, or else a copy.
+    /// The shared list for the names in a request: an equal one that is in use, or else a copy.
     pub(super) fn list_for(&self, names: &[StrBytes]) -> TopicNames {
         let names = sorted(names.to_vec());
         let copy = || Rc::new(names.iter().map(|name| own(name)).collect());
         self.lists.find(&names).cloned().unwrap_or_else(copy)
     }
 
-    /// The members that subscribe to exactly these names.
+    /// The number of members that subscribe to exactly these names.
     pub(super) fn members_with(&self, list: &TopicNames) -> usize {
         self.lists.count(list)
     }

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-/// See the module.
+/// A multiset, which counts the occurrences of each key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Tally<K>(BTreeMap<K, usize>);
 
@@ -14,14 +14,14 @@ impl<K> Default for Tally<K> {
 }
 
 impl<K: Ord> Tally<K> {
-    /// Returns whether the key is new.
+    /// Adds one occurrence. Returns whether the key is new.
     pub(super) fn add(&mut self, key: K) -> bool {
         let count = self.0.entry(key).or_default();
         *count += 1;
         *count == 1
     }
 
-    /// Returns whether this was the last occurrence of the key.
+    /// Removes one occurrence. Returns whether it was the key's last.
     pub(super) fn remove(&mut self, key: &K) -> bool {
         let Some(count) = self.0.get_mut(key) else { return false };
         *count -= 1;

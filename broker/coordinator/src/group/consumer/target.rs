@@ -1,4 +1,4 @@
-//! The group epoch and the target assignment: when each is renewed, and what the assignor is given.
+//! When the group epoch is bumped and the target assignment recomputed, and the input for the assignor.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -25,7 +25,7 @@ pub(super) struct Stall {
     refusal: Refusal,
 }
 
-/// The text of a refusal in a log line.
+/// The message of an error, for the log.
 pub(super) fn reason(refusal: &Refusal) -> &str {
     refusal.message.as_deref().unwrap_or("The memory for group members is used up.")
 }
@@ -67,7 +67,7 @@ impl ConsumerGroup {
 
     /// Whether the target assignment is behind the group epoch, and may be computed now.
     pub(super) fn is_target_due(&self, cx: &Context) -> bool {
-        // A timestamp in the future is from another broker's clock. Waiting for it would hold the group up.
+        // A timestamp in the future comes from another broker's clock. Waiting for it would delay the assignment.
         let age_ms = u128::try_from(cx.clock.wall_ms.saturating_sub(self.assignment_ms)).ok();
         let waits = self.assignment_ms != 0
             && age_ms.is_some_and(|ms| ms < cx.settings.assignment_interval.as_millis());
@@ -79,7 +79,8 @@ impl ConsumerGroup {
     /// Computes the target assignment if it is due, during a request of member `id`.
     ///
     /// # Errors
-    /// The assignment exceeds a limit, and the member has no partitions. One that has some keeps working with the old target.
+    /// If the assignment exceeds a limit and the member has no partitions. A member with partitions keeps its
+    /// old target.
     pub(super) fn update_target(
         &mut self,
         id: &StrBytes,
@@ -118,7 +119,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Topics are looked up once per distinct subscription.
+    /// Builds the assignor's input. Topics are looked up once per distinct subscription.
     fn spec(&self, topics: &dyn Topics) -> GroupSpec<'_> {
         let mut subscriptions = Vec::new();
         let mut seen = HashMap::new();
@@ -147,7 +148,8 @@ impl ConsumerGroup {
         found.map(|topic| usize::try_from(topic.partitions).unwrap_or(0)).sum()
     }
 
-    /// Whether the target claims to be current, and yet omits a subscriber or does not give each subscribed partition to exactly one.
+    /// Whether the target assignment has the current epoch, and yet omits a subscriber or does not give each
+    /// subscribed partition to exactly one member.
     pub(super) fn has_incomplete_target(&self, topics: &dyn Topics) -> bool {
         if self.epoch > self.assignment_epoch {
             return false;

@@ -1,4 +1,4 @@
-//! What the tests and the simulation share: the surroundings of a group, its log, and the bytes of classic clients.
+//! Support for the tests and the simulation: a group's environment, its log, and the encodings of classic clients.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) const CLASSIC_LIMITS: Limits =
 /// The record type of a classic group.
 const CLASSIC_TYPE: u8 = 2;
 
-/// The surroundings of the group `g`.
+/// The environment of the group `g`: time, topics and settings.
 pub(super) struct Environment {
     pub topics: FakeTopics,
     pub settings: Settings,

@@ -1,4 +1,5 @@
-//! Character classes. A topic name has only ASCII letters, digits, `.`, `_` and `-`, so a class is the set of those that it has.
+//! Character classes. A topic name has only ASCII letters, digits, `.`, `_` and `-`, so a class only needs to
+//! be a set of those characters.
 
 use std::ops::{BitOr, RangeInclusive};
 
@@ -33,7 +34,7 @@ impl Class {
         Class(from(*points.start()) & !from(points.end().saturating_add(1)))
     }
 
-    /// `[:name:]`.
+    /// The POSIX class `[:name:]`.
     pub(super) fn posix(name: &str) -> Option<Class> {
         Some(match name {
             "alnum" => Class::of(u8::is_ascii_alphanumeric),
@@ -50,7 +51,7 @@ impl Class {
         })
     }
 
-    /// `\p{name}`.
+    /// The Unicode class `\p{name}`.
     pub(super) fn unicode(name: &str) -> Option<Class> {
         match name {
             "Any" => Class::posix("ascii"),
@@ -73,14 +74,15 @@ impl Class {
         if negates { Class(!self.0) } else { self }
     }
 
-    /// With both cases of each of its letters.
+    /// If `folds`, adds the other case of each letter in the class.
     pub(super) fn folded_if(self, folds: bool) -> Class {
         const UPPER: u128 = ((1 << 26) - 1) << b'A';
         let letters = (self.0 | self.0 >> 32) & UPPER;
         if folds { Class(self.0 | letters | letters << 32) } else { self }
     }
 
-    /// Appends it in brackets. It always has a character that no topic name has, because a class must not be empty.
+    /// Appends the class in bracket syntax. It always includes a character that no topic name has, because a
+    /// class must not be empty.
     pub(super) fn write(self, out: &mut String) {
         out.push_str("[!");
         let has = |byte: &u8| self.0 >> byte & 1 == 1;

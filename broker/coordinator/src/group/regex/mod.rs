@@ -18,7 +18,7 @@ use crate::bounds::{REGEX_DEPTH_MAX, REGEX_PROGRAM_BYTES_MAX};
 /// Validates a regular expression that a consumer may subscribe to.
 ///
 /// # Errors
-/// Why `pattern` is invalid, in the words of RE2/J.
+/// Why `pattern` is invalid, with the error message of RE2/J.
 pub fn check(pattern: &str) -> Result<(), String> {
     compile(pattern).map(drop).map_err(str::to_owned)
 }

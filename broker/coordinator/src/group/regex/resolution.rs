@@ -31,7 +31,7 @@ async fn matching(io: &Io, image: &MetadataImage, pattern: &str, filter: &TopicF
     let mut names = Vec::new();
     let regex = match compile(pattern) {
         Ok(regex) => regex,
-        // Only a group that another broker has stored can have such a pattern.
+        // An invalid pattern can only come from a group that another broker has stored.
         Err(cause) => {
             let pattern: String = pattern.chars().take(LOGGED_BYTES_MAX).collect();
             tracing::error!(

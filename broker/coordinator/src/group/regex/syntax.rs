@@ -20,7 +20,7 @@ type Parsed<T> = Result<T, &'static str>;
 enum Operand {
     Missing,
     Present,
-    /// Another repetition operator, directly before.
+    /// The previous token is another repetition operator.
     Repetition,
 }
 
@@ -55,7 +55,7 @@ impl<'p> Rewriter<'p> {
         Some(next)
     }
 
-    /// Takes the text before `end`, and `end`.
+    /// Consumes the input up to and including `end`, and returns the text before `end`.
     fn until(&mut self, end: &str) -> Option<&'p str> {
         let (text, rest) = self.rest.split_once(end)?;
         self.rest = rest;
@@ -106,7 +106,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// Takes a repetition operator. A brace that does not begin a well-formed one is a literal.
+    /// Consumes a repetition operator. A brace that does not begin a well-formed one is a literal.
     fn repetition(&mut self) -> Parsed<Option<String>> {
         if let Some(operator) = ["*", "+", "?"].into_iter().find(|operator| self.eat(operator)) {
             return Ok(Some(operator.to_owned()));
@@ -130,7 +130,8 @@ impl<'p> Rewriter<'p> {
         match self.operand {
             Operand::Missing => return Err("missing argument to repetition operator"),
             Operand::Repetition => return Err("invalid nested repetition operator"),
-            // Flags or an empty quote may stand between two operators, of which the second must not read as "not greedy".
+            // Write `?` as `{0,1}`: dropped flags or an empty quote may separate two operators, and the
+            // second must not become a non-greedy modifier.
             Operand::Present => {
                 self.push(if operator == "?" { "{0,1}" } else { operator }, Operand::Repetition)
             }
@@ -138,7 +139,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// After `(`.
+    /// Parses the start of a group, after `(`.
     fn open_group(&mut self) -> Parsed<()> {
         let outside = self.ignores_case;
         if self.eat("?P<") || self.eat("?<") {
@@ -157,7 +158,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// After `(?`. Returns the `:` or `)` that ends the flags.
+    /// Parses flags, after `(?`. Returns the `:` or `)` that ends them.
     fn flags(&mut self) -> Parsed<char> {
         let (mut sets, mut is_complete) = (true, true);
         loop {
@@ -173,7 +174,7 @@ impl<'p> Rewriter<'p> {
         }
     }
 
-    /// After a backslash outside of brackets.
+    /// Parses an escape sequence outside brackets, after the backslash.
     fn escape(&mut self) -> Parsed<()> {
         let anchors = [("A", "(?:^)"), ("z", "(?:$)"), ("b", r"(?:\b)"), ("B", r"(?:\B)")];
         if let Some((_, anchor)) = anchors.into_iter().find(|(letter, _)| self.eat(letter)) {
@@ -188,7 +189,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// After a backslash. Returns the code point.
+    /// Parses an escaped character, after the backslash. Returns its code point.
     fn escaped_literal(&mut self) -> Parsed<u32> {
         let octal = self.rest.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
         // A single digit other than 0 would be a backreference.
@@ -218,7 +219,7 @@ impl<'p> Rewriter<'p> {
         u32::from_str_radix(number, radix).ok().filter(|_| !number.starts_with('+'))
     }
 
-    /// Takes `\d`, `\s`, `\w`, `\p` or their negations.
+    /// Consumes `\d`, `\s`, `\w`, `\p` or their negations.
     fn escaped_class(&mut self) -> Parsed<Option<Class>> {
         let [b'\\', letter, ..] = *self.rest.as_bytes() else { return Ok(None) };
         let posix = match letter.to_ascii_lowercase() {
@@ -237,7 +238,7 @@ impl<'p> Rewriter<'p> {
         Ok(Some(class.negated_if(negates != letter.is_ascii_uppercase())))
     }
 
-    /// After `\p`. Returns the class, and whether its name negates it.
+    /// Parses a Unicode class, after `\p`. Returns the class, and whether its name negates it.
     fn unicode_class(&mut self) -> Parsed<(Option<Class>, bool)> {
         if !self.eat("{") {
             return Ok((Class::unicode(&self.next_char().ok_or(INVALID_RANGE)?.to_string()), false));
@@ -246,7 +247,7 @@ impl<'p> Rewriter<'p> {
         Ok((Class::unicode(self.until("}").ok_or(INVALID_RANGE)?), negates))
     }
 
-    /// After `[`. A closing bracket in the first place is a literal.
+    /// Parses a bracket class, after `[`. A closing bracket in the first position is a literal.
     fn bracket_class(&mut self) -> Parsed<Class> {
         let negates = self.eat("^");
         let mut class = self.bracket_item()?;

@@ -20,7 +20,7 @@ fn patterns_match_and_fail_as_they_do_in_kafka() {
 }
 
 #[test]
-fn a_pattern_that_would_backtrack_for_ever_is_matched() {
+fn a_pattern_with_catastrophic_backtracking_is_matched() {
     assert!(!compile("(a+)+(.*)*b").unwrap().is_match(&"a".repeat(249)));
 }
 
@@ -35,7 +35,7 @@ fn the_longest_usual_patterns_fit_and_larger_ones_are_refused() {
     }
 }
 
-/// The matcher's own syntax errors would be reported as "too large".
+/// A syntax error in the rewritten pattern would be misreported as "too large".
 #[test]
 fn whatever_passes_validation_is_rewritten_to_a_valid_pattern() {
     let patterns: Vec<Vec<char>> =

@@ -1,7 +1,7 @@
 //! Deletes the share state of a group: for DeleteShareGroupOffsets, for DeleteGroups, and after a topic has been deleted.
 //!
-//! The ledger stores the intent first, so the partitions are not assigned again without a new initialization, and a deletion that
-//! fails half way can be repeated.
+//! The group's state partition metadata records the intent first, so the partitions are not assigned again
+//! without a new initialization, and a deletion that fails halfway can be retried.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::share_state::{Operation, Retry, StateError};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedOffsets {
     pub name: StrBytes,
-    /// Nil if the topic has no offsets.
+    /// The topic id, or nil if the topic has no offsets.
     pub id: Uuid,
     pub result: Result<(), StateError>,
 }
@@ -60,7 +60,8 @@ impl ShareGroup {
         Ok(candidates)
     }
 
-    /// Begins to delete all state. Returns the topics that still exist; the share coordinator cleans up after the others.
+    /// Begins to delete all state. Returns the topics that still exist; the share coordinator cleans up the
+    /// state of deleted topics itself.
     pub(super) fn begin_group_deletion(
         &mut self,
         context: &Context<'_>,
@@ -74,7 +75,7 @@ impl ShareGroup {
         Ok(ids.into_iter().filter_map(|id| Some(context.topics.by_id(id)?.1)).collect())
     }
 
-    /// Drops topics that have no state any more from the ledger.
+    /// Removes topics that have no share state any more from the state partition metadata.
     pub(super) fn forget_topics(&mut self, ids: &[Uuid], context: &Context<'_>, out: &mut Output) {
         if self.ledger.is_some() {
             self.update_ledger(context, out, |ledger| ids.iter().for_each(|id| ledger.forget(*id)));
@@ -131,8 +132,8 @@ pub(in crate::group) async fn delete_state(
     if failures.is_empty() { Ok(()) } else { Err(GroupError::NotAvailable) }
 }
 
-/// While share groups are disabled, a group may write only tombstones, so its ledger cannot store the intent. After a failure the
-/// group stays as it is, and the deletion has to be repeated.
+/// Deletes share state while share groups are disabled. A group may then write only tombstones, so it cannot
+/// record the intent. After a failure the group is unchanged, and the deletion has to be retried.
 async fn delete_while_disabled(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
@@ -160,7 +161,8 @@ async fn delete_while_disabled(
     Ok(())
 }
 
-/// Deletes the state of all partitions of `topics`, and updates the ledger. Returns an error for each topic that has failed.
+/// Deletes the state of all partitions of `topics`, and updates the state partition metadata. Returns an
+/// error for each topic that has failed.
 async fn delete(group: &Locked, topics: &[TopicInfo]) -> Result<BTreeMap<Uuid, StateError>, Refusal> {
     let all = || topics.iter().flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)));
     let results = group.call(all().map(|partition| (partition, Operation::Delete)), Retry::Always).await;
@@ -185,7 +187,7 @@ impl Locked {
 /// Removes deleted topics from the share groups and from the share coordinator of this shard.
 pub(in crate::group) async fn forget_deleted_topics(groups: &Rc<GroupCoordinator>) {
     groups.state.share_state.forget_deleted_topics().await;
-    // The control plane is asked once about each topic.
+    // Cache the results, so that the control plane is queried once per topic.
     let mut is_deleted = BTreeMap::new();
     for partition in groups.ready_partitions() {
         for slots in partition.all_slots().chunks(GROUPS_PER_YIELD) {

@@ -1,4 +1,4 @@
-//! What a heartbeat and an expired session do to a share group. Pure.
+//! Applies heartbeats and session expiry to a share group. Pure.
 
 use std::collections::BTreeSet;
 
@@ -33,12 +33,12 @@ pub struct Heartbeat {
 pub struct HeartbeatResponse {
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    /// None if the member knows it.
+    /// The member's assignment, or None if the member already has it.
     pub assignment: Option<Vec<(Uuid, Vec<i32>)>>,
 }
 
 impl Heartbeat {
-    /// Checks what does not depend on the group.
+    /// Validates the request without the group's state.
     pub(super) fn validate(&self, group: &str) -> Result<(), Refusal> {
         let is_blank = |text: &str| text.chars().all(|character| character <= ' ');
         let topics = self.topics.as_ref().map_or(0, Vec::len);
@@ -216,7 +216,8 @@ impl ShareGroup {
         Writer::new(context.name, out).epoch(self);
     }
 
-    /// A target from the future counts as old: the clock has been set back.
+    /// Whether the assignment interval has passed. A timestamp in the future counts as old, because the clock
+    /// has been set back.
     fn may_assign(&self, context: &Context<'_>) -> bool {
         let age_ms = u128::try_from(context.clock.wall_ms.saturating_sub(self.target_ms));
         self.target_ms == 0
@@ -290,7 +291,7 @@ fn next_assignment(member: &Member, epoch: i32, context: &Context<'_>) -> Curren
     }
 }
 
-/// The ids of those topics that exist.
+/// The ids of the named topics that exist.
 fn topic_ids(names: &BTreeSet<StrBytes>, context: &Context<'_>) -> BTreeSet<Uuid> {
     names.iter().filter_map(|name| Some(context.topics.get(name)?.id)).collect()
 }

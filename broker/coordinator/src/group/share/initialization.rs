@@ -1,9 +1,11 @@
 //! Creates the share state of a group's partitions: for the topics that its members subscribe to, and for AlterShareGroupOffsets.
 //!
-//! The ledger stores the intent, the share coordinator creates the state, and the ledger stores the outcome.
+//! The group records the intent in its state partition metadata, the share coordinator creates the state, and
+//! the group records the outcome.
 //!
-//! An initialization discards the state unless that has a higher epoch. So an attempt that may still arrive, from a replaced
-//! coordinator or over a stalled connection, is repeated only with a higher group epoch.
+//! An initialization discards the existing state unless that has a higher epoch. So an attempt that may still
+//! arrive, from a replaced coordinator or over a stalled connection, is retried only with a higher group
+//! epoch.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,10 +31,10 @@ pub type StartOffsets = BTreeMap<Uuid, BTreeMap<i32, i64>>;
 /// The partitions whose start offset could not be set.
 pub type Failures = BTreeMap<(Uuid, i32), StateError>;
 
-/// Lets the partition's leader apply `share.auto.offset.reset`.
+/// The start offset that makes the partition's leader apply `share.auto.offset.reset`.
 const NO_START_OFFSET: i64 = -1;
 
-/// The state that is to be created.
+/// The share state that an initialization creates.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Initialization {
     pub state_epoch: i32,
@@ -40,8 +42,8 @@ pub(super) struct Initialization {
 }
 
 impl Initialization {
-    /// Extends each failure to the other partitions of its topic. The ledger does not record those as initialized either, so the
-    /// next heartbeat may replace their start offsets.
+    /// Extends each failure to the other partitions of its topic. Those are not recorded as initialized
+    /// either, so the next heartbeat may replace their start offsets.
     pub(super) fn failures_by_topic(&self, mut failures: Failures) -> Failures {
         for (id, offsets) in &self.offsets {
             let Some(error) = offsets.keys().find_map(|index| failures.get(&(*id, *index))).cloned() else {
@@ -66,7 +68,8 @@ impl ShareGroup {
         self.ledger.as_ref().is_some_and(|ledger| !ledger.initializing.is_empty())
     }
 
-    /// A partition that is added to a topic of the group starts at 0, so that the group gets all of its records.
+    /// The partitions that need an initialization, with their start offsets. A partition that is added to a
+    /// subscribed topic starts at 0, so that the group gets all of its records.
     fn missing(&self, context: &Context<'_>) -> StartOffsets {
         let none = Ledger::default();
         let ledger = self.ledger.as_ref().unwrap_or(&none);
@@ -81,7 +84,8 @@ impl ShareGroup {
         missing.filter(|(_, offsets): &(Uuid, BTreeMap<i32, i64>)| !offsets.is_empty()).collect()
     }
 
-    /// Begins to initialize the subscribed partitions that need it, as far as the ledger has room for them.
+    /// Begins to initialize the subscribed partitions that need it, as far as they fit into the state
+    /// partition metadata record.
     pub(super) fn begin_initialization(&mut self, context: &Context<'_>, out: &mut Output) -> Initialization {
         let (mut offsets, mut room) = (self.missing(context), self.ledger_room(context));
         let wanted = offsets.len();
@@ -154,7 +158,7 @@ impl ShareGroup {
         });
     }
 
-    /// Changes the ledger, and stores it if its record has changed.
+    /// Changes the state partition metadata, and stores it if its record has changed.
     pub(super) fn update_ledger(
         &mut self,
         context: &Context<'_>,
@@ -213,7 +217,7 @@ pub async fn alter_offsets(
     let alter = async move |group: Locked| {
         let begun =
             group.step(true, |group, context, out| group.begin_alteration(offsets, context, out)).await?;
-        // No heartbeat repeats a reset, so it has to outlast a failover of the share coordinator.
+        // No heartbeat would retry an offset reset, so retry it here, even across a failover of the share coordinator.
         if begun.offsets.is_empty() {
             Ok(Failures::new())
         } else {

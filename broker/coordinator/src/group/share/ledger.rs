@@ -1,4 +1,4 @@
-//! Which partitions of a share group have state in the share coordinator. Pure.
+//! The state partition metadata of a share group: which of its partitions have state in the share coordinator. Pure.
 //!
 //! ```text
 //! (none)  ->  initializing  ->  initialized  ->  deleting  ->  (none)
@@ -21,19 +21,20 @@ pub(super) struct Entry {
     pub partitions: BTreeSet<i32>,
 }
 
-/// See the module.
+/// Which partitions of a share group have share state (Kafka's `ShareGroupStatePartitionMetadata`).
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Ledger {
-    /// These may have state. A partition whose start offset is being altered is also in `initialized`.
+    /// Partitions that are being initialized, and may have state. One whose start offset is being altered is
+    /// also in `initialized`.
     pub initializing: BTreeMap<Uuid, Entry>,
     pub initialized: BTreeMap<Uuid, Entry>,
-    /// Any partition of these topics may have state.
+    /// Topics whose state is being deleted. Any of their partitions may still have state.
     pub deleting: BTreeMap<Uuid, StrBytes>,
     /// Until when an initialization of the topic, perhaps by an earlier coordinator, may be in flight. Not stored.
     pub in_flight: BTreeMap<Uuid, Monotonic>,
 }
 
-/// An upper bound of what a topic with so many partitions takes in the record.
+/// An upper bound of the size of a topic with this many partitions in the record.
 pub(super) fn entry_bytes(name: &str, partitions: usize) -> usize {
     24 + name.len() + 4 * partitions
 }
@@ -66,7 +67,7 @@ impl Ledger {
         self.in_flight.insert(id, until);
     }
 
-    /// Does nothing if the topic has been forgotten meanwhile.
+    /// Marks partitions as initialized. Does nothing if the topic has been removed in the meantime.
     pub(super) fn complete_initialization(&mut self, id: Uuid, partitions: &[i32]) {
         let Some(pending) = self.initializing.get_mut(&id) else { return };
         let done: Vec<i32> =
@@ -108,7 +109,7 @@ impl Ledger {
         named.chain(self.deleting.clone()).collect()
     }
 
-    /// An upper bound of the size of its record.
+    /// An upper bound of the size of the encoded record.
     pub(super) fn record_bytes(&self) -> usize {
         let entries = self.entries().map(|(_, entry)| entry_bytes(&entry.name, entry.partitions.len()));
         entries.chain(self.deleting.values().map(|name| entry_bytes(name, 0))).sum()

@@ -8,7 +8,7 @@ use thalweg_engine::io::Monotonic;
 use crate::group::assignor::Assignment;
 use crate::group::error::{GroupError, Refusal};
 
-/// What a member says about itself.
+/// The member's metadata from its heartbeats, including its subscribed topics.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub rack_id: Option<StrBytes>,
@@ -17,7 +17,7 @@ pub(super) struct Subscription {
     pub topics: BTreeSet<StrBytes>,
 }
 
-/// What a member has been told.
+/// The member's current epoch and assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Current {
     pub epoch: i32,
@@ -37,12 +37,12 @@ pub(super) struct Member {
     pub current: Current,
     /// None until a target assignment includes the member.
     pub target: Option<Assignment>,
-    /// When its session expires.
+    /// When the member's session expires.
     pub deadline: Monotonic,
 }
 
 impl Subscription {
-    /// An upper bound of its size in a record.
+    /// An upper bound of the subscription's size in a record.
     pub(super) fn record_bytes(&self) -> usize {
         let texts = self.topics.iter().chain(&self.rack_id).chain([&self.client_id, &self.client_host]);
         texts.map(|text| text.len() + 3).sum()
@@ -76,7 +76,7 @@ impl Member {
         )))
     }
 
-    /// An estimate of its memory.
+    /// An estimate of the member's memory usage.
     pub(super) fn bytes(&self) -> usize {
         let lists = self.current.assigned.values().chain(self.target.iter().flat_map(Assignment::values));
         self.subscription.bytes() + lists.map(|partitions| 64 + 4 * partitions.len()).sum::<usize>()

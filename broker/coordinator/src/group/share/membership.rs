@@ -12,7 +12,8 @@ use crate::bounds::GROUPS_RESPONSE_BYTES_MAX;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::error::{GroupError, Refusal};
 
-/// Joins, stays in or leaves a share group. The response does not wait for the share state that the heartbeat makes necessary.
+/// Joins, stays in or leaves a share group. The response does not wait for the initialization of share state
+/// that the heartbeat triggers.
 ///
 /// # Errors
 /// As Kafka's ShareGroupHeartbeat.

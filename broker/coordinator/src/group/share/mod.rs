@@ -5,11 +5,13 @@
 //!                                           ->  initialization, deletion  ->  share coordinator
 //! ```
 //!
-//! Members share partitions, so nothing is revoked: a member takes its whole target in its next heartbeat. A partition is assigned only
-//! once the share coordinator has its state. The group's [`ledger`] records which partitions have state.
+//! Members share partitions, so nothing is revoked: a member takes its whole target in its next heartbeat. A
+//! partition is assigned only once the share coordinator has its state. The group's [state partition
+//! metadata](ledger) records which partitions have state.
 //!
-//! Invariants: the ledger names a partition before its state is created and until it is deleted, so a failover finds both again; a
-//! heartbeat never initializes a partition that is already initialized; a heartbeat that changes nothing writes nothing.
+//! Invariants: that metadata lists a partition from before its state is created until after it is deleted, so
+//! both operations can be resumed after a failover; a heartbeat never initializes a partition that is already
+//! initialized; a heartbeat that changes nothing writes nothing.
 
 mod deletion;
 mod heartbeat;

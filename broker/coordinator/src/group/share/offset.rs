@@ -13,10 +13,10 @@ use crate::share_state::{Operation, Outcome, Retry, ShareKey, StateError, Summar
 /// The position of a group in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescribedOffset {
-    /// -1 if none is stored.
+    /// The share partition's start offset, or -1 if none is stored.
     pub start_offset: i64,
     pub leader_epoch: i32,
-    /// The records that are neither acknowledged nor archived, if a start offset is stored.
+    /// The number of records that are neither acknowledged nor archived, if a start offset is stored.
     pub lag: Option<i64>,
 }
 
@@ -38,7 +38,7 @@ pub async fn initialized_partitions(
     }
 }
 
-/// The position of the group in each partition, which is given by topic id and index. Any broker can tell it.
+/// The start offset and lag of the group in each partition, given by topic id and index. Any broker can serve this.
 pub async fn describe_offsets(
     groups: &GroupCoordinator,
     group: &StrBytes,

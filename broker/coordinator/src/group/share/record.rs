@@ -95,7 +95,7 @@ impl Writer<'_> {
         self.out.put(&LedgerKey { group_id: self.group.clone() }, &value);
     }
 
-    /// Kafka fails to load the tombstones in any other order.
+    /// Emits a member's tombstones. Kafka fails to load them in any other order.
     pub(super) fn remove_member(&mut self, member: &StrBytes) {
         self.out.delete(&CurrentKey { group_id: self.group.clone(), member_id: member.clone() });
         self.out.delete(&TargetKey { group_id: self.group.clone(), member_id: member.clone() });
@@ -104,7 +104,7 @@ impl Writer<'_> {
 }
 
 impl ShareGroup {
-    /// Emits the tombstones of all its records, in the order that Kafka requires.
+    /// Emits the tombstones of all of the group's records, in the order that Kafka requires.
     pub(crate) fn tombstones(&self, name: &str, out: &mut Output) {
         let mut writer = Writer::new(name, out);
         self.members.keys().for_each(|member| writer.remove_member(member));
@@ -114,7 +114,8 @@ impl ShareGroup {
     }
 }
 
-/// The latest value of each key of one group. The order of different keys does not matter, so compaction may leave any.
+/// The latest value of each key of one group. The order of different keys does not matter, so any result of
+/// compaction is valid.
 #[derive(Default)]
 pub(crate) struct Replay {
     epoch: Option<EpochValue>,
@@ -126,8 +127,10 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
+    /// Adds one record from the log.
+    ///
     /// # Errors
-    /// If the record is malformed, or is not one of a share group.
+    /// If the record is malformed, or is not a share group record.
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         match record::prefix(key).map_err(|error| error.to_string())? {
             EpochKey::TYPE => self.epoch = value.map(read).transpose()?,
@@ -198,7 +201,8 @@ fn target(value: TargetValue) -> Assignment {
     value.topic_partitions.into_iter().map(|topic| sorted(topic.topic_id, topic.partitions)).collect()
 }
 
-/// The previous coordinator may still have initializations in flight, so they are repeated only after the retry interval.
+/// Restores the state partition metadata. The previous coordinator may still have initializations in flight,
+/// so they are retried only after the retry interval.
 fn ledger(value: LedgerValue, context: &Context<'_>) -> Ledger {
     let entry = |info: TopicPartitionsInfo| {
         (info.topic_id, Entry { name: info.topic_name, partitions: info.partitions.into_iter().collect() })

@@ -14,7 +14,7 @@ use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::{Output, own};
 use crate::share_state::{GroupLock, Operation, Outcome, Retry, ShareKey, StateError};
 
-/// A share group on its owning shard, locked against other changes of its share state. Heartbeats go on meanwhile.
+/// A share group on its owning shard, locked against other changes of its share state. Heartbeats are not blocked.
 pub(super) struct Locked {
     groups: Rc<GroupCoordinator>,
     partition: PartitionId,
@@ -22,7 +22,7 @@ pub(super) struct Locked {
     _lock: GroupLock,
 }
 
-/// The error of a request that does not create the group.
+/// Checks that the group exists, for a request that does not create it.
 pub(super) fn check_exists(partition: &GroupPartition, name: &str) -> Result<(), Refusal> {
     partition
         .slot(name)

@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// Returns the number of assigned partitions.
+    /// Runs without faults until the group converges. Returns the number of assigned partitions.
     fn settle(&mut self) -> usize {
         for _ in 0..5 {
             self.beat_all();
@@ -122,7 +122,7 @@ impl World {
     }
 }
 
-/// All that the records of a group hold.
+/// The group's persistent state as text, for comparison.
 fn stored(group: &ShareGroup) -> String {
     let members =
         group.members.iter().map(|(id, member)| (id, &member.subscription, &member.current, &member.target));
@@ -135,7 +135,7 @@ fn stored(group: &ShareGroup) -> String {
 }
 
 #[test]
-fn a_share_group_survives_failovers_and_settles() {
+fn a_share_group_survives_failovers_and_converges() {
     let seeds = Seeds {
         package: env!("CARGO_PKG_NAME"),
         test: "group::share::simulation",

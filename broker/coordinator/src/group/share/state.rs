@@ -29,7 +29,7 @@ pub(crate) struct Settings {
     pub value_bytes_max: usize,
 }
 
-/// What a record takes besides the group id and the variable part of its value.
+/// The size of a record besides the group id and the variable part of its value.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
 impl Settings {
@@ -47,21 +47,21 @@ impl Settings {
     }
 }
 
-/// See the module.
+/// The state machine of one share group.
 #[derive(Debug)]
 pub(crate) struct ShareGroup {
     pub(super) epoch: i32,
-    /// Of the subscribed topics, when the epoch last rose.
+    /// The hash of the subscribed topics when the group epoch was last bumped.
     pub(super) metadata_hash: i64,
     pub(super) target_epoch: i32,
     /// When the target was computed; 0 lets the next one be computed at once.
     pub(super) target_ms: i64,
     pub(super) members: BTreeMap<StrBytes, Member>,
-    /// None until it is first stored.
+    /// The state partition metadata. None until it is first stored.
     pub(super) ledger: Option<Ledger>,
     /// The version of the topics for which the hash and the target are known to be current; 0 after any change.
     pub(super) checked_version: u64,
-    /// Whether the log already says that the ledger is full.
+    /// Whether a warning has been logged that the state partition metadata record is full.
     pub(super) is_ledger_full: bool,
     /// The topics that any member subscribes to.
     pub(super) subscribed: BTreeSet<StrBytes>,
@@ -76,7 +76,7 @@ pub struct Described {
     pub assignment_epoch: i32,
     pub assignor: &'static str,
     pub members: Vec<DescribedMember>,
-    /// An estimate of the size of all this.
+    /// An estimate of the size of this description.
     pub bytes: usize,
 }
 
@@ -134,13 +134,13 @@ impl ShareGroup {
         if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmpty.into()) }
     }
 
-    /// Call it after a subscription has changed.
+    /// Recomputes the subscribed topics. Call it after a subscription has changed.
     pub(super) fn collect_subscriptions(&mut self) {
         self.subscribed =
             self.members.values().flat_map(|member| &member.subscription.topics).cloned().collect();
     }
 
-    /// Call it after any change that is stored.
+    /// Recomputes the memory usage and invalidates the topic check. Call it after any change that is stored.
     pub(super) fn changed(&mut self) {
         let ledger_bytes = 4 * self.ledger.as_ref().map_or(0, Ledger::record_bytes);
         self.bytes = ledger_bytes + self.members.values().map(Member::bytes).sum::<usize>();

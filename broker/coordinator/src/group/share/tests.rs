@@ -1,4 +1,4 @@
-//! The rules of share group membership, one by one.
+//! Tests of the rules of share group membership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::group::topics::FakeTopics;
 
 pub(super) type Record = (Vec<u8>, Option<Vec<u8>>);
 
-/// The group `g` with its surroundings.
+/// The group `g` with its environment.
 pub(super) struct Fixture {
     pub group: ShareGroup,
     pub topics: FakeTopics,
@@ -221,7 +221,7 @@ fn invalid_requests_get_kafkas_messages() {
 }
 
 #[test]
-fn only_the_current_and_the_previous_epoch_pass() {
+fn only_the_current_and_the_previous_member_epoch_are_accepted() {
     let (mut fixture, _) = Fixture::stable(1);
     let fenced = Some(GroupError::FencedMemberEpoch);
     assert_eq!([1, 2, 3, 4].map(|epoch| error(fixture.send("a", epoch, None))), [fenced, None, None, fenced]);
@@ -306,7 +306,7 @@ fn added_partitions_start_at_zero_and_old_ones_are_not_initialized_again() {
 }
 
 #[test]
-fn a_recreated_topic_starts_afresh_even_if_the_ledger_still_has_the_old_one() {
+fn a_recreated_topic_is_initialized_even_if_the_old_one_is_still_recorded() {
     let (mut fixture, _) = Fixture::stable(1);
     fixture.topics.remove("t");
     let topic = fixture.topics.set("t", 1);
@@ -317,7 +317,7 @@ fn a_recreated_topic_starts_afresh_even_if_the_ledger_still_has_the_old_one() {
 }
 
 #[test]
-fn a_failed_initialization_is_repeated_at_once_with_the_same_start_and_a_higher_epoch() {
+fn a_failed_initialization_is_retried_at_once_with_the_same_start_and_a_higher_epoch() {
     let mut fixture = Fixture::new();
     let topic = fixture.topics.set("t", 2);
     fixture.join("a", &["t"]);
@@ -328,9 +328,9 @@ fn a_failed_initialization_is_repeated_at_once_with_the_same_start_and_a_higher_
     assert_eq!(fixture.begin(), Initialization { state_epoch: begun.state_epoch + 1, ..begun });
 }
 
-/// The higher epoch fences the request of the replaced coordinator, which would discard the acceptances since.
+/// The higher epoch fences the replaced coordinator's request, which would discard the acknowledgements made since.
 #[test]
-fn after_a_failover_an_initialization_is_repeated_after_the_retry_interval() {
+fn after_a_failover_an_initialization_is_retried_after_the_retry_interval() {
     let mut fixture = Fixture::new();
     fixture.topics.set("t", 1);
     fixture.join("a", &["t"]);
@@ -343,7 +343,7 @@ fn after_a_failover_an_initialization_is_repeated_after_the_retry_interval() {
 }
 
 #[test]
-fn topics_beyond_the_size_of_a_record_get_no_state() {
+fn topics_that_exceed_the_record_size_limit_get_no_state() {
     let mut fixture = Fixture::new();
     let (small, _) = (fixture.topics.set("small", 1), fixture.topics.set("large", 100));
     fixture.settings.value_bytes_max = 100;
@@ -406,7 +406,7 @@ fn while_share_groups_are_disabled_members_expire_with_tombstones_only() {
 }
 
 #[test]
-fn an_interrupted_deletion_can_be_repeated_and_a_new_member_initializes_again() {
+fn an_interrupted_deletion_can_be_retried_and_a_new_member_initializes_again() {
     let (mut fixture, topic) = Fixture::stable(1);
     fixture.topics.set("other", 1);
     fixture.send("a", -1, None).expect("left");
@@ -423,7 +423,7 @@ fn an_interrupted_deletion_can_be_repeated_and_a_new_member_initializes_again() 
 }
 
 #[test]
-fn a_topic_that_is_deleted_during_its_initialization_stays_forgotten() {
+fn a_topic_that_is_deleted_during_its_initialization_is_not_recorded_again() {
     let mut fixture = Fixture::new();
     let topic = fixture.topics.set("t", 1);
     fixture.join("a", &["t"]);

@@ -19,7 +19,7 @@ fn orders() -> ConfigResource {
 }
 
 #[test]
-fn durability_is_taken_out_and_the_controller_still_authorizes_the_topic() {
+fn durability_is_not_forwarded_but_the_controller_still_authorizes_the_topic() {
     let plan = planned(orders(), &[("durability", Some(" memory"))], false).unwrap();
     assert_eq!(
         plan.change,
@@ -38,7 +38,7 @@ fn an_invalid_durability_or_an_unknown_topic_is_refused_before_anything_is_sent(
 }
 
 #[test]
-fn a_topic_key_that_this_broker_lacks_is_for_the_controller_to_judge() {
+fn an_unknown_topic_key_is_left_to_the_controller_to_validate() {
     let settings = [("internal.segment.bytes", Some("1024"))];
     assert_eq!(planned(orders(), &settings, false).unwrap().change.edits, edits(&settings));
 }
@@ -57,9 +57,9 @@ fn replacing_the_clusters_settings_keeps_the_durability_of_topics() {
     );
 }
 
-/// The controller stores any value for any broker key.
+/// The controller stores any value for any broker key without validation.
 #[test]
-fn broker_settings_are_validated_here() {
+fn broker_settings_are_validated_before_they_are_forwarded() {
     for resource in [ConfigResource::Broker, ConfigResource::Cluster] {
         assert!(planned(resource.clone(), &[("log.retention.ms", Some("x"))], false).is_err());
         assert!(planned(resource.clone(), &[("log.dirs", Some("/x"))], false).is_err());

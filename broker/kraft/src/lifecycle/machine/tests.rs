@@ -16,7 +16,7 @@ fn offer(port: u16) -> Offer {
     Offer { listeners: vec![listener], features: Vec::new() }
 }
 
-/// A machine with Kafka's default timeouts, and its clock.
+/// A lifecycle state machine with Kafka's default timeouts, and its clock.
 struct Broker {
     machine: Machine,
     facts: Facts,
@@ -41,7 +41,7 @@ impl Broker {
         broker
     }
 
-    /// The next step other than a wait, and how long that has taken.
+    /// Advances the clock to the next step other than a wait. Returns that step and the elapsed time.
     fn step(&mut self) -> (Step, Duration) {
         let began = self.now;
         loop {
@@ -67,7 +67,7 @@ impl Broker {
         (sent, waited)
     }
 
-    /// Answers each heartbeat with `outcome`. Returns the end, and how long it has taken.
+    /// Responds to each heartbeat with `outcome` until the state machine ends. Returns the ending and the elapsed time.
     fn end_after(&mut self, outcome: Result<Verdict, Fault>) -> (Ending, Duration) {
         let began = self.now;
         while self.now.since(began) < Duration::from_secs(1000) {
@@ -82,7 +82,7 @@ impl Broker {
 }
 
 #[test]
-fn a_broker_asks_to_stay_fenced_until_it_is_prepared_and_then_at_once_to_be_unfenced() {
+fn a_broker_stays_fenced_until_it_is_ready_and_then_requests_unfencing_at_once() {
     let mut broker = Broker::registered();
     let beats = [(); 10].map(|()| broker.beat(FENCED));
     assert!(beats.iter().all(|(sent, _)| sent.wants_fence && sent.epoch == EPOCH));
@@ -93,7 +93,7 @@ fn a_broker_asks_to_stay_fenced_until_it_is_prepared_and_then_at_once_to_be_unfe
 }
 
 #[test]
-fn a_new_offset_is_reported_at_once_only_if_somebody_waits_for_it() {
+fn a_new_offset_is_reported_at_once_only_if_unfencing_or_a_shutdown_waits_for_it() {
     let mut broker = Broker::running();
     broker.facts.offset = 5;
     assert_eq!(broker.beat(UNFENCED).1, INTERVAL);
@@ -105,7 +105,7 @@ fn a_new_offset_is_reported_at_once_only_if_somebody_waits_for_it() {
 }
 
 #[test]
-fn a_broker_that_reaches_no_controller_goes_on_and_is_unfenced_in_the_same_epoch() {
+fn a_broker_survives_a_controller_outage_and_is_unfenced_in_the_same_epoch() {
     let mut broker = Broker::running();
     broker.beat(Err(Fault::Unreachable));
     assert!((0..1000).all(|_| broker.beat(Err(Fault::Unreachable)).1 == POLL_INTERVAL));
@@ -115,7 +115,7 @@ fn a_broker_that_reaches_no_controller_goes_on_and_is_unfenced_in_the_same_epoch
 }
 
 #[test]
-fn a_refusal_that_may_pass_is_retried_and_any_other_ends_the_start() {
+fn a_transient_registration_error_is_retried_and_any_other_fails_startup() {
     let mut broker = Broker::new();
     for fault in [Fault::Unreachable, DUPLICATE, Fault::Refused(ResponseError::ClusterAuthorizationFailed)] {
         (0..100).for_each(|_| assert!(broker.register(Err(fault)) <= REFUSAL_BACKOFF));
@@ -145,7 +145,7 @@ fn the_session_of_a_crashed_run_is_ended_once_because_each_heartbeat_renews_it()
 }
 
 #[test]
-fn a_session_that_has_expired_is_left_alone() {
+fn an_expired_session_is_not_ended_again() {
     let mut broker = Broker::new();
     broker.machine.set_crashed_epoch(Some(7));
     broker.register(Err(Fault::Unreachable));
@@ -154,7 +154,7 @@ fn a_session_that_has_expired_is_left_alone() {
 }
 
 #[test]
-fn a_broker_whose_registration_is_gone_ends() {
+fn a_broker_whose_registration_is_gone_shuts_down() {
     let gone = [ResponseError::StaleBrokerEpoch, ResponseError::BrokerIdNotRegistered];
     for outcome in gone.map(|error| Err(Fault::Refused(error))).into_iter().chain([SHUT_DOWN]) {
         assert_eq!(Broker::running().end_after(outcome), (Ending::Replaced, INTERVAL));
@@ -171,7 +171,7 @@ fn a_controlled_shutdown_is_requested_at_once_and_polled_until_it_is_granted() {
 }
 
 #[test]
-fn a_controlled_shutdown_ends_without_a_controller_and_without_its_leave() {
+fn a_controlled_shutdown_times_out_if_the_controller_is_unreachable_or_never_grants_it() {
     for (outcome, seconds) in [(Err(Fault::Unreachable), 9), (UNFENCED, 300)] {
         let mut broker = Broker::running();
         broker.facts.is_stopping = true;
@@ -181,7 +181,7 @@ fn a_controlled_shutdown_ends_without_a_controller_and_without_its_leave() {
 }
 
 #[test]
-fn a_stop_needs_the_controller_only_once_the_broker_has_asked_to_be_unfenced() {
+fn a_shutdown_needs_the_controller_only_after_the_broker_has_requested_unfencing() {
     for mut broker in [Broker::new(), Broker::registered()] {
         (broker.facts.is_stopping, broker.facts.offer) = (true, Some(offer(1)));
         assert_eq!(broker.step(), (Step::End(Ending::NeverLed), Duration::ZERO));
@@ -194,18 +194,18 @@ fn a_stop_needs_the_controller_only_once_the_broker_has_asked_to_be_unfenced() {
 }
 
 #[test]
-fn a_failed_directory_is_named_at_once_and_in_every_later_heartbeat() {
+fn a_failed_directory_is_reported_at_once_and_in_every_later_heartbeat() {
     let mut broker = Broker::running();
     broker.facts.failed_dirs = vec![Uuid::from_u128(500)];
     assert_eq!(broker.beat(UNFENCED).1, HEARTBEAT_GAP_MIN);
-    // Once it is reported, an unreachable controller is no reason to end.
+    // Once the failure is reported, an unreachable controller is no reason to shut down.
     assert!(
         (0..1000).all(|_| broker.beat(Err(Fault::Unreachable)).0.failed_dirs == broker.facts.failed_dirs)
     );
 }
 
 #[test]
-fn a_failed_directory_that_cannot_be_reported_ends_the_broker() {
+fn a_failed_directory_that_cannot_be_reported_shuts_the_broker_down() {
     let mut broker = Broker::running();
     broker.facts.failed_dirs = vec![Uuid::from_u128(500)];
     let (ending, took) = broker.end_after(Err(Fault::Unreachable));
@@ -232,7 +232,7 @@ fn a_broker_is_not_unfenced_with_addresses_that_it_does_not_listen_on() {
 }
 
 #[test]
-fn heartbeats_go_on_while_an_amendment_is_refused() {
+fn heartbeats_continue_while_a_registration_update_is_rejected() {
     let mut broker = Broker::running();
     broker.facts.offer = Some(offer(2));
     broker.register(Err(Fault::Refused(ResponseError::InvalidRegistration)));
@@ -243,7 +243,7 @@ fn heartbeats_go_on_while_an_amendment_is_refused() {
 }
 
 #[test]
-fn a_failed_directory_is_reported_before_an_amendment_omits_it() {
+fn a_failed_directory_is_reported_before_a_registration_update_omits_it() {
     let mut broker = Broker::running();
     (broker.facts.offer, broker.facts.failed_dirs) = (Some(offer(2)), vec![Uuid::from_u128(500)]);
     broker.beat(Err(Fault::Unreachable));
@@ -252,7 +252,7 @@ fn a_failed_directory_is_reported_before_an_amendment_omits_it() {
 }
 
 #[test]
-fn an_amendment_that_gets_another_epoch_ends_the_broker() {
+fn a_registration_update_that_gets_another_epoch_shuts_the_broker_down() {
     let mut broker = Broker::running();
     broker.facts.offer = Some(offer(2));
     broker.register(Ok((EPOCH + 1, offer(2))));

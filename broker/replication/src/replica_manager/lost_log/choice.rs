@@ -1,26 +1,29 @@
-//! Which replica is to lead a partition whose electable replicas may lack records. Pure.
+//! Chooses the leader of a partition whose electable replicas may lack records. Pure.
 //!
-//! A replica cannot tell whether another member of the ISR has lost records too. So all of them rank the logs in the same total
-//! order, and only the member with the best log acts. No two members wait for each other, and no two go on with their own logs.
+//! A replica cannot detect whether another ISR member has lost records too. So all members rank the logs in
+//! the same total order, and only the member with the best log acts. No two members wait for each other, and
+//! no two continue with their own logs.
 
 use std::cmp::Reverse;
 
-/// The last leader epoch of a replica's log, and its end offset. The greater is the more complete.
+/// The last leader epoch of a replica's log, and its end offset. A greater value means a more complete log.
 pub(super) type LogEnd = (i32, i64);
 
-/// What a replica that lacks records concludes from the logs of all replicas.
+/// The decision of a replica that lacks records, based on the logs of all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// Its own log is the most complete, or all are empty.
+    /// This replica's log is the most complete, or all logs are empty.
     Lead,
-    /// Another member has a better log. The controller elects that one, unless it lacks records too and so makes this choice itself.
+    /// Another member has a more complete log. The controller elects that member, which makes its own choice
+    /// if it lacks records too.
     Wait,
-    /// The most complete log is that of a replica which the controller does not elect.
+    /// The most complete log is on a replica that the controller would not elect.
     HandOverTo(i32),
 }
 
 impl Choice {
-    /// `ends` and `members`, which are the ISR and the eligible leader replicas, include broker `own` where that applies.
+    /// The choice of broker `own`. `members` are the ISR and the eligible leader replicas. Both lists include
+    /// `own` where applicable.
     pub(super) fn of(own: i32, ends: &[(i32, LogEnd)], members: &[i32], leader_epoch: i32) -> Choice {
         let ranked = ranking(ends, members, leader_epoch);
         let best_member = ranked.iter().find(|id| members.contains(id));
@@ -34,9 +37,11 @@ impl Choice {
 
 /// The replicas that have records, the most complete first. Among equal logs a member comes first, and then the lowest id.
 fn ranking(ends: &[(i32, LogEnd)], members: &[i32], leader_epoch: i32) -> Vec<i32> {
-    // Kafka responds with the partition's current epoch, which says nothing about its log.
+    // A Kafka broker responds with the partition's current leader epoch rather than its log's last one. Then
+    // only offsets are compared.
     let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < leader_epoch);
-    // Retention takes the last epoch with the last record, and deletes only what was committed.
+    // A log that retention has emptied has no epoch. Retention deletes only committed records, so that log's
+    // end offset is committed.
     let committed = ends.iter().filter(|(_, (epoch, _))| *epoch < 0).map(|(_, (_, end))| *end).max();
     let mut logs: Vec<_> = ends.iter().filter(|(_, (_, end))| *end > 0).collect();
     logs.sort_unstable_by_key(|(id, (epoch, end))| {
@@ -57,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_log_the_isr_counts_before_the_epoch_and_the_epoch_before_the_length() {
+    fn a_replica_without_a_log_ranks_others_by_isr_then_epoch_then_end_offset() {
         assert_eq!(choice(&[(2, (-1, 0)), (3, (-1, 0))], &[1]), Lead);
         assert_eq!(choice(&[(2, (4, 10)), (3, (4, 12))], &[1]), HandOverTo(3));
         assert_eq!(choice(&[(2, (5, 10)), (3, (4, 12))], &[1]), HandOverTo(2));
@@ -67,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_retention_has_emptied_counts_before_a_shorter_one() {
+    fn a_log_emptied_by_retention_ranks_above_one_with_a_lower_end_offset() {
         assert_eq!(choice(&[(2, (6, 7)), (3, (-1, 10))], &[1]), HandOverTo(3));
         assert_eq!(choice(&[(2, (6, 12)), (3, (-1, 10))], &[1]), HandOverTo(2));
     }
@@ -80,7 +85,7 @@ mod tests {
         assert_eq!(Choice::of(2, &[(1, (2, 100)), (2, (2, 100))], &[2], 9), Lead);
     }
 
-    /// Each of three brokers has one of four logs, and each set of members lacks records.
+    /// Tries every combination of four logs on three brokers, with every set of members, all of which lack records.
     #[test]
     fn members_that_all_lack_records_agree_on_one_of_the_most_complete_logs() {
         const LOGS: [LogEnd; 4] = [(-1, 0), (2, 100), (2, 200), (4, 150)];

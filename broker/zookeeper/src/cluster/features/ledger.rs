@@ -1,51 +1,54 @@
-//! Which brokers can read the records of consumer groups (KIP-848) and share groups, also while they are stopped. Pure.
+//! Tracks which brokers, including stopped ones, are *capable*: able to read the records of consumer groups
+//! (KIP-848) and share groups. Pure.
 //!
-//! A live broker says so in its registration. The ledger remembers what each broker said last. It also counts the changes of
-//! `/brokers/ids` that it has seen: if ZooKeeper has counted more, a broker has come and gone unobserved. Capable brokers count
-//! their registrations. If that count does not explain it, it may have been Kafka under any id, and the ledger forgets every stopped
-//! broker.
+//! A live broker declares this in its registration. The ledger, which is stored in ZooKeeper, keeps each
+//! broker's last declaration. It also stores the number of changes of `/brokers/ids` that it has seen: if
+//! ZooKeeper has counted more, a broker has registered and left unobserved. Capable brokers increment a
+//! counter when they register. If that counter does not explain the difference, a Kafka broker may have run
+//! under any id, and the ledger drops all stopped brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The format of [`Ledger`].
+/// The format version of [`Ledger`].
 pub(super) const VERSION: i32 = 1;
 
 /// A broker's node in `/brokers/ids`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Registration {
-    /// The transaction that created it.
+    /// The broker epoch: the id of the transaction that created the node.
     pub epoch: i64,
     pub is_capable: bool,
 }
 
-/// `/brokers/ids` at one moment.
+/// A snapshot of `/brokers/ids`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Registrations {
     pub brokers: BTreeMap<i32, Registration>,
-    /// How many children were ever created or deleted.
+    /// How many children of `/brokers/ids` were ever created or deleted.
     pub changes: i32,
-    /// How often capable brokers have registered. A registration that could not be counted looks like one of Kafka.
+    /// How often brokers that support the new group types have registered. A registration that could not be
+    /// counted looks like a Kafka broker's.
     pub capable_registrations: i32,
 }
 
-/// `/thalweg/group_support`
+/// The JSON in `/thalweg/group_support`: which brokers support the new group types.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ledger {
     pub version: i32,
     /// The brokers whose latest registration has declared the features.
     pub capable: BTreeSet<i32>,
-    /// The broker epochs of the registrations that it was written for.
+    /// The broker epochs of the brokers that were registered when the ledger was written.
     registered: BTreeMap<i32, i64>,
-    /// [`Registrations::changes`] at that time.
+    /// [`Registrations::changes`] when the ledger was written.
     changes: i32,
-    /// [`Registrations::capable_registrations`] at that time.
+    /// [`Registrations::capable_registrations`] when the ledger was written.
     capable_registrations: Option<i32>,
 }
 
 impl Ledger {
-    /// The ledger for `now`, which was read after this ledger.
+    /// The ledger updated with `now`, which must have been read after this ledger.
     pub(super) fn updated(&self, now: &Registrations) -> Ledger {
         let registered: BTreeMap<i32, i64> = now.brokers.iter().map(|(id, it)| (*id, it.epoch)).collect();
         let is_explained = self.explains(now);
@@ -60,7 +63,8 @@ impl Ledger {
         }
     }
 
-    /// Whether every broker that has come and gone between this ledger and `now` was capable.
+    /// Whether every broker that has registered and left unobserved between this ledger and `now` supported
+    /// the new group types.
     fn explains(&self, now: &Registrations) -> bool {
         let came = || now.brokers.iter().filter(|(id, it)| self.registered.get(id) != Some(&it.epoch));
         let went = self.registered.len() + came().count() - now.brokers.len();
@@ -71,13 +75,13 @@ impl Ledger {
         let capable = self
             .capable_registrations
             .and_then(|before| unobserved(before, now.capable_registrations, came_capable));
-        // Each of them has created and deleted a node.
+        // Each unobserved broker accounts for two changes: it has created and deleted a node.
         unobserved(self.changes, now.changes, came().count() + went)
             .is_some_and(|changes| changes == 0 || Some(changes) == capable.map(|count| 2 * count))
     }
 
-    /// The live brokers, and the stopped ones among `replicas`, that are not known to be capable. Broker `own` is, whatever an
-    /// earlier process has registered under its id.
+    /// The live brokers, and the stopped ones among `replicas`, that are not known to support the new group
+    /// types. Broker `own` always does, whatever an earlier process has registered under its id.
     pub(super) fn incapable(&self, replicas: &BTreeSet<i32>, own: i32) -> (Vec<i32>, Vec<i32>) {
         let all: BTreeSet<i32> = self.registered.keys().chain(replicas).copied().collect();
         let incapable = all.into_iter().filter(|id| *id != own && !self.capable.contains(id));

@@ -1,7 +1,9 @@
-//! Finds out whether a broker that cannot read the records of consumer groups (KIP-848) and share groups could lead the topics
-//! that have them. Every broker does so for itself, because the active controller may be such a broker.
+//! Determines whether a broker that cannot read the records of consumer groups (KIP-848) and share groups
+//! could become the leader of the topics that hold them. Every broker checks this itself, because the active
+//! controller may be such a broker.
 //!
-//! Any live broker could: it may get replicas at any time. A stopped one could if it has a replica.
+//! Any live broker could become the leader, because it may get replicas at any time. A stopped one could if
+//! it has a replica.
 
 mod ledger;
 
@@ -19,14 +21,14 @@ use crate::stale::Stale;
 
 const TOPICS: [&str; 2] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC];
 
-/// What stands in the way of the newer kinds of groups.
+/// The brokers that prevent enabling consumer groups (KIP-848) and share groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupSupport {
-    /// Live brokers that cannot read their records.
+    /// Live brokers that cannot read the records of these groups.
     pub incapable: Vec<i32>,
-    /// Stopped brokers with a replica of the internal topics, which are not known to be able to.
+    /// Stopped brokers with a replica of the internal topics that are not known to be able to read those records.
     pub unknown: Vec<i32>,
-    /// Such records have been written to `__consumer_offsets`.
+    /// Records of these groups have been written to `__consumer_offsets`.
     pub has_records: bool,
 }
 
@@ -36,16 +38,16 @@ impl GroupSupport {
     }
 }
 
-/// When [`Cluster::group_support`] has to run again.
+/// Tracks when [`Cluster::group_support`] has to run again.
 #[derive(Default)]
 pub(super) struct FeatureWatch {
     pub(super) stale: Stale,
-    /// This broker has met such records, and ZooKeeper may not say so yet.
+    /// This broker has seen records of the new group types, and ZooKeeper may not have the marker node yet.
     has_unreported_records: Cell<bool>,
 }
 
 impl FeatureWatch {
-    /// Handles a watch event, which the active controller may need too.
+    /// Handles a watch event without consuming it, because the active controller may need it too.
     pub(super) fn changed(&self, changed: &str) {
         if [path::BROKERS, path::GROUP_RECORDS].contains(&changed)
             || TOPICS.iter().any(|topic| path::topic(topic) == changed)
@@ -61,7 +63,8 @@ impl Cluster {
         self.features.stale.marked().await;
     }
 
-    /// Has the next [`group_support`](Self::group_support) store that `__consumer_offsets` has records of the newer groups.
+    /// Makes the next [`group_support`](Self::group_support) record in ZooKeeper that `__consumer_offsets`
+    /// has records of the new group types.
     pub(crate) fn note_group_records(&self) {
         self.features.has_unreported_records.set(true);
         self.features.stale.mark();
@@ -85,7 +88,7 @@ impl Cluster {
 
     async fn update_ledger(&self) -> Result<Ledger, ClusterError> {
         loop {
-            // First, so that the registrations are at least as new as those that it was written for.
+            // Read the ledger first, so that the registrations are at least as new as those that it was written for.
             let stored = self.read_ledger().await?;
             let Some(now) = self.read_registrations().await? else { continue };
             let (before, version) = stored.unzip();
@@ -109,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// With the version of its node.
+    /// Reads the ledger, with the version of its node.
     async fn read_ledger(&self) -> Result<Option<(Ledger, i32)>, ClusterError> {
         let found = self.zk.with_retries(|zk| zk.get(path::GROUP_SUPPORT, false)).await?;
         let Some((data, stat)) = found else { return Ok(None) };
@@ -121,7 +124,8 @@ impl Cluster {
         Ok(Some((ledger, stat.version)))
     }
 
-    /// None if a broker came or went meanwhile, or the session has expired.
+    /// Reads all broker registrations. None if a broker has registered or left during the read, or the
+    /// session has expired.
     async fn read_registrations(&self) -> Result<Option<Registrations>, ZkError> {
         let changes = async || {
             let stat = self.zk.with_retries(|zk| zk.exists(path::BROKERS, false)).await?;
@@ -134,7 +138,7 @@ impl Cluster {
         let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
         let nodes = match self.zk.get_all(&paths, false).await {
-            // An error would disable the features, and that ends their clients.
+            // Retry instead of failing: an error would disable the new group types, which is fatal for their clients.
             Err(ZkError::SessionExpired) => return Ok(None),
             nodes => nodes?,
         };
@@ -147,7 +151,7 @@ impl Cluster {
         Ok((changes().await? == found.changes).then_some(found))
     }
 
-    /// The brokers with a replica of the internal topics, or one on its way.
+    /// The brokers that have a replica of the internal topics, or are getting one in a reassignment.
     async fn internal_replicas(&self) -> Result<BTreeSet<i32>, ClusterError> {
         let mut replicas = BTreeSet::new();
         for path in TOPICS.map(path::topic) {

@@ -1,4 +1,5 @@
-//! When a cluster allows the newer kinds of groups. Broker 1 observes; brokers 1 to 3 have the replicas of the offsets.
+//! Tests of when a cluster enables consumer groups (KIP-848) and share groups. Broker 1 observes; brokers 1
+//! to 3 have the replicas of `__consumer_offsets`.
 
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
@@ -27,7 +28,7 @@ impl Brokers {
         self.server.change(&[Op::create(format!("/k{}", path::broker(id)), node::write(&node))]);
     }
 
-    /// Unlike [`start`](Self::start), through a real session.
+    /// Registers a broker through a real session, unlike [`start`](Self::start).
     async fn register(&self, id: i32) -> Rc<Cluster> {
         let cluster = Brokers::join(&self.io, id).await;
         cluster.register(broker()).await;
@@ -43,14 +44,14 @@ impl Brokers {
         self.server.change(&[Op::create(format!("/k{}", path::topic(topic)), node::write(&node))]);
     }
 
-    /// The live and the stopped brokers in the way, once a watch has fired.
+    /// Waits for a watch to fire, and returns the live and the stopped brokers that block the new group types.
     async fn obstacles(&self) -> [Vec<i32>; 2] {
         self.observer.group_support_changed().await;
         let support = self.observer.group_support().await.unwrap();
         [support.incapable, support.unknown]
     }
 
-    /// Stops all, lets `meanwhile` happen unobserved, and starts broker 1 up to its registration.
+    /// Stops all brokers, runs `meanwhile` unobserved, and starts broker 1 up to just before its registration.
     async fn restart_all(&mut self, meanwhile: impl FnOnce(&Brokers)) {
         self.observer.leave().await;
         (2..=3).for_each(|id| self.stop(id));
@@ -61,7 +62,7 @@ impl Brokers {
 
 const NONE: [Vec<i32>; 2] = [Vec::new(), Vec::new()];
 
-/// Runs `test` on three capable brokers.
+/// Runs `test` on three brokers that support the new group types.
 fn with_three(test: impl AsyncFnOnce(Brokers) + 'static) {
     let rig = Rig::new(1);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
@@ -76,7 +77,7 @@ fn with_three(test: impl AsyncFnOnce(Brokers) + 'static) {
 }
 
 #[test]
-fn kafka_switches_the_features_off_while_it_runs_even_without_a_replica() {
+fn a_running_kafka_broker_disables_the_new_group_types_even_without_a_replica() {
     with_three(async |brokers| {
         brokers.start(4, KAFKA);
         assert_eq!(brokers.obstacles().await, [vec![4], vec![]]);
@@ -86,7 +87,7 @@ fn kafka_switches_the_features_off_while_it_runs_even_without_a_replica() {
 }
 
 #[test]
-fn a_stopped_capable_broker_does_not_switch_them_off_whoever_comes_and_goes_in_sight() {
+fn a_stopped_thalweg_broker_keeps_the_new_group_types_enabled_across_observed_restarts() {
     with_three(async |brokers| {
         brokers.stop(3);
         assert_eq!(brokers.obstacles().await, NONE);
@@ -98,7 +99,7 @@ fn a_stopped_capable_broker_does_not_switch_them_off_whoever_comes_and_goes_in_s
 }
 
 #[test]
-fn a_broker_that_is_kafka_again_keeps_them_off_while_it_is_stopped_until_it_is_upgraded() {
+fn a_stopped_broker_that_last_ran_kafka_disables_the_new_group_types_until_it_is_upgraded() {
     with_three(async |brokers| {
         brokers.stop(3);
         brokers.start(3, KAFKA);
@@ -123,7 +124,7 @@ fn a_broker_that_was_never_seen_counts_only_with_a_replica_of_an_internal_topic(
 }
 
 #[test]
-fn after_a_restart_of_all_the_first_broker_has_them_on_before_it_registers() {
+fn after_a_full_restart_the_first_broker_enables_the_new_group_types_before_it_registers() {
     with_three(async |mut brokers| {
         brokers.restart_all(|_| {}).await;
         assert_eq!(brokers.obstacles().await, NONE);
@@ -131,7 +132,7 @@ fn after_a_restart_of_all_the_first_broker_has_them_on_before_it_registers() {
 }
 
 #[test]
-fn kafka_that_ran_while_nobody_looked_makes_every_stopped_broker_suspect() {
+fn an_unobserved_kafka_run_makes_the_group_support_of_all_stopped_brokers_unknown() {
     with_three(async |mut brokers| {
         let kafka_runs = |brokers: &Brokers| {
             brokers.start(3, KAFKA);
@@ -144,10 +145,10 @@ fn kafka_that_ran_while_nobody_looked_makes_every_stopped_broker_suspect() {
     });
 }
 
-/// A broker that stopped right after it had registered could have been Kafka. That switched the features off in a cluster without
-/// Kafka, and UNSUPPORTED_VERSION ends a consumer.
+/// Regression: a broker that stopped right after registering was assumed to be Kafka. That disabled the
+/// features in a cluster without Kafka, and UNSUPPORTED_VERSION is fatal for a consumer.
 #[test]
-fn a_capable_broker_that_comes_and_goes_unobserved_does_not_switch_them_off() {
+fn an_unobserved_thalweg_run_does_not_disable_the_new_group_types() {
     with_three(async |brokers| {
         (2..=3).for_each(|id| brokers.stop(id));
         for _ in 0..2 {
@@ -159,7 +160,7 @@ fn a_capable_broker_that_comes_and_goes_unobserved_does_not_switch_them_off() {
 }
 
 #[test]
-fn the_registration_of_a_capable_broker_does_not_hide_an_unobserved_one_of_kafka() {
+fn a_thalweg_registration_does_not_hide_an_unobserved_kafka_registration() {
     for stays in [false, true] {
         with_three(async move |brokers| {
             let capable = brokers.register(4).await;
@@ -175,7 +176,7 @@ fn the_registration_of_a_capable_broker_does_not_hide_an_unobserved_one_of_kafka
 }
 
 #[test]
-fn the_records_are_marked_only_once_a_coordinator_has_met_one() {
+fn the_group_records_marker_is_created_only_after_a_coordinator_has_seen_such_a_record() {
     with_three(async |brokers| {
         let is_marked = || brokers.server.tree.borrow().get("/k/thalweg/group_records").is_some();
         assert!(!brokers.observer.group_support().await.unwrap().has_records && !is_marked());
@@ -189,7 +190,7 @@ fn the_records_are_marked_only_once_a_coordinator_has_met_one() {
 }
 
 #[test]
-fn a_ledger_of_another_format_is_refused_and_left_untouched() {
+fn a_group_support_node_in_another_format_is_refused_and_left_untouched() {
     with_three(async |brokers| {
         let newer = br#"{"version":2,"capable":[],"registered":{},"changes":0}"#;
         brokers.server.change(&[Op::set("/k/thalweg/group_support", &newer[..], -1)]);

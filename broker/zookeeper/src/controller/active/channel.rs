@@ -1,4 +1,4 @@
-//! The controller's channels: one task and connection for each live broker, which sends what its outbox holds.
+//! The controller's channels: one task and connection for each live broker, which sends the broker's pending updates.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -85,7 +85,7 @@ impl ActiveController {
         let (code, is_done) = match message {
             Message::LeaderAndIsr(request) => {
                 let response = open.request(request).await?;
-                // What an earlier incarnation had says nothing about the disk of this one.
+                // Ignore the response of an earlier incarnation: it says nothing about the current one's disk.
                 if response.error_code == 0 && self.is_current(id, epoch) {
                     self.note_served(id, served(request, &response));
                     self.state.borrow_mut().retry_if_outdated(request);

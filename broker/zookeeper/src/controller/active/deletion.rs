@@ -1,4 +1,5 @@
-//! Topic deletion in ZooKeeper: the marks that ask for it, and the removal of the nodes when no broker has a log any more.
+//! Topic deletion in ZooKeeper: reads the marks in `/admin/delete_topics`, and removes a topic's nodes once
+//! all of its logs are deleted.
 
 use thalweg_engine::canary::Canary;
 
@@ -7,8 +8,9 @@ use super::{ActiveController, Failure};
 use crate::client::ZkError;
 
 impl ActiveController {
-    /// Begins to delete the marked topics. A mark that is older than its topic, or has none, is left over from an earlier
-    /// topic of that name, and is removed. With `delete.topic.enable=false` every mark is removed, as in Kafka.
+    /// Begins to delete the marked topics. A mark that is older than its topic, or has no topic, is left over
+    /// from an earlier topic of that name, and is removed. With `delete.topic.enable=false` every mark is
+    /// removed, as in Kafka.
     pub(super) async fn read_deletion_marks(&self) -> Result<(), Failure> {
         let mut names = self.zk.with_retries(|zk| zk.children(path::DELETE_TOPICS, true)).await?;
         names.retain(|name| !self.state.borrow().is_deleting(name));
@@ -35,7 +37,8 @@ impl ActiveController {
         Ok(())
     }
 
-    /// Removes the nodes of a topic. The mark goes only once the topic has, so that the next controller finishes the job.
+    /// Removes the nodes of a topic. The deletion mark is removed last, so that the next controller can
+    /// finish after a failover.
     pub(super) async fn remove_topic(&self, name: &str) -> Result<(), Failure> {
         let tree = self.subtree(path::topic(name)).await?;
         let config = path::topic_config(name);
@@ -45,7 +48,7 @@ impl ActiveController {
         self.delete_nodes([path::delete_topic(name)]).await
     }
 
-    /// A node and all below it, parents first. There may be more than the assignment names.
+    /// Lists a node and all its descendants, parents first. There may be more partition nodes than the assignment has.
     async fn subtree(&self, root: String) -> Result<Vec<String>, ZkError> {
         let (mut paths, mut listed) = (vec![root], 0);
         while listed < paths.len() {

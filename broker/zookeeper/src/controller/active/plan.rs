@@ -1,7 +1,8 @@
 //! Plans that tools write to ZooKeeper: `/admin/reassign_partitions` and `/admin/preferred_replica_election`.
 //!
-//! A tool waits for its node to disappear. An entry leaves the node when it is done, cannot be done, or is superseded by an
-//! AlterPartitionReassignments request, so the next controller resumes from what is left.
+//! A tool waits for its node to disappear. An entry is removed from the node when it has completed, cannot be
+//! executed, or is superseded by an AlterPartitionReassignments request, so the next controller resumes with
+//! the remaining entries.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,10 +16,10 @@ use crate::client::Op;
 
 type Targets = BTreeMap<Name, Vec<i32>>;
 
-/// What `/admin/reassign_partitions` holds.
+/// The contents of `/admin/reassign_partitions`.
 #[derive(Default)]
 pub(super) struct ReassignmentPlan {
-    /// Of the node; None if there is none.
+    /// The version of the node, or None if it does not exist.
     version: Option<i32>,
     targets: Targets,
 }
@@ -39,7 +40,7 @@ impl ActiveController {
         self.reassign_as_planned().await
     }
 
-    /// Version and entries of a plan, which is watched from now on. One that cannot be parsed is left as it is.
+    /// Reads a plan's version and entries, and watches its node. A plan that cannot be parsed is left untouched.
     async fn read_plan(&self, path: &str) -> Result<Option<(i32, Targets)>, Failure> {
         if self.zk.with_retries(|zk| zk.exists(path, true)).await?.is_none() {
             return Ok(None);
@@ -99,7 +100,7 @@ impl ActiveController {
         .await
     }
 
-    /// Removes entries from `/admin/reassign_partitions`, and the node with the last one.
+    /// Removes entries from `/admin/reassign_partitions`, and deletes the node with the last entry.
     pub(super) async fn drop_from_plan(
         &self,
         is_over: impl Fn(&Name, &[i32]) -> bool,
@@ -120,7 +121,7 @@ impl ActiveController {
         Ok(())
     }
 
-    /// Fails if the tool has changed the node since it was read.
+    /// Writes the remaining entries. Fails if the tool has changed the node since it was read.
     async fn rewrite_plan(&self, path: &str, version: i32, rest: &Targets) -> Result<(), Failure> {
         let entry = |((topic, partition), replicas): (&Name, &Vec<i32>)| PlannedPartition {
             topic: topic.to_string(),

@@ -115,7 +115,8 @@ impl ActiveController {
         version: i32,
         has_logs: bool,
     ) -> Result<Option<Uuid>, Failure> {
-        // A tool that rewrites the node may drop the id, and brokers know logs without an id by the hash of the topic's name.
+        // Reuse the known id, because a tool that rewrites the node may drop it. Otherwise use the hash of
+        // the topic's name, by which brokers identify logs without an id.
         let known = self.state.borrow().topic(name).map(|known| known.id);
         let id = match has_logs {
             true => known.unwrap_or_else(|| topic_id::of_name(name)),
@@ -146,7 +147,7 @@ impl ActiveController {
         Ok(exists)
     }
 
-    /// A partition with what its `state` node says. A node that cannot be parsed is watched for its correction.
+    /// Builds a partition from its `state` node. A node that cannot be parsed is watched until it is repaired.
     async fn parse_state(&self, path: &str, found: Option<(Vec<u8>, Stat)>) -> Result<Partition, ZkError> {
         let Some((data, stat)) = found else { return Ok(Partition::default()) };
         match node::read::<StateNode>(path, &data) {
@@ -166,7 +167,8 @@ impl ActiveController {
         }
     }
 
-    /// Handles log directory events. The broker's response to a full LeaderAndIsr tells which replicas have failed or recovered.
+    /// Handles log directory events. The broker's response to a full LeaderAndIsr shows which replicas have
+    /// failed or recovered.
     pub(super) async fn read_log_dir_events(&self) -> Result<(), Failure> {
         let names = self.zk.with_retries(|zk| zk.children(path::LOG_DIR_EVENTS, true)).await?;
         let paths: Vec<String> =

@@ -48,7 +48,7 @@ impl ActiveController {
         let Some((data, stat)) = self.zk.with_retries(|zk| zk.get(&path, false)).await? else {
             return Ok(false);
         };
-        // Reading it again logs the error.
+        // The parse error is logged when the caller reads the topic again.
         let Ok(mut topic_node) = node::read::<TopicNode>(&path, &data) else { return Ok(false) };
         if steps.iter().any(|step| Assignment::read(&topic_node, step.name.1) != step.before) {
             return Ok(false);
@@ -64,7 +64,7 @@ impl ActiveController {
             Err(WriteError::Fenced) => return Err(Failure::Resigned),
             Err(cause) => {
                 if cause == WriteError::Unknown {
-                    // No event may come that would make the controller try again.
+                    // Trigger another round, because no watch event may come that would make the controller retry.
                     self.work.notify_all();
                 }
                 tracing::debug!(

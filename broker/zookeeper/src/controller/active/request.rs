@@ -47,7 +47,7 @@ impl ActiveController {
         response.await.unwrap_or(Err(ResponseError::NotController))
     }
 
-    /// Holds leader elections for the given partitions, or for all that need one.
+    /// Runs leader elections for the given partitions, or for all that need one.
     ///
     /// # Errors
     /// If this broker is no longer the active controller.
@@ -85,7 +85,7 @@ impl ActiveController {
         self.work.notify_all();
     }
 
-    /// Waits until a new controller has read brokers and topics. False: it has not, or has resigned.
+    /// Waits until a new controller has read the brokers and topics. Returns false if it times out or resigns first.
     pub async fn wait_until_loaded(&self) -> bool {
         self.wait_until(|| self.state.borrow().is_loaded(), CONTROLLER_REQUEST_TIMEOUT).await
     }
@@ -179,7 +179,8 @@ impl ActiveController {
             changes.extend(validated.iter().filter_map(|validated| validated.as_ref().ok().cloned()));
             responses.push((topic.name.clone(), validated));
         }
-        // A refusal makes the leader give up, so it must not come from a controller that has been replaced (KAFKA-14154).
+        // A rejection makes the leader give up its proposal, so it must not come from a controller that has
+        // been replaced (KAFKA-14154).
         if responses.iter().flat_map(|(_, validated)| validated).any(Result::is_err) {
             match self.fence.write(&self.zk, Vec::new()).await {
                 Ok(_) => {}

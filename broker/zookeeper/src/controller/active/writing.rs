@@ -10,7 +10,7 @@ use crate::bounds::{CHANGES_LOGGED_MAX, CHANGES_WRITTEN_AT_ONCE, CONTROLLER_BACK
 use crate::client::{Op, OpReply, ZkError};
 
 impl ActiveController {
-    /// Writes changes until the state needs no more.
+    /// Writes leader and ISR changes until none is pending.
     pub(super) async fn settle(&self) -> Result<(), Failure> {
         loop {
             self.read_unclean_settings().await?;
@@ -31,12 +31,12 @@ impl ActiveController {
             let parent = Op::create(path::partitions(topic), "");
             match self.fence.write(&self.zk, vec![parent]).await {
                 Err(WriteError::Fenced) => return Err(Failure::Resigned),
-                // If the parent is missing, the writes below fail.
+                // Other errors can be ignored here: if the parent is missing, the writes below fail.
                 Ok(_) | Err(WriteError::At(..) | WriteError::Unknown) => {}
             }
         }
         let mut logged = 0;
-        // ZooKeeper syncs each write: thousands of them would take seconds.
+        // Batch the changes into multis, because ZooKeeper fsyncs each write, and thousands of them would take seconds.
         let in_flight: Vec<_> = changes
             .chunks(CHANGES_WRITTEN_AT_ONCE)
             .map(|some| (some, self.fence.write(&self.zk, some.iter().flat_map(operations).collect())))
@@ -46,7 +46,7 @@ impl ActiveController {
             match written.await {
                 Ok(replies) => self.note_written(some, &replies, &mut logged),
                 Err(WriteError::Fenced) => return Err(Failure::Resigned),
-                // One failed operation fails the whole multi.
+                // One failed operation fails the whole multi, so retry its changes individually.
                 Err(_) => individually.extend(some),
             }
         }
@@ -116,7 +116,7 @@ impl ActiveController {
             return Ok(());
         }
         match self.zk.with_retries(|zk| zk.exists(&path::topic(topic), false)).await? {
-            // Somebody has removed the topic by hand.
+            // The topic's nodes were removed manually.
             None => self.state.borrow_mut().forget_topic(topic),
             Some(_) => self.io.sleep(CONTROLLER_BACKOFF).await,
         }

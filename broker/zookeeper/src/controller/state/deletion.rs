@@ -26,7 +26,7 @@ impl State {
         self.resume_deletions(&all);
     }
 
-    /// Asks these brokers to remove their logs of topics that are being deleted.
+    /// Queues StopReplica requests that delete these brokers' logs of topics that are being deleted.
     pub(super) fn resume_deletions(&mut self, brokers: &BTreeSet<i32>) {
         for (name, topic) in &self.topics {
             for (index, id) in topic.deletion.iter().flatten().filter(|(_, id)| brokers.contains(id)) {
@@ -37,7 +37,8 @@ impl State {
         }
     }
 
-    /// The topics whose nodes can be removed: all their logs are deleted, and every live broker knows of the deletion.
+    /// The topics whose nodes can be removed: all their logs are deleted, and every live broker has received
+    /// the deletion.
     pub(crate) fn deleted(&self) -> Vec<Rc<str>> {
         let is_deleted = |topic: &Topic| topic.deletion.as_ref().is_some_and(BTreeSet::is_empty);
         let gone = self.topics.iter().filter(|(name, topic)| is_deleted(topic) && self.is_propagated(name));

@@ -18,7 +18,7 @@ use super::{State, Topic};
 const BEING_DELETED: i32 = -2;
 
 impl State {
-    /// The next request to a broker, with the broker's epoch and the request's subject.
+    /// The next request to a broker, with the broker's epoch and the request's partitions.
     pub(crate) fn next_message(&mut self, id: i32) -> Option<(i64, Subject, Message)> {
         let broker_epoch = self.brokers.get(&id).filter(|_| self.is_loaded)?.epoch;
         loop {
@@ -38,7 +38,7 @@ impl State {
                     (Message::StopReplica(request), is_empty)
                 }
             };
-            // Its topics may have gone meanwhile.
+            // The request is empty if its topics were deleted after it was queued.
             if !is_empty {
                 return Some((broker_epoch, about, message));
             }
@@ -65,7 +65,7 @@ impl State {
         self.outboxes.values().all(|outbox| outbox.is_propagated(&topic))
     }
 
-    /// The broker has removed the log of a replica.
+    /// Records that the broker has deleted the log of a replica.
     pub(crate) fn removed(&mut self, id: i32, name: &Name) {
         if let Some(replicas) = self.topics.get_mut(&name.0).and_then(|topic| topic.deletion.as_mut()) {
             replicas.remove(&(name.1, id));
@@ -80,14 +80,15 @@ impl State {
         mine.iter().for_each(|name| self.repeat_role(id, name));
     }
 
-    /// Not for a topic that is being deleted: a role cancels the StopReplica that waits in the outbox.
+    /// Queues a role again, unless its topic is being deleted: a role would cancel the pending StopReplica.
     fn repeat_role(&mut self, id: i32, name: &Name) {
         if !self.is_deleting(&name.0) {
             self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(name, false));
         }
     }
 
-    /// A broker's LeaderAndIsr response says whether it has a usable log. Returns whether the replica failed or recovered.
+    /// Records from a broker's LeaderAndIsr response whether it has a usable log. Returns whether the replica
+    /// failed or recovered.
     pub(crate) fn set_served(&mut self, id: i32, name: &Name, is_served: bool) -> bool {
         let partition = self.topics.get_mut(&name.0).and_then(|topic| topic.partitions.get_mut(&name.1));
         let Some(partition) = partition.filter(|there| there.assigned.replicas.contains(&id)) else {
@@ -113,7 +114,8 @@ impl State {
         failed.iter().for_each(|name| self.retry_failed(name));
     }
 
-    /// A replica that has lost its log recovers when it hears that it has left the ISR.
+    /// Resends the role to the partition's offline replicas. One that has lost its log recovers once it
+    /// receives an ISR without it.
     pub(super) fn retry_failed(&mut self, name: &Name) {
         for id in self.partition(name).map(|there| there.failed.clone()).unwrap_or_default() {
             self.repeat_role(id, name);
@@ -134,7 +136,7 @@ impl State {
         }
     }
 
-    /// The names with their partitions, by topic; those that are gone are left out.
+    /// Groups the named partitions by topic, leaving out those that no longer exist.
     fn by_topic<'a, T, R>(
         &'a self,
         names: &'a [T],
@@ -164,7 +166,7 @@ impl State {
             |(name, _)| name,
             |(_, is_new), topic, index, partition| {
                 let now = partition.leadership.as_ref().filter(|_| topic.deletion.is_none())?;
-                // A restarted broker takes no role from before its restart. It is told after the next write.
+                // Do not send a restarted broker a role from before its restart. It gets its role after the next write.
                 if broker_epoch > now.as_of {
                     return None;
                 }

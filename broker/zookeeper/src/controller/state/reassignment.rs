@@ -13,7 +13,7 @@ use super::State;
 
 pub(crate) use thalweg_metadata::ReassignmentError;
 
-/// A new assignment and the leadership that goes with it. Both are written in one transaction.
+/// A new assignment and the corresponding leader and ISR. Both are written in one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReassignmentStep {
     pub name: Name,
@@ -49,11 +49,11 @@ impl State {
         self.step(name, wanted).ok_or(ReassignmentError::NoLeader)
     }
 
-    /// The step that an entry of `/admin/reassign_partitions` needs; None if it is under way or done. As in Kafka, the target
-    /// may have brokers that are down.
+    /// The step that an entry of `/admin/reassign_partitions` needs; None if it is in progress or complete.
+    /// As in Kafka, the target may have brokers that are down.
     ///
     /// # Errors
-    /// Why the entry cannot be carried out.
+    /// If the entry cannot be executed.
     pub(crate) fn planned(
         &self,
         name: &Name,
@@ -87,7 +87,8 @@ impl State {
     fn step(&self, name: &Name, wanted: Assignment) -> Option<ReassignmentStep> {
         let partition = self.partition(name)?;
         let (target, isr) = (wanted.target(), &partition.leadership.as_ref()?.isr);
-        // Members that leave the ISR delete their logs, so the remaining leader must be known to have its own.
+        // Members that leave the ISR delete their logs, so the remaining leader must have confirmed that it
+        // has its own.
         let among = |members: &[i32]| {
             let new = partition.among(members, &self.brokers, self.epoch)?;
             (new.isr == *isr || partition.confirmed.contains(&new.leader)).then_some(new)

@@ -131,10 +131,10 @@ impl State {
                 || partition.assigned.replicas.contains(id) && partition.is_available(*id, &self.brokers);
             now.isr.contains(id) || is_new()
         };
-        // After a replica's restart the request may rest on fetches of its earlier incarnation.
+        // After a replica's restart, the request may be based on fetches of its earlier incarnation.
         if !requested.new_isr.iter().all(may_join) || partition.needs_fencing(&self.brokers) {
-            // KIP-841. A 3.2 leader would retry at once after an unknown error code. Given the current state, it continues from
-            // there.
+            // Reject the ISR as in KIP-841, but respond with the current state instead of an error: a Kafka
+            // 3.2 leader would retry at once after an unknown error code.
             return Err(altered(requested.index, now));
         }
         let new = Leadership {

@@ -5,7 +5,8 @@ use thalweg_metadata::ControllerStatistics;
 use super::{Change, Partition, State};
 
 impl State {
-    /// A controller that is still reading the topics has only a part of them, and reports none.
+    /// The controller's metrics. A controller that is still loading the topics reports no topics, rather than
+    /// a part of them.
     pub(crate) fn statistics(&self) -> ControllerStatistics {
         let mut statistics = ControllerStatistics {
             is_active: true,
@@ -30,8 +31,9 @@ impl State {
         partition.leadership.as_ref().is_none_or(|now| !partition.is_live(now.leader, &self.brokers))
     }
 
-    /// Called before `change` is applied. An election is unclean if it begins a recovery (KIP-704), or if it takes its leader from
-    /// outside the ISR while an earlier recovery is not over.
+    /// Counts `change` if it is an unclean election. Call it before the change is applied. An election is
+    /// unclean if it begins a recovery (KIP-704), or if it takes its leader from outside the ISR while an
+    /// earlier recovery is not over.
     pub(super) fn count_unclean_election(&mut self, Change { name, new, .. }: &Change) {
         let before = self.partition(name).and_then(|partition| partition.leadership.as_ref());
         let is_unclean = new.recovery != 0
@@ -41,7 +43,7 @@ impl State {
     }
 }
 
-/// A preferred replica that a reassignment is adding counts only once it is in sync.
+/// Whether the preferred replica is not the leader. One that a reassignment is adding counts only once it is in sync.
 fn is_imbalanced(partition: &Partition) -> bool {
     let (Some(now), Some(preferred)) = (&partition.leadership, partition.assigned.replicas.first()) else {
         return false;

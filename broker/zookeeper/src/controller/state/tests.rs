@@ -1,4 +1,5 @@
-//! The controller's decisions, with a ZooKeeper that takes every write and brokers that answer when a test says so.
+//! Tests of the controller's decisions, with a ZooKeeper that accepts every write and brokers that respond
+//! under the test's control.
 
 mod deletion;
 mod election;
@@ -28,7 +29,7 @@ fn name() -> Name {
 }
 
 impl Rig {
-    /// The partition is online, and every broker has answered.
+    /// Sets up an online partition, with all of the controller's requests already delivered.
     fn new(replicas: &[i32]) -> Rig {
         let state = State::new(9, 1, "PLAINTEXT".to_owned());
         let mut rig = Rig { state, live: BTreeMap::new(), zxid: 0, wiped: BTreeSet::new() };
@@ -72,7 +73,7 @@ impl Rig {
         self.settle()
     }
 
-    /// Another controller takes over, with what ZooKeeper has.
+    /// Replaces the controller with a new one that loads its state from ZooKeeper.
     fn fail_over(&mut self) -> usize {
         let mut next = State::new(9, self.state.epoch + 1, "PLAINTEXT".to_owned());
         next.set_brokers(self.live.clone());
@@ -96,7 +97,7 @@ impl Rig {
         self.state.written(change, version);
     }
 
-    /// Writes what is due, and returns the number of writes.
+    /// Writes the pending changes, and returns the number of writes.
     fn settle(&mut self) -> usize {
         let mut writes = 0;
         loop {
@@ -119,7 +120,7 @@ impl Rig {
         self.state.reassigned(step, version);
     }
 
-    /// A broker answers all requests that wait for it. Returns them.
+    /// Delivers all pending requests to a broker, and applies its responses. Returns the requests.
     fn deliver(&mut self, id: i32) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Some((_, _, message)) = self.state.next_message(id) {
@@ -155,7 +156,7 @@ impl Rig {
         }
     }
 
-    /// Brokers answer and the controller writes until nothing is left to do. Returns the number of writes.
+    /// Delivers requests and writes changes until nothing is pending. Returns the number of writes.
     fn run(&mut self) -> usize {
         let mut writes = self.settle();
         loop {
@@ -178,7 +179,7 @@ impl Rig {
         self.state.altered(&name()).leader_epoch
     }
 
-    /// What the leader of `t-0` would send now to get this ISR.
+    /// The AlterPartition entry that the leader of `t-0` would send now to propose this ISR.
     fn alteration(&self, isr: &[i32]) -> PartitionAlteration {
         let now = self.state.altered(&name());
         PartitionAlteration {
@@ -210,7 +211,7 @@ impl Rig {
     }
 }
 
-/// What the requests say, one line for each partition.
+/// Describes the requests, one line for each partition.
 fn lines(messages: &[Message]) -> Vec<String> {
     let mut lines = Vec::new();
     for message in messages {

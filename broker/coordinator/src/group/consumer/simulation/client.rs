@@ -24,7 +24,7 @@ enum Next {
     #[default]
     Join,
     Wait(Ticket),
-    /// With the members, if it is the leader.
+    /// Send SyncGroup. Holds the group's members if this client is the leader.
     Sync(Vec<JoinedMember>),
     Heartbeat,
 }
@@ -33,19 +33,19 @@ enum Next {
 pub(super) struct Client {
     pub id: StrBytes,
     pub is_classic: bool,
-    /// What it consumes.
+    /// The partitions that the client is consuming.
     pub owned: BTreeSet<Partition>,
     instance_id: Option<StrBytes>,
-    /// How many of four of its processes use the classic protocol.
+    /// The probability, in quarters, that a new process of this client uses the classic protocol.
     classic_quarters: usize,
     epoch: i32,
     topics: Vec<&'static str>,
     regex: &'static str,
     assignor: Option<StrBytes>,
-    /// Its last assignment, and what it last reported as owned.
+    /// The client's last assignment, and the partitions that it last reported as owned.
     told: BTreeSet<Partition>,
     reported: BTreeSet<Partition>,
-    /// Its next heartbeat has all fields, or it has to rejoin.
+    /// The client's next heartbeat must have all fields, or it has to rejoin.
     is_dirty: bool,
     is_eager: bool,
     next: Next,
@@ -88,7 +88,7 @@ impl Client {
         self.is_dirty |= self.is_classic;
     }
 
-    /// Its request, if it has one, gets no response.
+    /// Drops the connection, so that a request in flight gets no response.
     pub(super) fn disconnect(&mut self) {
         self.is_dirty |= !self.is_classic;
         if matches!(self.next, Next::Wait(_)) {
@@ -242,7 +242,8 @@ impl World {
     }
 }
 
-/// A classic leader's assignment. A partition that another member still owns goes to nobody in this generation.
+/// Computes a classic leader's assignment. A partition that another member still owns stays unassigned in
+/// this generation.
 fn assign(members: &[JoinedMember], topics: &dyn Topics) -> Vec<(StrBytes, Bytes)> {
     let subscriptions: Vec<_> =
         members.iter().map(|it| decode_subscription(&it.metadata, topics).unwrap()).collect();

@@ -1,4 +1,5 @@
-//! The least that a coordinator does around the two state machines: it routes requests, converts the group and keeps its log.
+//! A minimal coordinator around the classic and consumer group state machines: it routes requests, converts
+//! the group and keeps its log.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub(super) struct Coordinator {
     pub log: Log,
     /// Responses to JoinGroup and SyncGroup that have not been delivered.
     pub responses: Vec<Action>,
-    /// Conversions of groups with members.
+    /// The number of conversions of groups with members.
     pub upgrades: usize,
     pub downgrades: usize,
     tickets: u64,
@@ -36,7 +37,7 @@ impl Coordinator {
         Coordinator { group, env: Environment::new(), log, responses, upgrades: 0, downgrades: 0, tickets: 0 }
     }
 
-    /// Applies an event, and carries out what either kind of group asks for.
+    /// Applies an event, and executes the resulting actions of either kind of group.
     fn event<R>(
         &mut self,
         event: impl FnOnce(&mut Group, &Context, &mut Output, &mut Vec<Action>) -> R,
@@ -151,7 +152,7 @@ impl Coordinator {
         }
     }
 
-    /// The log holds the live group, and nothing of the other kind.
+    /// Asserts that the log replays to the live group, and has no records of the other kind of group.
     pub(super) fn check_log(&self) {
         match (&self.group, self.log.consumer_group(&self.env.cx())) {
             (Group::Consumer(live), loaded) => {

@@ -1,8 +1,9 @@
-//! A group under random events, all from one seed. Clients of both protocols join, change subscriptions, lose responses, restart
-//! and crash. Topics change, time jumps, and the coordinator loads the group from a compacted log, sometimes within a step.
+//! Simulates a group under seeded random events. Clients of both protocols join, change subscriptions, lose
+//! responses, restart and crash. Topics change, time jumps, and the coordinator reloads the group from a
+//! compacted log, sometimes in the middle of a change.
 //!
-//! After every event no partition has two owners, in the group or among its clients, and a load gives the live state. Once the
-//! faults stop, the group converges and falls quiet.
+//! After every event no partition has two owners, in the group or among its clients, and a reload gives the
+//! live state. Once the faults stop, the group converges and stops changing.
 //!
 //! A failure prints its seed; `CONSUMER_SEED=N cargo test -p thalweg-coordinator group::consumer::simulation` replays it.
 
@@ -26,7 +27,7 @@ const STEPS: usize = 400;
 const CLIENTS: usize = 5;
 const TOPICS: [&str; 3] = ["a1", "a2", "b"];
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 struct Prng(u64);
 
 impl Prng {
@@ -47,7 +48,7 @@ struct World {
     coordinator: Coordinator,
     clients: Vec<Client>,
     prng: Prng,
-    /// Responses are no longer lost, and clients no longer hesitate.
+    /// Fault injection is off: responses are not lost, and clients act without delay.
     is_calm: bool,
     /// How often a consumer group has given a client a partition.
     acquired: usize,
@@ -162,7 +163,7 @@ impl World {
         assert_eq!(self.coordinator.log.0.len(), records, "a stable group writes");
     }
 
-    /// Time alone empties the group.
+    /// Lets all sessions expire, which must empty the group.
     fn run_out(&mut self) {
         for _ in 0..3 {
             self.coordinator.pass(SESSION);
@@ -203,10 +204,10 @@ fn a_partition_never_has_two_owners_and_the_group_converges() {
     }
 }
 
-/// The simulation must be able to fail: a group that forgets who owns what is found.
+/// The simulation must be able to fail: it detects a group that loses track of partition ownership.
 #[test]
 #[should_panic(expected = "two members own")]
-fn canary_a_second_owner_is_found() {
+fn canary_a_second_owner_is_detected() {
     let mut world = World::new(1);
     for _ in 0..10 * STEPS {
         world.step();

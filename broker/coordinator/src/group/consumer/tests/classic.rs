@@ -18,7 +18,7 @@ impl Fixture {
         self.event(|group, cx, out| group.classic_join(&join, cx, out))
     }
 
-    /// Returns the generation.
+    /// Rejoins a classic member, and returns its generation.
     #[track_caller]
     fn rejoin(&mut self, id: &str, owned: &[i32]) -> i32 {
         let joined = self.join(classic_join(id, self.subscription(owned)));
@@ -148,7 +148,7 @@ fn a_conversion_between_join_and_sync_leaves_a_cooperative_member_its_partitions
 }
 
 #[test]
-fn a_conversion_waits_for_what_a_cooperative_member_is_revoking() {
+fn a_conversion_waits_for_the_partitions_that_a_cooperative_member_is_revoking() {
     let mut f = Fixture::new();
     assert_eq!(f.upgrade(&f.classic(Some(&[0, 1]), &[0, 1, 2, 3])), Ok((6, 0)));
     f.rejoin("c", &[0, 1]);
@@ -250,7 +250,7 @@ fn a_coordinator_that_loads_a_downgraded_group_still_rebalances_it() {
 }
 
 #[test]
-fn a_group_that_may_not_become_classic_goes_on_with_its_classic_members() {
+fn a_group_that_may_not_be_downgraded_keeps_serving_its_classic_members() {
     let cases: [fn(&mut Settings); 3] = [
         |it| it.migration_policy = MigrationPolicy::Upgrade,
         |it| it.classic_members_max = 0,

@@ -1,4 +1,4 @@
-//! Joining, reconciling, leaving, fencing and timeouts.
+//! Tests of joining, reconciling, leaving, fencing and timeouts.
 
 use thalweg_config::ConsumerAssignor;
 
@@ -58,7 +58,7 @@ fn a_member_without_topics_does_not_raise_the_epoch() {
 }
 
 #[test]
-fn in_version_0_the_coordinator_makes_the_member_id() {
+fn in_version_0_the_coordinator_generates_the_member_id() {
     let request = Heartbeat { version: 0, fresh: Uuid::max(), ..join("", &["t"]) };
     assert_eq!(Fixture::new().send(request).unwrap().member_id.as_str(), "_____________________w");
 }
@@ -81,7 +81,7 @@ fn a_partition_moves_only_after_its_owner_has_revoked_it() {
 }
 
 #[test]
-fn a_member_gets_back_at_once_what_it_has_just_revoked() {
+fn a_member_can_get_back_a_partition_that_it_has_just_revoked_at_once() {
     let (mut f, kept) = Fixture::revoking();
     f.ok(beat("b", -1));
     assert_eq!(f.ok(f.owning("a", 2, &kept)), (4, Some(vec![0, 1, 2, 3])));
@@ -206,7 +206,7 @@ fn the_assignor_that_most_members_name_is_used() {
 
 /// In Kafka each heartbeat of the member that loses the tie raises the epoch.
 #[test]
-fn a_tie_between_assignors_goes_to_the_default_and_stays_settled() {
+fn a_tie_between_assignors_goes_to_the_default_without_further_epoch_bumps() {
     let mut f = Fixture::new();
     f.ok(Heartbeat { assignor: Some(own("range")), ..join("a", &["missing"]) });
     f.ok(Heartbeat { assignor: Some(own("uniform")), ..join("b", &["missing"]) });
@@ -214,7 +214,7 @@ fn a_tie_between_assignors_goes_to_the_default_and_stays_settled() {
     assert_eq!(f.group.describe(&f.env.cx()).assignor.as_str(), "uniform");
 }
 
-/// Kafka may take such a group for one with equal subscriptions, and then assigns nothing to anybody.
+/// Kafka may treat such a group as having equal subscriptions, and then assigns no partitions at all.
 #[test]
 fn a_member_without_topics_does_not_empty_the_next_target() {
     let mut f = Fixture::with_a();

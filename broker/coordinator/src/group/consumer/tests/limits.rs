@@ -1,4 +1,4 @@
-//! Bounds, memory, and the cost of a large group.
+//! Tests of limits, memory usage, and the cost of a large group.
 
 use super::*;
 use crate::bounds::{GROUP_REGEXES_MAX, MEMBER_TEXT_BYTES_MAX, REGEX_BYTES_MAX};
@@ -40,7 +40,7 @@ fn the_regular_expressions_of_a_group_are_bounded() {
 }
 
 #[test]
-fn without_memory_a_join_is_refused_and_members_go_on() {
+fn without_memory_a_join_is_refused_and_existing_members_keep_working() {
     let mut f = Fixture::with_a();
     f.env.room = 0;
     assert_eq!(f.refused(join("b", &["t"])).0, GroupError::NotAvailable);
@@ -86,7 +86,7 @@ fn an_assignment_that_exceeds_a_batch_is_not_stored_and_owners_keep_working() {
 
 /// One more member takes nine partitions, from at most nine others.
 #[test]
-fn a_thousand_members_settle_and_a_new_one_rewrites_only_the_targets_that_change() {
+fn a_thousand_members_converge_and_a_new_one_rewrites_only_the_targets_that_change() {
     let mut f = Fixture::new();
     f.env.topics.set("t", 10_000);
     f.env.settings.assignment_interval = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use crate::group::classic::Identity;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::{Output, own};
 
-/// What an event that changes nothing writes.
+/// The record types written by an event that changes nothing.
 const NOTHING: [i16; 0] = [];
 
 /// A group, and a topic `t` with four partitions.
@@ -52,7 +52,7 @@ impl Fixture {
         f
     }
 
-    /// Member `b` has joined, and `a` has been told to keep only the returned partitions.
+    /// Member `b` has joined, and `a` has to revoke all but the returned partitions.
     fn revoking() -> (Fixture, Vec<i32>) {
         let mut f = Fixture::with_a();
         assert_eq!(f.ok(join("b", &["t"])), (3, Some(vec![])));
@@ -73,7 +73,7 @@ impl Fixture {
         self.event(|group, cx, out| group.heartbeat(&request, cx, out))
     }
 
-    /// The member epoch and the partition indexes of a response.
+    /// Sends a heartbeat that must succeed. Returns the member epoch and the partition indexes of the response.
     #[track_caller]
     fn ok(&mut self, request: Heartbeat) -> (i32, Option<Vec<i32>>) {
         let response = self.send(request).unwrap();
@@ -83,7 +83,7 @@ impl Fixture {
         )
     }
 
-    /// The error of a request that must write nothing.
+    /// Sends a heartbeat that must fail without writing anything, and returns the error.
     #[track_caller]
     fn refused(&mut self, request: Heartbeat) -> (GroupError, String) {
         let refusal = self.send(request).unwrap_err();

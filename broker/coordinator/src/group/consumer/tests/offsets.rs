@@ -1,4 +1,4 @@
-//! Who may commit and fetch offsets.
+//! Tests of who may commit and fetch offsets.
 
 use super::*;
 
@@ -31,7 +31,7 @@ fn the_current_epoch_may_commit_any_partition_and_a_newer_one_none() {
 }
 
 #[test]
-fn an_older_epoch_may_commit_what_the_member_has_owned_since() {
+fn an_older_epoch_may_commit_the_partitions_that_the_member_has_owned_since_that_epoch() {
     let mut f = Fixture::with_a();
     f.env.topics.set("t", 5);
     f.ok(beat("a", 2));
@@ -55,7 +55,7 @@ fn a_returned_static_member_may_commit_its_partitions_with_any_older_epoch() {
 }
 
 #[test]
-fn without_a_member_only_an_empty_group_or_a_transaction_takes_commits() {
+fn a_commit_without_a_member_needs_an_empty_group_or_a_transaction() {
     assert_eq!(Fixture::new().commit(&who("", -1), CommitKind::Plain { version: 2 }, &[0]), Ok(()));
     let f = Fixture::with_a();
     assert_eq!(f.commit(&who("", -1), PLAIN, &[0]), Err(GroupError::UnknownMember));

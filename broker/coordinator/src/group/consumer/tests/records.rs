@@ -1,4 +1,4 @@
-//! Kafka's records, and loading them.
+//! Tests of the record format, and of loading a group from its records.
 
 use thalweg_messages::record::consumer_group_current_member_assignment_value::TopicPartitions;
 use thalweg_messages::record::{
@@ -56,7 +56,7 @@ fn after_compaction_any_record_may_come_first() {
 }
 
 #[test]
-fn sessions_and_rebalance_timeouts_start_afresh_after_a_load() {
+fn sessions_and_rebalance_timeouts_restart_after_a_load() {
     let (mut f, _) = Fixture::revoking();
     f.pass_ms(5_000);
     f.reload();
@@ -68,7 +68,7 @@ fn sessions_and_rebalance_timeouts_start_afresh_after_a_load() {
     assert_eq!(f.group.state_name(), "Empty");
 }
 
-/// Kafka fails to load the whole partition of the offsets topic.
+/// With such a log, Kafka fails to load the whole partition of the offsets topic.
 #[test]
 fn a_log_with_two_owners_of_a_partition_loads_and_a_third_waits_for_both() {
     let mut f = Fixture::with_a();

@@ -1,4 +1,4 @@
-//! Subscriptions by regular expression.
+//! Tests of subscriptions by regular expression.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn with_regex(regex: &str, request: Heartbeat) -> Heartbeat {
 }
 
 impl Fixture {
-    /// Returns whether the group had asked for it.
+    /// Resolves the group's regular expressions. Returns whether the group had requested that.
     pub(super) fn resolve(&mut self) -> bool {
         let Some(regexes) = self.group.take_regex_request() else { return false };
         let results =
@@ -30,7 +30,7 @@ impl Fixture {
 }
 
 #[test]
-fn a_resolved_expression_serves_the_next_member_at_once_and_goes_with_the_last() {
+fn a_resolved_expression_is_reused_for_the_next_member_and_deleted_with_the_last() {
     let mut f = Fixture::with_regex();
     assert_eq!(f.ok(with_regex("t.*", join("b", &[]))).0, 3);
     assert!(!f.resolve() && f.group.is_subscribed("t"));
@@ -66,7 +66,7 @@ fn the_periodic_refresh_writes_nothing_if_the_topics_are_the_same() {
 }
 
 #[test]
-fn one_resolution_runs_at_a_time_and_a_failed_one_is_repeated() {
+fn one_resolution_runs_at_a_time_and_a_failed_one_is_retried() {
     let mut f = Fixture::new();
     f.ok(with_regex("t.*", join("a", &[])));
     assert_eq!(f.group.take_regex_request(), Some(names(&["t.*"])));
@@ -90,7 +90,7 @@ fn the_result_for_an_expression_that_nobody_uses_any_more_is_dropped() {
 
 /// The topics of the group stay the same, so only the target shows that a rebalance is needed.
 #[test]
-fn partitions_move_on_when_their_owners_new_expression_matches_nothing() {
+fn partitions_are_reassigned_when_their_owners_new_expression_matches_nothing() {
     let mut f = Fixture::with_regex();
     f.ok(join("b", &["t"]));
     f.ok(with_regex("nothing.*", f.owning("a", 2, &[])));

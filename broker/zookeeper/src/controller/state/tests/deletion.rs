@@ -1,4 +1,4 @@
-//! Topics that are being deleted.
+//! Tests of topic deletion.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn deleting(replicas: &[i32]) -> Rig {
 }
 
 #[test]
-fn the_nodes_go_when_all_logs_are_gone_and_all_brokers_know() {
+fn the_nodes_are_removed_once_all_logs_are_deleted_and_all_brokers_are_notified() {
     let mut rig = deleting(&[1, 2]);
     assert_eq!(lines(&rig.deliver(1)), ["metadata t-0 leader -2 offline []", "delete t-0 epoch -2"]);
     for id in 2..=4 {
@@ -42,7 +42,7 @@ fn a_deletion_includes_the_replicas_of_a_reassignment() {
 }
 
 #[test]
-fn a_topic_that_is_being_deleted_takes_no_other_change() {
+fn a_topic_that_is_being_deleted_accepts_no_other_change() {
     let mut rig = deleting(&[1, 2]);
     assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::InvalidTopicException));
     assert_eq!(rig.state.reassign(&name(), Some(&[2])), Err(ReassignmentError::Unknown));
@@ -66,9 +66,10 @@ fn a_topic_with_another_id_inherits_nothing() {
     assert_eq!((rig.settle(), rig.led(), rig.leader_epoch()), (1, (2, vec![2]), 0));
 }
 
-/// A role replaces the StopReplica that waits in a broker's outbox, and is then dropped because its topic is being deleted.
+/// Regression: a resent role replaced the pending StopReplica, and was then dropped because its topic was
+/// being deleted.
 #[test]
-fn nothing_that_repeats_a_role_cancels_a_deletion() {
+fn resending_a_role_never_cancels_a_deletion() {
     let causes: [fn(&mut Rig); 4] = [
         |rig| rig.state.queue_all_roles(2),
         |rig| rig.state.retry_failed_replicas(),

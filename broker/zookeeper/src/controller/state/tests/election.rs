@@ -1,4 +1,5 @@
-//! Who leads: new partitions, failover, controlled shutdown, preferred and unclean elections, and what brokers hear of it.
+//! Tests of leader election: new partitions, failover, controlled shutdown, preferred and unclean elections,
+//! and the resulting requests to brokers.
 
 use super::*;
 
@@ -23,7 +24,7 @@ fn a_new_partition_without_a_live_replica_waits_for_one() {
 }
 
 #[test]
-fn brokers_hear_nothing_until_all_topics_are_read() {
+fn no_request_is_sent_until_all_topics_are_read() {
     let mut rig = Rig::new(&[1]);
     rig.fail_over();
     rig.state.is_loaded = false;
@@ -33,7 +34,7 @@ fn brokers_hear_nothing_until_all_topics_are_read() {
 }
 
 #[test]
-fn a_new_controller_repeats_all_roles_and_writes_nothing() {
+fn a_new_controller_resends_all_roles_and_writes_nothing() {
     let mut rig = Rig::new(&[1, 2]);
     assert_eq!(rig.fail_over(), 0);
     assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []", "role t-0 leader 1"]);
@@ -50,7 +51,7 @@ fn a_new_controller_replaces_a_leader_that_died_meanwhile() {
 }
 
 #[test]
-fn brokers_hear_of_one_without_replicas_that_comes_goes_or_changes_its_address() {
+fn metadata_is_sent_when_a_broker_without_replicas_joins_leaves_or_changes_its_address() {
     let live = |rig: &mut Rig| match &rig.deliver(1)[..] {
         [Message::UpdateMetadata(request)] => request.live_brokers.iter().map(|broker| broker.id).collect(),
         _ => Vec::new(),
@@ -65,7 +66,7 @@ fn brokers_hear_of_one_without_replicas_that_comes_goes_or_changes_its_address()
 }
 
 #[test]
-fn clients_hear_of_offline_replicas_outside_the_isr() {
+fn metadata_lists_offline_replicas_outside_the_isr() {
     let mut rig = Rig::new(&[1, 2, 3]);
     rig.alter(&[1]);
     rig.kill(&[2]);
@@ -89,7 +90,7 @@ fn a_topic_that_allows_it_gets_an_unclean_election_when_its_isr_is_down() {
 }
 
 #[test]
-fn requested_elections_say_why_they_change_nothing() {
+fn a_requested_election_that_changes_nothing_returns_the_reason() {
     let mut rig = Rig::new(&[1, 2]);
     assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::ElectionNotNeeded));
     assert_eq!(rig.elect(Election::Unclean), Err(ResponseError::ElectionNotNeeded));
@@ -167,7 +168,7 @@ fn controlled_shutdown_is_only_for_the_registered_incarnation() {
 }
 
 #[test]
-fn a_write_that_failed_is_decided_again_from_what_zookeeper_has() {
+fn a_failed_write_is_recomputed_from_the_state_in_zookeeper() {
     let mut rig = Rig::new(&[1, 2, 3]);
     rig.live.remove(&1);
     rig.state.set_brokers(rig.live.clone());
@@ -178,7 +179,7 @@ fn a_write_that_failed_is_decided_again_from_what_zookeeper_has() {
 }
 
 #[test]
-fn the_order_of_the_assignment_decides_and_not_that_of_the_isr() {
+fn elections_follow_the_assignment_order_and_not_the_isr_order() {
     for is_controlled in [false, true] {
         let mut rig = Rig::new(&[1, 2, 3]);
         rig.alter(&[1, 3, 2]);

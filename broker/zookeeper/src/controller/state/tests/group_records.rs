@@ -1,4 +1,5 @@
-//! Who leads `__consumer_offsets` when some of its replicas are on Kafka 3.2.0, before and after it has records of the newer groups.
+//! Tests of leader election for `__consumer_offsets` when some of its replicas are on Kafka 3.2.0, before and
+//! after it has records of consumer groups (KIP-848) or share groups.
 
 use super::*;
 
@@ -17,21 +18,21 @@ fn mixed(replicas: &[i32], has_records: bool) -> Rig {
     rig
 }
 
-/// Of `t-0` and of `__consumer_offsets-0`.
+/// The leaders of `t-0` and `__consumer_offsets-0`.
 fn leaders(rig: &mut Rig) -> [i32; 2] {
     rig.run();
     [name(), offsets()].map(|name| rig.state.leader(&name).unwrap())
 }
 
 #[test]
-fn kafka_leads_the_offsets_as_long_as_the_newer_groups_were_never_used() {
+fn kafka_may_lead_the_offsets_topic_as_long_as_the_new_group_types_were_never_used() {
     let mut rig = mixed(&[1, 2, 3], false);
     rig.kill(&[1]);
     assert_eq!(leaders(&mut rig), [2, 2]);
 }
 
 #[test]
-fn a_failover_skips_kafka_for_the_offsets_only_and_keeps_it_in_the_isr() {
+fn a_failover_skips_kafka_only_for_the_offsets_topic_and_keeps_it_in_the_isr() {
     let mut rig = mixed(&[1, 2, 3], true);
     rig.kill(&[1]);
     assert_eq!(leaders(&mut rig), [2, 3]);
@@ -39,7 +40,7 @@ fn a_failover_skips_kafka_for_the_offsets_only_and_keeps_it_in_the_isr() {
 }
 
 #[test]
-fn the_offsets_are_offline_rather_than_led_by_kafka_until_a_capable_replica_returns() {
+fn the_offsets_topic_stays_offline_rather_than_led_by_kafka_until_a_thalweg_replica_returns() {
     let mut rig = mixed(&[1, 2], true);
     rig.kill(&[1]);
     assert_eq!(leaders(&mut rig), [2, -1]);
@@ -48,7 +49,7 @@ fn the_offsets_are_offline_rather_than_led_by_kafka_until_a_capable_replica_retu
 }
 
 #[test]
-fn kafka_may_lead_again_once_the_operator_has_removed_the_mark() {
+fn kafka_may_lead_again_once_the_operator_has_removed_the_group_records_marker() {
     let mut rig = mixed(&[1, 2], true);
     rig.kill(&[1]);
     rig.run();
@@ -57,7 +58,7 @@ fn kafka_may_lead_again_once_the_operator_has_removed_the_mark() {
 }
 
 #[test]
-fn kafka_loses_the_leadership_when_the_mark_appears() {
+fn kafka_loses_the_leadership_when_the_group_records_marker_appears() {
     let mut rig = mixed(&[2, 1], false);
     assert_eq!(leaders(&mut rig), [2, 2]);
     rig.state.set_group_records(true);
@@ -85,7 +86,7 @@ fn neither_a_preferred_nor_an_unclean_election_chooses_kafka() {
 }
 
 #[test]
-fn a_reassignment_does_not_hand_the_offsets_to_kafka() {
+fn a_reassignment_does_not_make_kafka_the_leader_of_the_offsets_topic() {
     let rig = mixed(&[1, 2, 3], true);
     let step = |target: &[i32]| rig.state.reassign(&offsets(), Some(target)).unwrap();
     assert_eq!(step(&[2, 3]).new.leader, 3);

@@ -1,4 +1,4 @@
-//! AlterPartition.
+//! Tests of AlterPartition.
 
 use super::*;
 
@@ -10,9 +10,9 @@ fn an_isr_change_raises_only_the_partition_epoch_and_reaches_all_brokers() {
     assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []"]);
 }
 
-/// KAFKA-14144
+/// See KAFKA-14144.
 #[test]
-fn a_request_that_is_repeated_after_its_success_succeeds_again() {
+fn a_retry_of_a_successful_request_succeeds_again() {
     let mut rig = Rig::new(&[1, 2]);
     let asked = rig.alteration(&[1]);
     let first = rig.send(&asked);
@@ -53,7 +53,7 @@ fn a_leader_recovers_from_an_unclean_election_before_its_isr_grows() {
     assert_eq!(rig.send(&rig.alteration(&[2])).leader_recovery_state, 0);
 }
 
-/// KIP-841
+/// See KIP-841.
 #[test]
 fn a_replica_that_is_down_failed_stopping_or_not_assigned_does_not_join() {
     let faults: [fn(&mut Rig); 3] = [

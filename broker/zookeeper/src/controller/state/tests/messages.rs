@@ -1,4 +1,4 @@
-//! What LeaderAndIsr, UpdateMetadata and StopReplica hold, and who gets them.
+//! Tests of the contents and recipients of LeaderAndIsr, UpdateMetadata and StopReplica.
 
 use super::*;
 
@@ -35,7 +35,7 @@ fn a_partition_that_never_had_a_leader_is_in_no_request_also_after_a_failover() 
 }
 
 #[test]
-fn a_broker_in_controlled_shutdown_is_still_told_and_listed_and_a_dead_one_is_neither() {
+fn a_broker_in_controlled_shutdown_is_still_updated_and_listed_but_a_dead_one_is_not() {
     let mut rig = Rig::new(&[1, 2, 3]);
     rig.state.stop_broker(2, -1).unwrap();
     rig.kill(&[3]);
@@ -82,7 +82,7 @@ fn a_stop_replica_that_fails_or_whose_broker_dies_is_sent_again() {
 }
 
 #[test]
-fn a_request_for_an_earlier_incarnation_is_not_repeated_to_the_next() {
+fn a_request_for_an_earlier_incarnation_is_not_resent_to_the_next() {
     let mut rig = Rig::new(&[1]);
     rig.state.outboxes.get_mut(&2).unwrap().stop(&name(), true);
     let (epoch, about, _) = rig.state.next_message(2).unwrap();

@@ -1,4 +1,4 @@
-//! Partitions that move to other brokers.
+//! Tests of partition reassignment.
 
 use super::*;
 
@@ -49,7 +49,7 @@ fn a_reassignment_to_a_failed_disk_does_not_complete() {
     assert_eq!((rig.alter(&[1, 2]), rig.settle(), rig.replicas()), (vec![1], 0, vec![2, 1]));
 }
 
-/// The ISR must not keep replicas that the assignment has lost (KAFKA-9672).
+/// The ISR must not keep replicas that are no longer assigned (KAFKA-9672).
 #[test]
 fn cancelling_or_redirecting_takes_the_added_replicas_out_of_the_isr() {
     for (target, replicas) in [(None, vec![1]), (Some(&[4][..]), vec![4, 1])] {

@@ -1,9 +1,9 @@
-//! Brokers that come back, with or without their logs.
+//! Tests of brokers that restart, with or without their logs.
 
 use super::*;
 
 #[test]
-fn a_broker_that_has_come_back_joins_once() {
+fn a_restarted_broker_rejoins_the_isr_without_a_second_epoch_bump() {
     let mut rig = Rig::new(&[1, 2]);
     assert_eq!((rig.start(&[2]), rig.run(), rig.led()), (1, 0, (1, vec![1])));
     assert_eq!(rig.alter(&[1, 2]), [1, 2]);
@@ -37,7 +37,7 @@ fn a_restart_is_noticed_although_a_later_one_was_seen_first() {
 }
 
 #[test]
-fn a_restarted_leader_is_not_told_its_old_epoch() {
+fn a_restarted_leader_is_not_sent_its_old_epoch() {
     let mut rig = Rig::new(&[1]);
     rig.register(&[1]);
     rig.state.set_brokers(rig.live.clone());
@@ -57,7 +57,7 @@ fn the_isr_stays_whole_until_a_restarted_leader_has_confirmed_its_log() {
 }
 
 #[test]
-fn an_empty_disk_that_returns_first_leaves_the_partition_to_the_next_member() {
+fn a_broker_that_returns_first_with_an_empty_disk_leaves_leadership_to_the_next_isr_member() {
     for fails_over in [false, true] {
         let mut rig = Rig::new(&[1, 2, 3]);
         rig.kill(&[1, 2, 3]);
@@ -89,7 +89,7 @@ fn a_follower_that_has_not_confirmed_its_log_does_not_become_the_only_member() {
 }
 
 #[test]
-fn a_new_controller_drops_a_restarted_leader_once_its_successor_has_answered() {
+fn a_new_controller_drops_a_restarted_leader_once_its_successor_has_responded() {
     let mut rig = Rig::new(&[1, 2]);
     rig.register(&[1]);
     assert_eq!(rig.fail_over(), 0);
@@ -111,7 +111,7 @@ fn a_leader_without_a_log_hands_over_to_a_replica_that_it_adds() {
 }
 
 #[test]
-fn a_failed_replica_is_asked_again_after_a_log_dir_event() {
+fn a_failed_replica_gets_its_role_again_after_a_log_dir_event() {
     let mut rig = Rig::new(&[1]);
     rig.state.set_served(1, &name(), false);
     rig.settle();
