@@ -7,27 +7,28 @@ use crate::error::ConfigError;
 use crate::keys::all_keys;
 use crate::reader::Reader;
 
-/// Kafka's authorizers. Both behave like the first.
+/// The class names of Kafka's authorizers. Both behave like the first one here.
 const KNOWN: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"];
 
-/// Kafka's keys for ACLs in another ZooKeeper than the cluster's, or for other security there, each with the cluster's own key.
+/// Kafka's keys that store ACLs in a separate ZooKeeper or with separate TLS settings, each paired with the
+/// cluster key that it overrides.
 fn overrides() -> impl Iterator<Item = (String, &'static str)> {
     let tls = all_keys().map(|key| key.name).filter(|name| name.starts_with("zookeeper.ssl."));
     let tls = tls.chain(["zookeeper.clientCnxnSocket"]).map(|name| (format!("authorizer.{name}"), name));
     tls.chain([("authorizer.zookeeper.url".to_owned(), "zookeeper.connect")])
 }
 
-/// What an authorizer needs to know besides the ACLs.
+/// The authorizer's settings, apart from the ACLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuthorizerConfig {
-    /// `super.users`, as `User:NAME`: they are allowed every operation.
+    /// `super.users`, as `User:NAME`. These principals are allowed every operation.
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`
     pub allows_without_acl: bool,
 }
 
-/// None: every request is allowed.
+/// Returns None if no authorizer is configured, which allows every request.
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig>>, ConfigError> {
     let Some(class) = reader.text("authorizer.class.name")? else { return Ok(None) };
     let conflict = |what: String| Err(ConfigError::Conflict(what));
@@ -68,7 +69,7 @@ mod tests {
     use crate::resolve;
 
     #[test]
-    fn an_authorizer_is_kafkas_or_refused() {
+    fn only_kafkas_authorizer_classes_are_accepted() {
         let resolved = |settings: &[(&str, &str)]| {
             let config = resolve(settings.iter().copied().collect(), 1);
             config.map(|(config, _)| config.authorizer).map_err(|error| error.to_string())

@@ -1,4 +1,5 @@
-//! Cluster settings: the mode, the connection to ZooKeeper and the controller. The control planes decide what they mean together.
+//! Cluster settings: the mode, the ZooKeeper connection and the controller. Each control plane validates
+//! their combination.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use thalweg_security::java_options::JavaOptions;
 use crate::error::ConfigError;
 use crate::reader::Reader;
 
-/// See the module.
+/// The cluster mode, and the ZooKeeper and controller settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// `cluster.mode`: `auto`, or the name of a control plane.
@@ -30,7 +31,7 @@ pub struct ClusterConfig {
     pub controller: ControllerConfig,
 }
 
-/// What this broker does while it is the active controller.
+/// Settings that apply while this broker is the active controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControllerConfig {
     /// `leader.imbalance.check.interval.seconds`; None with `auto.leader.rebalance.enable=false`.
@@ -45,7 +46,7 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
     let mode = reader.text("cluster.mode")?.unwrap_or_default();
     let connection_timeout = reader.optional_number("zookeeper.connection.timeout.ms")?;
     Ok(ClusterConfig {
-        // The older spelling.
+        // `alone` is an alias of `standalone`.
         mode: if mode == "alone" { "standalone".to_owned() } else { mode },
         zookeeper_connect: reader.text("zookeeper.connect")?,
         session_timeout: Duration::from_millis(reader.unsigned("zookeeper.session.timeout.ms")?),
@@ -65,7 +66,7 @@ fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
     let percent = reader.int("leader.imbalance.per.broker.percentage")?;
     Ok(ControllerConfig {
         rebalance_interval: reader.flag("auto.leader.rebalance.enable")?.then_some(interval),
-        // Kafka takes a negative value, which tolerates as little as 0.
+        // Kafka accepts a negative percentage, which acts like 0.
         imbalance_percent_max: usize::try_from(percent).unwrap_or(0),
         deletes_topics: reader.flag("delete.topic.enable")?,
     })
@@ -75,7 +76,7 @@ fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
 mod tests {
     use crate::resolve;
 
-    /// Otherwise a leader that is cut off could shrink the ISR to itself before it is replaced, and leave nobody to elect.
+    /// Otherwise an isolated leader could shrink the ISR to itself before it is replaced, leaving no replica to elect.
     #[test]
     fn by_default_a_session_expires_long_before_a_follower_leaves_the_isr() {
         let config = resolve(std::iter::empty::<(&str, &str)>().collect(), 1).unwrap().0;

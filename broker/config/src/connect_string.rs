@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_ports_and_the_path_are_told_apart() {
+    fn hosts_ports_and_the_chroot_are_parsed() {
         let both = vec![("a".to_owned(), 2181), ("10.0.0.1".to_owned(), 99)];
         assert_eq!(parse("a, 10.0.0.1:99"), (both.clone(), String::new()));
         assert_eq!(parse("a:2181,10.0.0.1:99/kafka/one/"), (both, "/kafka/one".to_owned()));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_addresses_are_certainly_this_machine() {
+    fn only_loopback_addresses_count_as_local() {
         assert!(ConnectString::parse("localhost:2181,127.0.0.1,[::1]").unwrap().is_local());
         assert!(!ConnectString::parse("localhost,zoo1").unwrap().is_local());
     }

@@ -7,14 +7,14 @@ use thalweg_security::Secret;
 use crate::error::ConfigError;
 use crate::reader::Reader;
 
-/// Present if delegation tokens are enabled.
+/// The delegation token settings. They exist only if delegation tokens are enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationConfig {
     /// `delegation.token.secret.key`, or `delegation.token.master.key` as Kafka called it before 2.7.
     pub secret: Secret,
     /// `delegation.token.max.lifetime.ms`.
     pub lifetime_ms_max: i64,
-    /// `delegation.token.expiry.time.ms`: until then it has to be renewed.
+    /// `delegation.token.expiry.time.ms`: how long a token is valid without renewal.
     pub renewal_ms: i64,
     /// `delegation.token.expiry.check.interval.ms`.
     pub check_every: Duration,

@@ -1,7 +1,7 @@
 //! The configuration as DescribeConfigs shows it: value, where it comes from, and its synonyms (KIP-226).
 //!
-//! Order and rules of synonyms follow `ConfigHelper` and `DynamicBrokerConfig.brokerConfigSynonyms` of Kafka
-//! 3.2.0. What cannot be changed while the server runs is read-only.
+//! The order and rules of synonyms follow `ConfigHelper` and `DynamicBrokerConfig.brokerConfigSynonyms` of
+//! Kafka 3.2.0. Keys that cannot change at runtime are read-only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
-    /// The number that stands for it on the wire.
+    /// The wire code of this source.
     pub const fn code(self) -> i8 {
         match self {
             ConfigSource::Topic => 1,
@@ -43,11 +43,11 @@ impl ConfigSource {
     }
 }
 
-/// A value that applies, or would apply if those before it were not set.
+/// A value that applies, or that would apply if the synonyms before it were not set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synonym {
     pub name: String,
-    /// None for one that must not be shown.
+    /// None if the value is sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
 }
@@ -56,7 +56,7 @@ pub struct Synonym {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub name: String,
-    /// None for null, and for one that must not be shown.
+    /// None if the value is null or sensitive.
     pub value: Option<String>,
     pub source: ConfigSource,
     pub read_only: bool,
@@ -68,7 +68,7 @@ pub struct Described {
 }
 
 impl Described {
-    /// A cluster-wide setting that is in no table and is no secret.
+    /// Describes a cluster-wide setting that is in no key table and is not a secret.
     pub fn cluster_default(name: String, value: &str) -> Described {
         let (value, source) = (Some(value.to_owned()), ConfigSource::DynamicDefaultBroker);
         let synonyms = vec![Synonym { name: name.clone(), value: value.clone(), source }];
@@ -105,7 +105,8 @@ pub fn describe_broker(config: &BrokerConfig, broker_id: i32) -> Vec<Described> 
     describe_broker_with(config, broker_id, |_| false)
 }
 
-/// As [`describe_broker`], and with the defaults of later topic keys that a request names, even if they are not set.
+/// Like [`describe_broker`], but also includes the broker defaults of topic keys newer than Kafka 3.2.0 that
+/// the request names, even if they are not set.
 pub fn describe_broker_with(
     config: &BrokerConfig,
     broker_id: i32,
@@ -126,7 +127,7 @@ pub fn describe_broker_with(
     known.chain(strangers.into_iter().map(|name| unknown_key(config, name))).collect()
 }
 
-/// Only the cluster-wide dynamic defaults.
+/// Describes only the cluster-wide dynamic defaults.
 pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
     let describe = |(name, value): (&String, &String)| {
         let key = config.key(name).or_else(|| base_key(name));
@@ -148,8 +149,9 @@ pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
     config.dynamic.cluster.iter().chain(&config.unusable.cluster).map(describe).map(concealed).collect()
 }
 
-/// Makes a key sensitive that is no password and still tells how to get in: `super.users`, as Kafka does, and a URL with
-/// credentials. Its whole value is hidden, because a tool that writes back what it has read would store a masked one.
+/// Marks a key as sensitive if it is not a password but still helps to gain access: `super.users`, as in
+/// Kafka, and a URL with credentials. The whole value is hidden, because a tool that writes back what it has
+/// read would store a partly masked one.
 fn concealed(mut key: Described) -> Described {
     let is_secret = |value: &Option<String>| value.as_deref().is_some_and(has_credentials);
     if key.name == "super.users"
@@ -169,8 +171,8 @@ fn has_credentials(value: &str) -> bool {
     rest.contains('@') || ["password", "secret", "token", "key"].iter().any(|word| query.contains(word))
 }
 
-/// Keys that Kafka 3.2.0 shows only where they are set: of unfinished tiered storage, for its own tests, bounds
-/// of replication that tools set and remove, and what its authorizers read.
+/// Keys that Kafka 3.2.0 describes only if they are set: those of its unfinished tiered storage, of its own
+/// tests and of its authorizers, and the replication throttles that tools set and remove.
 fn is_hidden(key: &Key) -> bool {
     let names = [
         "allow.everyone.if.no.acl.found",
@@ -212,13 +214,13 @@ fn settings<'a>(config: &'a BrokerConfig, name: &str) -> [(ConfigSource, Option<
         (ConfigSource::DynamicDefaultBroker, config.dynamic.cluster.get(name).map(String::as_str)),
         (
             ConfigSource::StaticBroker,
-            config.properties.described(name).or_else(|| config.properties.get(twin(name)?)),
+            config.properties.described(name).or_else(|| config.properties.get(other_id_key(name)?)),
         ),
     ]
 }
 
-/// Of the two names of the broker's id the one that is set stands for both.
-fn twin(name: &str) -> Option<&'static str> {
+/// The other name of the broker id key. If only one of the two is set, its value is shown for both.
+fn other_id_key(name: &str) -> Option<&'static str> {
     match name {
         "broker.id" => Some("node.id"),
         "node.id" => Some("broker.id"),
@@ -247,7 +249,7 @@ fn of_listener(config: &BrokerConfig, name: &str, key: &Key) -> Described {
         name: name.to_owned(),
         value: synonyms.first().and_then(|synonym| synonym.value.clone()),
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
-        // As Kafka reports it, although it can be altered.
+        // Kafka reports such a key as read-only, although it can be altered.
         read_only: true,
         sensitive: key.is_sensitive(),
         synonyms,
@@ -382,7 +384,7 @@ pub fn describe_subscription(stored: &BTreeMap<String, String>) -> Vec<Described
     names.into_iter().map(describe).collect()
 }
 
-/// Keys that stand in for another one when it is not set, finest first.
+/// Keys with a coarser time unit that apply when the first key is not set, finest first.
 const COARSER: &[(&str, &[&str])] = &[
     ("log.retention.ms", &["log.retention.minutes", "log.retention.hours"]),
     ("log.roll.ms", &["log.roll.hours"]),
@@ -390,7 +392,8 @@ const COARSER: &[(&str, &[&str])] = &[
     ("log.flush.interval.ms", &["log.flush.scheduler.interval.ms"]),
 ];
 
-/// What is set for `name` or a coarser key of the same meaning, then the defaults; from `name` itself on.
+/// The values set for `name` and its coarser keys, then their defaults. The list starts at the first entry
+/// for `name` itself.
 fn broker_synonyms(config: &BrokerConfig, name: &str) -> Vec<Synonym> {
     let coarser = COARSER.iter().find(|(finest, _)| *finest == name).map_or(&[][..], |(_, names)| names);
     let keys: Vec<&Key> =
@@ -411,7 +414,7 @@ fn synonym(key: &Key, value: String, source: ConfigSource) -> Synonym {
     Synonym { name: key.name.to_owned(), value, source }
 }
 
-/// A value that was set, in its one spelling; it was valid when the server started.
+/// The canonical spelling of a value that was set. The value was validated at startup.
 fn canonical(key: &Key, text: &str) -> String {
     match key.kind {
         Kind::Password => String::new(),
@@ -458,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn an_override_that_means_nothing_here_is_shown_as_it_is_stored() {
+    fn an_unusable_override_is_shown_as_stored() {
         let broker = config(&[]);
         let stored = [("gone", "secret"), ("retention.ms", "x")];
         let topic = broker.topic_defaults.with_stored_overrides(stored, |_, _| {});
@@ -470,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn coarser_keys_show_only_behind_the_finest_as_in_kafka() {
+    fn coarser_synonyms_are_listed_only_after_the_finest_key_as_in_kafka() {
         let coarse = config(&[("log.retention.hours", "1")]);
         let key = find(describe_topic(&coarse, &coarse.topic_defaults, |_| false), "retention.ms");
         assert_eq!((key.value.as_deref(), key.source), (Some("3600000"), ConfigSource::Default));
@@ -511,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn later_topic_keys_are_shown_where_they_are_set_inherited_or_named() {
+    fn newer_topic_keys_are_shown_if_set_inherited_or_requested() {
         let later = |described: Vec<Described>| {
             let later = described.into_iter().filter(|key| topic_keys::is_later(&key.name));
             later
@@ -533,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_and_strangers_are_not_shown() {
+    fn values_of_secrets_and_unknown_keys_are_hidden() {
         let broker = config(&[("ssl.key.password", "hunter2"), ("my.key", "hunter2")]);
         let described = describe_broker(&broker, 7);
         assert!(!format!("{described:?}").contains("hunter2"));

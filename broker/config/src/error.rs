@@ -20,7 +20,7 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// This error without the text that config providers have supplied to `properties`.
+    /// Returns this error with the values that config providers supplied to `properties` redacted.
     #[must_use]
     pub fn redacted(self, properties: &Properties) -> ConfigError {
         let message = self.to_string();

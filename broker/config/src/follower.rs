@@ -5,12 +5,13 @@ use std::time::Duration;
 use crate::error::ConfigError;
 use crate::reader::Reader;
 
-/// See the module.
+/// The settings of the replica fetchers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowerConfig {
-    /// `replica.fetch.response.max.bytes`: of all partitions together; a first batch is whole however large.
+    /// `replica.fetch.response.max.bytes`: the limit for all partitions together. The first batch is returned
+    /// even if it is larger.
     pub response_bytes_max: i32,
-    /// `replica.fetch.max.bytes`: of one partition.
+    /// `replica.fetch.max.bytes`: the limit per partition.
     pub partition_bytes_max: i32,
     /// `replica.fetch.min.bytes`.
     pub bytes_min: i32,
@@ -48,7 +49,7 @@ mod tests {
     use crate::resolve;
 
     #[test]
-    fn a_leader_may_not_wait_for_longer_than_its_follower_does() {
+    fn the_fetch_wait_must_not_exceed_the_socket_timeout() {
         let resolved = |ms: &str| resolve([("replica.fetch.wait.max.ms", ms)].into_iter().collect(), 1);
         assert_eq!(resolved("30000").unwrap().0.follower.wait_max, Duration::from_secs(30));
         let refusal = resolved("30001").unwrap_err().to_string();

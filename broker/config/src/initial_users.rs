@@ -1,12 +1,13 @@
-//! The file in which `kafka-storage.sh format --add-scram` leaves SCRAM credentials for a standalone broker's next start. Pure.
+//! The file in which `kafka-storage.sh format --add-scram` leaves SCRAM credentials for a standalone broker's
+//! next start. Pure.
 //!
-//! It is a properties file with one line for each: `MECHANISM=CREDENTIAL USER`.
+//! It is a properties file with one line per credential: `MECHANISM=CREDENTIAL USER`.
 
 use thalweg_engine::format::java_properties::{self, Property};
 use thalweg_security::Mechanism;
 use thalweg_security::scram::{self, Credential};
 
-/// Its name in the first log directory.
+/// The name of the file in the first log directory.
 pub const FILE_NAME: &str = "thalweg.users";
 
 /// One credential of a user.
@@ -17,7 +18,7 @@ pub struct InitialUser {
     pub credential: Credential,
 }
 
-/// The file for `users`.
+/// Encodes `users` as the content of the file.
 pub fn encode(users: &[InitialUser]) -> String {
     let line = |InitialUser { name, mechanism, credential }: &InitialUser| {
         let mut line = format!("{}=", mechanism.name());
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_name_survives_and_a_damaged_line_is_named() {
+    fn any_user_name_round_trips_and_a_malformed_line_is_reported() {
         let mechanism = Mechanism::ScramSha512;
         let credential = Credential::new(mechanism, vec![1, 2], b"salted", 4096);
         let user =

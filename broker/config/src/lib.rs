@@ -1,15 +1,16 @@
 //! Broker, topic and group settings: which keys exist, how they are validated, and their typed values.
 //!
 //! ```text
-//! file + variables + --override -> Properties -> checked against the key tables -> BrokerConfig (typed, immutable, in an Arc)
+//! file + variables + --override -> Properties -> checked against the key tables -> BrokerConfig (typed,
+//! immutable, in an Arc)
 //! CreateTopics' configs -> checked against the topic keys -> TopicConfig (overrides + the engine's LogOptions)
-//! what was set since    -> BrokerConfig::with_dynamic -> another BrokerConfig, in the metadata image
+//! dynamic settings      -> BrokerConfig::with_dynamic -> another BrokerConfig, in the metadata image
 //! ```
 //!
-//! Invariants: every key that is known is in exactly one row of a table
-//! (`keys/*_keys.rs`), which parsing, warnings and DescribeConfigs all read; a
-//! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: a dynamic change creates a new one.
-//! This crate decides nothing by the control plane. A control plane may add rows of its own ([`BrokerConfig::with_keys`]).
+//! Invariants: every known key is in exactly one row of a table (`keys/*_keys.rs`), which parsing, warnings
+//! and DescribeConfigs all read. A [`BrokerConfig`] exists only if every value is valid. A configuration
+//! never changes: a dynamic change creates a new one. Nothing in this crate depends on which control plane is
+//! in use, but a control plane may add keys of its own ([`BrokerConfig::with_keys`]).
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

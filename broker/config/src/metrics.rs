@@ -4,7 +4,7 @@ use crate::error::ConfigError;
 use crate::keys::value::InvalidValue;
 use crate::reader::Reader;
 
-/// See the module.
+/// The settings of the metrics server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetricsConfig {
     /// `metrics.listener`: host and port, all interfaces for an empty host. None disables the server.

@@ -6,7 +6,7 @@ use thalweg_security::password_encoder::{self, PasswordError, Scheme};
 use crate::error::ConfigError;
 use crate::reader::Reader;
 
-/// See the module.
+/// Encrypts and decrypts the passwords in dynamic settings.
 #[derive(Debug, Clone, Default)]
 pub struct PasswordEncoder {
     current: Option<(Secret, Scheme)>,
@@ -45,7 +45,7 @@ impl PasswordEncoder {
         self.current.is_some()
     }
 
-    /// The text to store. It takes milliseconds.
+    /// Encrypts `password` for storage. This takes milliseconds.
     ///
     /// # Errors
     /// [`EncoderError`].
@@ -54,7 +54,7 @@ impl PasswordEncoder {
         Ok(scheme.encode(secret, password)?)
     }
 
-    /// The password that was stored, by the current secret or else the old one.
+    /// Decrypts a stored password with the current secret, or else with the old one.
     ///
     /// # Errors
     /// [`EncoderError`].
@@ -69,7 +69,7 @@ impl PasswordEncoder {
         decoded
     }
 
-    /// What to store in place of `stored`, if that is not encoded with the current secret and can be.
+    /// Encodes `stored` again with the current secret. None if it already uses that secret or cannot be re-encoded.
     pub fn reencode(&self, stored: &str) -> Option<String> {
         let (secret, _) = self.current.as_ref()?;
         password_encoder::decode(secret, stored).err()?;
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cipher_that_is_not_supported_stops_the_start() {
+    fn an_unsupported_cipher_prevents_startup() {
         let cipher = ("password.encoder.cipher.algorithm", "DES/CBC/PKCS5Padding");
         let refusal = encoder(&[("password.encoder.secret", "s"), cipher]).unwrap_err();
         assert!(refusal.to_string().contains(cipher.1), "{refusal}");

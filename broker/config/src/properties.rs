@@ -8,7 +8,7 @@ use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 
 use crate::keys::key::{Check, Kind};
 
-/// Pairs of keys that set the same thing. `log.dir` is no synonym of `log.dirs`, which always wins.
+/// Pairs of keys that set the same thing. `log.dir` is not a synonym of `log.dirs`, which always wins.
 pub(crate) const SYNONYMS: [[&str; 2]; 2] =
     [["broker.id", "node.id"], ["inter.broker.listener.name", "security.inter.broker.protocol"]];
 
@@ -21,7 +21,7 @@ pub struct Properties {
     resolved: Resolved,
 }
 
-/// Keys only, since values include passwords.
+/// Prints only the keys, since values include passwords.
 impl std::fmt::Debug for Properties {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.values.keys()).finish()
@@ -40,10 +40,10 @@ pub enum PropertiesError {
 }
 
 impl Properties {
-    /// Reads `path`; the last of equal keys counts.
+    /// Reads `path`. If a key is repeated, its last value wins.
     ///
     /// # Errors
-    /// If the file cannot be read or is no properties file.
+    /// If the file cannot be read or is not a valid properties file.
     pub fn load(path: &Path) -> Result<Properties, PropertiesError> {
         let bytes =
             std::fs::read(path).map_err(|source| PropertiesError::Open { path: path.to_owned(), source })?;
@@ -55,7 +55,7 @@ impl Properties {
     /// Applies one `--override`.
     ///
     /// # Errors
-    /// If it is not `key=value`. An empty value is one.
+    /// If `setting` is not `key=value`. The value may be empty.
     pub fn apply_override(&mut self, setting: &str) -> Result<(), PropertiesError> {
         match setting.split_once('=') {
             Some((key, value)) if !key.trim().is_empty() => {
@@ -107,7 +107,8 @@ impl Properties {
         self.resolved.written(key).or_else(|| self.get(key))
     }
 
-    /// The value for a description. Free text keeps its placeholders, since it may be a secret; a number, a flag or a choice cannot.
+    /// The value that DescribeConfigs shows. Free text keeps its placeholders, since it may be a secret. A
+    /// number, a flag or a choice cannot be one, and is shown resolved.
     pub fn described(&self, name: &str) -> Option<&str> {
         let is_text = crate::broker_key(name).is_none_or(|key| {
             matches!(key.kind, Kind::String | Kind::List | Kind::Class | Kind::Password)
@@ -130,7 +131,7 @@ impl Properties {
         crate::keys::value::items(self.get(key).unwrap_or_default())
     }
 
-    /// All of them, by key.
+    /// All settings, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_javas_is_read_and_a_malformed_one_named() {
+    fn a_java_properties_file_is_read_and_a_malformed_one_is_reported() {
         let properties = load("# of C:\\users\nbroker.id=1\nnum.partitions=3\nnum.partitions 4\nempty=\\");
         let found: Vec<_> = properties.iter().collect();
         assert_eq!(found, [("broker.id", "1"), ("empty", ""), ("num.partitions", "4")]);
@@ -183,7 +184,7 @@ mod tests {
         ("config.providers", "env"),
         ("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
     ];
-    /// Cargo sets it for tests.
+    /// Cargo sets this variable when it runs tests.
     const PLACEHOLDER: &str = "${env:CARGO_PKG_NAME}";
     const SECRET: &str = env!("CARGO_PKG_NAME");
 
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provided_value_is_used_and_not_described() {
+    fn a_value_from_a_provider_is_used_but_not_described() {
         let keys = ["delegation.token.secret.key", "broker.rack"];
         let (config, warnings) = resolve(with_env(&keys.map(|key| (key, PLACEHOLDER))), 1).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provided_value_is_in_no_error_or_warning() {
+    fn a_value_from_a_provider_appears_in_no_error_or_warning() {
         for key in ["num.partitions", "listeners", "authorizer.class.name"] {
             let error = resolve(with_env(&[(key, PLACEHOLDER)]), 1).unwrap_err().to_string();
             assert!(error.contains(PLACEHOLDER) && !error.contains(SECRET), "{error}");
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placeholder_without_its_provider_stops_the_start() {
+    fn a_placeholder_without_its_provider_prevents_startup() {
         let settings = [("delegation.token.secret.key", PLACEHOLDER)];
         let error = resolve(settings.into_iter().collect(), 1).unwrap_err().to_string();
         assert!(
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_and_a_directory_are_named() {
+    fn errors_name_a_path_that_is_missing_or_a_directory() {
         let dir = tempfile::tempdir().unwrap();
         let missing = dir.path().join("nope.properties");
         assert!(Properties::load(&missing).unwrap_err().to_string().contains("nope.properties"));

@@ -26,7 +26,7 @@ impl Windows {
     }
 }
 
-/// See [`Windows`].
+/// The sample windows of client quotas and of controller mutation quotas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuotaConfig {
     /// `quota.window.num` and `quota.window.size.seconds`.

@@ -16,7 +16,7 @@ impl<'a> Reader<'a> {
         Reader { properties }
     }
 
-    /// As it is written, of a key that is in no table.
+    /// The unparsed value of a key that is in no table.
     pub(crate) fn raw(&self, name: &str) -> Option<&str> {
         self.properties.get(name)
     }
@@ -25,7 +25,7 @@ impl<'a> Reader<'a> {
         self.properties.get(name).is_some()
     }
 
-    /// The value that applies: one that is set is brought within the key's limit.
+    /// The effective value. A value that is set is clamped to the key's limit.
     pub(crate) fn value(&self, name: &str) -> Result<Option<Value>, InvalidValue> {
         let Some(key) = broker_keys::find(name) else { unreachable!("{name} is not in the table of keys") };
         match self.properties.get(name) {
@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A text; empty counts as not set.
+    /// A string value. An empty string counts as not set.
     pub(crate) fn text(&self, name: &str) -> Result<Option<String>, InvalidValue> {
         Ok(self.value(name)?.map(|value| value.to_string()).filter(|text| !text.is_empty()))
     }
@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
         Ok(i32::try_from(self.number(name)?).unwrap_or(i32::MAX))
     }
 
-    /// A number that the table bounds from below by 0 or more.
+    /// A number whose minimum in the key table is 0 or more.
     pub(crate) fn unsigned(&self, name: &str) -> Result<u64, InvalidValue> {
         Ok(u64::try_from(self.number(name)?).unwrap_or(0))
     }
@@ -80,7 +80,8 @@ impl<'a> Reader<'a> {
         Ok(usize::try_from(self.number(name)?).unwrap_or(0))
     }
 
-    /// The first of `names` that has a value, in milliseconds; each name with the milliseconds of its unit.
+    /// The first of `names` that has a value, converted to milliseconds. Each name is paired with its unit in
+    /// milliseconds.
     pub(crate) fn first_ms(&self, names: &[(&str, i64)]) -> Result<Option<(String, i64)>, InvalidValue> {
         for (name, unit_ms) in names {
             if let Some(number) = self.optional_number(name)? {

@@ -52,7 +52,7 @@ fn warning(value: &str) -> Option<String> {
     })
 }
 
-/// What `value` says if its bytes in ISO 8859-1 are text in UTF-8 beyond ASCII.
+/// Decodes the ISO 8859-1 bytes of `value` as UTF-8. None unless they are valid UTF-8 with non-ASCII characters.
 fn utf8_in(value: &str) -> Option<String> {
     let bytes: Result<Vec<u8>, _> = value.chars().map(u8::try_from).collect();
     bytes.ok().filter(|bytes| !bytes.is_ascii()).and_then(|bytes| String::from_utf8(bytes).ok())
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_probably_not_meant_is_named_with_the_fix() {
+    fn suspicious_values_get_a_warning_with_the_fix() {
         let found = of(&[("log.dirs", "/data/cittÃ\u{a0}"), ("broker.rack", "'a'"), ("broker.id", "0")]);
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found[0].starts_with("broker.rack: the quotes of 'a'"), "{found:?}");
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_no_template_has_filled_in_is_reported_without_the_value() {
+    fn an_unexpanded_template_variable_is_reported_without_the_value() {
         let found =
             of(&[("ssl.key.password", "a${HUNTER}"), ("ssl.principal.mapping.rules", "RULE:(?<a>.*)/${a}/")]);
         assert!(
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn sound_values_and_keys_without_effect_get_no_warning() {
+    fn ordinary_values_and_keys_without_effect_get_no_warning() {
         let settings = [("broker.rack", "café \u{20ac}"), ("log.dir", "\""), ("ssl.key.password", "\"Ã©\"")];
         assert!(of(&settings).is_empty());
     }

@@ -30,12 +30,12 @@ pub enum ThrottledReplicas {
     #[default]
     None,
     All,
-    /// Partition and broker.
+    /// Pairs of partition and broker id.
     These(BTreeSet<(i32, i32)>),
 }
 
 impl ThrottledReplicas {
-    /// `*`, or PARTITION:BROKER each.
+    /// Parses `*`, or a list of `PARTITION:BROKER`.
     pub(crate) fn of(value: Option<&Value>) -> ThrottledReplicas {
         let Some(Value::List(items)) = value else { return ThrottledReplicas::None };
         if items == &["*"] {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_are_held_back_by_partition_and_broker() {
+    fn replicas_are_throttled_by_partition_and_broker() {
         let list = |items: &[&str]| Value::List(items.iter().map(|item| (*item).to_owned()).collect());
         let some = ThrottledReplicas::of(Some(&list(&["0:1", "2:3"])));
         assert_eq!(

@@ -12,7 +12,7 @@ use crate::keys::topic_keys::{self, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
 use crate::throttle::ThrottledReplicas;
 
-/// Why a topic cannot have that configuration. The texts are Kafka's, which clients show.
+/// Why a topic configuration is invalid. The messages are Kafka's, because clients display them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicConfig {
     #[error("Unknown topic config name: {0}")]
@@ -23,17 +23,17 @@ pub enum InvalidTopicConfig {
     CompactionLag { min: i64, max: i64 },
 }
 
-/// See the module. Immutable; a change makes a new one.
+/// The effective configuration of a topic. It is immutable: a change creates a new one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
-    /// What was set for this topic, in canonical spelling.
+    /// The topic's overrides, in canonical spelling.
     pub overrides: BTreeMap<String, String>,
-    /// What was set for this topic by another version and means nothing in this one, as it was written. Kept,
-    /// so that going back loses nothing.
+    /// Overrides that another version stored and that are invalid in this one, as they were written. They are
+    /// kept, so that a return to that version loses nothing.
     pub unusable: BTreeMap<String, String>,
-    /// For the engine.
+    /// The engine's options for the topic's logs.
     pub log: Arc<LogOptions>,
-    /// For the engine, with each of a producer's batches.
+    /// The engine's options for appending a producer's batches.
     pub append: AppendOptions,
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
@@ -43,7 +43,7 @@ pub struct TopicConfig {
     pub throttled_leaders: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
     pub throttled_followers: ThrottledReplicas,
-    /// `message.downconversion.enable`: whether clients that read older record formats get theirs.
+    /// `message.downconversion.enable`: whether records are down-converted for clients that need an older format.
     pub converts_down: bool,
     /// `errors.deadletterqueue.group.enable`: whether share groups may write their dead letters here.
     pub accepts_dead_letters: bool,
@@ -51,12 +51,12 @@ pub struct TopicConfig {
     broker: BrokerWide,
 }
 
-/// What topics take from the broker's configuration besides the values of their own keys.
+/// Broker settings that affect topics but are not the default of a topic key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct BrokerWide {
     pub producer_id_expiration_ms: u64,
     pub has_kafka4_defaults: bool,
-    /// Whether a broker setting says how far ahead a timestamp may be.
+    /// Whether a broker setting limits how far in the future a timestamp may be.
     pub limits_future_timestamps: bool,
 }
 
@@ -64,8 +64,8 @@ const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 impl TopicConfig {
-    /// The broker's defaults: `values` for the topic keys that its own keys set,
-    /// Kafka's defaults for the others.
+    /// The broker's topic defaults: the values in `set` for the topic keys that broker keys set, and Kafka's
+    /// defaults for the others.
     pub(crate) fn defaults(set: BTreeMap<&'static str, Value>, broker: BrokerWide) -> TopicConfig {
         let mut values: BTreeMap<_, _> =
             TOPIC_KEYS.iter().filter_map(|key| Some((key.name, key.default_value()?))).collect();
@@ -76,7 +76,7 @@ impl TopicConfig {
     /// The configuration of a topic with `overrides` where `self` holds the defaults.
     ///
     /// # Errors
-    /// As Kafka validates: INVALID_CONFIG with the error's text.
+    /// If the overrides fail Kafka's validation rules. Clients get INVALID_CONFIG with the error's text.
     pub(crate) fn with_overrides<'a>(
         &self,
         overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -86,10 +86,10 @@ impl TopicConfig {
         Ok(config)
     }
 
-    /// As [`with_overrides`](Self::with_overrides) for overrides that were valid once: one that does not
-    /// parse any more (written by another version) is kept as [`unusable`](Self::unusable), and named to
-    /// `skipped`. Whether the others go together is not asked again: that the broker's defaults have changed
-    /// is no reason to drop what a topic was told.
+    /// Like [`with_overrides`](Self::with_overrides), for stored overrides. One that does not parse (another
+    /// version wrote it) is kept as [`unusable`](Self::unusable) and reported to `skipped`. The combination
+    /// of the others is not validated again, because a change of the broker's defaults must not drop a
+    /// topic's overrides.
     pub fn with_stored_overrides<'a>(
         &self,
         overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -106,13 +106,14 @@ impl TopicConfig {
         TopicConfig { unusable, ..config }
     }
 
-    /// For a stored durability that is not understood, where the default could be less durable than was promised.
+    /// Forces `disk` durability. It replaces a stored durability that cannot be parsed, because the default
+    /// could be weaker.
     pub(crate) fn with_disk_durability(mut self) -> TopicConfig {
         self.values.insert("durability", Value::Text("disk".to_owned()));
         TopicConfig::of(self.values, self.overrides, self.broker)
     }
 
-    /// For the broker's defaults.
+    /// Returns these topic defaults with or without the defaults of Kafka 4.
     pub(crate) fn with_kafka4_defaults(&self, has_kafka4_defaults: bool) -> TopicConfig {
         TopicConfig::of(
             self.values.clone(),
@@ -121,17 +122,17 @@ impl TopicConfig {
         )
     }
 
-    /// This configuration, with these in place of what is [`unusable`](Self::unusable).
+    /// Returns this configuration with its [`unusable`](Self::unusable) overrides replaced.
     pub fn with_unusable(&self, unusable: BTreeMap<String, String>) -> TopicConfig {
         TopicConfig { unusable, ..self.clone() }
     }
 
-    /// Everything that was set for this topic, whether it means something or not.
+    /// All stored overrides of this topic, including unusable ones.
     pub fn stored(&self) -> impl Iterator<Item = (&str, &str)> {
         self.overrides.iter().chain(&self.unusable).map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// The values of `self`, and over them the overrides that parse; `invalid` decides about the others.
+    /// Applies the overrides that parse on top of the values of `self`. `invalid` handles the others.
     fn with_each<'a, E>(
         &self,
         overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -151,7 +152,7 @@ impl TopicConfig {
         Ok(TopicConfig::of(values, kept, self.broker))
     }
 
-    /// Whether the two bounds on when a record is compacted go together.
+    /// Checks that `min.compaction.lag.ms` does not exceed `max.compaction.lag.ms`.
     pub(crate) fn check_compaction_lag(&self) -> Result<(), InvalidTopicConfig> {
         let (min, max) = (self.number("min.compaction.lag.ms"), self.number("max.compaction.lag.ms"));
         match min > max {
@@ -168,7 +169,8 @@ impl TopicConfig {
         self.values.get(key.name).map(Value::to_string)
     }
 
-    /// Kafka 4's limit yields to a timestamp difference too, which only Kafka 3 has, and which may allow more.
+    /// Whether Kafka 4's default limit on future timestamps applies. A configured timestamp difference, which
+    /// only Kafka 3 has and which may allow more, also overrides it.
     fn has_kafka4_timestamp_limit(&self) -> bool {
         let has_own =
             [TIMESTAMP_AFTER, TIMESTAMP_DIFFERENCE].iter().any(|key| self.overrides.contains_key(*key));
@@ -262,7 +264,7 @@ impl TopicConfig {
         options.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
         options.timestamp_after_max_ms = self.number(TIMESTAMP_AFTER);
         if self.has_kafka4_timestamp_limit() {
-            // A default must not make every batch be decompressed and decoded.
+            // Check only the batch header: a default must not force every batch to be decompressed and decoded.
             (options.timestamp_after_max_ms, options.trusts_max_timestamp) = (TIMESTAMP_AFTER_MAX_MS, true);
         }
         let bytes_max = u32::try_from(self.number("max.decompressed.message.bytes")).ok();
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_defaults_are_the_engines() {
+    fn the_key_table_defaults_match_the_engine_defaults() {
         assert_eq!(*defaults().log, LogOptions::default());
         assert_eq!(defaults().append, AppendOptions::DEFAULT);
     }
@@ -449,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_batch_size_above_the_maximum_counts_as_the_maximum() {
+    fn a_stored_batch_size_is_clamped_to_the_maximum() {
         let limit = |text| {
             let topic = defaults().with_stored_overrides([("max.message.bytes", text)], |_, _| {});
             assert_eq!(topic.stored().collect::<Vec<_>>(), [("max.message.bytes", text)]);
@@ -459,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_read_as_those_of_kafka() {
+    fn error_messages_match_kafka() {
         let unknown = defaults().with_overrides([("nope", "1")]).unwrap_err();
         assert_eq!(unknown.to_string(), "Unknown topic config name: nope");
         let lag =
@@ -471,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_override_that_is_no_longer_valid_is_left_out_by_name() {
+    fn an_invalid_stored_override_is_skipped_and_reported() {
         let mut skipped = Vec::new();
         let stored = [("segment.bytes", "1048576"), ("gone", "1"), ("retention.ms", "x")];
         let config = defaults().with_stored_overrides(stored, |name, _| skipped.push(name.to_owned()));
@@ -481,8 +483,8 @@ mod tests {
         assert_eq!(config.stored().collect::<Vec<_>>(), [stored[0], stored[1], stored[2]]);
     }
 
-    /// Defaults whose compaction lags contradict each other made every key of every topic "not valid", so
-    /// that `retention.ms=-1` and the compaction of the offsets topic were dropped and records deleted.
+    /// If conflicting default compaction lags invalidated every override, topics would lose `retention.ms=-1`
+    /// and the offsets topic its compaction, and records would be deleted.
     #[test]
     fn defaults_that_contradict_each_other_drop_no_stored_override() {
         let number = |name, number| (name, Value::Number(number));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::keys::value::InvalidValue;
 use crate::reader::Reader;
 
-/// See the module.
+/// The settings of the transaction coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionConfig {
     /// `transaction.max.timeout.ms`.

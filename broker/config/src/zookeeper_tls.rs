@@ -30,7 +30,7 @@ const SYSTEM_PROPERTIES: [(&str, &str); 14] = [
     ("zookeeper.ssl.truststore.type", "zookeeper.ssl.trustStore.type"),
 ];
 
-/// None without TLS.
+/// Returns None if TLS to ZooKeeper is disabled.
 pub(crate) fn resolve(reader: &Reader<'_>, java: &JavaOptions) -> Result<Option<TlsOptions>, ConfigError> {
     let setting = |(key, property): (&'static str, &str)| {
         let fallback = java.property(property).map(|value| match key {
@@ -75,7 +75,7 @@ fn options(reader: &Reader<'_>) -> Result<Option<TlsOptions>, ConfigError> {
     Ok(Some(TlsOptions { keystore, truststore, versions, cipher_suites, checks_names }))
 }
 
-/// Whether TLS 1.2 may be used, and TLS 1.3.
+/// Whether TLS 1.2 and TLS 1.3 are enabled.
 fn versions(reader: &Reader<'_>) -> Result<(bool, bool), ConfigError> {
     const VERSIONS: &str = "zookeeper.ssl.enabled.protocols";
     let Some(enabled) = reader.text(VERSIONS)?.map(|text| items(&text)) else {
@@ -89,7 +89,7 @@ fn versions(reader: &Reader<'_>) -> Result<(bool, bool), ConfigError> {
     }
 }
 
-/// `zookeeper.ssl.NAME.location` with all that belongs to it.
+/// The store at `zookeeper.ssl.NAME.location`, with its related settings.
 fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> {
     let text = |what: &str| reader.text(&format!("zookeeper.ssl.{name}.{what}"));
     let Some(path) = text("location")? else { return Ok(None) };
@@ -115,7 +115,7 @@ mod tests {
     use crate::resolve;
 
     #[test]
-    fn system_properties_count_where_a_key_is_not_set() {
+    fn system_properties_apply_if_a_key_is_not_set() {
         let java = "-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=/java \
                     -Dzookeeper.ssl.hostnameVerification=false";
         let of = |settings: &[(&str, &str)]| {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn zookeeper_is_spoken_with_as_its_settings_say() {
+    fn zookeeper_tls_options_follow_the_settings() {
         let of = |settings: &[(&str, &str)]| {
             resolve(settings.iter().copied().collect(), 1).map(|(config, _)| config.cluster.zookeeper_tls)
         };

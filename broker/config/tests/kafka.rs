@@ -1,6 +1,7 @@
-//! Holds the key tables against Kafka 4.4.0's own definitions, which `scripts/dev/record-config-fixture` has recorded.
+//! Compares the key tables with Kafka 4.4.0's own definitions, which `scripts/record-config-fixture` has recorded.
 //!
-//! Every value that Kafka accepts on a single combined node is accepted here, or is listed with its reason in `docs/kafka.md`.
+//! Every value that Kafka accepts on a single combined node is accepted here, or is listed with its reason in
+//! `docs/kafka.md`.
 
 #![cfg(test)]
 
@@ -49,7 +50,7 @@ fn settings(scope: &'static str) -> impl Iterator<Item = Setting> {
         .flat_map(|key| key.accepted.into_iter().map(move |value| (key.name, value)))
 }
 
-/// The combined node on which Kafka was asked, with `setting`.
+/// The configuration of the combined node on which the fixture was recorded, plus `setting`.
 fn file(setting: Option<Setting>) -> Properties {
     lines("node").map(|cells| (cells[1], cells[2])).chain(setting).collect()
 }
@@ -108,7 +109,7 @@ fn a_file_is_refused_exactly_for_the_documented_values() {
 }
 
 #[test]
-fn a_variable_sets_what_a_line_of_the_file_does() {
+fn an_environment_variable_has_the_same_effect_as_a_line_in_the_file() {
     for (name, value) in settings("broker").filter(|(name, _)| !["broker.id", "log.dir"].contains(name)) {
         let variable = format!("KAFKA_{}", name.to_uppercase().replace('.', "_"));
         let applied =
@@ -122,7 +123,7 @@ fn a_variable_sets_what_a_line_of_the_file_does() {
 }
 
 #[test]
-fn a_dynamic_key_of_kafka_takes_the_values_that_the_file_takes() {
+fn a_dynamic_key_accepts_the_same_values_as_the_file() {
     let node = node();
     for key in definitions("broker").into_iter().filter(|key| !key.update_mode.is_empty()) {
         let prefix = if is_store_key(key.name) { "listener.name.plaintext." } else { "" };
@@ -131,7 +132,7 @@ fn a_dynamic_key_of_kafka_takes_the_values_that_the_file_takes() {
             *dynamic.scope(key.update_mode == "cluster-wide") =
                 only((&format!("{prefix}{}", key.name), value));
             match node.with_dynamic(dynamic) {
-                // Kafka has these rules for a change too.
+                // Kafka applies these rules to a dynamic change too.
                 Ok(_)
                 | Err(
                     InvalidDynamicConfig::Threads { .. }
@@ -168,7 +169,8 @@ fn every_key_is_known_and_one_without_effect_causes_a_warning() {
     }
 }
 
-/// Whether a key that has an effect has another default than Kafka's. The order in a list and an empty value make no difference.
+/// Whether a key with an effect has a different default than in Kafka. List order is ignored, and an empty
+/// value equals none.
 fn differs(key: &Key, ours: Option<&str>, kafkas: Option<&str>) -> bool {
     let items = |text: Option<&str>| -> BTreeSet<String> {
         let value = text.and_then(|text| key.parse(text).ok()).map(|value| value.to_string());

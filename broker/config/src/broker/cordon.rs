@@ -13,13 +13,13 @@ impl BrokerConfig {
         self.cordoned_log_dirs.iter().any(|dir| dir == log_dir)
     }
 
-    /// Whether no log directory takes new partitions.
+    /// Whether all log directories are cordoned, so that none accepts new partitions.
     pub fn is_fully_cordoned(&self) -> bool {
         self.cordoned_log_dirs.len() == self.log_dirs.len()
     }
 }
 
-/// The cordoned ones of `log_dirs`.
+/// The entries of `log_dirs` that are cordoned.
 pub(crate) fn resolve(reader: &Reader<'_>, log_dirs: &[PathBuf]) -> Result<Vec<PathBuf>, InvalidValue> {
     let value = reader.text(KEY)?.unwrap_or_default();
     let named = items(&value);

@@ -1,4 +1,4 @@
-//! What this broker authenticates with on connections to other brokers and to controllers.
+//! The credentials that this broker uses on connections to other brokers and to controllers.
 
 use thalweg_security::client::Credentials;
 
@@ -13,7 +13,7 @@ use crate::reader::Reader;
 /// This broker's credentials for inter-broker connections; None if the inter-broker listener has no SASL.
 ///
 /// # Errors
-/// The missing setting. A standalone broker does not need it.
+/// If a required setting is missing. A standalone broker does not need the credentials.
 pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, ConfigError> {
     let listener = &config.listeners[config.inter_broker_listener];
     let reader = Reader::new(&config.properties);
@@ -24,17 +24,17 @@ pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, 
 /// When this broker refreshes its token for inter-broker connections.
 ///
 /// # Errors
-/// The first value that is not allowed.
+/// The first invalid value.
 pub fn broker_token_renewal(config: &BrokerConfig) -> Result<TokenRenewal, ConfigError> {
     let listener = &config.listeners[config.inter_broker_listener];
     OfListener::new(&Reader::new(&config.properties), &listener.name).token_renewal()
 }
 
 impl ControllerListener {
-    /// It reads no key store.
+    /// Resolves the settings for connections to controllers, without reading any keystore.
     ///
     /// # Errors
-    /// A setting that is missing, or that could not be obeyed.
+    /// If a setting is missing or cannot be enforced.
     pub fn resolve(properties: &Properties) -> Result<ControllerListener, ConfigError> {
         if let Some(name) = controller_listener::first_name(properties) {
             security_check::check_listener(properties, &name)?;

@@ -1,9 +1,8 @@
 //! Dynamic broker configuration (KIP-226): which keys can change at runtime, and how their values are applied.
 //!
-//! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
-//! `server.properties`. The keys are those of `DynamicBrokerConfig` in Kafka 3.2.0 and 4.4.0.
-//! Of listeners' settings only names and types are checked here, and nothing is read from
-//! them: [`crate::StoredListeners`] resolves them.
+//! A per-broker value overrides the cluster-wide default, and both override `server.properties`. The keys are
+//! those of `DynamicBrokerConfig` in Kafka 3.2.0 and 4.4.0. For listener settings, this module only checks
+//! names and types; [`crate::StoredListeners`] resolves them.
 
 mod check;
 
@@ -17,7 +16,7 @@ use crate::error::ConfigError;
 use crate::keys::listener_keys::{is_listener_setting, split_prefix};
 use crate::{BrokerConfig, Properties};
 
-/// By name.
+/// The keys that can change at runtime, sorted by name.
 const DYNAMIC_KEYS: &[&str] = &[
     "background.threads",
     "compression.gzip.level",
@@ -107,28 +106,28 @@ pub(crate) fn is_per_broker(name: &str) -> bool {
     is_listener_setting(name) || name == super::cordon::KEY
 }
 
-/// What was set while the server ran, by key.
+/// The dynamic settings, by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DynamicConfig {
-    /// For this broker.
+    /// Per-broker settings.
     pub broker: BTreeMap<String, String>,
-    /// For every broker.
+    /// Cluster-wide defaults.
     pub cluster: BTreeMap<String, String>,
 }
 
 impl BrokerConfig {
-    /// This configuration with `dynamic` over it, in place of what was dynamic before.
+    /// Returns this configuration with its dynamic settings replaced by `dynamic`.
     ///
     /// # Errors
-    /// [`InvalidDynamicConfig`], for any of the keys in it.
+    /// [`InvalidDynamicConfig`], if any setting in `dynamic` is invalid.
     pub fn with_dynamic(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
         check_change(self, &dynamic)?;
         self.resolved(dynamic)
     }
 
-    /// As [`with_dynamic`](Self::with_dynamic) for settings that were valid once: one that is not any
-    /// more (written by another version, or the file has changed) is kept as
-    /// [`unusable`](Self::unusable), and named to `skipped`.
+    /// Like [`with_dynamic`](Self::with_dynamic), for stored settings. A setting that has become invalid
+    /// (another version wrote it, or the file has changed) is kept as [`unusable`](Self::unusable) and
+    /// reported to `skipped`.
     pub fn with_stored_dynamic(
         &self,
         stored: DynamicConfig,
@@ -140,7 +139,7 @@ impl BrokerConfig {
         config.with_substitute_durability()
     }
 
-    /// A default durability that is not understood may be stronger than the one that would apply.
+    /// Falls back to `disk` if the stored default durability is unusable, since it may be stronger than the file's.
     fn with_substitute_durability(mut self) -> BrokerConfig {
         const KEY: &str = "durability";
         let is_inherited = self.unusable.cluster.contains_key(KEY) && !self.dynamic.broker.contains_key(KEY);
@@ -150,10 +149,11 @@ impl BrokerConfig {
         self
     }
 
-    /// Applies the unusable settings that are valid together with the applied ones, and reports what is wrong with the others.
+    /// Applies the unusable settings that are valid together with the applied ones, and reports what is wrong
+    /// with the others.
     ///
-    /// All of them at once if that is valid, as one may need another. Else one by one,
-    /// for as long as that adds any.
+    /// Tries all of them together first, since one may depend on another. If that fails, applies them one by
+    /// one until no more can be applied.
     pub fn taking_up_unusable(self) -> (BrokerConfig, Vec<(String, InvalidDynamicConfig)>) {
         let mut config = self;
         if config.unusable.len() == 0 {
@@ -207,12 +207,13 @@ impl BrokerConfig {
 }
 
 impl DynamicConfig {
-    /// What was set for all brokers, or for this one.
+    /// The cluster-wide defaults if `is_cluster`, or else the per-broker settings.
     pub fn scope(&mut self, is_cluster: bool) -> &mut BTreeMap<String, String> {
         if is_cluster { &mut self.cluster } else { &mut self.broker }
     }
 
-    /// These settings without the broker's overrides of the defaults that differ from `before`. None if there are no such overrides.
+    /// Returns these settings without the per-broker values that hide a cluster-wide default that has changed
+    /// since `before`. None if there are no such values.
     pub(super) fn exposing_new_defaults(&self, before: &DynamicConfig) -> Option<DynamicConfig> {
         let is_new =
             |name: &str| self.cluster.get(name).is_some_and(|text| before.cluster.get(name) != Some(text));
@@ -225,7 +226,7 @@ impl DynamicConfig {
         self.broker.len() + self.cluster.len()
     }
 
-    /// Whether each is the cluster's, its name and its value.
+    /// Yields each setting as (is cluster-wide, name, value).
     fn into_settings(self) -> impl Iterator<Item = (bool, String, String)> {
         let cluster = self.cluster.into_iter().map(|(name, value)| (true, name, value));
         cluster.chain(self.broker.into_iter().map(|(name, value)| (false, name, value)))
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brokers_own_setting_wins_over_the_clusters_and_both_over_the_file() {
+    fn a_per_broker_setting_overrides_the_cluster_default_and_both_override_the_file() {
         let cluster =
             DynamicConfig { cluster: settings(&[("log.segment.bytes", "3000000")]), ..Default::default() };
         let config = config().with_dynamic(cluster.clone()).unwrap();
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_expiration_of_producer_ids_reaches_topics_with_settings_of_their_own() {
+    fn producer_id_expiration_applies_to_topics_with_overrides() {
         let cluster = settings(&[("producer.id.expiration.ms", "5000")]);
         let config = config().with_dynamic(DynamicConfig { cluster, ..Default::default() }).unwrap();
         let topic = config.topic_config(&settings(&[("retention.ms", "7")])).unwrap();
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_limits_follow() {
+    fn connection_limits_change_dynamically() {
         let dynamic =
             settings(&[("max.connections", "5"), ("max.connections.per.ip.overrides", "127.0.0.1:3")]);
         let config = config().with_dynamic(DynamicConfig { broker: dynamic, ..Default::default() }).unwrap();
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_those_of_kafka() {
+    fn error_messages_match_kafka() {
         assert_eq!(
             refusal(&[("num.partitions", "5"), ("broker.id", "1")], &[]),
             "Cannot update these configs dynamically: Set(broker.id, num.partitions)"
@@ -333,9 +334,9 @@ mod tests {
         );
     }
 
-    /// As Kafka 3.2.0 answers, which fails at 0 threads with a division by zero.
+    /// The messages are those of Kafka 3.2.0, except for 0 threads, where Kafka fails with a division by zero.
     #[test]
-    fn the_cleaners_threads_have_words_of_their_own() {
+    fn cleaner_thread_changes_have_their_own_error_messages() {
         let threads = |value: &str| refusal(&[("log.cleaner.threads", value)], &[]);
         assert_eq!(
             threads("4"),
@@ -349,8 +350,8 @@ mod tests {
         assert_eq!(config.cleaner.backoff.as_millis(), 100);
     }
 
-    /// Every alteration of the broker resolved the names anew, on the thread that serves shard 0: a
-    /// slow name server stopped it.
+    /// Dynamic changes are applied on the thread of shard 0, so a DNS lookup there would let a slow name
+    /// server stall the shard.
     #[test]
     fn host_names_are_looked_up_at_start_and_not_again() {
         const KEY: &str = "max.connections.per.ip.overrides";
@@ -370,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_of_connections_cannot_become_zero() {
+    fn connection_limits_cannot_be_changed_to_zero() {
         assert_eq!(
             refusal(&[], &[("max.connection.creation.rate", "0")]),
             "Invalid value org.apache.kafka.common.config.ConfigException: Invalid max.connection.creation.rate 0 for configuration \
@@ -400,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_listeners_need_a_broker_and_stores_a_prefix() {
+    fn listener_settings_are_per_broker_and_keystores_need_a_listener_prefix() {
         assert!(refusal(&[("ssl.keystore.location", "/k")], &[]).contains("using the listener prefix"));
         for name in ["listener.name.a.ssl.keystore.location", "sasl.enabled.mechanisms", "sasl.jaas.config"] {
             assert!(refusal(&[], &[(name, "x")]).contains("broker id must be specified"), "{name}");
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_setting_that_is_no_longer_valid_is_left_out_by_name() {
+    fn an_invalid_stored_setting_is_skipped_and_reported() {
         let stored = settings(&[("log.segment.bytes", "x"), ("log.retention.ms", "7")]);
         let mut skipped = Vec::new();
         let config = config()
@@ -449,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_batch_size_above_the_maximum_counts_as_the_maximum_unless_the_broker_has_its_own() {
+    fn a_stored_batch_size_is_clamped_to_the_maximum_unless_the_broker_overrides_it() {
         let limit = |broker: &[(&str, &str)]| {
             let cluster = settings(&[("message.max.bytes", "2147483647")]);
             let config =
@@ -459,10 +460,10 @@ mod tests {
         assert_eq!([limit(&[]), limit(&[("message.max.bytes", "5000")])], [100 << 20, 5000]);
     }
 
-    /// Settings were taken up one by one in the order of their names, so `max.connections.per.ip=0` came
-    /// before the overrides without which it is refused, was skipped, and the next snapshot forgot it.
+    /// `max.connections.per.ip=0` is valid only together with overrides, whose key sorts after it. Applied in
+    /// name order, it would be skipped and dropped from the next snapshot.
     #[test]
-    fn stored_settings_that_need_each_other_are_taken_up_in_any_order() {
+    fn interdependent_stored_settings_are_applied_in_any_order() {
         let pair = [("max.connections.per.ip", "0"), ("max.connections.per.ip.overrides", "127.0.0.1:3")];
         let stored = |more: &[(&str, &str)]| DynamicConfig {
             broker: settings(&[&pair[..], more].concat()),

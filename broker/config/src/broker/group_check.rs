@@ -1,4 +1,5 @@
-//! Validates the settings of a group against the broker's bounds, in the order and with the words of Kafka 4.4.0.
+//! Validates the settings of a group against the broker's bounds, with the check order and error messages of
+//! Kafka 4.4.0.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use crate::{BrokerConfig, broker_key};
 
 const KINDS: [&str; 3] = ["consumer", "share", "streams"];
 
-/// `KIND.NAME` lies between the broker's `group.KIND.min.NAME` and `group.KIND.max.NAME`, where it has them.
+/// Group keys `KIND.NAME` that must lie between the broker's `group.KIND.min.NAME` and `group.KIND.max.NAME`,
+/// where those exist.
 const BOUNDED: [&str; 6] = [
     "heartbeat.interval.ms",
     "session.timeout.ms",
@@ -18,7 +20,7 @@ const BOUNDED: [&str; 6] = [
     "assignment.interval.ms",
 ];
 
-/// Why a group cannot have that configuration. The texts are Kafka's, which clients show.
+/// Why a group configuration is invalid. The messages are Kafka's, because clients display them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidGroupConfig {
     #[error("Unknown group config name: {0}")]
@@ -36,10 +38,10 @@ pub enum InvalidGroupConfig {
 type Values = BTreeMap<&'static str, Value>;
 
 impl BrokerConfig {
-    /// Checks all settings that a group is to have.
+    /// Validates the complete new settings of a group.
     ///
     /// # Errors
-    /// The first rule that they break.
+    /// The first rule that the settings violate.
     pub fn check_group(&self, settings: &BTreeMap<String, String>) -> Result<(), InvalidGroupConfig> {
         let values = parse(settings)?;
         for kind in KINDS {

@@ -1,4 +1,4 @@
-//! What differs for a broker that is configured as a KRaft node: it follows Kafka 4, and other brokers follow Kafka 3.2.0.
+//! Configuration rules for a KRaft node, which follows Kafka 4. Other brokers follow Kafka 3.2.0.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,8 @@ use crate::keys::kafka4_keys::KAFKA4_DEFAULTS;
 use crate::keys::value::items;
 use crate::{BrokerConfig, ClusterConfig, Key, Properties};
 
-/// A combined node that may still join a ZooKeeper cluster has to follow that cluster's rules. One with only the broker role never joins.
+/// Whether the broker is configured as a KRaft node. A combined node that may still join a ZooKeeper cluster
+/// is not, since it must follow that cluster's rules. A node with only the broker role never joins one.
 pub(super) fn is_configured(properties: &Properties, cluster: &ClusterConfig) -> bool {
     let roles = properties.list("process.roles");
     !roles.is_empty()
@@ -26,14 +27,15 @@ pub(super) fn without_repeated_items(properties: &Properties) -> Properties {
 }
 
 impl BrokerConfig {
-    /// This configuration for a cluster that is known to be of Kafka 4, or not to be. A KRaft node assumes that it is.
+    /// Returns this configuration with or without the defaults of Kafka 4. A KRaft node starts with them.
     #[must_use]
     pub fn with_kafka4_defaults(&self, has_kafka4_defaults: bool) -> BrokerConfig {
         let topic_defaults = self.topic_defaults.with_kafka4_defaults(has_kafka4_defaults).into();
         BrokerConfig { has_kafka4_defaults, topic_defaults, ..self.clone() }
     }
 
-    /// The row of `name`, if it has another default on this broker than in the tables.
+    /// The definition of `name` with its Kafka 4 default, if that applies to this broker and differs from the
+    /// main tables.
     pub(crate) fn kafka4_default(&self, name: &str) -> Option<&'static Key> {
         KAFKA4_DEFAULTS.iter().find(|key| self.has_kafka4_defaults && key.name == name)
     }
@@ -63,7 +65,7 @@ mod tests {
         let id = ("node.id", "1001");
         assert!(resolved(&[id]).is_err() && resolved(&[id, COMBINED, ZOOKEEPER]).is_err());
         assert!(resolved(&[id, COMBINED, ZOOKEEPER, ("cluster.mode", "standalone")]).is_ok());
-        // The control plane then names the forgotten key.
+        // The control plane reports the leftover `zookeeper.connect` later.
         assert!(resolved(&[id, ("process.roles", "broker"), ZOOKEEPER]).is_ok());
     }
 
@@ -75,7 +77,7 @@ mod tests {
         assert!(resolved(&[COMBINED, ("log.dirs", "")]).is_err());
     }
 
-    /// The limit, and whether the batch header decides.
+    /// The limit on future timestamps, and whether it is checked against the batch header's max timestamp only.
     fn ahead_max(config: &BrokerConfig, topic: &[(&str, &str)]) -> (i64, bool) {
         let append = config.topic_defaults.with_overrides(topic.iter().copied()).unwrap().append;
         (append.timestamp_after_max_ms, append.trusts_max_timestamp)

@@ -11,7 +11,7 @@ use crate::{BrokerConfig, Properties};
 const CONNECTIONS: &str = "max.connections";
 const RATE: &str = "max.connection.creation.rate";
 
-/// By the listener's name in upper case. It need not exist: it may be added later.
+/// The limits by upper-case listener name. The listener need not exist, since it may be added later.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListenerLimits {
     connections: BTreeMap<String, usize>,
@@ -35,12 +35,12 @@ pub(crate) fn resolve(properties: &Properties) -> Result<ListenerLimits, Invalid
 }
 
 impl BrokerConfig {
-    /// Open connections of a listener. As in Kafka, the broker's limit is the default.
+    /// The maximum number of open connections of a listener. As in Kafka, the broker-wide limit is the default.
     pub fn connections_max_of(&self, listener: &str) -> usize {
         self.listener_limits.connections.get(listener).copied().unwrap_or(self.connections_max)
     }
 
-    /// New connections per second of a listener, with the same default.
+    /// The maximum number of new connections per second of a listener. The broker-wide limit is the default.
     pub fn connection_rate_max_of(&self, listener: &str) -> u32 {
         self.listener_limits.rates.get(listener).copied().unwrap_or(self.connection_rate_max)
     }

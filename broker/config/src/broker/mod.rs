@@ -32,13 +32,14 @@ use crate::{
 /// The broker's configuration, resolved and valid.
 #[derive(Debug, Clone)]
 pub struct BrokerConfig {
-    /// `broker.id`; None (-1) takes the one that the log directories hold, or a generated one.
+    /// `broker.id`. With None (-1), the id is read from the log directories or generated.
     pub broker_id: Option<i32>,
     /// `broker.id.generation.enable`: whether an id may be generated.
     pub broker_id_generation: bool,
     /// `reserved.broker.max.id`: generated ids are above this.
     pub reserved_broker_id_max: i32,
-    /// Whether `process.roles` makes this a node of a KRaft cluster, or a standalone broker in the place of a single one.
+    /// Whether `process.roles` makes this a node of a KRaft cluster, or a standalone broker that replaces a
+    /// single KRaft node.
     pub is_kraft_node: bool,
     /// Whether the defaults of Kafka 4 apply where they differ from those of Kafka 3.
     pub has_kafka4_defaults: bool,
@@ -50,8 +51,8 @@ pub struct BrokerConfig {
     /// The listener that `inter.broker.listener.name` (or `security.inter.broker.protocol`) names.
     pub inter_broker_listener: usize,
     pub listener_limits: ListenerLimits,
-    /// Why the file alone does not secure the listeners. They have no TLS and SASL settings then, and do not open unless stored
-    /// settings supply what is missing.
+    /// Why the file's listener security settings are not sufficient. If this is set, the listeners have no
+    /// TLS or SASL settings, and open only if stored settings supply what is missing.
     pub listener_error: Option<ConfigError>,
     /// `dynamic.listener.config.enable`.
     pub applies_stored_listeners: bool,
@@ -59,33 +60,35 @@ pub struct BrokerConfig {
     pub cluster: ClusterConfig,
     /// The keys that control planes have added with [`with_keys`](Self::with_keys).
     pub control_plane_keys: Vec<&'static Key>,
-    /// None: every request is allowed.
+    /// None if no authorizer is configured, which allows every request.
     pub authorizer: Option<Arc<AuthorizerConfig>>,
-    /// None: there are no delegation tokens.
+    /// None if delegation tokens are disabled.
     pub delegation: Option<Arc<DelegationConfig>>,
-    /// `log.dirs`, or `log.dir`; at least one, none twice.
+    /// `log.dirs`, or `log.dir`: at least one directory, without duplicates.
     pub log_dirs: Vec<PathBuf>,
     /// `cordoned.log.dirs`: those of `log_dirs` that get no new partitions.
     pub cordoned_log_dirs: Vec<PathBuf>,
-    /// `num.shards`, or what follows from `num.io.threads` and the processors that are there; at least 1.
+    /// `num.shards`, or a count derived from `num.io.threads` and the available CPUs; at least 1.
     pub shards: u16,
-    /// `journal.bytes`: bound of one journal; a shard has up to two in each directory.
+    /// `journal.bytes`: the size limit of one journal. A shard has up to two in each directory.
     pub journal_bytes: u64,
-    /// `write.behind.bytes`: what `os` and `memory` may leave to the kernel to write; None (-1): a share of the memory.
+    /// `write.behind.bytes`: how much data of `durability=os` and `memory` topics may await kernel writeback.
+    /// None (-1) means a fraction of the memory.
     pub write_behind_bytes: Option<u64>,
-    /// `coordinator.memory.bytes`: for groups and transactions; None (-1): a share of the memory.
+    /// `coordinator.memory.bytes`: the memory limit for groups and transactions. None (-1) means a fraction
+    /// of the memory.
     pub coordinator_memory_bytes: Option<usize>,
     pub provided: provided::Provided,
-    /// `cache.bytes`: bound of the engine's memory for tails and read-ahead, over all shards.
+    /// `cache.bytes`: the engine's memory limit for tails and read-ahead, summed over all shards.
     pub cache_bytes: u64,
-    /// `cold.read.bytes.per.second`; None for no bound (-1).
+    /// `cold.read.bytes.per.second`; None for no limit (-1).
     pub cold_read_rate: Option<u64>,
-    /// `idle.poll.us`: how long a shard that has been busy looks for work before its
-    /// thread sleeps; zero never.
+    /// `idle.poll.us`: how long a shard that has been busy polls for work before its thread sleeps. Zero
+    /// disables polling.
     pub idle_poll: Duration,
     /// `io.driver`.
     pub io_driver: DriverChoice,
-    /// `tls.kernel.enable`: whether the kernel may encrypt connections with TLS.
+    /// `tls.kernel.enable`: whether TLS encryption may be offloaded to the kernel (kTLS).
     pub kernel_tls: bool,
 
     /// `num.partitions`.
@@ -97,9 +100,9 @@ pub struct BrokerConfig {
     /// `delete.topic.enable`.
     pub delete_topics: bool,
 
-    /// `socket.send.buffer.bytes`; None leaves it to the system (-1).
+    /// `socket.send.buffer.bytes`; None (-1) keeps the OS default.
     pub socket_send_buffer_bytes: Option<usize>,
-    /// `socket.receive.buffer.bytes`; None leaves it to the system (-1).
+    /// `socket.receive.buffer.bytes`; None (-1) keeps the OS default.
     pub socket_receive_buffer_bytes: Option<usize>,
     /// `socket.zero.copy.enable`.
     pub socket_zero_copy: bool,
@@ -113,15 +116,15 @@ pub struct BrokerConfig {
     pub connections_per_ip_max: usize,
     /// `max.connections.per.ip.overrides`, with host names resolved at start.
     pub connections_per_ip_overrides: HashMap<IpAddr, usize>,
-    /// Addresses of the host names in there; no name is looked up while the server
-    /// runs, as that may take seconds.
+    /// The addresses of the host names in `max.connections.per.ip.overrides`. They are resolved only at
+    /// startup, because a DNS lookup may take seconds.
     pub resolved_hosts: Arc<HashMap<String, Vec<IpAddr>>>,
     /// `max.connection.creation.rate`: new connections per second.
     pub connection_rate_max: u32,
     /// `connections.max.idle.ms`; None never closes an idle connection (a negative value).
     pub connections_idle_max: Option<Duration>,
-    /// `queued.max.request.bytes`: bytes of requests that are received and have no response yet;
-    /// None for no bound of its own.
+    /// `queued.max.request.bytes`: the limit on the bytes of received requests that have no response yet.
+    /// None if this key sets no limit.
     pub queued_request_bytes_max: Option<u64>,
     /// `fetch.max.bytes`: upper bound of a Fetch response.
     pub fetch_bytes_max: usize,
@@ -130,7 +133,7 @@ pub struct BrokerConfig {
     /// `max.request.partition.size.limit`; at least 1.
     pub described_partitions_max: usize,
 
-    /// Groups of all kinds, and committed offsets.
+    /// Settings for all group types and for committed offsets.
     pub groups: GroupConfig,
     pub share_coordinator: ShareCoordinatorConfig,
     pub metrics: MetricsConfig,
@@ -142,23 +145,23 @@ pub struct BrokerConfig {
     /// `replica.lag.time.max.ms`.
     pub replica_lag_max: Duration,
     pub follower: FollowerConfig,
-    /// `replica.selector.class` sends consumers to a replica in their rack.
+    /// Whether `replica.selector.class` sends consumers to a replica in their rack.
     pub reads_nearest: bool,
-    /// `leader.replication.throttled.rate` and the follower's.
+    /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`.
     pub replication_rates: ReplicationRates,
     /// `log.cleaner.*`
     pub cleaner: CleanerOptions,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub metadata_snapshot_bytes: u64,
-    /// What a topic without overrides gets.
+    /// The configuration of a topic without overrides.
     pub topic_defaults: Arc<TopicConfig>,
-    /// What was set in the file and on the command line.
+    /// The static settings, from the file and the command line.
     pub properties: Properties,
     /// Dynamic settings, which override `properties`. Passwords are encoded.
     pub dynamic: DynamicConfig,
-    /// `dynamic` over `properties`, with placeholders resolved and without the dynamic settings of listeners.
+    /// `properties` overridden by `dynamic`, with placeholders resolved and without dynamic listener settings.
     pub effective: Arc<Properties>,
-    /// Dynamic settings that are invalid in this version or with this file. Kept, without effect.
+    /// Dynamic settings that are invalid in this version or with this file. They are kept but have no effect.
     pub unusable: DynamicConfig,
 }
 
@@ -166,7 +169,7 @@ impl BrokerConfig {
     /// The configuration of a topic with these overrides. Topics without any share the defaults.
     ///
     /// # Errors
-    /// As Kafka validates.
+    /// If the overrides fail Kafka's validation rules.
     pub fn topic_config(
         &self,
         overrides: &BTreeMap<String, String>,
@@ -178,8 +181,8 @@ impl BrokerConfig {
         self.topic_defaults.with_overrides(settings).map(Arc::new)
     }
 
-    /// As [`topic_config`](Self::topic_config) for overrides that were valid once; one that is not any more
-    /// is kept, has no effect, and is named to `skipped`.
+    /// Like [`topic_config`](Self::topic_config), for stored overrides. An override that has become invalid
+    /// is kept without effect and reported to `skipped`.
     pub fn stored_topic_config<'a>(
         &self,
         stored: impl IntoIterator<Item = (&'a str, &'a str)>,

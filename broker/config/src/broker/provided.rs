@@ -1,7 +1,8 @@
-//! What config providers have supplied for dynamic settings.
+//! A cache of the values that config providers supply for dynamic settings.
 //!
-//! Settings are validated and applied on a shard, where no file may be read. So [`BrokerConfig::read_providers`] runs on another thread
-//! first, and leaves its results here. Settings that it has not seen, as at a start, are resolved on the spot.
+//! Settings are validated and applied on a shard, which must not block on file reads. So
+//! [`BrokerConfig::read_providers`] runs on another thread first, and caches its results here. On a cache
+//! miss, as at startup, placeholders are resolved inline.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,13 +15,13 @@ use crate::{BrokerConfig, DynamicConfig, Properties, is_listener_setting};
 /// Dynamic settings that have a placeholder or declare a provider.
 type Inputs = BTreeMap<String, String>;
 
-/// The file's properties with those over them, resolved.
+/// The file's properties overridden by the [`Inputs`], with placeholders resolved.
 type Resolution = Result<Properties, PlaceholderError>;
 
-/// See the module. All configurations that stem from one file share it.
+/// The cache of provider results. All configurations derived from one file share it.
 #[derive(Clone, Default)]
 pub struct Provided {
-    /// The newest first.
+    /// The cached results, newest first.
     results: Arc<Mutex<VecDeque<(Inputs, Resolution)>>>,
     records: bool,
 }
@@ -32,7 +33,7 @@ impl std::fmt::Debug for Provided {
 }
 
 impl Provided {
-    /// `dynamic` over `file`, with placeholders resolved.
+    /// Returns `file` overridden by `dynamic`, with placeholders resolved.
     pub(crate) fn merge(&self, file: &Properties, dynamic: &DynamicConfig) -> Resolution {
         let (inputs, plain): (Inputs, Inputs) =
             BTreeMap::from_iter(settings(dynamic)).into_iter().partition(is_input);
@@ -67,7 +68,8 @@ impl Provided {
     }
 }
 
-/// All except the listeners'. The broker's own come after the defaults that they override.
+/// All dynamic settings except listener settings. Per-broker values follow the cluster-wide defaults that
+/// they override.
 fn settings(dynamic: &DynamicConfig) -> impl Iterator<Item = (String, String)> {
     let all = dynamic.cluster.iter().chain(&dynamic.broker).filter(|(name, _)| !is_listener_setting(name));
     all.map(|(name, value)| (name.clone(), value.clone()))
@@ -85,7 +87,8 @@ impl DynamicConfig {
 }
 
 impl BrokerConfig {
-    /// Reads again what the placeholders in `stored` stand for, so that validating and applying these settings reads no file. It blocks.
+    /// Resolves the placeholders in `stored` again and caches the result, so that validating and applying
+    /// these settings reads no file. Blocks.
     pub fn read_providers(&self, stored: DynamicConfig) {
         let fresh = Provided { records: true, ..Provided::default() };
         let recording = BrokerConfig { provided: fresh.clone(), ..self.clone() };
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provided_default_is_validated_although_this_broker_overrides_it() {
+    fn a_default_from_a_provider_is_validated_even_if_this_broker_overrides_it() {
         let (config, folder) = (config(), tempfile::tempdir().unwrap());
         let file = folder.path().join("values");
         let retention = |value: String| [("log.retention.ms".to_owned(), value)].into();
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provided_value_obeys_the_rules_for_a_change_and_stays_out_of_the_error() {
+    fn a_value_from_a_provider_is_validated_as_a_change_and_redacted_in_the_error() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("values");
         let alter = |config: &BrokerConfig, key: &str, value: u32| {
@@ -154,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_whose_providers_were_read_are_applied_without_a_file() {
+    fn cached_provider_results_are_applied_without_reading_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("values");
         let config = config();

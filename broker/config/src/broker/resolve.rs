@@ -1,5 +1,5 @@
-//! From properties to a [`BrokerConfig`]: every value checked, defaults filled in, keys that depend on each
-//! other compared. Also the warnings about keys that do nothing.
+//! Builds a [`BrokerConfig`] from properties: validates each value, fills in defaults, and checks keys that
+//! depend on each other. Also produces the warnings about keys that have no effect.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -36,11 +36,11 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// Kafka's selector that sends consumers to a replica in their rack.
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// The configuration that `properties` stand for on a machine where `cores` processors may be used, and the
-/// lines to warn the operator with.
+/// Builds the configuration from `properties` for a machine with `cores` usable CPUs. Also returns the
+/// warnings for the operator.
 ///
 /// # Errors
-/// The first value that is not allowed.
+/// The first invalid value.
 pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
     let properties = properties.resolve_placeholders()?;
     let config =
@@ -53,7 +53,7 @@ pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Ve
 /// has no password. If that is possible, an error in the listeners' security settings is deferred to [`BrokerConfig::listener_error`].
 ///
 /// # Errors
-/// The first value that is not allowed.
+/// The first invalid value.
 pub fn resolve_file(
     properties: Properties,
     cores: usize,
@@ -70,7 +70,7 @@ pub fn resolve_file(
 }
 
 impl BrokerConfig {
-    /// The lines to warn the operator with.
+    /// The warnings for the operator, one per line.
     pub fn warnings(&self) -> Vec<String> {
         let of_security =
             if self.listener_error.is_none() { security_check::warnings(self) } else { Vec::new() };
@@ -84,7 +84,7 @@ fn broker_config(
     cores: usize,
     listener_error: Option<ConfigError>,
 ) -> Result<BrokerConfig, ConfigError> {
-    // As Kafka does, also those that nothing reads with these settings.
+    // Like Kafka, validate every value, even one that is unused with these settings.
     for (name, text) in properties.iter() {
         if let Some(key) = broker_keys::find(name).or_else(|| unsupported_keys::find(name)) {
             key.parse(text)?;
@@ -183,7 +183,7 @@ fn broker_config(
 /// `config` with the values that `properties` have for the keys that can change while the server runs.
 ///
 /// # Errors
-/// The first value that is not allowed.
+/// The first invalid value.
 pub(crate) fn reconfigured(
     config: &BrokerConfig,
     properties: &Properties,
@@ -284,8 +284,8 @@ fn listeners(
 }
 
 fn log_dirs(reader: &Reader<'_>) -> Result<Vec<PathBuf>, ConfigError> {
-    // Set and empty, as an unset variable of a template leaves it, is no reason to write
-    // to log.dir, which is in /tmp.
+    // An empty `log.dirs`, such as an unset template variable leaves, must not fall back to `log.dir`, which
+    // is in /tmp by default.
     let (key, text) = match reader.value("log.dirs")? {
         Some(text) => ("log.dirs", text.to_string()),
         None => ("log.dir", reader.text("log.dir")?.unwrap_or_default()),
@@ -385,13 +385,13 @@ fn cleaner(reader: &Reader<'_>, shards: u16) -> Result<CleanerOptions, ConfigErr
     })
 }
 
-/// The broker's keys as defaults of the topic's, through the topic table's synonyms.
+/// Builds the topic defaults from the broker keys that the topic table lists as synonyms.
 fn topic_defaults(reader: &Reader<'_>, has_kafka4_defaults: bool) -> Result<TopicConfig, ConfigError> {
     let mut set = BTreeMap::new();
     for key in TOPIC_KEYS {
         let Some(synonym) = key.synonym else { continue };
         let Some(value) = topic_default(reader, synonym)? else { continue };
-        // The topic's own bounds hold for its default too; the message names the key that the operator set.
+        // The topic key's bounds also apply to its default. The error names the broker key that the operator set.
         key.parse(&value.to_string()).map_err(|error| InvalidValue { key: synonym.to_owned(), ..error })?;
         set.insert(key.name, value);
     }
@@ -406,8 +406,7 @@ fn topic_defaults(reader: &Reader<'_>, has_kafka4_defaults: bool) -> Result<Topi
         .any(|key| reader.is_set(key)),
     };
     let defaults = TopicConfig::defaults(set, broker);
-    // Of the topic's own checks this is the only one on two keys; no topic could be altered
-    // with defaults that fail it.
+    // This is the only topic check that spans two keys. With defaults that fail it, no topic could be altered.
     defaults.check_compaction_lag().map_err(|error| {
         ConfigError::Conflict(format!(
             "log.cleaner.min.compaction.lag.ms, log.cleaner.max.compaction.lag.ms: {error}"
@@ -431,7 +430,7 @@ fn topic_default(reader: &Reader<'_>, synonym: &str) -> Result<Option<Value>, Co
             reader.first_ms(&[("log.flush.interval.ms", 1), ("log.flush.scheduler.interval.ms", 1)])?,
             0,
         ),
-        // As it is set: the topic's key has the same default, and its own limit.
+        // Use the value as it was set: the topic key has the same default and applies its own limit.
         _ => Ok(match (crate::broker_key(synonym), reader.properties.get(synonym)) {
             (Some(key), Some(text)) => Some(key.parse(text)?),
             _ => None,
@@ -439,7 +438,7 @@ fn topic_default(reader: &Reader<'_>, synonym: &str) -> Result<Option<Value>, Co
     }
 }
 
-/// Kafka takes every negative retention for unlimited, and refuses 0.
+/// Kafka treats any negative retention as unlimited, and rejects 0.
 fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
     let units =
         [("log.retention.ms", 1), ("log.retention.minutes", MINUTE_MS), ("log.retention.hours", HOUR_MS)];
@@ -459,7 +458,7 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
     let mut lines = Vec::new();
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, text) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
-        let key = listener::key_of_all(name).unwrap_or(name);
+        let key = listener::unprefixed_key(name).unwrap_or(name);
         match (broker_keys::find(key), unsupported_keys::find(key)) {
             (Some(key), _) => lines.extend(key.limit_warning(text)),
             (None, Some(key)) => drop(unsupported.entry(key.doc).or_default().insert(name)),
@@ -495,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_stands_twice_and_every_default_is_valid() {
+    fn keys_are_unique_and_every_default_is_valid() {
         let mut seen = BTreeSet::new();
         for key in crate::keys::all_keys() {
             assert!(seen.insert(key.name), "{} stands twice", key.name);
@@ -514,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_refused_whether_anything_reads_it_or_not() {
+    fn an_invalid_value_is_rejected_even_if_it_is_unused() {
         for key in ["sasl.login.refresh.buffer.seconds", "offsets.commit.timeout.ms"] {
             assert!(refusal(&[(key, "soon")]).contains(key), "{key}");
         }
@@ -557,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn finer_units_win() {
+    fn keys_with_finer_time_units_take_precedence() {
         let log = resolved(&[
             ("log.retention.ms", "5"),
             ("log.retention.minutes", "1"),
@@ -574,14 +573,14 @@ mod tests {
     }
 
     #[test]
-    fn shards_follow_the_cores_the_threads_and_the_key() {
+    fn the_shard_count_follows_cores_io_threads_and_num_shards() {
         assert_eq!(resolved(&[("num.io.threads", "2")]).shards, 2);
         assert_eq!(resolved(&[("num.io.threads", "2"), ("num.shards", "7")]).shards, 7);
         assert_eq!(resolve(Properties::default(), 1).unwrap().0.shards, 1);
     }
 
     #[test]
-    fn a_refusal_names_key_value_and_what_is_allowed() {
+    fn an_error_names_the_key_the_value_and_the_allowed_values() {
         type Settings = &'static [(&'static str, &'static str)];
         let cases: &[(Settings, &[&str])] = &[
             (&[("num.partitions", "0")], &["num.partitions", "0", "at least 1"]),
@@ -630,7 +629,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_in_vain_are_named_with_what_happens_instead() {
+    fn keys_without_effect_get_a_warning_that_says_what_happens_instead() {
         let settings = [
             ("sasl.kerberos.service.name", "kafka"),
             ("sasl.kerberos.kinit.cmd", "kinit"),
@@ -656,7 +655,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_bounds_per_address_are_resolved() {
+    fn per_ip_connection_limits_are_resolved() {
         let config = resolved(&[("max.connections.per.ip.overrides", "127.0.0.1:5, [::1]:6")]);
         assert_eq!(config.connections_per_ip_overrides[&"127.0.0.1".parse::<IpAddr>().unwrap()], 5);
         assert_eq!(config.connections_per_ip_overrides[&"::1".parse::<IpAddr>().unwrap()], 6);

@@ -1,4 +1,4 @@
-//! The stored settings of this broker's listeners, and the configuration that they make of the file's.
+//! This broker's stored listener settings, and how they are applied on top of the file's configuration.
 //!
 //! Invariant: a stored security setting is applied or is an error; it is never skipped.
 
@@ -13,15 +13,15 @@ use crate::error::ConfigError;
 use crate::keys::listener_keys::{is_listener_setting, is_password, is_security_setting, is_store_key};
 use crate::password_encoder::EncoderError;
 
-/// See the module. Passwords are encoded.
+/// The stored listener settings of one broker. Passwords are encoded.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct StoredListeners {
     settings: BTreeMap<String, String>,
-    /// Security settings that cannot be set this way, and differ from the file's.
+    /// Stored security settings that cannot be set dynamically at their scope, and that differ from the file.
     misplaced: BTreeSet<String>,
 }
 
-/// Why stored settings give no configuration.
+/// Why the stored settings cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoredListenersError {
     #[error(
@@ -37,7 +37,7 @@ pub enum StoredListenersError {
 }
 
 impl StoredListeners {
-    /// The part of all that is `stored` which concerns the listeners of a broker with this `file`.
+    /// Selects the listener settings from `stored`, for a broker whose static configuration is `file`.
     pub fn of(file: &BrokerConfig, stored: &DynamicConfig) -> StoredListeners {
         let mut listeners = StoredListeners::default();
         let own = stored.broker.iter().map(|setting| (true, setting));
@@ -67,12 +67,12 @@ impl StoredListeners {
         self.settings.get(name).map(String::as_str)
     }
 
-    /// All of them, misplaced ones included.
+    /// The names of all settings, including misplaced ones.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.settings.keys().chain(&self.misplaced).map(String::as_str)
     }
 
-    /// The names of those that are not the same in `other`.
+    /// The names of the settings that differ in `other`.
     pub fn differences<'a>(&'a self, other: &'a StoredListeners) -> BTreeSet<&'a str> {
         let differs = |name: &&str| {
             self.get(name) != other.get(name)
@@ -81,7 +81,8 @@ impl StoredListeners {
         self.names().chain(other.names()).filter(differs).collect()
     }
 
-    /// The configuration of `file` with these settings over it. It blocks: it resolves host names and reads files.
+    /// Returns the configuration `file` overridden by these settings. Blocks while it resolves host names and
+    /// reads files.
     ///
     /// # Errors
     /// [`StoredListenersError`].
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keystore_may_be_a_stored_setting_alone_but_not_missing() {
+    fn a_keystore_may_be_set_only_dynamically_but_must_not_be_missing() {
         let settings =
             [("listeners", "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2"), ("password.encoder.secret", "s")];
         assert!(resolve_file(settings[..1].iter().copied().collect(), 1).is_err());

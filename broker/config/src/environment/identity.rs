@@ -1,4 +1,5 @@
-//! The variables from which Bitnami's start scripts learn a node's id and quorum. A node that skipped them would serve alone.
+//! The variables from which Bitnami's start scripts get a node's id and quorum. A node that ignored them
+//! would run standalone.
 //!
 //! The broker runs no commands. The container image's start script runs the usual ones, and removes their variables.
 
@@ -8,7 +9,7 @@ use crate::keys::value::{items, trim};
 
 const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
 
-/// If `variable` is a command that prints a setting: the variable for that setting.
+/// If `variable` holds a command that prints a setting, returns the variable for that setting.
 pub(super) fn setting_of_command(variable: &str) -> Option<&str> {
     let setting = match variable.strip_suffix("_COMMAND")? {
         "BROKER_ID" => "KAFKA_BROKER_ID",
@@ -31,7 +32,8 @@ pub(super) fn check_commands(environment: &Environment) -> Result<(), VariableEr
     Ok(())
 }
 
-/// The first voters of a dynamic quorum, as `ID@HOST:PORT:DIRECTORY_ID`. They concern only a node that is to be a controller.
+/// Checks the initial voters of a dynamic quorum, given as `ID@HOST:PORT:DIRECTORY_ID`. They only matter to a
+/// node with the controller role.
 pub(super) fn check_initial_controllers(
     environment: &Environment,
     all: &Properties,

@@ -1,7 +1,8 @@
-//! Settings from environment variables, by the conventions of the `apache/kafka` and Bitnami container images (`--from-env`).
+//! Settings from environment variables, by the conventions of the `apache/kafka` and Bitnami container images
+//! (`--from-env`).
 //!
-//! Invariants: a variable that secures the broker in one of those images, or makes it part of a cluster, takes effect or prevents
-//! startup. No message has the value of a variable that may be a secret.
+//! Invariants: a variable that secures the broker in one of those images, or makes it part of a cluster,
+//! takes effect or prevents startup. No message contains the value of a variable that may be a secret.
 
 mod identity;
 mod name;
@@ -21,7 +22,7 @@ use crate::keys::value::{items, trim};
 use crate::properties::SYNONYMS;
 use crate::{Properties, broker_key};
 
-/// The first of these that is set has the cluster id.
+/// The cluster id comes from the first of these variables that is set.
 const CLUSTER_ID_VARIABLES: [&str; 3] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
 
 /// Where the `apache/kafka` image looks for stores and their passwords.
@@ -31,7 +32,7 @@ const LOG_DIRS: &str = "log.dirs";
 const LISTENERS: &str = "listeners";
 const ADVERTISED_VARIABLE: &str = "KAFKA_ADVERTISED_LISTENERS";
 
-/// A variable that cannot be obeyed.
+/// An environment variable that cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {why}", variable.escape_debug())]
 pub struct VariableError {
@@ -43,7 +44,7 @@ fn refuse<T>(variable: &str, why: impl Into<String>) -> Result<T, VariableError>
     Err(VariableError { variable: variable.to_owned(), why: why.into() })
 }
 
-/// The cluster id that a variable asks for.
+/// The cluster id that an environment variable sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterIdVariable {
     pub variable: &'static str,
@@ -60,26 +61,27 @@ pub struct Environment {
 #[derive(Debug, Default)]
 pub struct Origins(BTreeMap<String, String>);
 
-/// What one variable sets.
+/// The setting from one variable.
 struct Setting {
     variable: String,
     value: String,
 }
 
-/// By key.
+/// Settings by key.
 type Settings = BTreeMap<String, Setting>;
 
 impl Environment {
-    /// From names and values, such as those of [`std::env::vars_os`].
+    /// Creates an environment from names and values, such as those of [`std::env::vars_os`].
     pub fn new(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Environment {
         let named = variables.into_iter().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
         Environment { variables: named.collect(), secrets_dir: SECRETS_DIR.into() }
     }
 
-    /// `file`, with the variables over it and `overrides` over both. It blocks while it reads passwords from files.
+    /// Merges `file`, the variables and `overrides`, in increasing precedence. Blocks while it reads
+    /// passwords from files.
     ///
     /// # Errors
-    /// For the first variable that cannot be obeyed. Values are validated later, with those of the file.
+    /// For the first variable that cannot be applied. Values are validated later, with those of the file.
     pub fn apply(
         &self,
         mut file: Properties,
@@ -108,7 +110,7 @@ impl Environment {
         Ok((file, Origins(settings.into_iter().map(|(key, one)| (key, one.variable)).collect())))
     }
 
-    /// None if no variable has one. Like Kafka, this takes ids that are no UUIDs.
+    /// The cluster id, or None if no variable sets one. Like Kafka, this accepts ids that are not UUIDs.
     ///
     /// # Errors
     /// For an id that is too long, or is not one line of text.
@@ -135,7 +137,7 @@ impl Environment {
         names.filter(|name| name::key(name).is_some_and(|key| is_known(&key)) && !is_provided(name)).collect()
     }
 
-    /// Empty if it is not set.
+    /// The value of `variable`; empty if it is not set.
     fn text(&self, variable: &str) -> Result<&str, VariableError> {
         let text = self.variables.get(variable).map_or(Some(""), |value| value.to_str());
         text.map_or_else(|| refuse(variable, "the value is not UTF-8"), Ok)
@@ -159,7 +161,7 @@ impl Environment {
 
 /// Whether `key` is a broker's key, with or without a listener's prefix.
 fn is_known(key: &str) -> bool {
-    broker_key(crate::listener::key_of_all(key).unwrap_or(key)).is_some()
+    broker_key(crate::listener::unprefixed_key(key).unwrap_or(key)).is_some()
 }
 
 /// # Errors
@@ -190,7 +192,8 @@ fn check_log_dir(settings: &Settings, all: &Properties) -> Result<(), VariableEr
     }
 }
 
-/// As in the `apache/kafka` image, a broker that is told only what to advertise listens at those ports on all interfaces.
+/// As in the `apache/kafka` image, if only `advertised.listeners` is set, the broker listens on those ports
+/// on all interfaces.
 fn derive_listeners(settings: &mut Settings) {
     let advertised = settings.get("advertised.listeners").filter(|one| one.variable == ADVERTISED_VARIABLE);
     let on_all_interfaces = |address: String| match (address.split_once("://"), address.rsplit_once(':')) {
@@ -211,7 +214,8 @@ impl Origins {
         self.0.get(key).or_else(|| synonyms.find_map(|synonym| self.0.get(*synonym)))
     }
 
-    /// The variables behind the keys that `message` mentions, as a list for that message. None if there are none.
+    /// The variables that set the keys which `message` mentions, as a list to add to that message. None if
+    /// there are none.
     pub fn mentioned_in(&self, message: &str) -> Option<String> {
         let words = message.split(|letter: char| !letter.is_alphanumeric() && !"._-".contains(letter));
         let mut variables: Vec<&str> = Vec::new();

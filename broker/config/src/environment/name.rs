@@ -1,4 +1,4 @@
-//! From a variable's name to a key, and which variables are no settings. Pure.
+//! Maps variable names to keys, and recognizes variables that are not settings. Does no I/O.
 
 use thalweg_security::Mechanism;
 
@@ -23,7 +23,7 @@ const OF_SCRIPTS: &[&str] = &[
     "VERSION",
 ];
 
-/// How the names of variables for the JVM and log4j begin, without [`PREFIX`].
+/// Prefixes of the variables for the JVM and log4j, without [`PREFIX`].
 const OF_JVM: &[&str] = &["JMX_", "LOG4J_", "TOOLS_LOG4J_"];
 
 /// The key that `variable` stands for: in lower case, with `.` for `_`, `_` for `__` and `-` for `___`. None without a prefix.
@@ -33,7 +33,7 @@ pub(super) fn key(variable: &str) -> Option<String> {
     Some(if key.eq_ignore_ascii_case(ZOOKEEPER_SOCKET) { ZOOKEEPER_SOCKET.to_owned() } else { key })
 }
 
-/// Whether the variable is meant for the JVM or a start script, or is Kubernetes' description of a service.
+/// Whether the variable is meant for the JVM or a start script, or is a Kubernetes service variable.
 pub(super) fn is_for_others(variable: &str, value: &str) -> bool {
     let name = variable.strip_prefix(PREFIX).unwrap_or(variable);
     OF_SCRIPTS.contains(&name)
@@ -65,8 +65,9 @@ pub(super) fn listener_names(listeners: &str) -> Vec<String> {
     names
 }
 
-/// `key` with its listener and mechanism spelled as their names are. People write `KAFKA_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_...`
-/// with single underscores, which Bitnami's image partly accepts; a restriction that is set this way must not be lost.
+/// Corrects the spelling of the listener and mechanism names in `key`. People write
+/// `KAFKA_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_...` with single underscores, which Bitnami's image partly
+/// accepts; a restriction that is set this way must not be lost.
 pub(super) fn respell(key: String, listeners: &[String]) -> String {
     let Some(own) = key.strip_prefix(LISTENER_PREFIX) else { return key };
     let of_listener = |listener: &String| {
@@ -81,7 +82,7 @@ pub(super) fn respell(key: String, listeners: &[String]) -> String {
     listeners.iter().find_map(of_listener).unwrap_or(key)
 }
 
-/// What follows `name` and a dot at the start of `key`, whichever of `.`, `_` and `-` separate the words of the name there.
+/// Strips `name` and a dot from the start of `key`. The words of the name may be separated by `.`, `_` or `-`.
 fn strip_name<'a>(key: &'a str, name: &str) -> Option<&'a str> {
     let (start, rest) = key.split_at_checked(name.len())?;
     let dotted = |text: &str| text.replace(['_', '-'], ".");

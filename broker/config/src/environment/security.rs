@@ -1,5 +1,6 @@
-//! The variables with which the images' start scripts secure a broker. Those of `apache/kafka` are obeyed. Bitnami's make its scripts
-//! generate users and stores, and are refused with the setting that replaces them.
+//! The security variables of the images' start scripts. Those of `apache/kafka` are applied. Bitnami's make
+//! its scripts generate users and stores; they are rejected with an error that names the setting to use
+//! instead.
 
 use std::io::Read;
 use std::path::Path;
@@ -13,7 +14,7 @@ use crate::bounds::CREDENTIALS_BYTES_MAX;
 
 const JAAS_OPTION: &str = "-Djava.security.auth.login.config=";
 
-/// How a key that names a file in the secrets directory ends, and how the key ends that it sets.
+/// Pairs of key suffixes: the key that names a file in the secrets directory, and the key that it sets.
 const SECRETS: [(&str, &str); 5] = [
     ("ssl.keystore.filename", "ssl.keystore.location"),
     ("ssl.truststore.filename", "ssl.truststore.location"),
@@ -28,7 +29,7 @@ const STORES: &str = "KAFKA_CFG_SSL_KEYSTORE_* and KAFKA_CFG_SSL_TRUSTSTORE_*";
 const ZOOKEEPER_LOGIN: &str =
     "KAFKA_OPTS=-Djava.security.auth.login.config=FILE, with a Client section in that file";
 
-/// How the names of Bitnami's security variables begin, and what to set in their place.
+/// Prefixes of Bitnami's security variables, each with what to set instead.
 const BITNAMI: &[(&str, &str)] = &[
     ("KAFKA_CLIENT_USER", USERS),
     ("KAFKA_CLIENT_PASSWORD", USERS),
@@ -47,12 +48,12 @@ const BITNAMI: &[(&str, &str)] = &[
     ("KAFKA_OPTS_FILE", "KAFKA_OPTS"),
 ];
 
-/// Whether this is one of Bitnami's security variables that asks for nothing.
+/// Whether this is a Bitnami security variable that can be ignored because it enables nothing.
 ///
 /// # Errors
-/// If it is one that does.
+/// If it is a Bitnami security variable that enables something.
 pub(super) fn check_bitnami(variable: &str, key: &str, value: &str) -> Result<bool, VariableError> {
-    // They protect the controller's listener, which is not opened.
+    // These variables protect the controller listener, which is not opened.
     if ["KAFKA_CONTROLLER_USER", "KAFKA_CONTROLLER_PASSWORD"].iter().any(|start| variable.starts_with(start))
     {
         return Ok(true);
@@ -122,13 +123,14 @@ fn may_use_tls(listener: &str, all: &Properties) -> bool {
         && !lowered("controller.listener.names").any(|name| name == listener)
 }
 
-/// The key that is set by `key`, if that names a file in the secrets directory.
+/// If `key` names a file in the secrets directory, returns the key that it sets.
 pub(super) fn secret_key(key: &str) -> Option<String> {
     let replaced = SECRETS.iter().find_map(|(end, real)| Some(format!("{}{real}", key.strip_suffix(end)?)));
     replaced.filter(|key| is_known(key))
 }
 
-/// `settings` with the locations and passwords that those of [`SECRETS`] stand for. As in the image, these replace any others.
+/// Replaces the [`SECRETS`] keys in `settings` with the locations and passwords that they refer to. As in the
+/// image, these override any others.
 pub(super) fn resolve(settings: Settings, secrets_dir: &Path) -> Result<Settings, VariableError> {
     let (secrets, mut settings): (Settings, Settings) =
         settings.into_iter().partition(|(key, _)| secret_key(key).is_some());

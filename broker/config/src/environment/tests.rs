@@ -57,7 +57,7 @@ fn a_key_overrides_its_synonym_in_the_file() {
 }
 
 #[test]
-fn log_dir_neither_replaces_the_files_log_dirs_nor_starts_an_empty_broker() {
+fn a_log_dir_variable_that_the_files_log_dirs_would_override_is_rejected() {
     let data = tempfile::tempdir().unwrap();
     let file = [("log.dirs", data.path().to_str().unwrap())];
     let apply = |variables: Pairs<'_>| {
@@ -111,7 +111,7 @@ fn every_known_key_can_be_set_by_a_variable() {
 }
 
 #[test]
-fn listeners_follow_the_advertised_ones_unless_they_are_set() {
+fn listeners_are_derived_from_advertised_listeners_unless_set() {
     let advertised = (ADVERTISED_VARIABLE, "A://kafka:1, B://[::1]:2");
     assert_eq!(applied(&[advertised])[1], "listeners=A://0.0.0.0:1,B://0.0.0.0:2");
     assert_eq!(applied(&[advertised, ("KAFKA_LISTENERS", "A://:3")])[1], "listeners=A://:3");
@@ -139,7 +139,7 @@ fn a_listener_and_a_mechanism_are_recognized_in_any_spelling() {
 }
 
 #[test]
-fn a_value_has_the_escapes_of_a_properties_file() {
+fn values_use_the_escapes_of_a_properties_file() {
     for (written, meant) in [
         ("a \\\n   b;\n", "a b;"),
         ("a \\\r\n   b;\r\n", "a b;"),
@@ -154,7 +154,7 @@ fn a_value_has_the_escapes_of_a_properties_file() {
     assert!(message.starts_with("KAFKA_SSL_KEY_PASSWORD: ") && !message.contains("hunter2"), "{message}");
 }
 
-/// Every text of up to six of the letters that the syntax treats specially.
+/// Tries every string of up to six characters that are special in the properties syntax.
 #[test]
 fn no_line_of_a_value_is_lost() {
     const LETTERS: [char; 6] = ['\\', '\n', '\r', ' ', '#', '='];
@@ -175,7 +175,7 @@ fn two_variables_that_disagree_are_refused() {
 }
 
 #[test]
-fn only_a_setting_must_be_utf8() {
+fn only_variables_that_are_settings_must_be_utf8() {
     let apply = |name: &str| {
         let environment = Environment::new([(name.into(), OsString::from_vec(vec![0xff]))]);
         environment.apply(Properties::default(), &Properties::default()).map(drop)
@@ -213,7 +213,7 @@ fn stores_and_passwords_come_from_the_secrets_directory() {
 }
 
 #[test]
-fn a_security_variable_that_is_not_obeyed_stops_the_start() {
+fn an_unsupported_security_variable_prevents_startup() {
     for variable in [
         "KAFKA_CLIENT_USERS",
         "KAFKA_CLIENT_PASSWORDS_FILE",
@@ -244,7 +244,7 @@ fn bitnamis_default_of_client_certificates_is_not_lost_silently() {
 }
 
 #[test]
-fn client_auth_of_one_listener_does_not_answer_for_another() {
+fn client_auth_of_one_listener_does_not_cover_another() {
     let common = [
         ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "/a.jks"),
         ("KAFKA_CFG_LISTENERS", "A://:1,B://:2,C://:3,CONTROLLER://:4"),
@@ -261,7 +261,7 @@ fn client_auth_of_one_listener_does_not_answer_for_another() {
 }
 
 #[test]
-fn a_jaas_file_outside_kafka_opts_stops_the_start() {
+fn a_jaas_file_outside_kafka_opts_prevents_startup() {
     const OPTION: &str = "-Djava.security.auth.login.config=/jaas.conf";
     assert!(refusal(&[("EXTRA_ARGS", OPTION)]).starts_with("EXTRA_ARGS: "));
     assert_eq!(applied(&[("KAFKA_JMX_OPTS", OPTION), ("KAFKA_OPTS", OPTION)]), [""; 0]);
@@ -291,7 +291,7 @@ fn the_cluster_id_is_any_line_of_text() {
 }
 
 #[test]
-fn the_hint_is_about_known_keys_that_nothing_reads() {
+fn only_known_keys_that_no_provider_reads_are_reported_as_unread() {
     let variables = environment(&[
         ("KAFKA_NODE_ID", "1"),
         ("KAFKA_SSL_KEY_PASSWORD", "a"),
@@ -302,9 +302,9 @@ fn the_hint_is_about_known_keys_that_nothing_reads() {
     assert_eq!(variables.unread(&file), ["KAFKA_NODE_ID"]);
 }
 
-/// Each of three pods took these for unknown keys, and became a cluster of its own.
+/// If these variables were skipped as unknown keys, each of three pods would form a cluster of its own.
 #[test]
-fn a_command_for_a_setting_is_not_skipped() {
+fn a_command_variable_for_a_setting_is_not_ignored() {
     for (command, setting) in [
         ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", "KAFKA_CONTROLLER_QUORUM_VOTERS"),
         ("KAFKA_NODE_ID_COMMAND", "KAFKA_NODE_ID"),

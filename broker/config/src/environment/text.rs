@@ -1,11 +1,13 @@
-//! The text of a value. The images write it into a properties file, so their users write it with that syntax's escapes. Pure.
+//! Unescapes the value of a variable. The images write it into a properties file, so their users write it
+//! with the escapes of that syntax. Does no I/O.
 
 use thalweg_engine::format::java_properties;
 
-/// `value` with its escapes and continuation lines resolved. A line break without a backslash, as in a PEM key, is part of the value.
+/// `value` with its escapes and continuation lines resolved. A line break without a backslash, as in a PEM
+/// key, is part of the value.
 ///
 /// # Errors
-/// What was expected in place of a malformed escape, without the value.
+/// For a malformed escape. The message says what was expected, and omits the value.
 pub(super) fn unescape(value: &str) -> Result<String, String> {
     // The byte-order mark selects UTF-8.
     let mut file = "\u{feff}value=".to_owned();

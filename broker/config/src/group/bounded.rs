@@ -1,4 +1,4 @@
-//! Group settings of which the broker has a default, a minimum and a maximum.
+//! Group settings for which the broker has a default, a minimum and a maximum.
 
 use std::time::Duration;
 
@@ -23,8 +23,9 @@ impl Bounded {
         Ok(Bounded { default: reader.int(&default)?, min: reader.int(&min)?, max: reader.int(&max)? })
     }
 
-    /// As [`resolve`](Self::resolve), for a setting that has no bounds in Kafka 4.0 and 4.1. Their files must start, so a bound
-    /// that is not set widens to include a default that is.
+    /// Like [`resolve`](Self::resolve), for a setting that has no bounds in Kafka 4.0 and 4.1. Their
+    /// configuration files must be accepted, so a bound that is not set widens to include a configured
+    /// default.
     pub(super) fn resolve_widening(
         reader: &Reader<'_>,
         kind: &str,
@@ -40,7 +41,7 @@ impl Bounded {
         Ok(Bounded { default, min: reader.int(&min)?.min(default), max: reader.int(&max)?.max(default) })
     }
 
-    /// The value of a group. Its own is clamped, because the bounds may have changed since it was set.
+    /// The effective value for a group. Its override is clamped, because the bounds may have changed since it was set.
     pub(super) fn of(self, own: Option<i32>) -> u32 {
         own.map_or(self.default, |own| own.clamp(self.min, self.max)).unsigned_abs()
     }
@@ -59,7 +60,7 @@ pub struct MembershipConfig {
 }
 
 impl MembershipConfig {
-    /// `kind`: `consumer` or `share`.
+    /// `kind` is `consumer` or `share`.
     pub(super) fn resolve(reader: &Reader<'_>, kind: &str) -> Result<MembershipConfig, ConfigError> {
         let config = MembershipConfig {
             heartbeat_interval_ms: Bounded::resolve(reader, kind, "heartbeat.interval.ms")?,
@@ -80,7 +81,8 @@ pub(super) enum Order {
     Below,
 }
 
-/// The error has Kafka's words, and both values, as one of them is usually a default.
+/// Checks the order of two settings. The error has Kafka's wording plus both values, since one of them is
+/// usually a default.
 pub(super) fn require(reader: &Reader<'_>, key: &str, order: Order, other: &str) -> Result<(), ConfigError> {
     let (value, bound) = (reader.int(key)?, reader.int(other)?);
     let (holds, words) = match order {

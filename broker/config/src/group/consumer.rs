@@ -11,10 +11,11 @@ use crate::reader::Reader;
 const ASSIGNORS: &str = "group.consumer.assignors";
 const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 
-/// See the module.
+/// The broker's settings for consumer groups (KIP-848).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroupConfig {
-    /// Whether `group.coordinator.rebalance.protocols` has `consumer`. The image's features say whether the protocol is on.
+    /// Whether `group.coordinator.rebalance.protocols` includes `consumer`. The feature levels in the
+    /// metadata image decide whether the protocol is on.
     pub enabled: bool,
     /// `group.consumer.max.size`.
     pub size_max: usize,
@@ -43,7 +44,7 @@ pub enum ConsumerAssignor {
 impl ConsumerAssignor {
     const ALL: [ConsumerAssignor; 2] = [ConsumerAssignor::Uniform, ConsumerAssignor::Range];
 
-    /// The name by which members choose it.
+    /// The name by which members select this assignor.
     pub const fn name(self) -> &'static str {
         match self {
             ConsumerAssignor::Uniform => "uniform",
@@ -55,7 +56,7 @@ impl ConsumerAssignor {
         Self::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// The setting also takes Kafka's class names.
+    /// Parses an item of `group.consumer.assignors`: an assignor's name, or its class name in Kafka.
     fn configured(item: &str) -> Option<ConsumerAssignor> {
         match item.strip_prefix("org.apache.kafka.coordinator.group.assignor.") {
             Some("UniformAssignor") => Some(ConsumerAssignor::Uniform),
@@ -84,12 +85,12 @@ impl MigrationPolicy {
         }
     }
 
-    /// From the classic to the consumer protocol.
+    /// Whether a group may change from the classic to the consumer protocol.
     pub const fn allows_upgrade(self) -> bool {
         matches!(self, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
     }
 
-    /// From the consumer to the classic protocol.
+    /// Whether a group may change from the consumer to the classic protocol.
     pub const fn allows_downgrade(self) -> bool {
         matches!(self, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade)
     }
@@ -119,8 +120,8 @@ fn is_enabled(reader: &Reader<'_>) -> Result<bool, InvalidValue> {
     Ok(has("consumer"))
 }
 
-/// A Java class is skipped, so that the file of a Kafka broker with a custom assignor starts. Members that ask for it get
-/// UNSUPPORTED_ASSIGNOR. Any other name is a mistake.
+/// Skips Java classes, so that the file of a Kafka broker with a custom assignor is accepted. Members that
+/// request such an assignor get UNSUPPORTED_ASSIGNOR. Any other unknown name is an error.
 fn assignors(reader: &Reader<'_>) -> Result<Vec<ConsumerAssignor>, InvalidValue> {
     let value = reader.text(ASSIGNORS)?.unwrap_or_default();
     let names = items(&value);
@@ -138,7 +139,7 @@ fn assignors(reader: &Reader<'_>) -> Result<Vec<ConsumerAssignor>, InvalidValue>
     Ok(if assignors.is_empty() { ConsumerAssignor::ALL.to_vec() } else { assignors })
 }
 
-/// A line for each assignor that is skipped.
+/// A warning for each assignor that is skipped.
 pub(crate) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
     let names = items(properties.get(ASSIGNORS).unwrap_or_default()).into_iter();
     names.filter(|name| ConsumerAssignor::configured(name).is_none()).map(|class| {

@@ -18,7 +18,7 @@ use crate::error::ConfigError;
 use crate::properties::Properties;
 use crate::reader::Reader;
 
-/// The broker's settings. The first four are for groups with the classic protocol.
+/// The broker's group settings. The first four fields are for groups with the classic protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`.
@@ -66,7 +66,7 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, ConfigError> {
     })
 }
 
-/// What `resolve` makes of an empty file.
+/// The result of `resolve` for an empty configuration file.
 fn defaults<T>(resolve: fn(&Reader<'_>) -> Result<T, ConfigError>) -> T {
     let resolved = resolve(&Reader::new(&Properties::default()));
     resolved.unwrap_or_else(|error| unreachable!("the defaults are valid: {error}"))

@@ -1,4 +1,4 @@
-//! One group's settings: what was set for it, and what applies together with the broker's defaults and bounds.
+//! One group's settings: its overrides, and the effective values under the broker's defaults and bounds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct GroupSettings {
     pub streams_session_timeout: Duration,
 }
 
-/// What applies while the group has the consumer protocol.
+/// The effective settings of a group with the consumer protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerGroupSettings {
     pub session_timeout: Duration,
@@ -27,7 +27,7 @@ pub struct ConsumerGroupSettings {
     pub assignment_interval: Duration,
 }
 
-/// What applies while the group is a share group.
+/// The effective settings of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareGroupSettings {
     pub session_timeout: Duration,
@@ -69,7 +69,7 @@ impl Default for ShareGroupSettings {
     }
 }
 
-/// What was set for one group, parsed once.
+/// The overrides of one group, parsed once.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupOverrides {
     stored: BTreeMap<String, String>,
@@ -121,7 +121,7 @@ impl GroupOverrides {
         }
     }
 
-    /// Everything that was set, as it was written.
+    /// All overrides, as they were written.
     pub fn stored(&self) -> &BTreeMap<String, String> {
         &self.stored
     }
@@ -138,7 +138,8 @@ impl Membership {
 }
 
 impl GroupConfig {
-    /// The settings of a group: its `own`, clamped to the broker's bounds, and otherwise the broker's defaults. No allocation.
+    /// The effective settings of a group: its overrides in `own`, clamped to the broker's bounds, or else the
+    /// broker's defaults. Does not allocate.
     pub fn settings(&self, own: &GroupOverrides) -> GroupSettings {
         let broker = &self.share;
         let membership = own.share.within(&broker.membership);

@@ -9,7 +9,7 @@ use crate::reader::Reader;
 /// Settings of share groups. The assignor is always `simple`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareGroupConfig {
-    /// `group.share.enable`. The image's features say whether share groups are on.
+    /// `group.share.enable`. The feature levels in the metadata image decide whether share groups are on.
     pub enabled: bool,
     /// `group.share.max.size`.
     pub size_max: usize,

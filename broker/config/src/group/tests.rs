@@ -36,7 +36,7 @@ fn a_group_without_settings_has_kafkas_defaults() {
 }
 
 #[test]
-fn every_group_key_has_the_default_of_its_synonym_and_changes_the_settings_unless_it_says_otherwise() {
+fn every_group_key_has_its_synonyms_default_and_takes_effect_unless_documented_otherwise() {
     for key in group_keys::all() {
         if let Some((synonym, default)) = key.synonym.zip(key.default) {
             assert_eq!(broker_key(synonym).unwrap().default, Some(default), "{}", key.name);
@@ -49,7 +49,7 @@ fn every_group_key_has_the_default_of_its_synonym_and_changes_the_settings_unles
 }
 
 #[test]
-fn a_groups_value_wins_and_is_clamped_to_bounds_that_have_changed_since() {
+fn a_group_override_wins_and_is_clamped_to_the_current_bounds() {
     let file =
         [("group.share.max.record.lock.duration.ms", "40000"), ("group.share.delivery.count.limit", "3")];
     let own = [("share.record.lock.duration.ms", "60000"), ("consumer.session.timeout.ms", " 50000 ")];
@@ -65,7 +65,7 @@ fn a_stored_setting_that_cannot_be_parsed_is_kept_without_effect() {
 }
 
 #[test]
-fn a_groups_refusals_are_those_of_kafka() {
+fn group_error_messages_match_kafka() {
     let wide = broker(&[("group.share.min.session.timeout.ms", "1000")]);
     for (name, value, message) in [
         ("nope", "1", "Unknown group config name: nope"),
@@ -119,7 +119,7 @@ fn a_bound_that_kafka_4_0_lacks_widens_to_the_configured_default_unless_it_is_se
 }
 
 #[test]
-fn broker_settings_that_contradict_each_other_stop_the_start_and_are_both_named() {
+fn conflicting_broker_settings_prevent_startup_and_are_both_named() {
     let cases: &[(Pairs<'_>, &str)] = &[
         (
             &[("group.consumer.session.timeout.ms", "6000")],
@@ -157,7 +157,7 @@ fn broker_settings_that_contradict_each_other_stop_the_start_and_are_both_named(
 }
 
 #[test]
-fn the_file_of_a_kafka_4_broker_starts_and_what_has_no_effect_is_named() {
+fn a_kafka_4_file_is_accepted_with_warnings_for_keys_without_effect() {
     let file = [
         ("group.coordinator.rebalance.protocols", "classic,consumer,share"),
         (

@@ -9,7 +9,7 @@ use crate::bounds::{
 use crate::keys::coordinator_keys::COORDINATOR_KEYS;
 use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, Limit, RECORD_BYTES_MAX, SEGMENT_BYTES_MIN};
 
-/// By name.
+/// The broker keys, sorted by name.
 pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("advertised.listeners", Kind::String, None, "The addresses that clients connect to, as a comma-separated list of NAME://HOST:PORT. Defaults to listeners."),
     Key::new("allow.everyone.if.no.acl.found", Kind::Boolean, Some("false"), "With an authorizer: whether every user may access a resource that has no ACL. Creating a delegation token for another user always requires an ACL."),
@@ -212,7 +212,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
     BROKER_KEYS.iter().chain(COORDINATOR_KEYS).chain(crate::keys::security_keys::all())
 }
 
-/// The row of `name`.
+/// The definition of the broker key `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
     all().find(|key| key.name == name)
 }

@@ -13,7 +13,7 @@ const fn without_effect(name: &'static str, default: &'static str, min: i64, doc
     int(name, default, Check::Min(min), doc)
 }
 
-/// By name.
+/// The supported keys, sorted by name.
 #[rustfmt::skip]
 pub(crate) static COORDINATOR_KEYS: &[Key] = &[
     Key::new("errors.deadletterqueue.auto.create.topics.enable", Kind::Boolean, Some("false"), "Whether a share group's dead-letter topic is created if it does not exist."),
@@ -74,7 +74,7 @@ pub(super) const OFFLOAD: &str = "No effect: the coordinator's shard computes as
 pub(super) const STREAMS: &str =
     "No effect: there are no streams groups (KIP-1071). Kafka Streams works with group.protocol=classic.";
 
-/// By name. `doc` is the effect.
+/// The keys without effect, sorted by name. `doc` says what happens instead.
 #[rustfmt::skip]
 pub(crate) static UNSUPPORTED_COORDINATOR_KEYS: &[Key] = &[
     Key::new("group.consumer.assignor.offload.enable", Kind::Boolean, Some("true"), OFFLOAD),

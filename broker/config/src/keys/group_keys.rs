@@ -1,4 +1,4 @@
-//! The configuration of a group, by key: those of Apache Kafka 4.4.0. The broker's settings bound some of them further.
+//! The group configuration keys of Apache Kafka 4.4.0. The broker's settings bound some of them further.
 
 use crate::keys::coordinator_keys::{OFFLOAD, STREAMS};
 use crate::keys::key::{Check, Key, Kind};
@@ -7,7 +7,7 @@ const fn int(name: &'static str, default: &'static str, min: i64, doc: &'static 
     Key::new(name, Kind::Int, Some(default), doc).check(Check::Min(min))
 }
 
-/// By name.
+/// The group keys, sorted by name.
 #[rustfmt::skip]
 pub(crate) static GROUP_KEYS: &[Key] = &[
     int("consumer.assignment.interval.ms", "1000", 0, "The minimum time between two computations of a consumer group's assignment.").synonym("group.consumer.assignment.interval.ms"),
@@ -48,7 +48,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
     GROUP_KEYS.iter().chain(HIDDEN_GROUP_KEYS)
 }
 
-/// The row of `name`.
+/// The definition of the group key `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
     all().find(|key| key.name == name)
 }

@@ -10,7 +10,7 @@ const STARTUP: &str = "No effect: startup has no time limit, and background task
 const UNSTABLE: &str =
     "No effect: unstable APIs and features, such as two-phase commit (KIP-939), are not supported.";
 
-/// By name. `doc` is the effect. They are described only where they are set.
+/// The keys without effect, sorted by name. `doc` says what happens instead. They are described only if they are set.
 #[rustfmt::skip]
 pub(crate) static UNSUPPORTED_KAFKA4_KEYS: &[Key] = &[
     Key::new("add.partitions.to.txn.retry.backoff.max.ms", Kind::Int, Some("100"), MARKERS).check(Check::Min(0)),
@@ -58,7 +58,7 @@ pub(crate) static UNSUPPORTED_KAFKA4_KEYS: &[Key] = &[
 /// How far ahead a timestamp may be on a Kafka 4 node (KIP-1030).
 pub(crate) const TIMESTAMP_AFTER_MAX_MS: i64 = 3_600_000;
 
-/// The rows that replace those of Kafka 3.2.0 on a Kafka 4 node. No default that decides about deletion differs.
+/// The definitions that replace those of Kafka 3.2.0 on a Kafka 4 node. None of them affects the deletion of records.
 #[rustfmt::skip]
 pub(crate) static KAFKA4_DEFAULTS: &[Key] = &[
     Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("3600000"), "Default of message.timestamp.after.max.ms.").check(Check::Min(0)),

@@ -1,6 +1,6 @@
-//! One row of a configuration table: what a key is called, which values it takes, and what it does.
+//! The definition of a configuration key: its name, its valid values and its effect.
 
-/// Largest batch that the engine takes, bytes: more cannot be allowed.
+/// The largest batch that the engine accepts, in bytes. No setting can allow more.
 pub(crate) const BATCH_BYTES_MAX: i64 = thalweg_engine::bounds::BATCH_BYTES_MAX as i64;
 
 /// The smallest `segment.bytes`, as in Kafka 3.2.0.
@@ -39,7 +39,7 @@ impl Kind {
         }
     }
 
-    /// The number that stands for it on the wire.
+    /// The wire code of this type.
     pub const fn code(self) -> i8 {
         match self {
             Kind::Boolean => 1,
@@ -55,19 +55,19 @@ impl Kind {
     }
 }
 
-/// Which values of its type a key takes.
+/// Which values of its type are valid for a key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Check {
     Any,
-    /// A number, at least this.
+    /// A number with this minimum.
     Min(i64),
-    /// A number between the two, both allowed.
+    /// A number in this inclusive range.
     Range(i64, i64),
-    /// -1, or at least this.
+    /// -1, or a number with this minimum.
     MinusOneOrMin(i64),
-    /// A number between the two, both allowed, or -1.
+    /// A number in this inclusive range, or -1.
     RangeOrMinusOne(i64, i64),
-    /// A fraction between the two, both allowed.
+    /// A floating-point number in this inclusive range.
     Fraction(f64, f64),
     /// One of these words.
     OneOf(&'static [&'static str]),
@@ -75,7 +75,7 @@ pub enum Check {
     OneOfAnyCase(&'static [&'static str]),
     /// A list of these words.
     EachOneOf(&'static [&'static str]),
-    /// A version of Kafka's, such as `3.2` or `2.8-IV1`.
+    /// A Kafka version, such as `3.2` or `2.8-IV1`.
     KafkaVersion,
     /// `*`, or `partition:broker` pairs.
     ThrottledReplicas,
@@ -96,11 +96,11 @@ pub(crate) enum Limit {
 pub struct Key {
     pub name: &'static str,
     pub kind: Kind,
-    /// As it would be written in the file; None for no value (Kafka's null).
+    /// The default as it would be written in the file; None for no value (Kafka's null).
     pub default: Option<&'static str>,
     pub check: Check,
     pub(crate) limit: Limit,
-    /// What it does, for people; DescribeConfigs returns it as documentation.
+    /// The description for users. DescribeConfigs returns it as documentation.
     pub doc: &'static str,
     /// For a topic's or a group's key: the broker's key that holds its default.
     pub synonym: Option<&'static str>,
@@ -138,12 +138,12 @@ impl Key {
         Key { synonym: Some(broker_key), ..self }
     }
 
-    /// Whether anything follows from its value.
+    /// Whether the key has any effect on this broker.
     pub(crate) fn has_effect(&self) -> bool {
         !self.doc.starts_with("No effect")
     }
 
-    /// Whether its value must not be shown.
+    /// Whether the key's value must be hidden.
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password
     }

@@ -3,7 +3,7 @@
 
 use crate::keys::key::{Check, Key, Kind};
 
-/// By name.
+/// The keys of a KRaft broker, sorted by name.
 #[rustfmt::skip]
 pub const KRAFT_KEYS: &[Key] = &[
     Key::new("broker.heartbeat.interval.ms", Kind::Int, Some("2000"), "Time between heartbeats to the active controller. A change of the broker's state is reported at once.").check(Check::Min(1)),

@@ -15,7 +15,7 @@ impl Key {
         }
     }
 
-    /// The warning for a valid value that is applied as another. The default causes none.
+    /// The warning for a valid value that is clamped to the key's limit. The default causes no warning.
     pub fn limit_warning(&self, text: &str) -> Option<String> {
         if self.limit == Limit::None {
             return None;
@@ -26,7 +26,7 @@ impl Key {
             .then(|| format!("{}: {value} is outside the supported range, so {applied} applies", self.name))
     }
 
-    /// The warning for a valid value that is not applied as it is.
+    /// The warning for a valid value that is clamped or has no effect.
     pub fn warning(&self, text: &str) -> Option<String> {
         if self.has_effect() { self.limit_warning(text) } else { Some(no_effect(self.name, self.doc)) }
     }
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generous_message_limit_is_lowered_wherever_it_is_set_and_described_as_set() {
+    fn a_large_message_limit_is_clamped_at_every_scope_and_described_as_set() {
         let (of_file, warnings) = file(&[("message.max.bytes", GENEROUS)]);
         assert_eq!(
             warnings,
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn other_values_beyond_a_limit_are_applied_at_it_with_a_warning() {
+    fn other_values_beyond_a_limit_are_clamped_with_a_warning() {
         let (config, warnings) = file(&[
             ("log.cleaner.io.buffer.load.factor", "1.0"),
             ("max.request.partition.size.limit", "5000"),

@@ -4,7 +4,7 @@
 
 use crate::{Key, broker_key};
 
-/// Only for one listener, with its prefix.
+/// Keystore and truststore keys, which can be set dynamically only with a listener prefix.
 const STORE_KEYS: &[&str] = &[
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -18,7 +18,7 @@ const STORE_KEYS: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Also without a prefix, but only for one broker.
+/// Keys that can be set with or without a listener prefix, but only per broker.
 const PER_BROKER_KEYS: &[&str] = &[
     "advertised.listeners",
     "listener.security.protocol.map",
@@ -49,11 +49,11 @@ const PER_BROKER_KEYS: &[&str] = &[
     "ssl.trustmanager.algorithm",
 ];
 
-/// With a listener's prefix these may be set for all brokers too.
+/// Keys that can also be set cluster-wide if they have a listener prefix.
 const CLUSTER_WIDE_KEYS: &[&str] =
     &["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
-/// Behind the listener's prefix these have that of a SASL mechanism.
+/// Keys that have a SASL mechanism prefix after the listener prefix.
 const MECHANISM_KEYS: &[&str] = &[
     "connections.max.reauth.ms",
     "sasl.jaas.config",
@@ -85,12 +85,12 @@ const SECURITY_PREFIXES: &[&str] = &[
     "super.users",
 ];
 
-/// `listener.name.NAME.KEY` as `NAME` and `KEY`.
+/// Splits `listener.name.NAME.KEY` into `NAME` and `KEY`.
 pub fn split_prefix(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix("listener.name.")?.split_once('.')
 }
 
-/// The row of the key that a prefixed one overrides.
+/// The definition of the key that the listener-prefixed `name` overrides.
 pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
     let (_, key) = split_prefix(name)?;
     broker_key(MECHANISM_KEYS.iter().copied().find(|known| key.ends_with(known)).unwrap_or(key))

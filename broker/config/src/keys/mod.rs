@@ -16,17 +16,17 @@ pub(crate) mod value;
 
 use key::Key;
 
-/// The row of a topic's key.
+/// The definition of a topic key.
 pub fn topic_key(name: &str) -> Option<&'static Key> {
     topic_keys::find(name)
 }
 
-/// The row of a group's key.
+/// The definition of a group key.
 pub fn group_key(name: &str) -> Option<&'static Key> {
     group_keys::find(name)
 }
 
-/// The row of a broker's key, whether it has an effect here or not.
+/// The definition of a broker key, whether it has an effect here or not.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
     broker_keys::find(name).or_else(|| unsupported_keys::find(name))
 }

@@ -7,7 +7,8 @@ use regex_lite::Regex;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
-/// Days, hours, minutes, seconds and their fraction, as Java's `Duration.parse` takes them: the whole and each part may have a sign.
+/// Matches days, hours, minutes, seconds and a fraction, like Java's `Duration.parse`. The whole duration and
+/// each part may have a sign.
 static DURATION: LazyLock<Regex> = LazyLock::new(|| {
     let number = "([-+]?[0-9]+)";
     let time = format!("T(?:{number}H)?(?:{number}M)?(?:{number}(?:[.,]([0-9]{{0,9}}))?S)?");
@@ -34,7 +35,7 @@ impl OffsetReset {
     }
 }
 
-/// None also for a negative one.
+/// Parses an ISO 8601 duration. None if it is malformed or negative.
 fn duration(text: &str) -> Option<Duration> {
     let parts = DURATION.captures(text).filter(|_| !text.ends_with(['P', 'p', 'T', 't']))?;
     let part = |index| parts.get(index).map_or("0", |part| part.as_str());
@@ -76,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn strategies_are_lower_case_and_none_is_not_one() {
+    fn strategy_names_are_lower_case_and_exclude_none() {
         for text in ["none", "EARLIEST", "by_duration", "by_duration:", "PT1H"] {
             assert_eq!(OffsetReset::parse(text), None, "{text}");
         }
     }
 
     #[test]
-    fn no_text_panics_and_what_is_accepted_reads_back() {
+    fn parsing_never_panics_and_accepted_values_round_trip() {
         let pieces =
             ["P", "T", "D", "H", "M", "S", "-", "+", ".", "0", "7", "9223372036854775807", "é", "1S", "3M"];
         let (mut state, mut accepted) = (0x9e37_79b9_7f4a_7c15_u64, 0);

@@ -1,5 +1,6 @@
-//! Security keys that restrict what is used, or that name a Java class, and those that Kafka added after 3.2.0. They continue the table of
-//! [`broker_keys`](crate::keys::broker_keys): each is obeyed, or takes only the values of [`thalweg_security::builtin`].
+//! Security keys that restrict what is used or name a Java class, and those that Kafka added after 3.2.0.
+//! They continue the table of [`broker_keys`](crate::keys::broker_keys). Each is enforced, or accepts only
+//! the values of [`thalweg_security::builtin`].
 
 use crate::keys::key::{Check, Key, Kind};
 
@@ -14,7 +15,7 @@ const OF_ASSERTION: &str = "Applies only to client assertions, which are not sup
 const NO_REVOCATION: &str =
     "Revocation is not checked, so a broker that uses TLS with ZooKeeper refuses to start if this is true.";
 
-/// Of Kafka 3.2.0, by name.
+/// The keys of Kafka 3.2.0, sorted by name.
 #[rustfmt::skip]
 static KEYS: &[Key] = &[
     Key::new("alter.config.policy.class.name", Kind::Class, None, NO_CLASS),
@@ -38,7 +39,7 @@ static KEYS: &[Key] = &[
     Key::new("zookeeper.ssl.protocol", Kind::String, Some("TLSv1.2"), "Without zookeeper.ssl.enabled.protocols, TLSv1.3 allows only that version towards ZooKeeper."),
 ];
 
-/// Of later versions, up to Kafka 4.4.0, by name. They are described only where they are set.
+/// The keys of later versions up to Kafka 4.4.0, sorted by name. They are described only if they are set.
 #[rustfmt::skip]
 static LATER_KEYS: &[Key] = &[
     Key::new("sasl.oauthbearer.allow.unverified.audience", Kind::Boolean, None, "Without sasl.oauthbearer.expected.audience: true accepts tokens for any audience, with false the broker refuses to start."),

@@ -1,12 +1,12 @@
 //! The configuration of a topic, by key.
 //!
 //! Names, types, defaults, bounds and synonyms are those of Apache Kafka 3.2.0's `LogConfig`, plus
-//! `durability` and the [`LATER_KEYS`]. Keys without an effect here say so; they are checked and kept all the same, so that
-//! tools which set them work.
+//! `durability` and the [`LATER_KEYS`]. Keys without an effect here say so in their description. They are
+//! still validated and stored, so that tools which set them work.
 
 use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, RECORD_BYTES_MAX, SEGMENT_BYTES_MIN};
 
-/// By name.
+/// The topic keys, sorted by name.
 pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("cleanup.policy", Kind::List, Some("delete"), "How old records are removed: delete removes segments according to retention, compact keeps the latest record of each key.").check(Check::EachOneOf(&["compact", "delete"])).synonym("log.cleanup.policy"),
     Key::new("compression.gzip.level", Kind::Int, Some("-1"), "The level at which the broker recompresses batches for compression.type=gzip. -1 stands for 6.").check(Check::RangeOrMinusOne(1, 9)).synonym("compression.gzip.level"),
@@ -59,8 +59,9 @@ pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
     Key::new("remote.storage.enable", Kind::Boolean, Some("false"), TIERED),
 ];
 
-/// The rows that Kafka added after 3.2.0. `message.timestamp.after.max.ms` has the default of Kafka 3.9, because the one hour of
-/// Kafka 4 would reject records of producers that work with 3.2.0. Only a Kafka 4 node has that one.
+/// The keys that Kafka added after 3.2.0. `message.timestamp.after.max.ms` has the default of Kafka 3.9,
+/// because Kafka 4's default of one hour would reject records of producers that work with 3.2.0. Only a Kafka
+/// 4 node uses one hour.
 const LATER_KEYS: &[&str] = &[
     "compression.gzip.level",
     "compression.lz4.level",
@@ -76,12 +77,12 @@ const LATER_KEYS: &[&str] = &[
     "remote.log.delete.on.disable",
 ];
 
-/// Whether Kafka 3.2.0 lacks this topic key, or this broker key that holds the default of one.
+/// Whether `name` is a topic key that Kafka 3.2.0 lacks, or the broker key that holds the default of such a key.
 pub(crate) fn is_later(name: &str) -> bool {
     LATER_KEYS.contains(&name.strip_prefix("log.").unwrap_or(name))
 }
 
-/// The row of `name`.
+/// The definition of the topic key `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
     TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).find(|key| key.name == name)
 }
@@ -124,7 +125,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_topic_key_of_kafka_is_known_and_one_of_our_own() {
+    fn the_topic_keys_are_kafkas_plus_durability() {
         let mut known: Vec<_> = TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).map(|key| key.name).collect();
         known.sort_unstable();
         let mut expected = KAFKA_TOPIC_KEYS.to_vec();
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_named_in_the_docs() {
+    fn keys_without_effect_are_listed_in_the_docs() {
         let docs = include_str!("../../../../docs/kafka.md");
         for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).filter(|key| !key.has_effect()) {
             assert!(docs.contains(&format!("`{}`", key.name)), "{}", key.name);

@@ -35,7 +35,7 @@ const PRODUCERS: &str = "No effect: expired producers are removed every log.rete
 const FORMAT: &str = "No effect: records are stored in format 2.";
 const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space is needed.";
 
-/// By name. `doc` is the effect.
+/// The keys without effect, sorted by name. `doc` says what happens instead.
 static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("alter.log.dirs.replication.quota.window.num", Kind::Int, Some("11"), MOVES)
         .check(Check::Min(1)),
@@ -143,7 +143,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
     UNSUPPORTED_KEYS.iter().chain(UNSUPPORTED_COORDINATOR_KEYS).chain(UNSUPPORTED_KAFKA4_KEYS)
 }
 
-/// The row of `name`.
+/// The definition of the unsupported key `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
     all().find(|key| key.name == name)
 }

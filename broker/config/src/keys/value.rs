@@ -1,4 +1,4 @@
-//! Values: from text to a typed value, checked, with Kafka's wording where one is refused.
+//! Parses and validates the text of a setting as a typed value, with Kafka's error messages.
 //!
 //! Texts and rules follow `ConfigDef` of Apache Kafka 3.2.0, because clients show them to people.
 
@@ -7,7 +7,7 @@ use std::fmt;
 use crate::keys::key::{Check, Key, Kind};
 use crate::keys::offset_reset::OffsetReset;
 
-/// A value that its key takes.
+/// A typed value that is valid for its key.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     Boolean(bool),
@@ -31,7 +31,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// A value that its key does not take. `value` is shown to people, so it never is a password's.
+/// A value that is invalid for its key. `value` is shown to users, so it never holds a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("Invalid value {value} for configuration {key}: {allowed}")]
 pub struct InvalidValue {
@@ -42,17 +42,17 @@ pub struct InvalidValue {
 }
 
 impl Key {
-    /// The value that `text` stands for.
+    /// Parses `text` as a value of this key.
     ///
     /// # Errors
-    /// [`InvalidValue`] if it is not of the key's type, or not one that the key takes.
+    /// [`InvalidValue`] if the text has the wrong type or fails the key's check.
     pub fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         let value = self.typed(trim(text)).map_err(|allowed| self.refuse(text, allowed))?;
         self.accept(&value).map_err(|(shown, allowed)| self.refuse(shown, allowed))?;
         Ok(value)
     }
 
-    /// Its default, typed.
+    /// The key's default as a typed value.
     pub fn default_value(&self) -> Option<Value> {
         self.default.and_then(|text| self.typed(text).ok())
     }
@@ -81,7 +81,7 @@ impl Key {
         }
     }
 
-    /// The second half of an error: what to show as the value, and what is allowed.
+    /// Applies the key's check. The error holds the value to show and a description of what is allowed.
     fn accept(&self, value: &Value) -> Result<(), (String, String)> {
         let refuse = |allowed: String| Err((value.to_string(), allowed));
         match (self.check, value) {
@@ -146,15 +146,15 @@ impl Key {
     }
 }
 
-/// As Java reads a double, less its hexadecimal forms and type suffixes.
+/// Parses a double like Java, except for hexadecimal forms and type suffixes.
 fn parse_double(text: &str) -> Option<f64> {
     let words = text.trim_start_matches(['+', '-']);
     let spelled = words.starts_with(|c: char| c.is_ascii_alphabetic());
     (!spelled || words == "NaN" || words == "Infinity").then(|| text.parse().ok()).flatten()
 }
 
-/// As Java's `trim`. Rust's takes more off, such as the second byte of an à in UTF-8, which is read as a blank of
-/// ISO 8859-1 and belongs to a path's name.
+/// Trims like Java's `trim`. Rust's removes more, such as the second byte of a UTF-8 `à` in a path, which ISO
+/// 8859-1 reads as a no-break space.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|letter| letter <= ' ')
 }
@@ -166,13 +166,13 @@ pub(crate) fn split_list(text: &str) -> Vec<String> {
     text.split(',').map(|item| trim(item).to_owned()).collect()
 }
 
-/// The items of a list that are not empty, such as the one after a trailing comma.
+/// The items of a comma-separated list, without empty ones such as the one after a trailing comma.
 pub(crate) fn items(text: &str) -> Vec<String> {
     split_list(text).into_iter().filter(|item| !item.is_empty()).collect()
 }
 
-/// `MAJOR.MINOR`, with `-IVn` or further numbers: a version that Kafka had up to 3.2, or any of 3 and 4. What has
-/// such a value has no effect here, so a file of a newer Kafka's may keep it.
+/// Accepts `MAJOR.MINOR`, with `-IVn` or further numbers: a version that Kafka had up to 3.2, or any 3.x or
+/// 4.x. Keys with such a value have no effect here, so the file of a newer Kafka may keep them.
 fn is_kafka_version(text: &str) -> bool {
     let release = text.split("-IV").next().unwrap_or_default();
     let mut numbers = release.split('.').map(str::parse::<u8>);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_read_as_those_of_kafka() {
+    fn error_messages_match_kafka() {
         let cases = [
             (
                 "segment.bytes",
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_shown_in_one_spelling() {
+    fn values_are_shown_in_canonical_form() {
         let shown = |key: &str, text: &str| find(key).unwrap().parse(text).unwrap().to_string();
         assert_eq!(shown("segment.bytes", " +1048576 "), "1048576");
         assert_eq!(shown("cleanup.policy", "compact , delete"), "compact,delete");
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_not_in_its_refusal() {
+    fn an_error_does_not_contain_the_password() {
         let key = Key::new("secret", Kind::Password, None, "").check(Check::OneOf(&["a"]));
         assert!(!key.parse("hunter2").unwrap_err().to_string().contains("hunter2"));
     }

@@ -16,7 +16,7 @@ const HANDLER: &str = "sasl.server.callback.handler.class";
 /// Kafka's handler for signed tokens.
 const SIGNED: &str =
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler";
-/// Where Kafka 3.4 and later have it.
+/// The class name of the handler for signed tokens in Kafka 3.4 and later.
 const SIGNED_LATER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
 /// Which tokens are accepted.
@@ -26,26 +26,26 @@ pub enum TokenRules {
     Signed(SignedRules),
 }
 
-/// For unsigned tokens.
+/// The validation rules for unsigned tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsecuredRules {
-    /// Names of claims.
+    /// The name of the claim that holds the principal.
     pub principal: String,
     pub scope: String,
     pub scopes_required: Vec<String>,
     pub clock_skew: Duration,
 }
 
-/// For tokens with a signature.
+/// The validation rules for signed tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedRules {
     pub keys: KeySource,
-    /// The token must name one of them. If empty, it must have no audience.
+    /// The token must name one of these audiences. If the list is empty, the token must have no audience.
     pub audiences: Vec<String>,
     /// `sasl.oauthbearer.allow.unverified.audience`: without `audiences`, the claim is not checked.
     pub allows_any_audience: bool,
     pub issuer: Option<String>,
-    /// Names of claims.
+    /// The name of the claim that holds the principal.
     pub principal: String,
     pub scope: String,
     pub clock_skew: Duration,
@@ -63,7 +63,7 @@ pub struct KeySource {
 }
 
 impl OfListener<'_> {
-    /// Refuses one of Kafka's handlers that is set for a mechanism which it cannot serve.
+    /// Rejects a Kafka callback handler that is configured for a mechanism that it does not support.
     pub(crate) fn check_handler(&self, mechanism: Mechanism) -> Result<(), ConfigError> {
         let key = format!("{}.{HANDLER}", mechanism.name().to_lowercase());
         let package = match mechanism {
@@ -105,7 +105,8 @@ impl OfListener<'_> {
         }
     }
 
-    /// Of the login module for this mechanism, if there is one. A setting for all mechanisms may be for another.
+    /// The options of the listener's OAUTHBEARER login module, if any. A JAAS setting for all mechanisms may
+    /// hold other modules.
     pub(crate) fn bearer_options(&self, listener: &str) -> Result<Option<LoginOptions>, ConfigError> {
         let own =
             self.login_modules(listener, ME)?.into_iter().find(|module| module.class == jaas::OAUTHBEARER);
@@ -176,14 +177,14 @@ impl OfListener<'_> {
         }
     }
 
-    /// The same as its type has it, for one with a default.
+    /// Like [`of_mechanism`](Self::of_mechanism), but returns the typed value of a key that has a default.
     pub(crate) fn value_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<Value, ConfigError> {
         let text = self.of_mechanism(mechanism, name)?.unwrap_or_default();
         let Some(key) = crate::broker_key(name) else { unreachable!("{name} is not in the table of keys") };
         Ok(key.parse(&text)?)
     }
 
-    /// The same for one that is a number, at least 0.
+    /// Like [`value_of_mechanism`](Self::value_of_mechanism), for a numeric key. A negative value becomes 0.
     pub(crate) fn number_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<u64, ConfigError> {
         match self.value_of_mechanism(mechanism, name)? {
             Value::Number(number) => Ok(u64::try_from(number).unwrap_or(0)),
@@ -192,7 +193,7 @@ impl OfListener<'_> {
     }
 }
 
-/// As `OAuthBearerUnsecuredValidatorCallbackHandler` reads them.
+/// Reads the options as Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler` does.
 fn unsecured_rules(options: &LoginOptions) -> Result<UnsecuredRules, String> {
     let option = |name: &str| options.get(&format!("unsecuredValidator{name}")).map(|value| value.trim());
     let given = |name: &str| option(name).filter(|value| !value.is_empty());
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn unsecured_tokens_have_to_be_asked_for() {
+    fn unsecured_tokens_must_be_enabled_explicitly() {
         let error = rules(&[]).unwrap_err();
         assert!(error.contains(SIGNED) && error.contains("listener.name.a.oauthbearer"), "{error}");
         let login = format!(
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_of_others_are_refused() {
+    fn third_party_classes_are_rejected() {
         let error = rules(&[("sasl.server.callback.handler.class", "com.example.Handler")]).unwrap_err();
         assert!(
             error.contains("com.example.Handler") && error.contains("Java classes cannot be loaded"),

@@ -17,13 +17,13 @@ const MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
 /// How a broker connects to KRaft controllers.
 pub struct ControllerListener {
-    /// In upper case.
+    /// The listener name in upper case.
     pub name: String,
-    /// Present if the protocol uses TLS. The keystore is optional.
+    /// The TLS settings, if the protocol uses TLS. The keystore is optional.
     pub tls: Option<TlsOptions>,
-    /// Present if the protocol uses SASL.
+    /// The SASL credentials, if the protocol uses SASL.
     pub credentials: Option<Credentials>,
-    /// Present with OAUTHBEARER.
+    /// The token refresh settings, if the mechanism is OAUTHBEARER.
     pub token_renewal: Option<TokenRenewal>,
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn exclude(
     Ok((without("listeners", listeners)?, advertised.transpose()?))
 }
 
-/// Names the listeners that are not opened.
+/// A warning that names the listeners that are not opened.
 pub(crate) fn warning(properties: &Properties) -> Option<String> {
     let mut closed = items(properties.get("listeners")?);
     closed.retain(|address| is_controllers(properties, address));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_security_setting_of_the_controller_listener_that_cannot_be_obeyed_is_refused() {
+    fn an_unenforceable_security_setting_of_the_controller_listener_is_rejected() {
         let class = ("listener.name.controller.ssl.engine.factory.class", "com.example.Factory");
         assert!(refusal(&[(MAP, "CONTROLLER:SSL"), class]).contains("com.example.Factory"));
         let misspelled = ("listener.name.CONTROLLER.ssl.enabled.protocols", "TLSv1.3");
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_listener_cannot_stand_in_for_another() {
+    fn a_controller_listener_cannot_replace_a_broker_listener() {
         assert!(open(&[("listeners", "CONTROLLER://:9093")]).unwrap_err().contains(KEY));
         let map = ("listener.security.protocol.map", "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT");
         assert!(open(&[map, ("inter.broker.listener.name", "CONTROLLER")]).is_err());

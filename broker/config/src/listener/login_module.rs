@@ -4,7 +4,8 @@
 //! 2. the section `NAME.KafkaServer` of the JAAS file
 //! 3. its section `KafkaServer`
 //!
-//! Kafka ignores a `sasl.jaas.config` without a mechanism. Here it counts last, where Kafka would not start.
+//! Kafka ignores a `sasl.jaas.config` without a mechanism prefix. Here it is the last fallback, in cases
+//! where Kafka would not start.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::listener::security::{OfListener, conflict};
 const KEY: &str = "sasl.jaas.config";
 const SECTION: &str = "KafkaServer";
 
-/// Where the modules are.
+/// Where a listener's login modules are configured.
 enum Source {
     Setting {
         name: String,
@@ -32,7 +33,7 @@ enum Source {
 }
 
 impl OfListener<'_> {
-    /// Empty if there are none, which is enough for SCRAM.
+    /// The listener's login modules for a mechanism. The list may be empty, which is enough for SCRAM.
     pub(crate) fn login_modules(
         &self,
         listener: &str,
@@ -67,7 +68,7 @@ impl OfListener<'_> {
         Ok(options.into_iter().filter_map(user).collect())
     }
 
-    /// A warning if the JAAS file counts in place of a setting.
+    /// A warning if the listener uses the JAAS file and ignores an unprefixed `sasl.jaas.config`.
     pub(crate) fn overruled_login_module(&self, listener: &str, mechanism: Mechanism) -> Option<String> {
         self.text(KEY).ok()??;
         let Ok(Source::File { path, .. }) = self.source(listener, mechanism) else { return None };
@@ -81,7 +82,7 @@ impl OfListener<'_> {
 
     fn source(&self, listener: &str, mechanism: Mechanism) -> Result<Source, ConfigError> {
         let of_mechanism = format!("{}.{KEY}", mechanism.name().to_lowercase());
-        // Also if it is empty: the listener must not get the users of another one.
+        // Use the setting even if it is empty, so that the listener does not get the users of another listener.
         if let Some(text) = self.own(&of_mechanism) {
             return Ok(Source::Setting {
                 name: format!("{}{of_mechanism}", self.prefix),
@@ -130,7 +131,7 @@ mod tests {
     const OWN: &str = "listener.name.out.plain.sasl.jaas.config";
 
     #[test]
-    fn modules_are_looked_for_in_kafkas_order() {
+    fn login_modules_are_looked_up_in_kafkas_order() {
         let both = format!("{ALL} out.KafkaServer {{ @ user_out=x; }};");
         let unprefixed = (KEY, "@ user_unprefixed=x;");
         let found = |user: &str, warns| Ok((format!("{user}=x"), warns));
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn users_come_from_the_plain_module_alone() {
+    fn users_come_only_from_the_plain_login_module() {
         let file = format!(
             "KafkaServer {{ {} required user_al=old user_eve=x; @ user_al=a; @ user_al=b user_bo=c; }};",
             jaas::SCRAM

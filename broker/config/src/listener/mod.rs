@@ -1,7 +1,7 @@
-//! Listeners: where the server listens, and which address clients are told for each.
+//! Listeners: the address that each one binds, and the address that it advertises to clients.
 //!
-//! Rules and refusals follow Apache Kafka 3.2.0 (`KafkaConfig.validateValues`, `EndPoint`). Host names are resolved once, here;
-//! nothing is bound.
+//! Rules and error messages follow Apache Kafka 3.2.0 (`KafkaConfig.validateValues`, `EndPoint`). Host names
+//! are resolved once, here; no socket is bound.
 
 pub(crate) mod bearer;
 pub(crate) mod controller_listener;
@@ -24,22 +24,22 @@ use crate::listener::security::{SaslSettings, TlsSettings};
 /// One listener of this broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// In upper case, as Kafka normalises it.
+    /// The listener name in upper case, as Kafka normalises it.
     pub name: String,
-    /// Where to listen. Port 0 lets the system choose.
+    /// The address to bind. With port 0, the OS chooses a port.
     pub bind: SocketAddr,
     /// The advertised host (None: the canonical host name) and port (0: the bound one). None if `advertised.listeners` omits this
     /// listener.
     pub advertised: Option<(Option<String>, u16)>,
     pub protocol: Protocol,
-    /// Present if the protocol uses it.
+    /// The TLS settings, if the protocol uses TLS.
     pub tls: Option<TlsSettings>,
-    /// Present if the protocol uses it.
+    /// The SASL settings, if the protocol uses SASL.
     pub sasl: Option<SaslSettings>,
 }
 
 impl Listener {
-    /// Where to listen.
+    /// The address to bind.
     pub fn address(&self) -> SocketAddr {
         self.bind
     }
@@ -53,8 +53,8 @@ pub(crate) struct Address {
     pub port: u16,
 }
 
-/// The key that `name` is one listener's own of, or one mechanism's there: `listener.name.NAME.MECHANISM.KEY`.
-pub(crate) fn key_of_all(name: &str) -> Option<&str> {
+/// The `KEY` of `listener.name.NAME.KEY` or `listener.name.NAME.MECHANISM.KEY`, if it can be set per listener.
+pub(crate) fn unprefixed_key(name: &str) -> Option<&str> {
     let (_, own) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let (first, rest) = own.split_once('.')?;
     let is_mechanism = Mechanism::ALL.iter().any(|mechanism| mechanism.name().eq_ignore_ascii_case(first));
@@ -66,7 +66,7 @@ pub(crate) fn key_of_all(name: &str) -> Option<&str> {
     is_listeners.then_some(key)
 }
 
-/// The settings that listeners are made of; texts as in the file.
+/// The raw values of the settings that define the listeners.
 pub(crate) struct Settings<'a> {
     pub listeners: &'a str,
     pub advertised: Option<&'a str>,
@@ -75,10 +75,10 @@ pub(crate) struct Settings<'a> {
     pub inter_broker_protocol: Option<&'a str>,
 }
 
-/// The listeners, and which of them `inter.broker.listener.name` means.
+/// Returns the listeners, and the index of the inter-broker listener.
 ///
 /// # Errors
-/// A sentence that names the key, its value and what is allowed.
+/// A message that names the key, its value and what is allowed.
 pub(crate) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize), String> {
     let protocols = protocol_map(settings.protocol_map)?;
     let bound = addresses("listeners", settings.listeners)?;
@@ -107,7 +107,7 @@ pub(crate) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize),
     Ok((listeners, inter_broker))
 }
 
-/// An empty host is `[::]`, which takes IPv4 too, or `0.0.0.0` where the kernel has no IPv6.
+/// An empty host binds `[::]`, which accepts IPv4 too, or `0.0.0.0` if the kernel has no IPv6.
 pub(crate) fn bind_address(address: &Address) -> Result<SocketAddr, String> {
     let Some(host) = &address.host else {
         let ipv6 = Path::new("/proc/net/if_inet6").exists();

@@ -6,7 +6,7 @@ use regex_lite::Regex;
 /// The first rule that matches the whole name applies.
 #[derive(Debug, Clone)]
 pub struct PrincipalMapping {
-    /// As it was written, by which two are compared.
+    /// The rules as they were written. Two mappings are compared by this text.
     text: String,
     rules: Vec<Rule>,
 }
@@ -21,7 +21,7 @@ impl Eq for PrincipalMapping {}
 
 #[derive(Debug, Clone)]
 enum Rule {
-    /// The name stays.
+    /// `DEFAULT`: the distinguished name is used unchanged.
     Default,
     Replace {
         whole: Regex,
@@ -35,7 +35,7 @@ enum Rule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    /// What the pattern's group of that number has found.
+    /// The text that the capture group with this number matched.
     Group(usize),
 }
 
@@ -50,7 +50,7 @@ impl PrincipalMapping {
     /// Reads rules: `DEFAULT` or `RULE:PATTERN/REPLACEMENT/[LU]`, separated by commas.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// A description of the syntax error.
     pub fn parse(text: &str) -> Result<PrincipalMapping, String> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
@@ -87,7 +87,7 @@ impl PrincipalMapping {
     }
 }
 
-/// The rule behind `RULE:`, and what follows it.
+/// Parses the rule after `RULE:`, and returns it with the remaining text.
 fn replacement(text: &str) -> Result<(Option<Rule>, &str), String> {
     let invalid = || format!("Invalid rule: RULE:{text}");
     let (pattern, rest) = up_to_slash(text).ok_or_else(invalid)?;
@@ -103,7 +103,7 @@ fn replacement(text: &str) -> Result<(Option<Rule>, &str), String> {
     Ok((Some(Rule::Replace { whole, part, replacement, letters }), rest))
 }
 
-/// The text before the first slash that has no backslash before it, and the text behind.
+/// Splits the text at the first unescaped slash.
 fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     let mut letters = text.char_indices();
     while let Some((at, letter)) = letters.next() {
@@ -131,7 +131,7 @@ fn pieces(text: &str, groups: usize) -> Option<Vec<Piece>> {
                     plain.push_str(&format!("${group}"));
                     continue;
                 }
-                // As many digits as still name a group.
+                // Consume digits as long as the number is that of an existing capture group.
                 while let Some(longer) =
                     letters.peek().copied().and_then(digit).map(|digit| group * 10 + digit)
                     && longer <= groups
@@ -173,7 +173,7 @@ fn replaced(name: &str, pattern: &Regex, replacement: &[Piece]) -> String {
 mod tests {
     use super::*;
 
-    /// Rules, and what Kafka 3.2.0 makes of [`NAME`] by them.
+    /// Rules, and the principal to which Kafka 3.2.0 maps [`NAME`] with them.
     const MAPPED: &[(&str, Option<&str>)] = &[
         ("DEFAULT", Some(NAME)),
         (r"RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/", Some("Alice")),
@@ -190,14 +190,14 @@ mod tests {
     const NAME: &str = "CN=Alice,OU=ServiceUsers,O=Org,C=US";
 
     #[test]
-    fn names_become_what_kafka_makes_of_them() {
+    fn names_are_mapped_as_in_kafka() {
         for (rules, mapped) in MAPPED {
             assert_eq!(PrincipalMapping::parse(rules).unwrap().apply(NAME).as_deref(), *mapped, "{rules}");
         }
     }
 
     #[test]
-    fn rules_that_are_none_are_refused() {
+    fn malformed_rules_are_rejected() {
         for text in ["nonsense", "RULE:a", "RULE:a/b", "RULE:a/b/X", "RULE:(a/b/", "DEFAULT x", "RULE:a/$x/"]
         {
             assert!(PrincipalMapping::parse(text).is_err(), "{text}");

@@ -1,4 +1,4 @@
-//! How listeners are secured: `ssl.*` and `sasl.*`, of which each listener may have its own (`listener.name.NAME.`).
+//! Listener security: `ssl.*` and `sasl.*`, which each listener can override with the prefix `listener.name.NAME.`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub struct TlsSettings {
     pub checks_names: bool,
     /// `ssl.allow.dn.changes`: whether a dynamic update may change the certificate's subject.
     pub allows_subject_change: bool,
-    /// `ssl.allow.san.changes`: whether it may drop subject alternative names.
+    /// `ssl.allow.san.changes`: whether a dynamic update may drop subject alternative names.
     pub allows_alternative_name_change: bool,
 }
 
@@ -50,19 +50,19 @@ pub struct TlsSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaslSettings {
     pub mechanisms: Vec<Mechanism>,
-    /// Passwords of PLAIN, by user.
+    /// The SASL/PLAIN passwords, by user.
     pub plain_users: BTreeMap<String, Secret>,
-    /// For OAUTHBEARER.
+    /// The token validation rules, for OAUTHBEARER.
     pub tokens: Option<TokenRules>,
     /// `connections.max.reauth.ms`: the session lifetime; unlimited without an entry.
     pub session_max: BTreeMap<Mechanism, Duration>,
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay: Duration,
-    /// `sasl.server.max.receive.size`: bound of a message before the login.
+    /// `sasl.server.max.receive.size`: the size limit of a message before authentication.
     pub message_bytes_max: usize,
 }
 
-/// Reads settings of one listener: its own, or those of all.
+/// Reads the settings of one listener: its prefixed ones, or else the broker-wide ones.
 pub(crate) struct OfListener<'a> {
     pub reader: &'a Reader<'a>,
     /// `listener.name.NAME.`
@@ -119,7 +119,7 @@ impl<'a> OfListener<'a> {
         }
         let location = format!("ssl.{name}.location");
         let has_own_text = texts.iter().any(|key| self.own(key).is_some_and(|text| !text.is_empty()));
-        // A setting of this listener takes precedence over a general one, in either form.
+        // A listener's setting overrides a broker-wide one, whether it is a file or inline PEM text.
         let source = match (self.text(&location)?, given.is_empty()) {
             (None, true) => return Ok(None),
             (Some(_), false) if self.own(&location).is_some() == has_own_text => {
@@ -137,7 +137,7 @@ impl<'a> OfListener<'a> {
         Ok(Some(Store { kind, source, password, key_password }))
     }
 
-    /// The settings that both sides of a connection have.
+    /// The TLS settings that clients and servers have in common.
     pub(crate) fn tls_options(&self, listener: &str) -> Result<TlsOptions, ConfigError> {
         let keystore = self.store("keystore", &["ssl.keystore.key", "ssl.keystore.certificate.chain"])?;
         let truststore = self.store("truststore", &["ssl.truststore.certificates"])?;
@@ -261,7 +261,8 @@ impl<'a> OfListener<'a> {
         self.client_credentials(&listener.name, mechanism, "inter-broker")
     }
 
-    /// What this broker logs in with. `purpose` names the kind of connection in an error.
+    /// The credentials that this broker authenticates with as a client. `purpose` names the kind of
+    /// connection in an error.
     pub(crate) fn client_credentials(
         &self,
         listener: &str,
@@ -285,7 +286,7 @@ impl<'a> OfListener<'a> {
     }
 }
 
-/// The mechanism that `key` asks for.
+/// The SASL mechanism that `key` selects.
 pub(crate) fn client_mechanism(
     key: &str,
     asked: &str,
@@ -306,7 +307,7 @@ pub(crate) fn conflict(what: String) -> ConfigError {
     ConfigError::Conflict(what)
 }
 
-/// What a listener needs for its protocol.
+/// Resolves the TLS and SASL settings that a listener's protocol requires.
 pub(crate) fn resolve(
     reader: &Reader<'_>,
     listener: &str,
@@ -337,7 +338,7 @@ mod tests {
     const MECHANISM: (&str, &str) = ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512");
 
     #[test]
-    fn a_broker_logs_in_to_others_as_its_listener_says() {
+    fn inter_broker_credentials_come_from_the_listener_settings() {
         let all = (
             "sasl.jaas.config",
             "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"all\" password=\"hidden\";",
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_lacks_to_log_in_is_named() {
+    fn missing_inter_broker_login_settings_are_named() {
         let lacks = |settings: &[_]| broker_credentials(&config(settings)).unwrap_err().to_string();
         let default = lacks(&[]);
         assert!(
@@ -377,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listeners_own_store_counts_before_that_of_all_in_either_form() {
+    fn a_listener_store_overrides_the_broker_wide_one_as_file_or_pem_text() {
         let source =
             |settings: &[_]| config(settings).listeners.remove(0).tls.unwrap().truststore.unwrap().source;
         let own = source(&[
@@ -392,9 +393,9 @@ mod tests {
         assert_eq!(own, StoreSource::Text(Secret("own\n".to_owned())));
     }
 
-    /// So in Kafka since 2.8: a setting for all listeners is for those that have nothing but certificates.
+    /// As in Kafka since 2.8, a broker-wide `ssl.client.auth` applies only to listeners without SASL.
     #[test]
-    fn who_has_a_password_needs_a_certificate_only_where_the_listener_says_so() {
+    fn a_sasl_listener_requires_client_certificates_only_with_its_own_prefix() {
         let all = [("ssl.client.auth", "required"), ("ssl.truststore.location", "/t")];
         let asked = |settings: &[(&str, &str)]| {
             let config = config(&[&all, settings].concat());

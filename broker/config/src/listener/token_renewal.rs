@@ -16,10 +16,11 @@ const ME: Mechanism = Mechanism::OAuthBearer;
 /// When a token is replaced by a new one.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TokenRenewal {
-    /// After this fraction of its lifetime, plus random jitter so that not all brokers refresh at once.
+    /// Refresh after this fraction of the token's lifetime, plus random jitter so that not all brokers refresh at once.
     pub window_factor: f64,
     pub window_jitter: f64,
-    /// If its lifetime allows both: the minimum time before a refresh, and the minimum time between the refresh and its expiry.
+    /// The minimum time before a refresh, and the minimum time between the refresh and the expiry. They apply
+    /// only if the token's lifetime allows both.
     pub period_min: Duration,
     pub buffer: Duration,
     /// The backoff after a failed request, which doubles with each failure.
@@ -28,7 +29,7 @@ pub struct TokenRenewal {
 }
 
 impl OfListener<'_> {
-    /// Where the tokens come from, by the login module and the settings of this listener.
+    /// The token source, according to this listener's login module and settings.
     pub(crate) fn token_credentials(
         &self,
         listener: &str,
@@ -75,7 +76,7 @@ mod tests {
     use crate::{broker_credentials, broker_token_renewal};
 
     const LOGIN: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
-    const ASKS: (&str, &str) = (
+    const ENDPOINT_HANDLER: (&str, &str) = (
         "listener.name.b.oauthbearer.sasl.login.callback.handler.class",
         "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
     );
@@ -96,11 +97,11 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_gets_its_tokens_as_its_listener_says() {
+    fn the_token_source_comes_from_the_listener_settings() {
         let module = format!("{LOGIN} clientId=\"broker\" clientSecret=\"hunter2\";");
         let url = "listener.name.b.sasl.oauthbearer.token.endpoint.url";
         let given = [
-            ASKS,
+            ENDPOINT_HANDLER,
             ("listener.name.b.oauthbearer.sasl.jaas.config", &module),
             ("sasl.oauthbearer.token.endpoint.url", "http://all.example/token"),
             (url, "http://own.example/token"),
@@ -119,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_lacks_for_tokens_is_named() {
+    fn missing_token_settings_are_named() {
         let module = format!("{LOGIN} clientSecret=\"hunter2\";");
         let module = ("sasl.jaas.config", module.as_str());
         let url = ("sasl.oauthbearer.token.endpoint.url", "http://login.example/token");
         for (settings, named) in [
             (&[module][..], "unsecuredLoginStringClaim_sub"),
-            (&[module, ASKS], url.0),
-            (&[module, ASKS, url], "clientId"),
+            (&[module, ENDPOINT_HANDLER], url.0),
+            (&[module, ENDPOINT_HANDLER, url], "clientId"),
         ] {
             let error = credentials(settings).unwrap_err();
             assert!(error.contains(named) && !error.contains("hunter2"), "{error}");

@@ -16,10 +16,10 @@ pub(super) const THREAD_KEYS: &[&str] = &[
     "num.replica.fetchers",
 ];
 
-/// Bounded like them, in other words.
+/// Limited like [`THREAD_KEYS`], but with different error messages.
 const CLEANER_THREADS: &str = "log.cleaner.threads";
 
-/// Keys that may be 0 in `server.properties` and not later.
+/// Keys that may be 0 in `server.properties`, but cannot be set to 0 dynamically.
 const POSITIVE_KEYS: &[&str] = &["max.connection.creation.rate", "max.connections"];
 
 /// Why a dynamic configuration is refused. The texts are Kafka's.
@@ -53,7 +53,7 @@ pub enum InvalidDynamicConfig {
 }
 
 impl InvalidDynamicConfig {
-    /// This error without the text that config providers have supplied to `properties`.
+    /// Returns this error with the values that config providers supplied to `properties` redacted.
     fn redacted(self, properties: &Properties) -> Self {
         let message = self.to_string();
         let redacted = properties.redact(&message);
@@ -105,7 +105,8 @@ fn check_names_of(
     }
 }
 
-/// Also for a listener that does not exist yet. A placeholder is checked when it is resolved.
+/// Checks the types of listener settings, even if the listener does not exist yet. Placeholders are checked
+/// when they are resolved.
 fn check_listener_types(dynamic: &DynamicConfig) -> Result<(), ConfigError> {
     for (name, text) in dynamic.broker.iter().chain(&dynamic.cluster).filter(|(_, text)| !text.contains("${"))
     {

@@ -1,7 +1,8 @@
-//! Security settings fail closed: one that cannot be enforced, or that is set under a name that is never read, prevents startup.
+//! Security settings fail closed: one that cannot be enforced, or that is set under a name that is never
+//! read, prevents startup.
 //!
-//! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in Kafka either and gets a
-//! warning. What the values mean is in [`security`](crate::listener::security).
+//! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in
+//! Kafka either and gets a warning. [`security`](crate::listener::security) interprets the values.
 
 use thalweg_security::java_options::JavaOptions;
 use thalweg_security::{Mechanism, Protocol, builtin};
@@ -15,7 +16,7 @@ use crate::{BrokerConfig, Key, Listener, Properties, broker_key};
 
 const LISTENER: &str = "listener.name.";
 
-/// The narrowest place for which a key can be set.
+/// The narrowest scope at which a key can be set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     Broker,
@@ -23,7 +24,7 @@ enum Scope {
     Mechanism,
 }
 
-/// None for a key that has no bearing on security.
+/// The scope of a security key; None for any other key.
 fn scope(key: &str) -> Option<Scope> {
     const STARTS: &[(&str, Scope)] = &[
         ("sasl.mechanism.", Scope::Broker),
@@ -51,7 +52,7 @@ fn scope(key: &str) -> Option<Scope> {
     STARTS.iter().find(|(start, _)| key.starts_with(start)).map(|(_, scope)| *scope)
 }
 
-/// A security key with a listener's prefix, in any case.
+/// A security key with a listener prefix, matched case-insensitively.
 struct Prefixed<'a> {
     name: &'a str,
     value: &'a str,
@@ -87,7 +88,7 @@ pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<
     for Prefixed { name, value, mechanism, key, scope } in prefixed(properties, listener) {
         key.parse(value).map_err(|error| InvalidValue { key: name.to_owned(), ..error })?;
         check_builtin(name, key.name, value)?;
-        // The names under which it counts, the narrowest first.
+        // The names under which the key takes effect, the most specific first.
         let of_mechanism = mechanism.filter(|_| scope == Scope::Mechanism);
         let read = [
             of_mechanism.map(|mechanism| format!("{own}{}.{}", mechanism.name().to_lowercase(), key.name)),
@@ -106,13 +107,13 @@ pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<
     Ok(())
 }
 
-/// A line for each security setting that is valid and does less than it appears to.
+/// A warning for each valid security setting that has less effect than it appears to.
 pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let properties = &config.properties;
     let is_of = |name: &str, listener: &str| {
         name.to_lowercase().starts_with(&format!("{LISTENER}{}.", listener.to_lowercase()))
     };
-    // A control plane that reads the key takes care of those listeners.
+    // If the control plane reads `controller.listener.names`, the controller listener's settings are in use.
     let has_controllers = config.control_plane_key(controller_listener::KEY).is_some();
     let controller = controller_listener::first_name(properties).filter(|_| has_controllers);
     let in_use = || config.listeners.iter().map(|listener| &listener.name).chain(&controller);

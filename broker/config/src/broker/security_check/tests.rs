@@ -6,13 +6,13 @@ use crate::resolve;
 use crate::{broker_credentials, broker_token_renewal};
 use Fate::{Obeyed, Refused, Unused};
 
-/// What becomes of a value that is not the default.
+/// How the broker treats a non-default value of a key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fate {
-    /// It changes what the broker does.
+    /// The value changes the broker's behaviour.
     Obeyed,
     Refused,
-    /// It is for a feature that is refused or not offered, or asks for what the broker does anyway.
+    /// The key is for a feature that is rejected or not offered, or the value matches what the broker does anyway.
     Unused,
 }
 
@@ -170,7 +170,8 @@ const FATES: &[(&str, &str, Fate)] = &[
     ("zookeeper.ssl.truststore.type", "PEM", Obeyed),
 ];
 
-/// A listener's own text replaces the file of all listeners. In the same place they exclude each other.
+/// Keys with inline PEM text. Set for a listener, they override a broker-wide store file. At the same scope,
+/// text and file conflict.
 const PEM_TEXTS: [&str; 3] =
     ["ssl.keystore.certificate.chain", "ssl.keystore.key", "ssl.truststore.certificates"];
 
@@ -178,7 +179,7 @@ fn resolved(settings: &[(&str, &str)]) -> Result<(BrokerConfig, Vec<String>), Co
     resolve(BASE.iter().chain(settings).copied().collect(), 1)
 }
 
-/// All that decides who gets in, and how this broker gets in elsewhere.
+/// All resolved settings that control who can connect to this broker, and how it authenticates to others.
 fn effect(settings: &[(&str, &str)]) -> Result<impl PartialEq + use<>, ConfigError> {
     let (config, _) = resolved(settings)?;
     let login = (broker_credentials(&config)?, broker_token_renewal(&config)?);
@@ -200,7 +201,7 @@ fn fate(name: &str, value: &str) -> Fate {
 
 #[test]
 fn the_table_has_every_security_key() {
-    // Those of the password encoder concern only dynamic settings, and are tested with it.
+    // The password encoder's keys only affect dynamic settings, and have their own tests.
     let is_security = |name: &&str| scope(name).is_some() && !name.starts_with("password.encoder.");
     for name in all_keys().map(|key| key.name).filter(is_security) {
         assert!(FATES.iter().any(|(key, ..)| *key == name) || PEM_TEXTS.contains(&name), "{name}");
@@ -211,7 +212,7 @@ fn the_table_has_every_security_key() {
 }
 
 #[test]
-fn every_security_setting_is_obeyed_or_refused_under_every_prefix() {
+fn every_security_setting_is_applied_or_rejected_under_every_prefix() {
     let mut wrong = Vec::new();
     for (key, value, expected) in FATES {
         for (prefix, place) in [
@@ -239,7 +240,7 @@ fn a_store_is_given_as_a_file_or_as_text_but_not_both() {
 }
 
 #[test]
-fn kafkas_defaults_do_not_stop_the_start_under_any_prefix() {
+fn kafkas_defaults_are_accepted_under_every_prefix() {
     let is_set =
         |key: &&Key| BASE.iter().any(|(name, _)| *name == key.name) || key.name.contains(".inter.broker.");
     for key in all_keys().filter(|key| scope(key.name).is_some() && !is_set(key)) {
