@@ -29,7 +29,7 @@ macro_rules! structure {
                 &[$(Field::new($kafka_name, $first, $last)$(.nullable_from($nullable))?$(.tagged($tag))?,)*];
 
             impl $name {
-                /// A bit for each tag whose field has its default.
+                /// A bit mask of the tags whose field has its default value.
                 fn default_tags(&self) -> u32 {
                     0 $($(| { let default: $type = $default; u32::from(self.$field == default) << $tag })?)*
                 }
@@ -164,7 +164,7 @@ macro_rules! metadata {
         schema!($name, $first..=$last, $flexible);
 
         impl $name {
-            /// The record's type in its frame.
+            /// The record type number in the frame.
             pub const KEY: u32 = $key;
         }
     };
@@ -202,7 +202,7 @@ macro_rules! metadata_table {
         })*
 
         impl Record {
-            /// The record of this type with its defaults.
+            /// A record of this type with default field values.
             pub(super) fn of_key(key: u32) -> Option<Record> {
                 match key {
                     $($body::KEY => Some($body::default().into()),)*

@@ -28,7 +28,7 @@ pub(crate) fn string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// As Java's `Double.toString`. JSON has no form for infinity and NaN, so those are quoted.
+/// Formats like Java's `Double.toString`. JSON has no form for infinity and NaN, so those are quoted.
 pub(crate) fn float(value: f64, out: &mut String) {
     if !value.is_finite() {
         return string(&value.to_string().replace("inf", "Infinity"), out);

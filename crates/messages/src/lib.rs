@@ -28,7 +28,7 @@ pub use kafka_protocol::protocol::StrBytes;
 pub use message::{ApiCodec, CodecError, Schema};
 pub use value::Float64;
 
-/// What generated files name.
+/// The items that the generated files import.
 mod prelude {
     pub(crate) use bytes::Bytes;
     pub(crate) use kafka_protocol::protocol::StrBytes;

@@ -1,4 +1,4 @@
-//! What every outermost structure can do: a request, a response, a record's key or its value.
+//! The operations of top-level structures: requests, responses, record keys and record values.
 
 use std::ops::RangeInclusive;
 
@@ -16,7 +16,7 @@ pub enum CodecError {
     Malformed(#[from] WireError),
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The schema has no such version. For a record: a newer broker wrote it.
+    /// The schema has no such version. For a record, this means that a newer broker wrote it.
     #[error("unsupported version {version} of {name}")]
     Version { name: &'static str, version: i16 },
     #[error("expected a record key of type {expected}, but found type {found}")]
@@ -39,7 +39,7 @@ pub trait Schema: Value + Default {
         Self::FIRST_FLEXIBLE.is_some_and(|first| version >= first)
     }
 
-    /// Encodes without copying large byte fields: the pieces, one after the other, are the message.
+    /// Encodes without copying large byte fields. The message is the concatenation of the returned pieces.
     ///
     /// # Errors
     /// The version is unknown, or a value cannot be expressed in it.
@@ -88,7 +88,7 @@ pub(crate) fn encode<S: Schema>(message: &S, version: i16) -> Result<Output, Cod
     Ok(output)
 }
 
-/// Returns the message and the number of bytes that it took. Kafka ignores what follows, too.
+/// Returns the message and its encoded size. Trailing bytes are ignored, as in Kafka.
 pub(crate) fn decode<S: Schema>(source: &Bytes, version: i16) -> Result<(S, usize), CodecError> {
     check_version::<S>(version)?;
     let reader = Reader::new(source, S::is_flexible(version));

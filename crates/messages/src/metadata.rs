@@ -20,7 +20,7 @@ const FRAME_VERSION: u32 = 1;
 /// The `leader` of a [`PartitionChangeRecord`] that keeps the leader and its epoch.
 pub const NO_LEADER_CHANGE: i32 = -2;
 
-/// Why a value is not a metadata record that this version knows.
+/// Why a value cannot be decoded as a metadata record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     #[error("unknown metadata frame version {0}")]
@@ -41,13 +41,13 @@ impl From<WireError> for ReadError {
     }
 }
 
-/// What all records of one type have in common.
+/// The description of a record type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordType {
     pub key: u32,
-    /// As Kafka's tools print it, such as `TOPIC_RECORD`.
+    /// The name as Kafka's tools print it, such as `TOPIC_RECORD`.
     pub name: &'static str,
-    /// The first version is always 0.
+    /// The newest version. The oldest is always 0.
     pub last_version: i16,
 }
 
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_newer_than_the_schemas_is_refused_and_an_unknown_tag_is_skipped() {
+    fn an_unknown_type_or_version_is_rejected_and_an_unknown_tag_is_skipped() {
         let name = "NO_OP_RECORD";
         assert_eq!(Record::read(&[2, 20, 0, 0]), Err(ReadError::FrameVersion(2)));
         assert_eq!(Record::read(&[1, 30, 0, 0]), Err(ReadError::UnknownType { key: 30, version: 0 }));

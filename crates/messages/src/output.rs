@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use thalweg_protocol::wire::Writer;
 
-/// A byte field of this size or more costs less as a piece of its own than as a copy.
+/// From this size on, referencing a byte field as a separate piece is cheaper than copying it.
 const SHARED_BYTES_MIN: usize = 2048;
 
 pub struct Output {

@@ -49,7 +49,7 @@ pub trait Record: Schema {
         }
     }
 
-    /// What [`write`](Self::write) appends.
+    /// Returns the bytes that [`write`](Self::write) would append.
     fn to_vec(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.write(&mut out);
@@ -83,7 +83,7 @@ pub struct RecordCodec {
     pub record_type: i16,
     /// Decodes a whole key and prints its fields as Kafka's tools do.
     pub key_json: fn(&[u8]) -> Result<String, CodecError>,
-    /// The same for a whole value.
+    /// Decodes a whole value and prints its fields as Kafka's tools do.
     pub value_json: fn(&[u8]) -> Result<String, CodecError>,
 }
 

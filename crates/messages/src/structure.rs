@@ -7,7 +7,7 @@ use crate::value::{Input, Value};
 use crate::{CodecError, json};
 
 pub(crate) struct Field {
-    /// As Kafka's JSON converters spell it.
+    /// The field name as Kafka's JSON converters spell it.
     name: &'static str,
     first_version: i16,
     last_version: i16,

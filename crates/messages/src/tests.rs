@@ -1,4 +1,5 @@
-//! Seeded values of every structure, compared with `kafka-protocol`, and bytes that Kafka 4.4.0 wrote.
+//! Tests with seeded random values of every structure, compared with `kafka-protocol`, and with bytes that
+//! Kafka 4.4.0 wrote.
 
 use std::fmt::Debug;
 
@@ -13,7 +14,7 @@ use crate::record::consumer_group_member_metadata_value::{ClassicMemberMetadata,
 use crate::record::*;
 use crate::*;
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -209,7 +210,7 @@ fn a_tagged_array_is_absent_null_or_present_as_in_kafka() {
 }
 
 #[test]
-fn a_key_has_its_type_in_front_and_classic_strings() {
+fn a_key_starts_with_its_type_and_has_non_compact_strings() {
     let key = ConsumerGroupMemberMetadataKey { group_id: "g".into(), member_id: "m".into() };
     assert_eq!(key.to_vec(), [0, 5, 0, 1, b'g', 0, 1, b'm']);
     let other = ConsumerGroupCurrentMemberAssignmentKey::read(&key.to_vec());

@@ -21,7 +21,7 @@ pub struct Input<'a> {
 pub trait Value {
     fn encode_value(&self, output: &mut Output) -> Result<(), CodecError>;
 
-    /// Overwrites `self`, which has its default.
+    /// Decodes into `self`, which holds its default value.
     fn decode_value(&mut self, input: &mut Input<'_>) -> Result<(), CodecError>;
 
     fn json(&self, version: i16, out: &mut String);
@@ -45,11 +45,11 @@ pub trait Value {
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum NullEncoding {
-    /// A length of -1 in the form that strings have.
+    /// A length of -1, encoded as for strings.
     StringLength,
-    /// A length of -1 in the form that arrays and bytes have.
+    /// A length of -1, encoded as for arrays and bytes.
     Count,
-    /// A byte in front of a structure: 1 if it follows, else -1; in a tagged field, else 0.
+    /// A marker byte before a structure: 1 if the structure follows, and otherwise -1 (0 in a tagged field).
     Marker,
 }
 
@@ -135,7 +135,7 @@ impl Value for Uuid {
 
 impl Value for StrBytes {
     fn encode_value(&self, output: &mut Output) -> Result<(), CodecError> {
-        // The compact form could say more, but no decoder would take it.
+        // The compact encoding allows longer strings, but no decoder would accept them.
         if self.len() > i16::MAX as usize {
             return Err(CodecError::StringTooLong { bytes: self.len() });
         }
@@ -190,7 +190,7 @@ impl<T: Value + Default> Value for Vec<T> {
 
     fn decode_value(&mut self, input: &mut Input<'_>) -> Result<(), CodecError> {
         self.clear();
-        // The vector grows with the elements that are really there, whatever the count claims.
+        // The vector grows as elements are decoded, and is not preallocated from the untrusted count.
         for _ in 0..input.reader.count()? {
             let mut element = T::default();
             element.decode_value(input)?;

@@ -1,20 +1,20 @@
 //! Java's properties syntax: `server.properties`, `meta.properties`, the settings of clients.
 //!
-//! Read as `java.util.Properties.load` of Java 17 reads it: ISO 8859-1 with `\uXXXX` escapes, comments skipped
-//! whatever they hold. Two things are not Java's, which takes their bytes for letters of keys that nobody knows: a
-//! byte-order mark names the encoding of its file, and a setting with a zero byte is refused (UTF-16 without a mark, or
-//! what a crash left of a file).
+//! Files are read like `java.util.Properties.load` in Java 17: as ISO 8859-1 with `\uXXXX` escapes, skipping
+//! comments whatever they contain. There are two differences, in cases where Java would silently produce
+//! unknown keys. A byte-order mark selects the file's encoding, and a setting with a zero byte is rejected
+//! (it indicates UTF-16 without a mark, or a file damaged by a crash).
 
 /// The name of the syntax in errors.
 pub const FORMAT: &str = "Java properties";
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
-/// Of a key, in an error: a file that is none may have a line of megabytes.
+/// How many characters of a key an error shows. A file of the wrong type may have a line of megabytes.
 const KEY_CHARS_SHOWN: usize = 80;
 
 /// One setting of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Property {
-    /// Where it begins, from 1.
+    /// The line on which the setting begins, counted from 1.
     pub line: usize,
     pub key: String,
     pub value: String,
@@ -24,7 +24,7 @@ pub struct Property {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {FORMAT} at line {line}: expected {expected}, found {found}")]
 pub struct Malformed {
-    /// From 1.
+    /// The line number, counted from 1.
     pub line: usize,
     pub expected: String,
     pub found: String,
@@ -33,8 +33,8 @@ pub struct Malformed {
 /// The settings of a file, in its order; where a key is repeated, Java keeps the last one.
 ///
 /// # Errors
-/// If a setting, not a comment, has an escape that is none, or bytes that are no text. The value is not in the
-/// message, as it may be a password.
+/// If a setting has an invalid escape or invalid bytes. Comments are not checked. The message omits the
+/// value, as it may be a password.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Property>, Malformed> {
     let text = text(bytes).replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches(BLANKS)).zip(1..);
@@ -46,7 +46,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Property>, Malformed> {
         let mut logical = first.to_owned();
         while is_continued(&logical) {
             logical.pop();
-            // After a backslash alone Java begins anew: what follows may be a comment.
+            // After a line with only a backslash, Java starts a new logical line, which may be a comment.
             let Some((next, _)) = (if logical.is_empty() { None } else { lines.next() }) else { break };
             logical.push_str(next);
         }
@@ -57,7 +57,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Property>, Malformed> {
     Ok(found)
 }
 
-/// In the encoding that a byte-order mark names, or in Java's.
+/// Decodes the bytes in the encoding of their byte-order mark, or else as ISO 8859-1.
 fn text(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, _half) = bytes.as_chunks();
@@ -89,7 +89,7 @@ fn property(line: usize, logical: &str) -> Result<Property, Malformed> {
     if logical.contains('\0') {
         return Err(malformed("text (save the file as UTF-8)", "a zero byte"));
     }
-    // Neither Java's encoding nor sound text has this character.
+    // U+FFFD does not occur in ISO 8859-1 or in intact text, so it indicates a decoding error.
     if logical.contains(char::REPLACEMENT_CHARACTER) {
         return Err(malformed("text in the encoding of the file's byte-order mark", "invalid bytes"));
     }
@@ -115,7 +115,7 @@ fn split(line: &str) -> (&str, &str) {
     (key, value.trim_start_matches(BLANKS))
 }
 
-/// Java's escapes are of UTF-16 units: a character beyond 16 bits is two of them.
+/// Resolves escapes. Java's `\u` escapes are UTF-16 code units, so a character beyond 16 bits takes two of them.
 fn unescape(text: &str) -> Option<String> {
     let mut units = Vec::with_capacity(text.len());
     let mut rest = text.chars();
@@ -176,7 +176,7 @@ mod tests {
 
     type Pairs = &'static [(&'static str, &'static str)];
 
-    /// What Java 17 answers for the same bytes.
+    /// The expected results are those of Java 17 for the same bytes.
     #[test]
     fn files_are_read_as_java_reads_them() {
         let cases: &[(&[u8], Pairs)] = &[
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn an_escape_that_is_none_is_refused_with_line_key_and_fix() {
+    fn an_invalid_escape_is_rejected_with_line_key_and_fix() {
         let message = refusal(b"a=1\n\nlog.dirs=C:\\users\\me\n");
         for part in ["line 3", "log.dirs", "`\\\\` for a backslash"] {
             assert!(message.contains(part), "{message}");
@@ -229,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(key in "\\PC{1,9}", value: String) {
+        fn escaped_values_round_trip(key in "\\PC{1,9}", value: String) {
             let mut file = String::from("#\n");
             // In a key Java escapes every blank, in a value only the first one.
             key.split(' ').enumerate().for_each(|(n, part)| {
@@ -242,7 +242,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>) {
+        fn arbitrary_bytes_cause_no_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
         }
     }

@@ -1,5 +1,5 @@
-//! Reads ASN.1 in BER (X.690), as key stores have it: besides DER, Windows and Bouncy Castle write indefinite lengths and
-//! strings in pieces. Every function returns None for malformed input.
+//! Reads ASN.1 in BER (X.690), as used in key stores. Besides DER, Windows and Bouncy Castle write indefinite
+//! lengths and constructed (segmented) strings. Every function returns None for malformed input.
 
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 32;
 pub struct Element<'a> {
     pub tag: u8,
     pub content: &'a [u8],
-    /// With tag and length.
+    /// The whole encoding, including tag and length.
     pub raw: &'a [u8],
 }
 
@@ -67,7 +67,7 @@ impl<'a> Element<'a> {
         Element::first(self.content)
     }
 
-    /// The bytes of a string, joined if it comes in pieces.
+    /// The bytes of a string. The segments of a constructed string are concatenated.
     pub fn octets(self) -> Option<Vec<u8>> {
         if self.tag & CONSTRUCTED == 0 {
             return Some(self.content.to_vec());
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indefinite_lengths_and_strings_in_pieces_are_read() {
+    fn indefinite_lengths_and_constructed_strings_are_read() {
         let bytes = [0x30, 0x80, 0x24, 0x80, 4, 1, b'a', 4, 2, 0, 0, 0, 0, 2, 1, 7, 0, 0, 0xff];
         let sequence = Element::first(&bytes).unwrap();
         assert_eq!(sequence.raw.len(), bytes.len() - 1);

@@ -1,12 +1,13 @@
-//! Settings that choose a Java class or an implementation. Nothing can be loaded here, so each takes only the values that name what is
-//! built in; an empty value is always one of them.
+//! Settings that select a Java class or an implementation. Classes cannot be loaded here, so each setting
+//! accepts only the values that name a built-in implementation, or an empty value.
 
-/// The package of Kafka's security classes, for which a leading dot stands in [`CHOICES`].
+/// The package of Kafka's security classes. A leading dot in [`CHOICES`] abbreviates it.
 const PACKAGE: &str = "org.apache.kafka.common.security";
 
 const PROTOCOLS: &[&str] = &["TLSv1.3", "TLSv1.2", "TLS", "TLSv1.1", "TLSv1", "SSL", "SSLv3", "Default"];
 
-/// By key. Of Java's own algorithm names, those are listed that accept the same peers as we do.
+/// The accepted values, sorted by key. A Java algorithm name is listed if it accepts the same peers as this
+/// implementation.
 const CHOICES: &[(&str, &[&str])] = &[
     ("alter.config.policy.class.name", &[]),
     ("client.quota.callback.class", &[]),
@@ -70,7 +71,7 @@ const CHOICES: &[(&str, &[&str])] = &[
     ("security.providers", &[]),
     ("ssl.engine.factory.class", &[".ssl.DefaultSslEngineFactory", ".ssl.CommonNameLoggingSslEngineFactory"]),
     ("ssl.keymanager.algorithm", &["SunX509", "PKIX", "NewSunX509"]),
-    // It names Java's context. The versions are those of ssl.enabled.protocols, whichever that is.
+    // This only names Java's SSLContext. The TLS versions come from ssl.enabled.protocols, regardless of this value.
     ("ssl.protocol", PROTOCOLS),
     ("ssl.provider", &["SunJSSE"]),
     (
@@ -81,10 +82,11 @@ const CHOICES: &[(&str, &[&str])] = &[
     ("zookeeper.ssl.protocol", PROTOCOLS),
 ];
 
-/// Checks the `value` of `key`, which has no listener's prefix. Keys of other kinds pass.
+/// Checks the `value` of `key`, which must have no listener prefix. Keys that do not select an implementation
+/// always pass.
 ///
 /// # Errors
-/// Why the value cannot be obeyed, and what to set instead.
+/// Why the value is unsupported, and what to set instead.
 pub fn check(key: &str, value: &str) -> Result<(), String> {
     let Some((_, choices)) = CHOICES.iter().find(|(name, _)| *name == key) else { return Ok(()) };
     let value = value.trim();

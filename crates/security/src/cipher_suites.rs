@@ -6,7 +6,8 @@ use rustls::crypto::CryptoProvider;
 /// The suites that a setting allows; by default, all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CipherSuites {
-    /// In the order of preference. It may include suites that are not implemented, such as those with CBC.
+    /// The suite names in order of preference. They may include suites that are not implemented, such as
+    /// those with CBC.
     names: Vec<String>,
 }
 
@@ -28,10 +29,11 @@ impl CipherSuites {
         provider
     }
 
-    /// Of the enabled `versions` (TLS 1.2, TLS 1.3), those for which a suite is left. Java disables the others too.
+    /// Those of the enabled `versions` (TLS 1.2, TLS 1.3) that have at least one allowed suite. Java disables
+    /// the others too.
     ///
     /// # Errors
-    /// If there is none; the message lists the implemented suites.
+    /// If no version remains. The message lists the implemented suites.
     pub fn versions(&self, versions: (bool, bool)) -> Result<(bool, bool), String> {
         let suites = self.provider().cipher_suites;
         let has = |is_13: bool| suites.iter().any(|suite| suite.tls13().is_some() == is_13);
@@ -44,7 +46,7 @@ impl CipherSuites {
         }
     }
 
-    /// Those in the list that are not implemented.
+    /// The listed suites that are not implemented.
     pub fn unsupported(&self) -> Vec<&str> {
         let implemented = implemented();
         self.names.iter().filter(|name| !implemented.contains(name)).map(String::as_str).collect()

@@ -1,7 +1,9 @@
-//! DIGEST-MD5 (RFC 2831), which is how ZooKeeper knows its clients by user name and password. Neither side sends the password.
+//! DIGEST-MD5 (RFC 2831), with which ZooKeeper authenticates clients by user name and password. Neither side
+//! sends the password.
 //!
-//! Only what ZooKeeper asks for: `qop=auth` and `md5-sess`, and every login proves the password anew. Whoever listens can guess
-//! passwords against an exchange as fast as he reckons MD5: on a network of others it wants TLS around it.
+//! Only what ZooKeeper needs is implemented: `qop=auth` and `md5-sess`, with a full authentication on every
+//! login. An eavesdropper can brute-force the password at the speed of MD5, so use TLS on an untrusted
+//! network.
 
 use std::collections::BTreeMap;
 
@@ -10,46 +12,46 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::{Secret, is_same};
 
-/// A longer challenge is none (RFC 2831, 2.1.1).
+/// The maximum length of a valid challenge (RFC 2831, 2.1.1).
 const CHALLENGE_BYTES_MAX: usize = 2048;
 
-/// The client counts its answers to a challenge, and gives one.
+/// The nonce count, which is always 1 because the client responds to each challenge once.
 const COUNT: &str = "00000001";
 
-/// Who logs in.
+/// A user name and a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
     pub password: Secret,
 }
 
-/// What both sides hash.
+/// The values that both sides hash.
 #[derive(Debug)]
 pub struct Exchange {
     pub login: Login,
     pub realm: String,
-    /// The server's random text.
+    /// The server's nonce.
     pub nonce: String,
-    /// The client's.
+    /// The client's nonce.
     pub client_nonce: String,
-    /// `SERVICE/HOST`
+    /// The digest URI, `SERVICE/HOST`.
     pub uri: String,
 }
 
-/// The server asks for something else than this mechanism, or for what is not here.
+/// The server's challenge is not valid DIGEST-MD5, or requires an unsupported feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("DIGEST-MD5 authentication requires {0}")]
-pub struct Unanswerable(&'static str);
+pub struct UnsupportedChallenge(&'static str);
 
 impl Exchange {
-    /// What a client makes of the server's challenge.
+    /// Parses the server's challenge.
     ///
     /// # Errors
-    /// [`Unanswerable`]
-    pub fn of_challenge(login: &Login, uri: &str, challenge: &[u8]) -> Result<Exchange, Unanswerable> {
+    /// [`UnsupportedChallenge`]
+    pub fn of_challenge(login: &Login, uri: &str, challenge: &[u8]) -> Result<Exchange, UnsupportedChallenge> {
         let mut random = [0; 16];
         let filled = SystemRandom::new().fill(&mut random);
-        filled.map_err(|_unspecified| Unanswerable("random numbers, but the system's generator failed"))?;
+        filled.map_err(|_unspecified| UnsupportedChallenge("random numbers, but the system's generator failed"))?;
         Exchange::with_nonce(login, uri, challenge, hex(&random))
     }
 
@@ -58,33 +60,33 @@ impl Exchange {
         uri: &str,
         challenge: &[u8],
         client_nonce: String,
-    ) -> Result<Exchange, Unanswerable> {
+    ) -> Result<Exchange, UnsupportedChallenge> {
         let given = Some(challenge).filter(|challenge| challenge.len() <= CHALLENGE_BYTES_MAX);
-        let mut given = given.and_then(directives).ok_or(Unanswerable("a well-formed challenge"))?;
+        let mut given = given.and_then(directives).ok_or(UnsupportedChallenge("a well-formed challenge"))?;
         let has = |name: &str, wanted: &str| {
             let value = given.get(name).map(|value| value.split(',').map(str::trim));
             value.map(|mut values| values.any(|value| value.eq_ignore_ascii_case(wanted)))
         };
         if has("algorithm", "md5-sess") != Some(true) {
-            return Err(Unanswerable("algorithm=md5-sess"));
+            return Err(UnsupportedChallenge("algorithm=md5-sess"));
         }
         if has("qop", "auth") == Some(false) {
-            return Err(Unanswerable("qop=auth"));
+            return Err(UnsupportedChallenge("qop=auth"));
         }
-        // Without it names are in ISO 8859-1.
+        // Without `charset=utf-8`, names are in ISO 8859-1.
         if has("charset", "utf-8") != Some(true) && !login.user.is_ascii() {
-            return Err(Unanswerable("charset=utf-8 for this user name"));
+            return Err(UnsupportedChallenge("charset=utf-8 for this user name"));
         }
         Ok(Exchange {
             login: login.clone(),
             realm: given.remove("realm").unwrap_or_default(),
-            nonce: given.remove("nonce").ok_or(Unanswerable("a nonce"))?,
+            nonce: given.remove("nonce").ok_or(UnsupportedChallenge("a nonce"))?,
             client_nonce,
             uri: uri.to_owned(),
         })
     }
 
-    /// The client's answer.
+    /// The client's digest response.
     pub fn answer(&self) -> Vec<u8> {
         let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         format!(
@@ -105,7 +107,8 @@ impl Exchange {
         proof.is_some_and(|proof| is_same(proof.as_bytes(), self.proof("").as_bytes()))
     }
 
-    /// That one knows the password: of the client with `AUTHENTICATE`, of the server with nothing.
+    /// The digest that proves knowledge of the password. `method` is `AUTHENTICATE` for the client, and empty
+    /// for the server.
     pub fn proof(&self, method: &str) -> String {
         let Exchange { login, realm, nonce, client_nonce, uri } = self;
         let who = [hashed(&login.user), hashed(realm), hashed(&login.password.0)].join(&b':');
@@ -116,7 +119,7 @@ impl Exchange {
     }
 }
 
-/// A text as it is hashed: in ISO 8859-1 if that has all its characters, otherwise in UTF-8.
+/// Encodes text for hashing: in ISO 8859-1 if possible, otherwise in UTF-8.
 fn hashed(text: &str) -> Vec<u8> {
     let latin: Option<Vec<u8>> = text.chars().map(|one| u8::try_from(one).ok()).collect();
     latin.unwrap_or_else(|| text.as_bytes().to_vec())
@@ -130,8 +133,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What a message says, `NAME=VALUE` or `NAME="VALUE"` between commas, by names in small letters. Of several values the first. None if
-/// it is no such message.
+/// Parses a message of comma-separated `NAME=VALUE` or `NAME="VALUE"` directives, keyed by lower-case name.
+/// If a name is repeated, the first value wins. None if the message is malformed.
 pub fn directives(message: &[u8]) -> Option<BTreeMap<String, String>> {
     let mut rest = std::str::from_utf8(message).ok()?;
     let mut found = BTreeMap::new();
@@ -150,7 +153,7 @@ pub fn directives(message: &[u8]) -> Option<BTreeMap<String, String>> {
     }
 }
 
-/// The value that a text begins with, and what is behind it.
+/// Parses the value at the start of `text`, and returns it with the remaining text.
 fn value(text: &str) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find(',').unwrap_or(text.len());
@@ -166,12 +169,12 @@ fn value(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// What ZooKeeper may send to a client that is logging in.
+/// Fuzzing entry point: treats `bytes` as what ZooKeeper sends to a client that is logging in.
 pub(crate) fn parse(bytes: &[u8]) {
     let login = Login { user: "\"a\\".to_owned(), password: Secret("b".to_owned()) };
     if let Ok(exchange) = Exchange::of_challenge(&login, "zookeeper/a", bytes) {
         let answer = directives(&exchange.answer()).unwrap_or_default();
-        // Whatever the server's texts are, it reads them as it wrote them, and nothing else.
+        // Whatever the challenge contains, the response must echo its values unchanged and have no injected directives.
         let expected = [("username", &login.user), ("realm", &exchange.realm), ("nonce", &exchange.nonce)];
         assert!(expected.iter().all(|(name, value)| answer.get(*name) == Some(value)) && answer.len() == 9);
         assert!(!exchange.is_proved_by(bytes), "nobody can foretell the client's nonce");
@@ -191,7 +194,7 @@ mod tests {
 
     /// RFC 2831, section 4.
     #[test]
-    fn the_example_of_the_rfc_comes_out() {
+    fn the_rfc_2831_example_is_reproduced() {
         let nonce = "OA6MHXh6VqTrRk".to_owned();
         let exchange = Exchange::with_nonce(
             &login("chris", "secret"),
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_answered_is_named() {
+    fn unsupported_challenges_are_reported() {
         for (from, to, named) in [
             ("md5-sess", "md5", "md5-sess"),
             ("qop=\"auth\"", "qop=\"auth-conf\"", "qop=auth"),
@@ -236,9 +239,9 @@ mod tests {
         assert!(Exchange::of_challenge(&login("a", "b"), "a/b", long.as_bytes()).is_err());
     }
 
-    /// Challenges cut, and with bytes changed: [`parse`] holds what must be true of every answer.
+    /// Truncates and corrupts challenges. [`parse`] asserts the invariants of each response.
     #[test]
-    fn no_damaged_challenge_is_answered_wrongly() {
+    fn a_damaged_challenge_never_gives_a_malformed_response() {
         let mut answered = 0;
         for seed in 0..4_000_u64 {
             let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 7;

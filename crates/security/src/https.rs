@@ -1,4 +1,5 @@
-//! TLS below `ureq`, whose own has no place for another verifier. Identity providers are trusted by the same rules as brokers.
+//! A TLS transport for `ureq`, whose built-in one does not accept a custom verifier. Identity providers are
+//! trusted by the same rules as brokers.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

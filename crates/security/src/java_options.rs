@@ -1,6 +1,6 @@
 //! Java system properties. Kafka's scripts pass them to the JVM in `KAFKA_OPTS`, so that is where users have them.
 
-/// The environment variable.
+/// The environment variable that holds the JVM options.
 pub const VARIABLE: &str = "KAFKA_OPTS";
 
 /// The options of a JVM.
@@ -8,12 +8,12 @@ pub const VARIABLE: &str = "KAFKA_OPTS";
 pub struct JavaOptions(pub String);
 
 impl JavaOptions {
-    /// Those in this process's environment.
+    /// The JVM options in this process's environment.
     pub fn of_process() -> JavaOptions {
         JavaOptions(std::env::var_os(VARIABLE).unwrap_or_default().to_string_lossy().into_owned())
     }
 
-    /// The value of `-DNAME=VALUE`; of several the last, as for a JVM. `-DNAME` alone is an empty value.
+    /// The value of `-DNAME=VALUE`. As in a JVM, the last occurrence wins, and `-DNAME` alone is an empty value.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.0.split_whitespace().rev().find_map(|option| {
             let rest = option.strip_prefix("-D")?.strip_prefix(name)?;
@@ -22,7 +22,7 @@ impl JavaOptions {
     }
 
     /// # Errors
-    /// If they make the JVM refuse revoked certificates.
+    /// If the options enable certificate revocation checks, which are not supported.
     pub fn check_revocation(&self) -> Result<(), String> {
         const PROPERTY: &str = "com.sun.net.ssl.checkRevocation";
         if self.property(PROPERTY).is_some_and(|value| value.eq_ignore_ascii_case("true")) {

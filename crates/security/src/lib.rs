@@ -1,10 +1,10 @@
-//! Keys, certificates and passwords: the files and texts that people have them in, and how a client proves with them who it is.
+//! TLS and SASL building blocks: reading keys, certificates and passwords, and authenticating as a client.
 //!
-//! Server, command-line tools and load generator share it, so that all of them take the same stores. [`client`] is the side of
-//! whoever connects.
+//! The server, the command-line tools and the load generator share this crate, so that all of them accept the
+//! same stores. [`client`] is the client side of a connection.
 //!
-//! Invariants: no secret is in an error, a log line or a description; whatever bytes come, nothing here panics. What a listener does
-//! with its clients is the server's.
+//! Invariants: no secret appears in an error, a log line or a description, and no input causes a panic. The
+//! listener side of authentication is in the server.
 
 mod ber;
 pub mod builtin;
@@ -30,7 +30,7 @@ use std::fmt;
 pub use cipher_suites::CipherSuites;
 pub use protocol::{Mechanism, Protocol};
 
-/// A text that no log line and no description shows.
+/// A string that never appears in log lines or descriptions.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Secret(pub String);
 
@@ -40,7 +40,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What reckons for TLS.
+/// The cryptography provider for TLS.
 #[expect(
     deprecated,
     reason = "the other provider has key exchanges against quantum computers, and takes a minute of C to compile"
@@ -49,36 +49,37 @@ pub fn provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// Why somebody is not authenticated. The texts are Kafka's, which clients show.
+/// Why a client's authentication failed. The messages are Kafka's, because clients display them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     #[error("Authentication failed: Invalid username or password")]
     Password,
     #[error("Authentication failed during authentication due to invalid credentials with SASL mechanism {0}")]
     Credentials(&'static str),
-    /// It does not follow the mechanism.
+    /// The client's message is malformed for the mechanism.
     #[error("Authentication failed: {0}")]
     Malformed(&'static str),
-    /// Its token is refused; what is said is JSON (RFC 7628).
+    /// The client's token was rejected. The message is JSON (RFC 7628).
     #[error("{0}")]
     Token(String),
-    /// It has proved to be somebody else before.
+    /// The client re-authenticated as a different principal.
     #[error("Cannot change principals during re-authentication from User.{was}: User.{is}")]
     Changed { was: String, is: String },
-    /// It has authenticated with another mechanism before.
+    /// The client re-authenticated with a different mechanism.
     #[error(
         "SASL mechanism '{is}' requested by client is not supported for re-authentication of mechanism '{was}'"
     )]
     MechanismChanged { was: &'static str, is: &'static str },
 }
 
-/// Whether two secrets are the same, in a time that does not tell where they differ.
+/// Compares two secrets in constant time.
 pub fn is_same(one: &[u8], other: &[u8]) -> bool {
     let differing = one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b));
     one.len() == other.len() && differing == 0
 }
 
-/// Gives bytes to everything here that reads what comes from outside: messages of clients, brokers and ZooKeeper, and files.
+/// Fuzzing entry point: passes `bytes` to every parser of external input (messages of clients, brokers and
+/// ZooKeeper, and files).
 pub fn parse(bytes: &[u8]) {
     if let Ok((exchange, _)) = scram::Exchange::begin(Mechanism::ScramSha256, bytes, |_| None) {
         assert!(exchange.end(bytes).is_err(), "nobody has a password");

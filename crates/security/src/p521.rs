@@ -18,7 +18,7 @@ const UNCOMPRESSED: u8 = 4;
 pub struct Key(Arc<ecdsa::SigningKey>);
 
 impl Key {
-    /// From PKCS#8 or SEC 1. None for a key of another kind.
+    /// Parses a key in PKCS#8 or SEC 1 format. None for a key of another kind.
     pub fn parse(der: &[u8]) -> Option<Key> {
         SecretKey::from_der(der).ok().map(|key| Key(Arc::new(key.into())))
     }
@@ -58,7 +58,7 @@ impl SupportedKxGroup for Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         let random = generate::<[u8; 66]>(&SystemRandom::new());
         let mut scalar = random.ok().ok_or(Error::FailedToGetRandomBytes)?.expose();
-        // 521 bits. The chance that they exceed the order of the group is 2^-260.
+        // Keep 521 bits. The chance that they exceed the order of the group is 2^-260.
         scalar[0] &= 1;
         let secret = SecretKey::from_slice(&scalar).map_err(|error| Error::General(error.to_string()))?;
         let public = ecdsa::VerifyingKey::from(secret.public_key()).to_sec1_point(false).as_bytes().to_vec();

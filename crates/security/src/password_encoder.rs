@@ -1,7 +1,7 @@
-//! Passwords among a broker's stored settings, in the format of Kafka's `PasswordEncoder`.
+//! Encodes and decodes the passwords in a broker's stored settings, in the format of Kafka's `PasswordEncoder`.
 //!
-//! An encoded password is a list of `name:value` pairs. It names its own cipher, key derivation, salt and IV, so decoding needs
-//! only the secret.
+//! An encoded password is a list of `name:value` pairs. It names its own cipher, key derivation, salt and IV,
+//! so decoding needs only the secret.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -20,13 +20,13 @@ use crate::Secret;
 const SALT_BYTES: usize = 256;
 const CBC_IV_BYTES: usize = 16;
 const GCM_TAG_BITS: u32 = 128;
-/// A stored count above this would occupy a thread for minutes.
+/// A stored iteration count above this would occupy a thread for minutes.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
 const CBC: &str = "AES/CBC/PKCS5Padding";
 const GCM: &str = "AES/GCM/NoPadding";
 
-/// The first is Kafka's default.
+/// The supported key derivation algorithms. The first is Kafka's default.
 static KEY_FACTORIES: [(&str, &pbkdf2::Algorithm); 4] = [
     ("PBKDF2WithHmacSHA512", &pbkdf2::PBKDF2_HMAC_SHA512),
     ("PBKDF2WithHmacSHA384", &pbkdf2::PBKDF2_HMAC_SHA384),
@@ -66,7 +66,7 @@ pub struct Scheme {
 }
 
 impl Scheme {
-    /// From Java's names of the algorithms; `key_factory` None is Kafka's default.
+    /// Creates a scheme from Java's algorithm names. If `key_factory` is None, Kafka's default is used.
     ///
     /// # Errors
     /// The first parameter that is not supported.
@@ -153,7 +153,7 @@ impl Scheme {
     }
 }
 
-/// Whether `stored` claims to be an encoded password. Kafka stores them in clear text in KRaft mode.
+/// Whether `stored` looks like an encoded password. In KRaft mode, Kafka stores passwords in clear text.
 pub fn is_encoded(stored: &str) -> bool {
     fields(stored).contains_key("encryptedPassword")
 }
@@ -171,7 +171,7 @@ struct Encoded {
     salt: Vec<u8>,
     iv: Vec<u8>,
     encrypted: Vec<u8>,
-    /// In UTF-16 code units. CBC has no other check of the key than this and its padding.
+    /// The password's length in UTF-16 code units. With CBC, this and the padding are the only checks of the key.
     length: u32,
 }
 
@@ -220,7 +220,7 @@ fn random(count: usize) -> Result<Vec<u8>, PasswordError> {
     Ok(bytes)
 }
 
-/// For the fuzzer: decodes `text` with a single iteration, whatever it asks for.
+/// Fuzzing entry point: decodes `text` with a single iteration, regardless of its iteration count.
 pub(crate) fn parse(text: &str) {
     if let Ok(mut encoded) = Encoded::parse(text) {
         encoded.scheme.iterations = NonZeroU32::MIN;
@@ -234,7 +234,7 @@ mod tests {
 
     const PASSWORD: &str = "pä:ss, \u{1f511}";
 
-    /// Of [`PASSWORD`] with the secret `sécret`, by Kafka 3.2.0.
+    /// Encodings of [`PASSWORD`] with the secret `sécret`, made by Kafka 3.2.0.
     const BY_KAFKA: &str = include_str!("password_encoder/by_kafka.txt");
 
     fn secret() -> Secret {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_encoded_is_decoded() {
+    fn passwords_encoded_by_kafka_are_decoded() {
         assert_eq!(BY_KAFKA.lines().count(), 4);
         for stored in BY_KAFKA.lines() {
             assert!(is_encoded(stored));

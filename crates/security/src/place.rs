@@ -1,4 +1,4 @@
-//! Where keys and tokens of others come from: a file, or a server that speaks HTTP. Both block.
+//! Fetches OAuth keys and tokens from a file or an HTTP server. Both kinds of access block.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::trust::TrustStore;
 /// The system property with which Kafka 4 limits the URLs.
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 
-/// Keys and tokens take a few kilobytes.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+/// The size limit of a file or response. Keys and tokens take a few kilobytes.
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
-/// What a URL of Kafka's `sasl.oauthbearer.*.url` names.
+/// The location that a `sasl.oauthbearer.*.url` setting names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
     File(PathBuf),
@@ -27,7 +27,7 @@ pub enum Place {
 
 impl Place {
     /// # Errors
-    /// What is wrong with the URL. It is not shown, as it may have a password in it.
+    /// If the URL is invalid. The message omits it, as it may contain a password.
     pub fn parse(url: &str) -> Result<Place, String> {
         Place::allowed(url, &JavaOptions::of_process())
     }
@@ -39,7 +39,7 @@ impl Place {
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         match scheme.to_ascii_lowercase().as_str() {
             "file" => {
-                // A host in there is this one.
+                // The host part of a file URL is ignored.
                 let path =
                     rest.strip_prefix("//").map_or(Some(rest), |rest| rest.find('/').map(|at| &rest[at..]));
                 let path = path.filter(|path| path.starts_with('/'));
@@ -55,10 +55,10 @@ impl Place {
         matches!(self, Place::Web(url) if url.to_ascii_lowercase().starts_with("https:"))
     }
 
-    /// The text that is there. A server with TLS must be `trusted`.
+    /// Reads the file, or sends a GET request. An HTTPS server must have a certificate that `trusted` accepts.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Why the content could not be read.
     pub fn read(&self, trusted: &TrustStore, patience: Patience) -> Result<String, String> {
         match self {
             Place::File(path) => {
@@ -68,10 +68,10 @@ impl Place {
         }
     }
 
-    /// What a server answers to a form.
+    /// Posts a form, and returns the response body.
     ///
     /// # Errors
-    /// As [`read`](Self::read); a file takes no form.
+    /// As [`read`](Self::read), and if the location is a file.
     pub fn ask(
         &self,
         authorization: &str,
@@ -89,7 +89,7 @@ impl Place {
     }
 }
 
-/// How long a server may take.
+/// The timeouts of an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     pub connect: Duration,
@@ -104,12 +104,12 @@ impl Default for Patience {
 
 fn text(answer: Result<http::Response<Body>, ureq::Error>) -> Result<String, String> {
     let body = answer
-        .and_then(|answer| answer.into_body().into_with_config().limit(ANSWER_BYTES_MAX).read_to_string());
+        .and_then(|answer| answer.into_body().into_with_config().limit(RESPONSE_BYTES_MAX).read_to_string());
     body.map_err(|error| error.to_string())
 }
 
 fn agent(trusted: &TrustStore, patience: Patience) -> Agent {
-    // A JVM does not look at the proxies of the environment, and clients of Kafka go to their brokers without one.
+    // Use no proxy: a JVM ignores the proxy environment variables, and Kafka clients connect to their brokers directly.
     let config = Agent::config_builder()
         .proxy(None)
         .timeout_connect(Some(patience.connect))
@@ -144,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn an_allowlist_of_urls_is_obeyed() {
+    fn the_url_allowlist_is_enforced() {
         let java = JavaOptions(format!("-D{ALLOWED_URLS}=file:///a,file:///b"));
         assert!(Place::allowed("file:///b", &java).is_ok());
         assert!(Place::allowed("file:///c", &java).unwrap_err().contains(ALLOWED_URLS));
     }
 
-    /// A server that answers one request, and what it was asked.
+    /// Starts a server that responds to one request. The thread returns the request that it received.
     fn serve(answer: &'static str) -> (Place, std::thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/x", listener.local_addr().unwrap());
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_asked_and_its_refusal_is_told() {
+    fn http_requests_are_sent_and_error_responses_are_reported() {
         let (place, asked) = serve("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi");
         assert_eq!(place.read(&TrustStore::default(), Patience::default()).unwrap(), "hi");
         assert!(asked.join().unwrap().starts_with("GET /x HTTP/1.1\r\n"));

@@ -1,6 +1,6 @@
-//! What Kafka calls the ways to secure a connection.
+//! Kafka's security protocols and SASL mechanisms.
 
-/// What is spoken on a connection below Kafka's protocol (`security.protocol`).
+/// The security protocol of a connection (`security.protocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Plaintext,
@@ -13,7 +13,7 @@ impl Protocol {
     pub const ALL: [Protocol; 4] =
         [Protocol::Plaintext, Protocol::Ssl, Protocol::SaslPlaintext, Protocol::SaslSsl];
 
-    /// Kafka's name.
+    /// The protocol's name in Kafka.
     pub fn name(self) -> &'static str {
         match self {
             Protocol::Plaintext => "PLAINTEXT",
@@ -27,7 +27,7 @@ impl Protocol {
         Protocol::ALL.into_iter().find(|protocol| protocol.name() == name)
     }
 
-    /// Kafka's number, by which brokers name it to each other.
+    /// The protocol's wire code, which brokers exchange.
     pub fn number(self) -> i16 {
         self as i16
     }
@@ -41,7 +41,7 @@ impl Protocol {
     }
 }
 
-/// A way to prove who one is (`sasl.enabled.mechanisms`, `sasl.mechanism`).
+/// A SASL mechanism (`sasl.enabled.mechanisms`, `sasl.mechanism`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
     Plain,

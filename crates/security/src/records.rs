@@ -1,13 +1,13 @@
-//! TLS between buffers, for connections whose I/O does not block: what came is decrypted, what is to leave is collected.
+//! TLS on in-memory buffers, for non-blocking connections: decrypts received bytes, and collects the records to send.
 
 use std::io::{self, BufRead};
 
 use rustls::{ConnectionCommon, SideData};
 
-/// Hands on what `raw` holds, in pieces. Whether that was the peer's last word.
+/// Decrypts `raw` and passes the plaintext on in pieces. Returns whether the peer has closed the session.
 ///
 /// # Errors
-/// The TLS library's, inside of an `io::Error`.
+/// The error of the TLS library, wrapped in an `io::Error`.
 pub fn decrypt<S: SideData>(
     session: &mut ConnectionCommon<S>,
     mut raw: &[u8],
@@ -20,7 +20,7 @@ pub fn decrypt<S: SideData>(
         let state = state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         is_over = state.peer_has_closed();
         let mut reader = session.reader();
-        // Without anything left it would block; after the peer's last word it is empty.
+        // `fill_buf` returns `WouldBlock` when no plaintext is left, and an empty slice after the peer's close_notify.
         while let Ok(some) = reader.fill_buf() {
             let count = some.len();
             if count == 0 {
@@ -35,8 +35,8 @@ pub fn decrypt<S: SideData>(
 
 /// Gives the library as much of `raw` as its buffer takes, which is at least one record.
 ///
-/// It reads 4 KiB at a time. Each attempt to process an incomplete record moves the buffer onto itself, and musl's `memmove` does
-/// that one byte at a time.
+/// The library reads 4 KiB at a time. Each attempt to process an incomplete record moves its buffer onto
+/// itself, and musl's `memmove` does that one byte at a time.
 fn fill<S: SideData>(session: &mut ConnectionCommon<S>, raw: &mut &[u8]) -> io::Result<()> {
     session.read_tls(raw)?;
     // A full buffer is an error. If processing does not empty it, the next call reports that.
@@ -44,29 +44,29 @@ fn fill<S: SideData>(session: &mut ConnectionCommon<S>, raw: &mut &[u8]) -> io::
     Ok(())
 }
 
-/// Records that are to be sent.
+/// Takes the TLS records that are waiting to be sent.
 pub fn pending<S: SideData>(session: &mut ConnectionCommon<S>) -> Vec<u8> {
     let mut records = Vec::new();
-    // A vector takes everything.
+    // Writing to a `Vec` cannot fail.
     while session.wants_write() && session.write_tls(&mut records).is_ok() {}
     records
 }
 
-/// How far a stream of records has come.
+/// Tracks the record boundaries in a stream of TLS records.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Of the current record's header, up to its length.
+    /// The bytes of the current record's header that have been seen so far.
     header: [u8; HEADER_BYTES],
     header_bytes: usize,
-    /// What is missing of its body.
+    /// The bytes of the current record's body that are still missing.
     body_bytes: usize,
 }
 
-/// Type, version and length (RFC 8446, section 5.1).
+/// The size of a record header: type, version and length (RFC 8446, section 5.1).
 const HEADER_BYTES: usize = 5;
 
 impl Progress {
-    /// Goes on behind `raw`.
+    /// Advances the position past `raw`.
     pub fn pass(&mut self, mut raw: &[u8]) {
         while !raw.is_empty() {
             let missing =
@@ -86,7 +86,7 @@ impl Progress {
         }
     }
 
-    /// Whether the last record was whole.
+    /// Whether the stream is at a record boundary.
     pub fn is_between_records(&self) -> bool {
         self.header_bytes == 0 && self.body_bytes == 0
     }
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_whole_with_its_last_byte_however_it_comes() {
+    fn record_boundaries_are_found_at_any_chunk_size() {
         let records = [&[22, 3, 3, 0, 3, 1, 2, 3][..], &[20, 3, 3, 0, 0], &[23, 3, 3, 1, 0], &[7; 256]];
         let ends = [0, 8, 13, 13 + 5 + 256];
         let stream = records.concat();

@@ -1,5 +1,5 @@
-//! SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677) as Kafka speaks them: neither side sends a password, and what is kept of it
-//! does not let anybody in.
+//! The server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), as in Kafka. Neither side sends
+//! the password, and a stored credential is not enough to log in.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -11,7 +11,7 @@ use ring::{digest, hmac, pbkdf2};
 
 use crate::{Denied, Mechanism, is_same};
 
-/// What is kept of a password, as Kafka writes it (`ScramCredentialUtils`).
+/// A stored SCRAM credential, in Kafka's format (`ScramCredentialUtils`).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
     pub salt: Vec<u8>,
@@ -20,14 +20,14 @@ pub struct Credential {
     pub iterations: u32,
 }
 
-/// Kafka's numbers for the mechanisms that have credentials.
+/// Kafka's wire codes for the SCRAM mechanisms.
 const TYPES: [(i8, Mechanism); 2] = [(1, Mechanism::ScramSha256), (2, Mechanism::ScramSha512)];
 
 pub fn mechanism_of_type(number: i8) -> Option<Mechanism> {
     TYPES.iter().find(|(of, _)| *of == number).map(|(_, mechanism)| *mechanism)
 }
 
-/// 0 for one without credentials.
+/// The wire code of a SCRAM mechanism; 0 for any other mechanism.
 pub fn type_of(mechanism: Mechanism) -> i8 {
     TYPES.iter().find(|(_, of)| *of == mechanism).map_or(0, |(number, _)| *number)
 }
@@ -49,7 +49,7 @@ fn hash(mechanism: Mechanism, text: &[u8]) -> Vec<u8> {
     digest::digest(algorithm(mechanism).digest_algorithm(), text).as_ref().to_vec()
 }
 
-/// What a client makes of its password; nothing else is sent or kept.
+/// The salted password that a client derives. The password itself is never sent or stored.
 pub fn salted_password(
     mechanism: Mechanism,
     password: &[u8],
@@ -70,7 +70,7 @@ pub(crate) fn client_key(mechanism: Mechanism, salted_password: &[u8]) -> Vec<u8
 }
 
 impl Credential {
-    /// From a password that a client has salted and hashed.
+    /// Derives a credential from a password that a client has salted and hashed.
     pub fn new(mechanism: Mechanism, salt: Vec<u8>, salted_password: &[u8], iterations: u32) -> Credential {
         Credential {
             salt,
@@ -101,28 +101,30 @@ impl Credential {
         )
     }
 
-    /// For a user that is not there: it is found out with the last message, as a wrong password is.
-    fn of_nobody(mechanism: Mechanism, user: &str) -> Credential {
+    /// A dummy credential for an unknown user, so that the login fails only at the final message, like a
+    /// wrong password.
+    fn of_unknown_user(mechanism: Mechanism, user: &str) -> Credential {
         let unknown = hash(mechanism, user.as_bytes());
         Credential { salt: unknown.clone(), stored_key: Vec::new(), server_key: unknown, iterations: 4096 }
     }
 }
 
-/// Bytes of a client's first message, which is a name and a nonce. The exchange keeps it for a client that has proved nothing.
+/// The size limit of a client-first message, which is a name and a nonce. The exchange stores it for a client
+/// that is not yet authenticated.
 const FIRST_MESSAGE_BYTES_MAX: usize = 4 << 10;
 
-/// A client that has said who it wants to be.
+/// A SCRAM exchange whose client-first message has been received.
 pub struct Exchange {
     mechanism: Mechanism,
     user: String,
     credential: Credential,
     nonce: String,
-    /// What both sides have said so far.
-    said: String,
+    /// The messages exchanged so far.
+    auth_message: String,
 }
 
 impl Exchange {
-    /// Answers the first message.
+    /// Responds to the client-first message.
     ///
     /// # Errors
     /// [`Denied::Malformed`].
@@ -165,14 +167,14 @@ impl Exchange {
         if !matches!(binding, "n" | "y") || user.is_empty() || is_other(authorization) {
             return Err(malformed());
         }
-        let credential = find(&user).unwrap_or_else(|| Credential::of_nobody(mechanism, &user));
+        let credential = find(&user).unwrap_or_else(|| Credential::of_unknown_user(mechanism, &user));
         let nonce = format!("{client_nonce}{own_nonce}");
         let answer = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
-        let said = format!("{bare},{answer}");
-        Ok((Exchange { mechanism, user, credential, nonce, said }, answer.into_bytes()))
+        let auth_message = format!("{bare},{answer}");
+        Ok((Exchange { mechanism, user, credential, nonce, auth_message }, answer.into_bytes()))
     }
 
-    /// Who the client claims to be.
+    /// The user name that the client claims.
     pub fn user(&self) -> &str {
         &self.user
     }
@@ -181,7 +183,7 @@ impl Exchange {
         self.mechanism
     }
 
-    /// Answers the last message, which proves that the client knows the password.
+    /// Verifies the proof in the client-final message, and responds to it.
     ///
     /// # Errors
     /// [`Denied`].
@@ -193,19 +195,19 @@ impl Exchange {
         let mut parts = bare.split(',');
         let binding = parts.next().and_then(|part| part.strip_prefix("c="));
         let nonce = parts.next().and_then(|part| part.strip_prefix("r="));
-        // Clients of librdkafka put their own part before the whole once more, and Kafka lets them.
+        // librdkafka clients repeat their own nonce before the combined nonce, and Kafka accepts that.
         if binding.is_none() || !nonce.is_some_and(|nonce| nonce.ends_with(&self.nonce)) {
             return Err(malformed());
         }
-        let said = format!("{},{bare}", self.said);
-        let signature = sign(self.mechanism, &self.credential.stored_key, said.as_bytes());
+        let auth_message = format!("{},{bare}", self.auth_message);
+        let signature = sign(self.mechanism, &self.credential.stored_key, auth_message.as_bytes());
         let client_key: Vec<u8> = signature.iter().zip(&proof).map(|(one, other)| one ^ other).collect();
         let is_right = signature.len() == proof.len()
             && is_same(&hash(self.mechanism, &client_key), &self.credential.stored_key);
         if !is_right {
             return Err(Denied::Credentials(self.mechanism.name()));
         }
-        let ours = sign(self.mechanism, &self.credential.server_key, said.as_bytes());
+        let ours = sign(self.mechanism, &self.credential.server_key, auth_message.as_bytes());
         Ok((self.user, format!("v={}", BASE64.encode(ours)).into_bytes()))
     }
 }
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_the_standard_is_let_in() {
+    fn the_rfc_7677_example_is_accepted() {
         let (exchange, answer) = begin(Some(credential(b"pencil")));
         let expected =
             b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_with_a_delegation_token_says_so() {
+    fn a_delegation_token_login_is_detected() {
         assert!(Exchange::is_by_token(b"n,,n=id,r=nonce,tokenauth=true"));
         for other in [FIRST, b"n,,n=tokenauth=3Dtrue,r=nonce", b"n,,n=id,r=nonce,tokenauth=false", b""] {
             assert!(!Exchange::is_by_token(other));
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_read_again_and_nothing_else_is() {
+    fn stored_credentials_round_trip_and_malformed_ones_are_rejected() {
         let kept = credential(b"pencil");
         assert!(Credential::parse(&kept.write()).as_ref() == Some(&kept));
         assert!(Credential::parse("salt=x").is_none() && Credential::parse("").is_none());
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_first_message_is_not_kept() {
+    fn an_oversized_first_message_is_rejected() {
         let begin = |name: &str, nonce: &str| {
             Exchange::begin(Mechanism::ScramSha256, format!("n,,n={name},r={nonce}").as_bytes(), |_| None)
                 .is_ok()

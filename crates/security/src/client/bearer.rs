@@ -1,6 +1,6 @@
-//! The tokens of SASL/OAUTHBEARER (KIP-255, KIP-768): written here without a signature, read from a file, or asked for at the server
-//! of whoever gives them out. Each login gets a fresh one; only a file is read anew each time. Who logs in often gets one token for
-//! many logins, by [`TokenSource::token`] and [`TokenSource::holding`].
+//! Token sources for SASL/OAUTHBEARER (KIP-255, KIP-768): an unsecured token generated here, a file, or an
+//! OAuth token endpoint. Each login gets a fresh token, and a file is read again each time. A client that
+//! logs in often can reuse one token with [`TokenSource::token`] and [`TokenSource::holding`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -17,14 +17,15 @@ use crate::keystore::Store;
 use crate::place::{Patience, Place};
 use crate::trust::TrustStore;
 
-/// Kafka's handler that asks `sasl.oauthbearer.token.endpoint.url`; without it tokens are unsecured.
+/// The key that selects Kafka's handler for `sasl.oauthbearer.token.endpoint.url`. Without that handler,
+/// tokens are unsecured.
 const HANDLER: &str = "sasl.login.callback.handler.class";
-const ASKS: [&str; 2] = [
+const ENDPOINT_HANDLERS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
 ];
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-/// Since Kafka 4.1 these count before the options of the login module.
+/// Since Kafka 4.1, these settings take precedence over the options of the login module.
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
 const SCOPE: &str = "sasl.oauthbearer.scope";
@@ -34,13 +35,13 @@ const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenSource {
     source: Source,
-    /// What is sent beside the token.
+    /// The SASL extensions that are sent with the token.
     extensions: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Source {
-    /// It is there already.
+    /// A token that was obtained earlier.
     Held(Secret),
     Unsecured {
         claims: Secret,
@@ -57,7 +58,7 @@ enum Source {
 }
 
 impl TokenSource {
-    /// What the source is made of, beside the options of the login module.
+    /// The settings that configure a token source, in addition to the options of the login module.
     pub const KEYS: [&str; 7] = [
         HANDLER,
         URL,
@@ -68,10 +69,10 @@ impl TokenSource {
         "sasl.login.read.timeout.ms",
     ];
 
-    /// By the settings of [`KEYS`](Self::KEYS) and a login module.
+    /// Creates a token source from the settings of [`KEYS`](Self::KEYS) and a login module.
     ///
     /// # Errors
-    /// What is missing or cannot be had, with the setting.
+    /// If a setting is missing or unsupported. The error names it.
     pub fn new(
         properties: &BTreeMap<String, String>,
         options: &LoginOptions,
@@ -82,7 +83,7 @@ impl TokenSource {
     }
 
     pub(super) fn of(given: &Given<'_>, options: &LoginOptions) -> Result<TokenSource, SettingError> {
-        let asks = given.text(HANDLER).is_some_and(|class| ASKS.contains(&class));
+        let asks = given.text(HANDLER).is_some_and(|class| ENDPOINT_HANDLERS.contains(&class));
         let prefix = if asks { "extension_" } else { "unsecuredLoginExtension_" };
         let extension =
             |(name, value): (&String, &String)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone()));
@@ -90,20 +91,20 @@ impl TokenSource {
         Ok(TokenSource { source, extensions: options.iter().filter_map(extension).collect() })
     }
 
-    /// A new token. Blocks while a server is asked.
+    /// Obtains a new token. Blocks during a request to the token endpoint.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Why no token could be obtained.
     pub fn token(&self) -> Result<Secret, String> {
         self.source.token().map(|token| Secret(token.trim().to_owned()))
     }
 
-    /// The same login with a token that is there already, for as long as it is valid.
+    /// A source that always returns `token`, for reuse while the token is valid.
     pub fn holding(&self, token: Secret) -> TokenSource {
         TokenSource { source: Source::Held(token), extensions: self.extensions.clone() }
     }
 
-    /// The message that begins a login, with a new token. Blocks as [`token`](Self::token).
+    /// The initial client response of a login, with a new token. Blocks like [`token`](Self::token).
     pub(super) fn message(&self) -> Result<Vec<u8>, Refusal> {
         let token =
             self.token().map_err(|why| Refusal::sasl(format!("failed to obtain an OAuth token: {why}")))?;
@@ -155,7 +156,7 @@ impl Source {
         })
     }
 
-    /// By the options of `OAuthBearerUnsecuredLoginCallbackHandler`.
+    /// Builds an unsecured token source from the options of `OAuthBearerUnsecuredLoginCallbackHandler`.
     fn unsecured(options: &LoginOptions) -> Result<Source, SettingError> {
         let wrong = |what: String| invalid(format!("sasl.jaas.config: {what}"));
         let mut claims = Map::new();
@@ -174,7 +175,7 @@ impl Source {
                             .map_err(|error| wrong(format!("unsecuredLoginNumberClaim_{name}: {error}")))?
                     )
                 }
-                // Its first letter is what the others are separated by.
+                // The first character of the value is the list separator.
                 "ListClaim" => match value.chars().next() {
                     Some(by) => json!(value[by.len_utf8()..].split(by).collect::<Vec<_>>()),
                     None => json!([]),
@@ -188,7 +189,7 @@ impl Source {
             return Err(wrong(format!(
                 "the token has no principal. Set unsecuredLoginStringClaim_{principal}, or, to get tokens \
                  from an identity provider, {HANDLER}={}",
-                ASKS[0]
+                ENDPOINT_HANDLERS[0]
             )));
         }
         let lifetime = options.get("unsecuredLoginLifetimeSeconds").map_or("3600", |seconds| seconds.trim());
@@ -231,7 +232,7 @@ impl Source {
     }
 }
 
-/// A value in a form.
+/// URL-encodes a form value.
 fn encoded(value: &str) -> String {
     let letter = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' | b'*' | b'_' => char::from(byte).to_string(),
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_serves_for_several_logins() {
+    fn a_token_can_be_reused_for_several_logins() {
         let options = [("unsecuredLoginStringClaim_sub", "al"), ("unsecuredLoginExtension_traceId", "123")];
         let held = source(&[(HANDLER, UNSECURED)], &options).unwrap().holding(Secret("a.b.c".to_owned()));
         for _ in 0..2 {
@@ -289,8 +290,8 @@ mod tests {
     }
 
     #[test]
-    fn client_credentials_in_settings_count_before_those_of_the_module() {
-        let asks = [(HANDLER, ASKS[0]), (URL, "http://a/token")];
+    fn client_credentials_in_settings_override_those_of_the_login_module() {
+        let asks = [(HANDLER, ENDPOINT_HANDLERS[0]), (URL, "http://a/token")];
         let settings = [(CLIENT_ID, "a b"), (CLIENT_SECRET, "c:d"), (SCOPE, "e"), (URLENCODE, "true")];
         let module = |id, secret, scope| [("clientId", id), ("clientSecret", secret), ("scope", scope)];
         let given = source(&[&asks[..], &settings].concat(), &module("x", "y", "z"));
@@ -298,8 +299,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_without_secrets() {
-        let handler = (HANDLER, ASKS[0]);
+    fn missing_settings_are_named_without_secrets() {
+        let handler = (HANDLER, ENDPOINT_HANDLERS[0]);
         let secret = ("clientSecret", "hunter2");
         for (properties, options, named) in [
             (&[][..], &[][..], "unsecuredLoginStringClaim_sub"),

@@ -1,7 +1,7 @@
-//! SASL in Kafka's requests: SaslHandshake names the mechanism, SaslAuthenticate carries its messages (KIP-152). Frames in, frames out,
-//! without any I/O.
+//! The client side of SASL in the Kafka protocol: SaslHandshake selects the mechanism, and SaslAuthenticate
+//! carries its messages (KIP-152). It consumes and produces frames, and does no I/O.
 //!
-//! Both requests are written by hand, in versions that every broker since Kafka 2.2 has.
+//! Both requests are encoded directly, in versions that every broker since Kafka 2.2 supports.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ const VERSION: i16 = 1;
 const UNSUPPORTED_MECHANISM: i16 = 33;
 const ILLEGAL_STATE: i16 = 34;
 
-/// What follows an answer.
+/// The next step after a response.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A frame for the broker.
+    /// Send this frame to the broker.
     Send(Vec<u8>),
-    /// Authenticated, for as long as this; None without an end.
+    /// Authentication succeeded, with this session lifetime. None means unlimited.
     Done(Option<Duration>),
 }
 
-/// A client that proves who it is.
+/// The state of one SASL authentication.
 pub struct Login {
     credentials: Credentials,
     client_id: String,
@@ -33,27 +33,28 @@ pub struct Login {
 }
 
 enum State {
-    /// The mechanism is proposed.
-    Chooses,
-    /// The only message is sent.
+    /// SaslHandshake has been sent.
+    Handshake,
+    /// The only message of SASL/PLAIN has been sent.
     Plain,
     Scram(Box<scram::Exchange>),
     Token,
-    /// Why the broker does not take the token, until it has had the last word.
+    /// The broker has rejected the token for this reason, and its final response is pending.
     Refused(String),
 }
 
 impl Login {
-    /// Kafka's clients keep these numbers free as well: answers to them can be told from those to other requests.
+    /// The correlation ids reserved for SASL, as in Kafka's clients, so that these responses can be
+    /// distinguished from others.
     pub const CORRELATIONS: std::ops::RangeInclusive<i32> = i32::MAX - 7..=i32::MAX;
 
-    /// The login and its first frame.
+    /// Starts a login, and returns it with its first frame.
     pub fn begin(credentials: &Credentials, client_id: &str) -> (Login, Vec<u8>) {
         let mut login = Login {
             credentials: credentials.clone(),
             client_id: client_id.to_owned(),
             correlation: *Login::CORRELATIONS.start(),
-            state: State::Chooses,
+            state: State::Handshake,
         };
         let mut body = Vec::new();
         put_string(&mut body, credentials.mechanism.name());
@@ -80,22 +81,22 @@ impl Login {
         Step::Send(self.request(AUTHENTICATE, &body))
     }
 
-    /// Takes the answer to the last frame, without its length.
+    /// Processes the response to the last frame, without its length prefix.
     ///
     /// # Errors
-    /// [`Refusal`], with the broker's own words where it has some.
+    /// [`Refusal`], with the broker's message if it sent one.
     pub fn answer(&mut self, frame: &[u8]) -> Result<Step, Refusal> {
         let malformed = || {
             Refusal::sasl(
                 "the broker's response is not valid Kafka protocol; set security.protocol to match its listener",
             )
         };
-        let mut from = Answer(frame);
+        let mut from = ResponseReader(frame);
         if from.i32() != Some(self.correlation) {
             return Err(malformed());
         }
         let code = from.i16().ok_or_else(malformed)?;
-        if matches!(self.state, State::Chooses) {
+        if matches!(self.state, State::Handshake) {
             return self.chosen(code, &from.strings().unwrap_or_default());
         }
         let message = from.string().ok_or_else(malformed)?;
@@ -111,7 +112,7 @@ impl Login {
         let lifetime = from.i64().and_then(|millis| u64::try_from(millis).ok()).filter(|millis| *millis > 0);
         let next = match &mut self.state {
             State::Scram(exchange) => exchange.answer(token)?,
-            // Kafka's clients say the same.
+            // Acknowledge the broker's error with a 0x01 byte, as Kafka's clients do (RFC 7628).
             State::Token if !token.is_empty() => {
                 self.state = State::Refused(String::from_utf8_lossy(token).into_owned());
                 Some(b"\x01".to_vec())
@@ -119,7 +120,7 @@ impl Login {
             State::Refused(why) => {
                 return Err(Refusal::sasl(format!("the broker rejected the token: {why}")));
             }
-            State::Chooses | State::Plain | State::Token => None,
+            State::Handshake | State::Plain | State::Token => None,
         };
         Ok(match next {
             Some(message) => self.authenticate(&message),
@@ -127,7 +128,7 @@ impl Login {
         })
     }
 
-    /// The broker has judged the mechanism.
+    /// Handles the SaslHandshake response, which accepts or rejects the mechanism.
     fn chosen(&mut self, code: i16, enabled: &[String]) -> Result<Step, Refusal> {
         let Credentials { mechanism, user, password, tokens, .. } = &self.credentials;
         match code {
@@ -167,10 +168,10 @@ fn put_string(out: &mut Vec<u8>, text: &str) {
     out.extend(text.as_bytes());
 }
 
-/// What is left of an answer; None where it ends too early.
-struct Answer<'a>(&'a [u8]);
+/// The unread rest of a response. Its methods return None if the response is truncated.
+struct ResponseReader<'a>(&'a [u8]);
 
-impl<'a> Answer<'a> {
+impl<'a> ResponseReader<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
@@ -189,7 +190,7 @@ impl<'a> Answer<'a> {
         self.take(8)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
     }
 
-    /// The inner one is None for Kafka's null.
+    /// Reads a nullable string. The inner `Option` is None for null.
     fn string(&mut self) -> Option<Option<String>> {
         match usize::try_from(self.i16()?) {
             Ok(length) => self.take(length).map(|text| Some(String::from_utf8_lossy(text).into_owned())),
@@ -208,7 +209,7 @@ impl<'a> Answer<'a> {
     }
 }
 
-/// Any bytes as the answers of a broker.
+/// Fuzzing entry point: treats `bytes` as a broker's responses.
 pub(super) fn parse(bytes: &[u8]) {
     let credentials = Credentials {
         mechanism: Mechanism::Plain,
@@ -237,7 +238,7 @@ mod tests {
         )
     }
 
-    /// An answer to the last request of `login`.
+    /// A response to the last request of `login`.
     fn answer(login: &Login, body: &[u8]) -> Vec<u8> {
         [&login.correlation.to_be_bytes(), body].concat()
     }
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_setting_to_change() {
+    fn an_authentication_error_names_the_setting_to_change() {
         let refused = |body: &[u8]| {
             let (mut login, _) = begin(Mechanism::ScramSha256);
             login.answer(&answer(&login, body)).unwrap_err().message

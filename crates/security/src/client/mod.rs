@@ -1,9 +1,10 @@
-//! The side of whoever connects: a client's `security.protocol`, `ssl.*` and `sasl.*`, with the meaning that they have in Kafka.
+//! The client side of connection security: `security.protocol`, `ssl.*` and `sasl.*`, with the same meaning
+//! as in Kafka.
 //!
 //! ```text
 //! properties -> Security -> TCP connection -> TLS -> SaslHandshake, SaslAuthenticate -> Stream, ready for any request
 //! ```
-//! [`Stream`] blocks. Who has another kind of I/O takes the parts: [`Security::tls`] and [`Login`] do none.
+//! [`Stream`] is blocking. Callers with another I/O model use [`Security::tls`] and [`Login`], which do no I/O.
 
 mod bearer;
 mod login;
@@ -23,7 +24,7 @@ pub(crate) use tls::client_config;
 pub use tls::{TlsOptions, authorities, checks_names, truststore};
 pub use zookeeper::zookeeper_login;
 
-/// What a broker may send to a client that is not yet authenticated.
+/// Fuzzing entry point: treats `bytes` as what a broker sends to a client that is not yet authenticated.
 pub(crate) fn parse(bytes: &[u8]) {
     login::parse(bytes);
     scram::parse(bytes);

@@ -1,5 +1,5 @@
-//! Why a broker and a client do not come together, with the setting to look at. It passes through `io::Error`, as TLS may refuse
-//! whenever something is read.
+//! TLS and SASL authentication failures, each with the setting to check. They are wrapped in `io::Error`,
+//! since TLS can fail on any read.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use rustls::{AlertDescription, Error, PeerMisbehaved};
 
 use crate::trust::Untrusted;
 
-/// Something that trying again does not mend.
+/// An authentication failure that a retry cannot fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
@@ -15,7 +15,7 @@ pub struct Refusal {
     pub message: String,
 }
 
-/// Which of Kafka's exceptions it is.
+/// The Kafka exception that a failure corresponds to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// `SslAuthenticationException`
@@ -41,15 +41,15 @@ impl Refusal {
         }
     }
 
-    /// The refusal in an error of a [`super::Stream`], if it is one.
+    /// Extracts the authentication failure from an error of a [`super::Stream`].
     ///
     /// # Errors
-    /// Every other error, as it was.
+    /// Any other error, unchanged.
     pub fn within(error: io::Error) -> Result<Refusal, io::Error> {
         error.downcast::<Refusal>()
     }
 
-    /// What an error of the TLS library means to whoever set up the client.
+    /// Explains an error of the TLS library in terms of the client's settings.
     pub fn of_tls(error: &Error) -> Refusal {
         use AlertDescription as Alert;
         let advice = match error {
@@ -99,7 +99,7 @@ impl Refusal {
         Refusal::tls(advice)
     }
 
-    /// The same for what the TLS library put into an `io::Error`.
+    /// Like [`of_tls`](Self::of_tls), for a TLS error that is wrapped in an `io::Error`.
     pub fn explained(error: io::Error) -> io::Error {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
             Some(of_tls) => Refusal::of_tls(of_tls).into(),

@@ -1,5 +1,5 @@
-//! The client's side of SCRAM (RFC 5802, RFC 7677): it proves that it knows the password without sending it, and has the broker
-//! prove the same.
+//! The client side of SCRAM (RFC 5802, RFC 7677). Client and broker each prove knowledge of the credential
+//! without sending the password.
 
 use std::num::NonZeroU32;
 
@@ -11,24 +11,24 @@ use super::{Credentials, Refusal};
 use crate::scram::{Credential, client_key, salted_password, sign};
 use crate::{Mechanism, Secret, is_same};
 
-/// Fewer make a password that was listened to cheap to guess; Kafka's clients refuse them as well.
+/// With fewer iterations, an eavesdropper could brute-force the password cheaply. Kafka's clients reject them as well.
 const ITERATIONS_MIN: u32 = 4096;
-/// Whoever pretends to be the broker could have this client reckon for hours.
+/// Without a limit, a fake broker could make this client compute for hours.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
-/// An exchange in which the client has said who it is.
+/// A SCRAM exchange whose client-first message has been sent.
 pub struct Exchange {
     credentials: Credentials,
     nonce: String,
-    /// What proves that the broker knows the password, once it has been asked.
+    /// The expected server signature, once the client-final message has been sent.
     expected: Option<Vec<u8>>,
 }
 
 impl Exchange {
-    /// The exchange and its first message.
+    /// Starts an exchange, and returns it with its first message.
     ///
     /// # Errors
-    /// If the system has no random numbers.
+    /// If the system's random number generator fails.
     pub fn begin(credentials: &Credentials) -> Result<(Exchange, Vec<u8>), Refusal> {
         let mut random = [0; 18];
         let filled = SystemRandom::new().fill(&mut random);
@@ -48,7 +48,7 @@ impl Exchange {
         format!("n={user},r={}{by_token}", self.nonce)
     }
 
-    /// Answers a message of the broker; None after its last one, which proves that it is the right broker.
+    /// Returns the reply to a broker's message; None after the final message, which authenticates the broker.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -84,17 +84,17 @@ impl Exchange {
         let mechanism = self.credentials.mechanism;
         let salted = salted_password(mechanism, self.credentials.password.0.as_bytes(), &salt, iterations);
         let last = format!("c=biws,r={nonce}");
-        let said = format!("{},{text},{last}", self.first_bare());
+        let auth_message = format!("{},{text},{last}", self.first_bare());
         let kept = Credential::new(mechanism, salt, &salted, iterations.get());
-        let signature = sign(mechanism, &kept.stored_key, said.as_bytes());
+        let signature = sign(mechanism, &kept.stored_key, auth_message.as_bytes());
         let own = client_key(mechanism, &salted);
         let proof: Vec<u8> = own.iter().zip(&signature).map(|(one, other)| one ^ other).collect();
-        self.expected = Some(sign(mechanism, &kept.server_key, said.as_bytes()));
+        self.expected = Some(sign(mechanism, &kept.server_key, auth_message.as_bytes()));
         Ok(Some(format!("{last},p={}", BASE64.encode(proof)).into_bytes()))
     }
 }
 
-/// Any bytes as the messages of a broker.
+/// Fuzzing entry point: treats `bytes` as a broker's messages.
 pub(super) fn parse(bytes: &[u8]) {
     let credentials = Credentials {
         mechanism: Mechanism::ScramSha256,
@@ -104,7 +104,7 @@ pub(super) fn parse(bytes: &[u8]) {
         tokens: None,
     };
     let (mut exchange, _) = Exchange::begin_with(&credentials, String::new());
-    // A broker may ask for a minute's work.
+    // Skip inputs with a huge iteration count, which could take a minute.
     if !bytes.windows(7).any(|digits| digits.iter().all(u8::is_ascii_digit)) {
         let _answer = exchange.answer(bytes);
     }
@@ -138,7 +138,7 @@ mod tests {
         "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
 
     #[test]
-    fn the_example_of_the_standard_is_followed() {
+    fn the_rfc_7677_example_is_reproduced() {
         let mut exchange = example();
         let last = exchange.answer(ASKED.as_bytes()).unwrap().unwrap();
         let expected = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_does_not_know_the_password_is_found_out() {
+    fn a_broker_without_the_credential_is_detected() {
         let mut exchange = example();
         exchange.answer(ASKED.as_bytes()).unwrap();
         let other = exchange.answer(b"v=AAriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=").unwrap_err();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_a_password_cheap_to_guess_or_the_client_hang_is_refused() {
+    fn too_few_or_too_many_iterations_are_rejected() {
         for iterations in ["1", "4095", "4294967295"] {
             let asked = ASKED.replace("i=4096", &format!("i={iterations}"));
             assert!(example().answer(asked.as_bytes()).unwrap_err().message.contains("iterations"));
@@ -167,15 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn a_delegation_token_is_called_one() {
+    fn a_delegation_token_login_sets_tokenauth() {
         let credentials = Credentials { is_delegated: true, ..user("id", "secret", Mechanism::ScramSha512) };
         let (_, first) = Exchange::begin(&credentials).unwrap();
         assert!(crate::scram::Exchange::is_by_token(&first));
     }
 
-    /// With names that the standard has escaped.
+    /// Includes user names with characters that SCRAM escapes.
     #[test]
-    fn the_server_s_side_lets_it_in() {
+    fn the_server_side_accepts_this_client() {
         for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
             let iterations = NonZeroU32::new(4096).unwrap();
             let salted = salted_password(mechanism, b"pass", b"salt", iterations);

@@ -1,4 +1,4 @@
-//! A client's settings: what Kafka's clients read in their properties, and a sentence for what cannot be had without a JVM.
+//! A client's security settings, read from the properties of Kafka's clients. Settings that need a JVM give an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::{Mechanism, Protocol, Secret, builtin};
 /// The section of a JAAS file that is for clients.
 const SECTION: &str = "KafkaClient";
 
-/// All that the clients of Kafka 3.2 to 4.4 know with these names, for what is said of a key that nobody knows. Those that are not read here tune
-/// mechanisms of others, or Java's own parts.
+/// All security keys of the clients of Kafka 3.2 to 4.4, used to detect unknown keys. Those that are not read
+/// here tune unsupported mechanisms or Java internals.
 const KEYS: &[&str] = &[
     "security.protocol",
     "ssl.cipher.suites",
@@ -81,30 +81,30 @@ pub fn is_key(name: &str) -> bool {
     KEYS.contains(&name) || name.starts_with("sasl.oauthbearer.assertion.")
 }
 
-/// Why a client cannot be secured as it is asked to.
+/// Why a client's security settings cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It names the setting.
+    /// An invalid setting. The message names it.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// Who the client is.
+/// A client's SASL credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
     pub mechanism: Mechanism,
     pub user: String,
     pub password: Secret,
-    /// Whether they are the id and the secret of a delegation token (`tokenauth`).
+    /// Whether user and password are the id and the HMAC of a delegation token (`tokenauth`).
     pub is_delegated: bool,
-    /// For OAUTHBEARER, which has neither.
+    /// The token source for OAUTHBEARER, which has no user name or password.
     pub tokens: Option<TokenSource>,
 }
 
 impl Credentials {
-    /// Those in a login module; None if it has no user name or no password.
+    /// The credentials in a login module; None if it has no user name or no password.
     pub fn of(mechanism: Mechanism, options: &LoginOptions) -> Option<Credentials> {
         let option = |name: &str| options.get(name).filter(|value| !value.is_empty()).cloned();
         let is_delegated = option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -112,7 +112,7 @@ impl Credentials {
         Some(Credentials { mechanism, user, password, is_delegated, tokens: None })
     }
 
-    /// For OAUTHBEARER.
+    /// Credentials for OAUTHBEARER.
     pub fn of_tokens(tokens: TokenSource) -> Credentials {
         Credentials {
             mechanism: Mechanism::OAuthBearer,
@@ -139,7 +139,7 @@ impl Default for Security {
 }
 
 impl Security {
-    /// Reads the stores, too, so that what is wrong with them is known before anything is connected.
+    /// Parses the settings and reads the stores, so that errors in them are reported before any connection is made.
     ///
     /// # Errors
     /// [`SettingError`].
@@ -162,22 +162,22 @@ impl Security {
         self.protocol
     }
 
-    /// Where the protocol has it.
+    /// The TLS configuration, if the protocol uses TLS.
     pub fn tls(&self) -> Option<&Arc<ClientConfig>> {
         self.tls.as_ref()
     }
 
-    /// Where the protocol has it.
+    /// The SASL credentials, if the protocol uses SASL.
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }
 }
 
-/// Properties as Kafka reads them: without blanks around them, and an empty one as none.
+/// Properties as Kafka reads them: values are trimmed, and an empty value counts as not set.
 pub(super) struct Given<'a>(pub &'a BTreeMap<String, String>);
 
 impl<'a> Given<'a> {
-    /// Also if it is empty.
+    /// The trimmed value, even if it is empty.
     pub fn raw(&self, key: &str) -> Option<&'a str> {
         self.0.get(key).map(|value| value.trim())
     }
@@ -190,7 +190,7 @@ impl<'a> Given<'a> {
         self.text(key).map(|value| Secret(value.to_owned()))
     }
 
-    /// Refuses a client's settings that name what only a JVM has.
+    /// Rejects settings that name a class or provider that needs a JVM.
     pub fn check_classes(&self) -> Result<(), SettingError> {
         let mut settings = self.0.iter().filter(|(key, _)| is_key(key) || *key == "security.providers");
         settings.try_for_each(|(key, value)| {
@@ -198,7 +198,7 @@ impl<'a> Given<'a> {
         })
     }
 
-    /// `ssl.NAME.location` with all that belongs to it, or the PEM texts under `texts`.
+    /// The store at `ssl.NAME.location` with its related settings, or the inline PEM texts in the keys `texts`.
     pub fn store(&self, name: &str, texts: &[&str]) -> Result<Option<Store>, SettingError> {
         let kind_key = format!("ssl.{name}.type");
         let kind = match self.text(&kind_key).unwrap_or("JKS").to_uppercase().as_str() {
@@ -223,7 +223,7 @@ impl<'a> Given<'a> {
         Ok(Some(Store { kind, source, password, key_password: self.secret("ssl.key.password") }))
     }
 
-    /// Those of `sasl.jaas.config`, or else of the JAAS file.
+    /// The login module options from `sasl.jaas.config`, or else from the JAAS file.
     fn login_options(&self, java: &JavaOptions) -> Result<LoginOptions, String> {
         let modules = match self.text("sasl.jaas.config") {
             Some(text) => jaas::modules(text).map_err(|why| format!("sasl.jaas.config, {why}"))?,
@@ -286,7 +286,7 @@ mod tests {
     );
 
     #[test]
-    fn settings_mean_what_they_mean_in_kafka() {
+    fn settings_have_the_same_meaning_as_in_kafka() {
         let plain = of(&[("ssl.truststore.location", "/nowhere"), ("sasl.mechanism", "GSSAPI")]).unwrap();
         assert!(plain.protocol() == Protocol::Plaintext && plain.tls().is_none());
         let default = ("sasl.login.class", "org.apache.kafka.common.security.authenticator.DefaultLogin");
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_named_without_secrets() {
+    fn unsupported_settings_are_named_without_secrets() {
         let sasl = ("security.protocol", "SASL_PLAINTEXT");
         let plain = ("sasl.mechanism", "PLAIN");
         for (given, named) in [

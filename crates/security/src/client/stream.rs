@@ -1,4 +1,4 @@
-//! A blocking connection, secured as the client asks: whoever has one may send any request.
+//! A blocking connection that has completed its TLS handshake and SASL authentication, and is ready for any request.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -9,8 +9,8 @@ use rustls::{ClientConnection, StreamOwned};
 
 use super::{Login, Refusal, Security, Step};
 
-/// Answers to a login are short: what claims to be longer is no broker, or speaks TLS.
-const ANSWER_BYTES_MAX: u32 = 1 << 20;
+/// SASL responses are short. A larger length prefix means that the peer is not a broker, or uses TLS.
+const RESPONSE_BYTES_MAX: u32 = 1 << 20;
 
 #[derive(Debug)]
 pub enum Stream {
@@ -19,11 +19,11 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Shakes hands and logs in, within the timeouts of the socket. `host` is whom the certificate must name. Also says for how long
-    /// the client counts as authenticated, if that has an end.
+    /// Performs the TLS handshake and SASL authentication, within the socket's timeouts. The broker's
+    /// certificate must match `host`. Also returns the session lifetime, if it is limited.
     ///
     /// # Errors
-    /// The socket's, or a [`Refusal`].
+    /// A socket error, or a [`Refusal`].
     pub fn open(
         socket: TcpStream,
         host: &str,
@@ -38,7 +38,7 @@ impl Stream {
                 })?;
                 let session =
                     ClientConnection::new(config.clone(), name).map_err(|error| Refusal::of_tls(&error))?;
-                Stream::shake_hands(StreamOwned::new(session, socket))?
+                Stream::handshake(StreamOwned::new(session, socket))?
             }
         };
         let lifetime = match security.credentials() {
@@ -48,7 +48,7 @@ impl Stream {
         Ok((stream, lifetime))
     }
 
-    fn shake_hands(mut stream: StreamOwned<ClientConnection, TcpStream>) -> io::Result<Stream> {
+    fn handshake(mut stream: StreamOwned<ClientConnection, TcpStream>) -> io::Result<Stream> {
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock).map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
@@ -66,14 +66,14 @@ impl Stream {
         loop {
             self.write_all(&frame)?;
             self.flush()?;
-            match login.answer(&self.read_answer()?)? {
+            match login.answer(&self.read_response()?)? {
                 Step::Send(next) => frame = next,
                 Step::Done(lifetime) => return Ok(lifetime),
             }
         }
     }
 
-    fn read_answer(&mut self) -> io::Result<Vec<u8>> {
+    fn read_response(&mut self) -> io::Result<Vec<u8>> {
         let closed = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
                 error.kind(),
@@ -85,7 +85,7 @@ impl Stream {
         let mut length = [0; 4];
         self.read_exact(&mut length).map_err(closed)?;
         let length = u32::from_be_bytes(length);
-        if length > ANSWER_BYTES_MAX {
+        if length > RESPONSE_BYTES_MAX {
             let advice = "the broker's listener appears to use TLS; set security.protocol to match it";
             return Err(Refusal::sasl(advice).into());
         }
@@ -94,7 +94,7 @@ impl Stream {
         Ok(frame)
     }
 
-    /// For timeouts.
+    /// The underlying socket, for setting timeouts.
     pub fn socket(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,
@@ -107,7 +107,7 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.read(buffer),
-            // A client's certificate may be refused after the handshake.
+            // The broker may reject the client's certificate after the handshake, so a read can fail with a TLS alert.
             Stream::Tls(stream) => stream.read(buffer).map_err(Refusal::explained),
         }
     }

@@ -1,4 +1,4 @@
-//! The `ssl.*` settings of a client as a configuration of rustls.
+//! Builds a rustls configuration from a client's `ssl.*` settings.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -15,7 +15,7 @@ use crate::keystore::{Keys, Store, StoreKind, StoreSource};
 use crate::trust::TrustStore;
 use crate::{CipherSuites, Secret};
 
-/// Where systems keep the authorities that everybody believes; Java has a file of its own for that.
+/// The usual paths of the system's CA bundle. Java has its own file for this.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -23,17 +23,17 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// What `ssl.*` say to whoever connects.
+/// A client's `ssl.*` settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// Who it is, for a server that asks.
+    /// The client's key and certificate, for a server that requests one.
     pub keystore: Option<Store>,
-    /// Whom it believes; None: the authorities of the system.
+    /// The trusted CAs; None for those of the system.
     pub truststore: Option<Store>,
-    /// Whether TLS 1.2 may be spoken, and 1.3.
+    /// Whether TLS 1.2 and TLS 1.3 are enabled.
     pub versions: (bool, bool),
     pub cipher_suites: CipherSuites,
-    /// Whether a certificate must name the host that was asked for.
+    /// Whether the server's certificate must match the host name.
     pub checks_names: bool,
 }
 
@@ -60,10 +60,10 @@ impl TlsOptions {
         })
     }
 
-    /// Reads the stores.
+    /// Reads the stores, and builds the rustls configuration.
     ///
     /// # Errors
-    /// What is wrong with them, or that there is no list of authorities.
+    /// If a store is unusable, or no CA bundle is found.
     pub fn config(&self) -> Result<ClientConfig, SettingError> {
         let trusted = authorities(self.truststore.clone())?;
         let mut config = client_config(trusted, &self.cipher_suites, self.versions, self.checks_names)
@@ -75,7 +75,7 @@ impl TlsOptions {
     }
 }
 
-/// For a client without a certificate of its own.
+/// The rustls configuration of a client without a certificate of its own.
 pub(crate) fn client_config(
     trusted: TrustStore,
     cipher_suites: &CipherSuites,
@@ -114,10 +114,11 @@ fn with_ed448(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     EXTENDED.iter().find(|one| one.common.suite == suite.suite()).map_or(suite, SupportedCipherSuite::Tls12)
 }
 
-/// What `ssl.endpoint.identification.algorithm` says; None if it is not set.
+/// Whether `ssl.endpoint.identification.algorithm` enables host name verification. `algorithm` is None if it
+/// is not set.
 ///
 /// # Errors
-/// If it is another one than Kafka's.
+/// If Kafka does not support the algorithm.
 pub fn checks_names(algorithm: Option<&str>) -> Result<bool, SettingError> {
     match algorithm.map(str::trim) {
         Some("") => Ok(false),

@@ -1,17 +1,18 @@
-//! Who a broker is to its ZooKeeper, as ZooKeeper's client in a JVM finds it: by properties of that JVM and its JAAS file.
+//! A broker's ZooKeeper credentials, found as ZooKeeper's Java client finds them: through JVM system
+//! properties and the JAAS file.
 
 use crate::Secret;
 use crate::digest_md5::Login;
 use crate::jaas;
 use crate::java_options::JavaOptions;
 
-/// Those with a user name and a password do the same here, and people use them all.
+/// The accepted login modules. All are in common use, and all just supply a user name and a password.
 const MODULES: [&str; 3] = [jaas::DIGEST, jaas::PLAIN, jaas::SCRAM];
 
-/// With which user and password to log in to ZooKeeper, as `KAFKA_OPTS` has it; None for no login.
+/// The user and password for ZooKeeper, according to `KAFKA_OPTS`; None for no authentication.
 ///
 /// # Errors
-/// A sentence that names the fix, without any of the file's secrets.
+/// A message that names the fix, without any of the file's secrets.
 pub fn zookeeper_login() -> Result<Option<Login>, String> {
     of_options(&JavaOptions::of_process())
 }
@@ -25,7 +26,7 @@ fn of_options(java: &JavaOptions) -> Result<Option<Login>, String> {
     let file = jaas::File::of(java)?;
     let Some(modules) = file.as_ref().and_then(|file| file.section(section)) else { return Ok(None) };
     let wanted = format!("{} required username=\"...\" password=\"...\";", MODULES[0]);
-    // As in a JVM the first counts.
+    // As in a JVM, the first module is used.
     let Some(module) = modules.first().filter(|module| MODULES.contains(&&module.class[..])) else {
         return Err(format!(
             "section {section} of the JAAS file names an unsupported login module, such as Kerberos \
@@ -51,7 +52,7 @@ mod tests {
         Kerberos { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true username="a" password="hidden"; };
         Half { org.apache.zookeeper.server.auth.DigestLoginModule required password="hidden"; };"#;
 
-    /// The user, or why there is none.
+    /// The user name, or the error message.
     fn user(file: &str, options: &str) -> Result<Option<String>, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("jaas.conf");
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn the_section_is_the_one_that_a_jvm_takes() {
+    fn the_jaas_section_is_selected_as_in_a_jvm() {
         for (options, expected) in [
             ("", Some("kafka")),
             ("-Dzookeeper.sasl.clientconfig=Other", Some("other")),
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_named_without_secrets() {
+    fn unsupported_settings_are_named_without_secrets() {
         for (section, named) in
             [("Kerberos", "DigestLoginModule required username"), ("Half", "lacks username or password")]
         {

@@ -18,7 +18,7 @@ impl File {
     /// The file that `java` names; None if it names none.
     ///
     /// # Errors
-    /// Why it cannot be read, with its path; where it is malformed, with line and column.
+    /// If the file cannot be read (with its path), or is malformed (with line and column).
     pub fn of(java: &JavaOptions) -> Result<Option<File>, String> {
         let Some(named) = java.property(PROPERTY) else { return Ok(None) };
         // A second equals sign tells a JVM to read no other file.
@@ -42,7 +42,7 @@ impl File {
     }
 }
 
-/// In the encoding that a byte-order mark names, or in UTF-8.
+/// Decodes the bytes in the encoding of their byte-order mark, or else as UTF-8.
 pub(super) fn decode(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, _half) = bytes.as_chunks();
@@ -68,7 +68,7 @@ pub(super) fn expand(value: &str, java: &JavaOptions) -> Result<String, String> 
             expanded.push_str(&rest[..end]);
         } else {
             let found = system_property(&rest[start + 2..end - 1], java).ok_or_else(|| {
-                // Among other text it may be part of a password.
+                // Do not show a placeholder that is embedded in other text, since it may be part of a password.
                 let shown = if end - start == value.len() { value } else { "${...}" };
                 format!(
                     "{} is not a system property that is set. Set it with -DNAME=VALUE in {VARIABLE}; config.providers \
@@ -88,7 +88,7 @@ pub(super) fn expand(value: &str, java: &JavaOptions) -> Result<String, String> 
     }
 }
 
-/// Those of the command line, and those of a JVM's own that paths are built from.
+/// A system property from the command line, or one of the JVM's built-in properties that are used in paths.
 fn system_property(name: &str, java: &JavaOptions) -> Option<String> {
     java.property(name).map(str::to_owned).or_else(|| match name {
         "/" | "file.separator" => Some("/".to_owned()),

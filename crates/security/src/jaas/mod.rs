@@ -1,9 +1,10 @@
 //! Login modules of Java's authentication service (JAAS), in which Kafka's users keep their passwords:
-//! `org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";`, in `sasl.jaas.config` or in a section of a
-//! [`File`].
+//! `org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";`, in
+//! `sasl.jaas.config` or in a section of a [`File`].
 //!
-//! What Kafka's `JaasConfig` and Java's `ConfigFile` accept has the same meaning here, or is refused as ambiguous. Three things that they
-//! refuse are accepted: `#` comments, unquoted values such as `1234`, and several modules in a setting. No error shows a value.
+//! Text that Kafka's `JaasConfig` and Java's `ConfigFile` accept has the same meaning here, or is rejected as
+//! ambiguous. Three things that they reject are accepted: `#` comments, unquoted values such as `1234`, and
+//! several modules in a setting. No error shows a value.
 
 mod file;
 mod parser;
@@ -20,7 +21,7 @@ pub const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule
 pub const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 pub const OAUTHBEARER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 pub const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
-/// It serves only GSSAPI, which is never offered, so it may stand beside the others.
+/// The Kerberos module. It is only used for GSSAPI, which is never offered, so it is tolerated next to other modules.
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
 /// Options of a login module.
@@ -41,7 +42,7 @@ pub fn modules(text: &str) -> Result<Vec<Module>, String> {
     Parser::new(text, Syntax::Setting).setting().map_err(|error| error.to_string())
 }
 
-/// The options of all modules. Of an option that several have, the first counts.
+/// The merged options of all modules. If several have the same option, the first wins.
 pub fn options<'a>(modules: impl IntoIterator<Item = &'a Module>) -> LoginOptions {
     let mut options = LoginOptions::new();
     for (name, value) in modules.into_iter().flat_map(|module| &module.options) {
@@ -50,10 +51,10 @@ pub fn options<'a>(modules: impl IntoIterator<Item = &'a Module>) -> LoginOption
     options
 }
 
-/// Refuses modules that only a JVM could run, and those that Kafka's system properties forbid.
+/// Rejects modules that only a JVM could run, and those that Kafka's system properties forbid.
 ///
 /// # Errors
-/// A sentence that names the class.
+/// A message that names the class.
 pub fn check_classes(modules: &[Module], java: &JavaOptions) -> Result<(), String> {
     const ALLOWED: &str = "org.apache.kafka.allowed.login.modules";
     const DISALLOWED: &str = "org.apache.kafka.disallowed.login.modules";

@@ -8,10 +8,10 @@ use crate::java_options::JavaOptions;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-/// Where the text is from.
+/// Whether the text is from a setting or a file, which have slightly different syntax.
 #[derive(Clone, Copy)]
 pub(super) enum Syntax<'a> {
-    /// `sasl.jaas.config`, where single quotes are quotes too.
+    /// `sasl.jaas.config`, where single quotes also delimit strings.
     Setting,
     /// A file, where `${NAME}` in a value stands for one of these system properties.
     File(&'a JavaOptions),
@@ -127,7 +127,8 @@ impl<'a> Parser<'a> {
         Malformed { at: self.at, what }
     }
 
-    /// A quote that was left open is the likelier cause than the token at which parsing fails.
+    /// The error for an unexpected token. It reports an unclosed quote instead if there is one, since that is
+    /// the likelier cause.
     fn unexpected(&self, expected: &str, found: &Token) -> Malformed {
         if let Some(at) = self.tokens.unclosed {
             return Malformed { at, what: "this quote is not closed on its line".to_owned() };

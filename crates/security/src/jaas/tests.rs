@@ -110,7 +110,7 @@ fn a_file_from_windows_is_read() {
 }
 
 #[test]
-fn the_file_is_named_as_for_a_jvm() {
+fn the_jaas_file_is_located_as_in_a_jvm() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     for named in [format!("={path}"), format!("file:{path}"), format!("file://{path}"), "${it}".to_owned()] {
@@ -121,7 +121,7 @@ fn the_file_is_named_as_for_a_jvm() {
 }
 
 #[test]
-fn modules_that_cannot_or_must_not_be_used_are_refused() {
+fn unsupported_or_forbidden_modules_are_rejected() {
     let checked = |class: &str, java: &str| {
         check_classes(&modules(&format!("{class} required;")).unwrap(), &JavaOptions(java.to_owned()))
     };
@@ -137,14 +137,14 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(85), ..Default::default() })]
 
     #[test]
-    fn an_escaped_value_is_read_back(value: String, quote in "[\"']", gap in r"( |\r\n|/\* ; \*/|// ;\n){0,3}") {
+    fn an_escaped_value_round_trips(value: String, quote in "[\"']", gap in r"( |\r\n|/\* ; \*/|// ;\n){0,3}") {
         let escaped = value.replace('\\', "\\\\").replace(&quote, &format!("\\{quote}"));
         let escaped = escaped.replace('\n', "\\n").replace('\r', "\\r");
         prop_assert_eq!(in_setting(&format!("{gap}x{gap}={gap}{quote}{escaped}{quote}{gap};{gap}")), Ok(value));
     }
 
     #[test]
-    fn any_text_is_survived(text in r#"(S \{|a required|x=|\$\{|[{};"'\\/*#é7 \n]){0,30}"#) {
+    fn arbitrary_text_causes_no_panic(text in r#"(S \{|a required|x=|\$\{|[{};"'\\/*#é7 \n]){0,30}"#) {
         parse(text.as_bytes());
     }
 }

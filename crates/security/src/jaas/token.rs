@@ -2,14 +2,14 @@
 
 use std::str::Chars;
 
-/// A place in the text, from 1.
+/// A line and a column, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Position {
     pub line: usize,
     pub column: usize,
 }
 
-/// What is wrong, and where.
+/// A syntax error and its position.
 #[derive(Debug, thiserror::Error)]
 #[error("line {}, column {}: {what}", at.line, at.column)]
 pub(super) struct Malformed {
@@ -32,7 +32,7 @@ pub(super) enum Token {
 pub(super) struct Tokenizer<'a> {
     rest: Chars<'a>,
     at: Position,
-    /// Where the first quote opens that its line does not close. Java takes the rest of the line.
+    /// The position of the first quote that is not closed on its line. Java reads the rest of the line as the string.
     pub unclosed: Option<Position>,
 }
 
@@ -41,7 +41,8 @@ impl<'a> Tokenizer<'a> {
         Tokenizer { rest: text.chars(), at: Position { line: 1, column: 1 }, unclosed: None }
     }
 
-    /// The next token and where it starts. `is_value`: it follows an equals sign, so a slash starts a path and not a comment.
+    /// The next token and its position. `is_value` means that it follows an equals sign, so a slash starts a
+    /// path and not a comment.
     pub(super) fn next(&mut self, is_value: bool) -> Result<(Position, Token), Malformed> {
         self.skip_blanks(is_value);
         let at = self.at;
@@ -106,7 +107,7 @@ impl<'a> Tokenizer<'a> {
                 if self.is_at("//") || self.is_at("/*") {
                     break;
                 }
-                // Java would silently cut a password short here.
+                // Java would silently truncate a password here.
                 let what = "a slash starts a comment unless the value is in quotes; add them".to_owned();
                 return Err(Malformed { at: self.at, what });
             }
@@ -137,7 +138,7 @@ impl<'a> Tokenizer<'a> {
         Some(match self.take()? {
             first @ '0'..='7' => {
                 let mut code = first.to_digit(8)?;
-                // Up to \377.
+                // An octal escape goes up to \377.
                 for _ in 0..if first <= '3' { 2 } else { 1 } {
                     let Some(digit) = self.take_if(|letter| letter.is_digit(8)) else { break };
                     code = code * 8 + digit.to_digit(8)?;

@@ -11,14 +11,14 @@ const JKS: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const JCEKS: [u8; 4] = [0xce; 4];
 const KEY: u32 = 1;
 const CERTIFICATE: u32 = 2;
-/// A serialized Java object, whose end cannot be found.
+/// The tag of a secret key entry. It holds a serialized Java object of unknown length, so it cannot be skipped.
 const SECRET_KEY: u32 = 3;
 const KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
 const DIGEST_BYTES: usize = 20;
-/// What is mixed into the digest of the whole.
+/// The constant that Java mixes into the store's integrity digest.
 const WHITENER: &[u8] = b"Mighty Aphrodite";
 
-pub fn is_one(data: &[u8]) -> bool {
+pub fn has_magic(data: &[u8]) -> bool {
     data.starts_with(&JKS) || data.starts_with(&JCEKS)
 }
 
@@ -36,7 +36,7 @@ pub fn read(data: &[u8], password: Option<&str>) -> Result<Contents, Unreadable>
     }
 }
 
-/// None if it is malformed.
+/// Reads the entries. None if the data is malformed.
 fn entries(from: &mut Rest<'_>) -> Option<Result<Contents, Unreadable>> {
     let (_magic, version) = (from.number()?, from.number()?);
     let mut contents = Contents::default();
@@ -61,7 +61,7 @@ fn entries(from: &mut Rest<'_>) -> Option<Result<Contents, Unreadable>> {
     Some(Ok(contents))
 }
 
-/// What is left to read, as `java.io.DataOutputStream` wrote it.
+/// The unread rest of the file, in the encoding of `java.io.DataOutputStream`.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {

@@ -23,7 +23,7 @@ use crate::trust::signature::{KeyKind, PublicKey};
 pub struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl Keys {
-    /// Entries that cannot be used are skipped if another one can.
+    /// Loads the keys of a store. Unusable entries are skipped if at least one is usable.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -31,7 +31,7 @@ impl Keys {
         let keys = identities(store)?.into_iter().map(|identity| certified(identity?)).collect();
         let (first, others) = first_usable(store, keys)?;
         let mut keys: Vec<_> = std::iter::once(first).chain(others).map(Arc::new).collect();
-        // A key that is restricted to PSS needs TLS 1.3, and rustls does not tell a resolver the version.
+        // Sort PSS-only keys last: they need TLS 1.3, and rustls does not pass the version to a resolver.
         keys.sort_by_key(|one| one.key.choose_scheme(&PSS_SCHEMES.map(|(scheme, ..)| scheme)).is_some());
         Ok(Keys(keys))
     }
@@ -105,7 +105,7 @@ pub(super) fn signer(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     common.ok().or_else(|| Some(Arc::new(p521::Key::parse(key.secret_der())?)))
 }
 
-/// An EC key with its public key, which Java leaves out and `ring` needs. None for other keys.
+/// Adds the public key to an EC private key, since Java omits it and `ring` needs it. None for other keys.
 fn with_public_key(der: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let complete = match p256::SecretKey::from_der(der) {
         Ok(key) => key.to_pkcs8_der(),

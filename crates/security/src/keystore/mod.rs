@@ -24,7 +24,7 @@ use crate::trust::certificate::Certificate;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreKind {
     Pem,
-    /// JKS, JCEKS or PKCS12, whichever the file is: Java's tools make either under both names.
+    /// JKS, JCEKS or PKCS12, detected from the file. Java's tools create either format under either type name.
     Java,
 }
 
@@ -32,7 +32,7 @@ pub enum StoreKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreSource {
     File(PathBuf),
-    /// PEM texts of the configuration itself.
+    /// Inline PEM text from the configuration.
     Text(Secret),
 }
 
@@ -42,17 +42,17 @@ pub struct Store {
     pub kind: StoreKind,
     pub source: StoreSource,
     pub password: Option<Secret>,
-    /// `ssl.key.password`, where the key has another one than the store.
+    /// `ssl.key.password`, if the key's password differs from the store's.
     pub key_password: Option<Secret>,
 }
 
-/// A private key and the certificates that go with it, its own first.
+/// A private key and its certificate chain, leaf first.
 pub struct Identity {
     pub key: PrivateKeyDer<'static>,
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// Why a store is of no use.
+/// Why a store cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{store}: {why}")]
 pub struct StoreError {
@@ -60,7 +60,7 @@ pub struct StoreError {
     why: String,
 }
 
-/// What a store says of itself in an error.
+/// Creates an error that names the store.
 fn failed(store: &Store, why: impl ToString) -> StoreError {
     let name = match &store.source {
         StoreSource::File(path) => path.display().to_string(),
@@ -74,9 +74,9 @@ fn failed(store: &Store, why: impl ToString) -> StoreError {
 struct Contents {
     keys: Vec<KeyEntry>,
     trusted: Vec<Vec<u8>>,
-    /// PKCS12: it has certificates without the attribute that makes Java trust them.
+    /// PKCS12: whether there are certificates without the attribute that makes Java trust them.
     has_unmarked: bool,
-    /// PKCS12: parts were skipped for lack of a password.
+    /// PKCS12: whether parts were skipped because no password was given.
     is_partial: bool,
 }
 
@@ -109,7 +109,7 @@ impl From<Failure> for Unreadable {
     }
 }
 
-/// What a store is used as, which decides the names of its settings.
+/// Whether a store is a keystore or a truststore, which determines the names of its settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Usage {
     Keys,
@@ -130,7 +130,8 @@ pub fn identity(store: &Store) -> Result<Identity, StoreError> {
     first_usable(store, identities(store)?).map(|(first, _)| first)
 }
 
-/// The certificates that a trust store trusts. Of an entry with a private key that is its own certificate, not the issuers.
+/// The certificates that a trust store trusts. An entry with a private key contributes only its leaf
+/// certificate, not the issuers.
 ///
 /// # Errors
 /// [`StoreError`], also if there are none.
@@ -153,7 +154,7 @@ pub fn certificates(store: &Store) -> Result<Vec<CertificateDer<'static>>, Store
     Err(failed(store, why))
 }
 
-/// Every private key of a store, or why it cannot be used.
+/// Every private key of a store, each with its chain or with the reason why it cannot be used.
 fn identities(store: &Store) -> Result<Vec<Result<Identity, String>>, StoreError> {
     let contents = contents(store, Usage::Keys).map_err(|why| failed(store, why))?;
     let open = |entry: KeyEntry| match entry.chain.is_empty() {
@@ -169,7 +170,8 @@ fn identities(store: &Store) -> Result<Vec<Result<Identity, String>>, StoreError
     Ok(contents.keys.into_iter().map(open).collect())
 }
 
-/// The first success and the others. Without any, the first failure is the store's.
+/// Returns the first success and the remaining successes. If there is none, the first failure becomes the
+/// store's error.
 fn first_usable<T>(store: &Store, results: Vec<Result<T, String>>) -> Result<(T, Vec<T>), StoreError> {
     let why = results.iter().find_map(|result| result.as_ref().err().cloned());
     let mut usable = results.into_iter().flatten();
@@ -187,8 +189,8 @@ fn contents(store: &Store, usage: Usage) -> Result<Contents, String> {
     let (kind, password) =
         (usage.setting("type"), store.password.as_ref().map(|password| password.0.as_str()));
     let binary = match () {
-        () if jks::is_one(&data) => Some(("JKS", jks::read(&data, password))),
-        () if pkcs12::is_one(&data) => Some(("PKCS12", pkcs12::read(&data, password))),
+        () if jks::has_magic(&data) => Some(("JKS", jks::read(&data, password))),
+        () if pkcs12::has_magic(&data) => Some(("PKCS12", pkcs12::read(&data, password))),
         () => None,
     };
     let contents = match (store.kind, binary) {
@@ -222,7 +224,7 @@ fn contents(store: &Store, usage: Usage) -> Result<Contents, String> {
 fn pem_contents(data: &[u8], usage: Usage) -> Result<Contents, String> {
     let mut certificates = Vec::new();
     for block in pem::blocks(data, |label| label.ends_with("CERTIFICATE"))? {
-        // OpenSSL's TRUSTED CERTIFICATE has more data behind the certificate.
+        // OpenSSL's TRUSTED CERTIFICATE format has extra data after the certificate.
         let der = Element::first(&block.der).map_or(&[][..], |first| first.raw);
         Certificate::parse(der).map_err(|why| format!("line {}: {why}", block.line))?;
         certificates.push(der.to_vec());
@@ -275,7 +277,7 @@ fn private_key(store: &Store, key: ProtectedKey) -> Result<PrivateKeyDer<'static
     PrivateKeyDer::try_from(plain).ok().ok_or_else(|| DAMAGED.to_owned())
 }
 
-/// Gives `bytes` to the reader of each format.
+/// Fuzzing entry point: passes `bytes` to the reader of each format.
 pub(crate) fn parse(bytes: &[u8]) {
     let _contents = (jks::read(bytes, Some("")), pem_contents(bytes, Usage::Keys));
     let _key = jks::decrypt_key(bytes, "");

@@ -8,16 +8,16 @@ use pkcs5::pbes2;
 use crate::ber::{Element, SEQUENCE};
 use crate::hash::Hash;
 
-/// Java's limit.
+/// Java's limit on the iteration count.
 pub const ITERATIONS_MAX: u32 = 5_000_000;
 const SCRYPT_BYTES_MAX: u64 = 1 << 30;
 
-/// Why something is not decrypted.
+/// Why decryption failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
     Password,
     Malformed,
-    /// The name of the scheme.
+    /// The scheme with this name is not supported.
     Unsupported(String),
 }
 
@@ -31,7 +31,7 @@ enum Cipher {
 
 #[derive(Clone, Copy)]
 enum Derivation {
-    /// RFC 7292, appendix B, with the length of the key.
+    /// The derivation of RFC 7292, appendix B, with this key length.
     Pkcs12(usize),
     /// PBKDF1 of RFC 8018.
     Md5,
@@ -46,7 +46,7 @@ pub fn decrypt_key(der: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     decrypt(algorithm, &data.octets().ok_or(Failure::Malformed)?, password)
 }
 
-/// Decrypts `data` to an ASN.1 sequence. That it is one shows the password to be right.
+/// Decrypts `data` to an ASN.1 sequence. A well-formed sequence shows that the password is right.
 pub fn decrypt(algorithm: Element<'_>, data: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     let (oid, parameters) = algorithm.algorithm().ok_or(Failure::Malformed)?;
     let is_sequence = |plain: &Vec<u8>| {
@@ -77,7 +77,7 @@ pub fn decrypt(algorithm: Element<'_>, data: &[u8], password: &str) -> Result<Ve
         let derived = (0..iterations).fold([password.as_bytes(), salt].concat(), |bytes, _| hash(&bytes));
         derived.into_iter().take(16).collect()
     };
-    // Each is a key with an IV of 8 bytes behind it.
+    // Each candidate is a key followed by an 8-byte IV.
     let candidates: Vec<Vec<u8>> = match derivation {
         Derivation::Md5 => vec![pbkdf1(&md5)],
         Derivation::Sha1 => vec![pbkdf1(&|bytes| Hash::Sha1.digest(bytes))],
@@ -125,7 +125,7 @@ fn decrypt_pbes2(parameters: Element<'_>, data: &[u8], password: &str) -> Result
         }
     }
     parameters.decrypt(password, data).map_err(|error| match error {
-        // The library reports wrong padding as either.
+        // The library reports bad padding, which means a wrong password, as either of these errors.
         pkcs5::Error::DecryptFailed | pkcs5::Error::EncryptFailed => Failure::Password,
         other => unsupported(&other),
     })
@@ -151,7 +151,7 @@ impl Cipher {
     }
 }
 
-/// A password as PKCS#12 encodes it. Programs disagree on whether an empty one has the terminating zero.
+/// The PKCS#12 encodings of a password. Implementations disagree on whether an empty password has the terminating zero.
 pub fn pkcs12_passwords(password: &str) -> impl Iterator<Item = Vec<u8>> {
     let terminated = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
     std::iter::once(terminated).chain(password.is_empty().then(Vec::new))

@@ -1,11 +1,11 @@
-//! Finds the blocks in PEM text. Like Kafka's parser it does not depend on lines: a block may be on one line, indented, or directly
-//! behind the previous one, and text between blocks is ignored.
+//! Finds the blocks in PEM text. Like Kafka's parser, it ignores line structure: a block may be on one line,
+//! indented, or directly after the previous one, and text between blocks is ignored.
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-/// As lenient as Java's decoder.
+/// A Base64 decoder that is as lenient as Java's.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -16,10 +16,10 @@ const BEGIN: &str = "-BEGIN";
 const END: &str = "-END";
 
 pub struct Block {
-    /// Such as `CERTIFICATE`, with single blanks.
+    /// The block's label, such as `CERTIFICATE`, with single spaces.
     pub label: String,
     pub line: usize,
-    /// It has OpenSSL's header `Proc-Type: 4,ENCRYPTED`.
+    /// Whether the block has OpenSSL's header `Proc-Type: 4,ENCRYPTED`.
     pub has_legacy_encryption: bool,
     pub der: Vec<u8>,
 }
@@ -37,7 +37,7 @@ fn text(data: &[u8]) -> String {
 /// The blocks whose label `is_wanted`, except those that are commented out with `#`.
 ///
 /// # Errors
-/// Which of them is damaged, and how. No content is quoted.
+/// Names the damaged block and the problem, without quoting its content.
 pub fn blocks(data: &[u8], is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Block>, String> {
     let text = text(data);
     let (mut blocks, mut line, mut is_comment) = (Vec::new(), 1, false);
@@ -55,7 +55,7 @@ pub fn blocks(data: &[u8], is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Block
         let new_line =
             piece.rsplit_once(['\n', '\r']).map(|(_, last)| last).or((index == 0).then_some(piece));
         if let Some(new_line) = new_line {
-            // On a single line, a comment could not be told from the text that precedes a block.
+            // If all text is on one line, a comment cannot be distinguished from other text before a block.
             is_comment = new_line
                 .trim_start()
                 .strip_prefix('#')

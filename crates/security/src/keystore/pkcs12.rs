@@ -32,14 +32,15 @@ struct Bags {
     certificates: Vec<(Vec<u8>, Attributes)>,
 }
 
-/// Whether it begins with a sequence and the version 3, even if it is truncated.
-pub fn is_one(data: &[u8]) -> bool {
+/// Whether `data` looks like PKCS#12: it begins with a sequence and version 3, even if it is truncated.
+pub fn has_magic(data: &[u8]) -> bool {
     let [0x30, length, rest @ ..] = data else { return false };
     let skipped = usize::from(length.saturating_sub(0x80));
     rest.get(skipped..).is_some_and(|rest| rest.starts_with(&[2, 1, 3]))
 }
 
-/// Without a password the integrity check is skipped, and so is what the empty password does not decrypt.
+/// Reads a PKCS#12 file. Without a password, the integrity check is skipped, and so are the parts that the
+/// empty password does not decrypt.
 pub fn read(data: &[u8], password: Option<&str>) -> Result<Contents, Unreadable> {
     let (content, mac) = outer(data).ok_or(Unreadable::Damaged)?;
     if let Some((password, mac)) = password.zip(mac) {
@@ -136,7 +137,8 @@ impl Bags {
         }
     }
 
-    /// By key id, then by alias. The only key of a file that has no ids belongs to the first certificate.
+    /// Finds a key's certificate by key id, then by alias. The only key of a file without ids belongs to the
+    /// first certificate.
     fn own_certificate(&self, key: &Attributes) -> Option<&[u8]> {
         let find = |is_own: &dyn Fn(&Attributes) -> bool| {
             self.certificates.iter().find(|(_, attributes)| is_own(attributes))
@@ -176,7 +178,7 @@ fn chain(own: &[u8], all: &[Certificate<'_>]) -> Vec<Vec<u8>> {
     chain
 }
 
-/// Reads all that needs no key derivation, whose cost the bytes would choose.
+/// Fuzzing entry point: reads everything that needs no key derivation, whose cost the input would control.
 pub fn parse(bytes: &[u8]) {
     let content = outer(bytes).map(|(content, _)| content).unwrap_or_default();
     let parts = Element::first(&content).and_then(Element::children).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Signs handshakes with the RSA keys that rustls does not load: other sizes than `ring` takes, and keys restricted to PSS.
+//! Signs handshakes with the RSA keys that rustls does not load: sizes that `ring` does not support, and keys
+//! restricted to PSS.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use crate::trust::pss::Pss;
 use crate::trust::scheme::PSS_SCHEMES;
 use crate::trust::signature::{KeyKind, bit_count, number};
 
-/// From the smallest key that Java accepts to the largest that the crate `rsa` signs with.
+/// The supported key sizes: from the smallest that Java accepts to the largest that the crate `rsa` signs with.
 pub const BITS: std::ops::RangeInclusive<usize> = 1024..=8192;
 
-/// In order of preference, each with the size of the smallest modulus that has room for its padding.
+/// The signature schemes in order of preference, each with the smallest modulus size that has room for its padding.
 const SCHEMES: [(SignatureScheme, usize); 6] = [
     (SignatureScheme::RSA_PSS_SHA256, 522),
     (SignatureScheme::RSA_PSS_SHA384, 778),
@@ -44,7 +45,7 @@ pub fn bits(pkcs1: Element<'_>) -> Option<usize> {
     pkcs1.fields().map(|[_version, modulus]| bit_count(modulus.content))
 }
 
-/// `ring` signs if it takes the key, since it is several times faster.
+/// Loads a key, with `ring` if that supports it, since it is several times faster.
 pub fn load(pkcs1: Element<'_>) -> Option<Arc<dyn SigningKey>> {
     let common =
         crate::provider().key_provider.load_private_key(PrivateKeyDer::Pkcs1(pkcs1.raw.to_vec().into()));
@@ -109,7 +110,7 @@ impl fmt::Debug for KeySigner {
 
 impl Signer for KeySigner {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        // Without a random number generator the crate would not blind.
+        // Always pass a random number generator, since the crate does not use blinding without one.
         macro_rules! sign {
             ($hash:ty, $padding:expr) => {
                 self.private.sign_with_rng(&mut getrandom::SysRng, $padding, &<$hash>::digest(message))

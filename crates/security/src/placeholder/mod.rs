@@ -31,7 +31,7 @@ pub fn is_key(name: &str) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Providers(BTreeMap<String, Provider>);
 
-/// Which values came from providers.
+/// Records which values came from providers.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Resolved(BTreeMap<String, Origin>);
 
@@ -72,7 +72,7 @@ impl Providers {
         Ok(Providers(providers))
     }
 
-    /// Whether any of them is limited in what it may read.
+    /// Whether any provider has an allowlist that limits what it may read.
     pub fn have_allowlist(&self) -> bool {
         self.0.values().any(Provider::has_allowlist)
     }
@@ -130,19 +130,20 @@ impl Resolved {
         self.0.get(name).map(|origin| origin.written.as_str())
     }
 
-    /// Records that `name` has been given a new value.
+    /// Removes the record for `name`, which has been given a new value.
     pub fn forget(&mut self, name: &str) {
         self.0.remove(name);
     }
 
-    /// `message` with placeholders in place of the text that they stand for. Short text is replaced only in a message that names its key.
+    /// Replaces resolved values in `message` with their placeholders. A short value is replaced only in a
+    /// message that names its key.
     pub fn redact(&self, message: &str) -> String {
         let mut secrets: Vec<(&str, &str)> = Vec::new();
         for (name, origin) in &self.0 {
             let unprefixed = name.strip_prefix("listener.name.").and_then(|own| own.split_once('.'));
             let is_named = message.contains(unprefixed.map_or(name.as_str(), |(_, key)| key));
             for (placeholder, text) in &origin.replaced {
-                // An error about a list shows one item.
+                // An error about a list may quote a single item, so redact the items too.
                 let parts = std::iter::once(text.as_str()).chain(text.split([',', ';'])).map(str::trim);
                 let parts = parts.filter(|part| part.len() >= if is_named { 1 } else { DISTINCT_BYTES_MIN });
                 secrets.extend(parts.map(|part| (part, placeholder.as_str())));
@@ -167,7 +168,7 @@ impl Resolved {
     }
 }
 
-/// Whether `message` has `text` at `at`, in any case. Short text counts only as a whole word.
+/// Whether `message` has `text` at `at`, ignoring case. Short text matches only as a whole word.
 fn is_at(message: &str, at: usize, text: &str) -> bool {
     let is_word = || {
         !message[..at].ends_with(char::is_alphanumeric)

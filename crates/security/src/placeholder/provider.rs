@@ -13,7 +13,7 @@ const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 const ALLOWED_CLASSES: &str = "org.apache.kafka.automatic.config.providers";
 const PATHS: &str = "allowed.paths";
 const PATTERN: &str = "allowlist.pattern";
-/// Bound of a file and of a resolved value. A bundle of all public CAs takes a quarter of a MiB.
+/// The size limit of a file and of a resolved value. A bundle of all public CAs takes a quarter of a MiB.
 pub(super) const TEXT_BYTES_MAX: u64 = 4 << 20;
 
 /// A provider with its allowlist; None allows everything.
@@ -25,7 +25,7 @@ pub(super) enum Provider {
 }
 
 impl Provider {
-    /// None if no class is set for `alias`.
+    /// The provider that is configured for `alias`; None if it has no class.
     pub(super) fn of(
         alias: &str,
         properties: &BTreeMap<String, String>,
@@ -71,7 +71,7 @@ impl Provider {
         !matches!(self, Provider::File(None) | Provider::Directory(None) | Provider::Environment(None))
     }
 
-    /// The text for `${ALIAS:path:key}`, or why there is none.
+    /// The value for `${ALIAS:path:key}`, or an error message.
     pub(super) fn get(&self, path: &str, key: &str) -> Result<String, String> {
         match self {
             Provider::Environment(pattern) if path.is_empty() => variable(key, pattern.as_deref()),
@@ -99,7 +99,7 @@ fn allowed_paths(list: &str) -> Result<Vec<PathBuf>, String> {
     list.split(',').map(str::trim).filter(|path| !path.is_empty()).map(one).collect()
 }
 
-/// `path` without `..` and symbolic links, so that neither leads out of the allowed paths.
+/// Resolves `..` and symbolic links in `path` before checking it, so that neither can escape the allowed paths.
 fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Result<PathBuf, String> {
     let real = std::fs::canonicalize(path).map_err(|error| error.to_string())?;
     match allowed.is_none_or(|allowed| allowed.iter().any(|root| real.starts_with(root))) {
@@ -108,7 +108,7 @@ fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Result<PathBuf, String>
     }
 }
 
-/// Only a regular file: a pipe or a device may never end.
+/// Reads only regular files, because a pipe or a device may never end.
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let metadata = std::fs::metadata(path).map_err(|error| error.to_string())?;
     if !metadata.is_file() {
@@ -146,7 +146,7 @@ fn variable(name: &str, pattern: Option<&str>) -> Result<String, String> {
 
 /// Matches whole names, as Java's `matches` does.
 fn whole(pattern: &str) -> Result<Regex, String> {
-    // By itself first: `a)|(b` is valid only between the added parentheses.
+    // Compile the pattern on its own first: `a)|(b` is invalid, but would become valid inside the added parentheses.
     Regex::new(pattern)
         .and_then(|_| Regex::new(&format!("^(?:{pattern})$")))
         .map_err(|error| error.to_string())

@@ -119,7 +119,7 @@ fn allowlists_limit_what_is_read() {
 }
 
 #[test]
-fn a_provider_that_cannot_be_set_up_is_refused() {
+fn a_misconfigured_provider_is_rejected() {
     let secrets = Secrets::new();
     for setting in [
         ("config.providers.file.class", "com.example.Vault"),
@@ -136,7 +136,7 @@ fn a_provider_that_cannot_be_set_up_is_refused() {
 }
 
 #[test]
-fn resolved_text_is_taken_out_of_messages() {
+fn resolved_values_are_redacted_in_messages() {
     let secrets = Secrets::new();
     secrets.write("short", "1");
     let mut properties = secrets.properties(&[("a.b", "${env:CARGO_PKG_NAME}"), ("c.d", "${dir:@:short}")]);

@@ -85,7 +85,7 @@ impl<'a> Certificate<'a> {
         extension!(self, SubjectAlternativeName).map_or(&[], |names| &names.general_names)
     }
 
-    /// The most specific one.
+    /// The most specific common name (CN) of the subject.
     pub fn common_name(&self) -> Option<String> {
         let value = self.x509.subject().iter_common_name().last()?.attr_value();
         if value.tag() != Tag::BmpString {
@@ -96,7 +96,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// # Errors
-    /// If its kind or size is not accepted.
+    /// If the key's type or size is not accepted.
     pub fn key(&self) -> Result<PublicKey<'a>, Untrusted> {
         PublicKey::parse(self.x509.tbs_certificate.subject_pki.raw)
             .map_err(|kind| self.invalid(format!("has a key that is not accepted: {kind}")))
@@ -122,7 +122,7 @@ impl<'a> Certificate<'a> {
         Ok(())
     }
 
-    /// Whether name, key identifier and serial number allow that `issuer` has signed this certificate.
+    /// Whether name, key identifier and serial number are consistent with `issuer` having signed this certificate.
     pub fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
         let agrees =
             |wanted: Option<&[u8]>, actual: Option<&[u8]>| wanted.zip(actual).is_none_or(|(a, b)| a == b);
@@ -170,7 +170,7 @@ impl<'a> Certificate<'a> {
         Ok(())
     }
 
-    /// Checks that no extension that restricts this certificate would go unnoticed.
+    /// Checks that no restricting extension of this certificate would be ignored.
     pub fn check_extensions(&self) -> Result<(), Untrusted> {
         let mut seen = BTreeSet::new();
         for extension in self.x509.extensions() {
@@ -192,7 +192,7 @@ impl<'a> Certificate<'a> {
         Ok(())
     }
 
-    /// Checks that the issuer allows this certificate for one side of a TLS connection.
+    /// Checks that the certificate's key usages allow it for this side of a TLS connection.
     pub fn check_usage(&self, role: Role) -> Result<(), Untrusted> {
         let is_server = role == Role::Server;
         if self.key()?.kind == KeyKind::Dsa {

@@ -18,13 +18,13 @@ enum Entry {
     Email(String),
     /// The host of a URI.
     Uri(String),
-    /// In a subtree, the mask follows the address.
+    /// An IP address. In a subtree, the mask follows the address.
     Address(Vec<u8>),
-    /// A kind that cannot be compared, by its tag.
+    /// A name type that cannot be compared, identified by its tag.
     Other(u32),
 }
 
-/// `path` begins with the peer's own certificate.
+/// Checks the name constraints of `path`, which begins with the peer's own certificate.
 pub fn check(path: &[&Certificate<'_>]) -> Result<(), Untrusted> {
     for (index, ca) in path.iter().enumerate().skip(1) {
         let Some(extension) = ca.find(NAME_CONSTRAINTS) else { continue };
@@ -50,7 +50,7 @@ pub fn check(path: &[&Certificate<'_>]) -> Result<(), Untrusted> {
     Ok(())
 }
 
-/// The permitted and the excluded ones. `x509_parser` would silently drop a list that it cannot read.
+/// Parses the permitted and the excluded subtrees. `x509_parser` would silently drop a list that it cannot read.
 fn subtrees(extension: &[u8]) -> Option<[Vec<Entry>; 2]> {
     let mut lists = [Vec::new(), Vec::new()];
     for list in Element::first(extension)?.children()? {
@@ -83,7 +83,7 @@ fn entry(name: &GeneralName<'_>) -> Entry {
         GeneralName::X400Address(_) => Entry::Other(3),
         GeneralName::EDIPartyName(_) => Entry::Other(5),
         GeneralName::RegisteredID(_) => Entry::Other(8),
-        // Outside of every permitted subtree of its kind.
+        // Map an invalid name to an empty one, which is outside every permitted subtree of its type.
         GeneralName::Invalid(tag, _) => match tag.0 {
             1 => Entry::Email(String::new()),
             2 => Entry::Dns(String::new()),
@@ -93,7 +93,7 @@ fn entry(name: &GeneralName<'_>) -> Entry {
     }
 }
 
-/// Subject and alternative names, and the common name wherever it can stand in for a host.
+/// The subject and the alternative names, plus the common name if it can be used as a host name.
 fn names(certificate: &Certificate<'_>) -> Vec<Entry> {
     let mut names: Vec<Entry> = certificate.alternative_names().iter().map(entry).collect();
     if names.is_empty() {
@@ -113,7 +113,7 @@ fn names(certificate: &Certificate<'_>) -> Vec<Entry> {
     names
 }
 
-/// None if the two are of different kinds.
+/// Whether `name` is in the subtree `base`. None if the two have different types.
 fn is_within(name: &Entry, base: &Entry) -> Option<bool> {
     // A leading dot stands for the hosts below a domain.
     let is_host =

@@ -9,8 +9,9 @@ use super::Untrusted;
 use super::certificate::Certificate;
 use super::name::quoted;
 
-/// An IP address must be among the alternative names. The common name counts only without DNS names among those.
-/// `is_public`: the certificate is from a public CA, whose wildcards must not cover a top-level domain.
+/// Checks the host name. An IP address must be among the alternative names. The common name is used only if
+/// those include no DNS name. `is_public` means that the certificate is from a public CA, whose wildcards
+/// must not cover a top-level domain.
 pub fn check(certificate: &Certificate<'_>, host: &ServerName<'_>, is_public: bool) -> Result<(), Untrusted> {
     let (mut names, mut addresses, mut has_dns_name) = (Vec::new(), Vec::new(), false);
     for name in certificate.alternative_names() {
@@ -72,7 +73,7 @@ fn matches(host: &str, pattern: &str, is_public: bool) -> bool {
 mod tests {
     use super::*;
 
-    /// As in Java 25. Java 17 allows it in every label, for a private CA.
+    /// This follows Java 25. Java 17 allows a wildcard in every label for a private CA.
     #[test]
     fn a_wildcard_counts_only_in_the_first_label() {
         assert!(!matches("a.example.org", "a.*.org", false));

@@ -1,10 +1,11 @@
-//! Decides whether a peer's certificate is trusted, with the verdicts of Java's default trust manager.
+//! Decides whether a peer's certificate is trusted, with the same results as Java's default trust manager.
 //!
-//! Every TLS connection uses this module: listeners, brokers among each other, ZooKeeper, identity providers, tools and load
-//! generator. `tests/it/shapes.rs` lists its verdicts, which the check compares with a JVM's.
+//! Every TLS connection uses this module: listeners, inter-broker connections, ZooKeeper, identity providers,
+//! tools and the load generator. `tests/it/shapes.rs` lists the expected results, which `scripts/check`
+//! compares with a JVM's.
 //!
-//! Invariants: only a CA signs other certificates; a certificate that is in the store itself is trusted as it is; the work for one
-//! chain is bounded. Absent, as in Kafka by default: revocation (CRL, OCSP).
+//! Invariants: only a CA signs other certificates; a certificate that is in the store itself is trusted as it
+//! is; the work for one chain is bounded. Absent, as in Kafka by default: revocation (CRL, OCSP).
 
 pub(crate) mod certificate;
 mod constraints;
@@ -68,11 +69,11 @@ impl From<Untrusted> for rustls::Error {
     }
 }
 
-/// The trusted certificates. The default trusts nobody.
+/// The trusted certificates. The default store is empty.
 #[derive(Debug, Clone, Default)]
 pub struct TrustStore {
     by_subject: BTreeMap<Name, Vec<CertificateDer<'static>>>,
-    /// These are the public CAs of the system, for which Java has stricter rules.
+    /// Whether these are the system's public CAs, for which Java has stricter rules.
     is_system: bool,
 }
 
@@ -112,7 +113,7 @@ impl TrustStore {
         if others.len() >= CHAIN_LENGTH_MAX {
             return Err(own.invalid(format!("comes in a chain of more than {CHAIN_LENGTH_MAX} certificates")));
         }
-        // Java checks nothing else about such a certificate, not even whether it has expired.
+        // For a certificate that is in the trust store itself, Java checks nothing else, not even its expiry.
         if self.by_subject.get(&own.subject).is_some_and(|same| same.iter().any(|der| **der == *own.der)) {
             return Ok(());
         }
@@ -127,7 +128,8 @@ impl TrustStore {
     }
 }
 
-/// Runs every check on `bytes` as a certificate, also those that only a valid signature leads to.
+/// Fuzzing entry point: runs every check on `bytes` as a certificate, including those that normally need a
+/// valid signature first.
 pub(crate) fn parse(bytes: &[u8]) {
     let Ok(certificate) = Certificate::parse(bytes) else { return };
     let now = UnixTime::since_unix_epoch(std::time::Duration::ZERO);

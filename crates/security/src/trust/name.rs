@@ -23,7 +23,7 @@ enum Value {
     Encoded(u32, Vec<u8>),
 }
 
-/// The relative names from the most general one on, each with its attributes sorted.
+/// A distinguished name: its relative names, most general first, each with its attributes sorted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name(Vec<Vec<(Vec<u8>, Value)>>);
 
@@ -62,7 +62,7 @@ fn canonical(attribute: &AttributeTypeAndValue<'_>) -> (Vec<u8>, Value) {
     (attribute.attr_type().as_bytes().to_vec(), value)
 }
 
-/// Text of a peer for an error message: quoted, on one line, and short.
+/// Formats text from a peer for an error message: quoted, on one line, and shortened.
 pub fn quoted(text: impl ToString) -> String {
     format!("{:?}", text.to_string().chars().take(200).collect::<String>())
 }

@@ -1,7 +1,8 @@
 //! Finds the path from a peer's certificate to a trust anchor, and validates it (RFC 5280, section 6).
 //!
-//! Like Java's `PKIXValidator` it takes a chain that is in order as it is, and searches only in one that is not. A path is validated
-//! from the anchor down, so no key of the peer's is used before a trusted one has signed it.
+//! Like Java's `PKIXValidator`, it uses an ordered chain as it is, and searches for a path only in an
+//! unordered one. A path is validated from the anchor down, so no key from the peer is used before a trusted
+//! key has signed it.
 
 use rustls::pki_types::UnixTime;
 
@@ -20,7 +21,7 @@ pub struct Validator<'a> {
 }
 
 impl Validator<'_> {
-    /// `chain` begins with the peer's own certificate.
+    /// Validates `chain`, which begins with the peer's own certificate.
     pub fn validate(&self, chain: &[Certificate<'_>]) -> Result<(), Untrusted> {
         let mut path: Vec<&Certificate<'_>> = Vec::new();
         for certificate in chain {
@@ -28,7 +29,7 @@ impl Validator<'_> {
                 if last.issuer != certificate.subject {
                     return self.search(chain);
                 }
-                // A CA that was issued again with the same key counts as the trusted one.
+                // A CA certificate that was reissued with the same key counts as the trusted one.
                 let key = certificate.x509.public_key().raw;
                 if self.store.named(&certificate.subject).any(|anchor| anchor.x509.public_key().raw == key) {
                     break;
@@ -85,7 +86,8 @@ impl Validator<'_> {
         Err(reason)
     }
 
-    /// As in Java, the validity period, path length and name constraints of the anchor itself do not count.
+    /// Validates `path` below `anchor`. As in Java, the validity period, path length and name constraints of
+    /// the anchor itself are ignored.
     fn check(&self, anchor: &Certificate<'_>, path: &[&Certificate<'_>]) -> Result<(), Untrusted> {
         if anchor.has_extensions() {
             anchor.check_ca()?;

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use super::Untrusted;
 use super::certificate::{Certificate, POLICIES, extension};
 
-/// 2.5.29.32.0
+/// The OID of anyPolicy, 2.5.29.32.0.
 const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// `path` begins with the peer's own certificate.
+/// Checks the policies of `path`, which begins with the peer's own certificate.
 pub fn check(path: &[&Certificate<'_>]) -> Result<(), Untrusted> {
     let mut valid = BTreeSet::from([ANY]);
     // How many more certificates may lack a policy, map policies, and use anyPolicy.
@@ -57,7 +57,7 @@ fn narrowed<'a>(
     Ok(next)
 }
 
-/// The same policies under the names that certificates below `ca` use for them.
+/// Applies the policy mappings of `ca`, giving the identifiers that certificates below it use.
 fn mapped<'a>(
     valid: BTreeSet<&'a [u8]>,
     ca: &'a Certificate<'_>,

@@ -34,17 +34,17 @@ pub struct Pss {
 }
 
 impl Pss {
-    /// The parameters of TLS: the salt is as long as the hash.
+    /// The parameters that TLS uses, in which the salt is as long as the hash.
     pub const SHA256: Pss = Pss { digest: Digest::Classic(Hash::Sha256), salt_bytes: 32 };
     pub const SHA384: Pss = Pss { digest: Digest::Classic(Hash::Sha384), salt_bytes: 48 };
     pub const SHA512: Pss = Pss { digest: Digest::Classic(Hash::Sha512), salt_bytes: 64 };
 
     /// # Errors
-    /// A name for parameters that are not supported.
+    /// The name of the parameters, if they are not supported.
     pub fn of(parameters: Option<Element<'_>>) -> Result<Pss, &'static str> {
         match parameters.and_then(parse).ok_or("RSASSA-PSS with unknown parameters")? {
             (pss, mask) if pss.digest == mask => Ok(pss),
-            // The crate `rsa` takes one hash function for both.
+            // The crate `rsa` uses one hash function for both the message and the mask.
             _ => Err("RSASSA-PSS with different hash functions for the message and for MGF1"),
         }
     }
@@ -53,7 +53,7 @@ impl Pss {
         self.digest == Digest::Classic(Hash::Sha1)
     }
 
-    /// Whether a key with these parameters may make such a signature. Its salt length is a minimum.
+    /// Whether a key with these parameters may make such a signature. The key's salt length is a minimum.
     pub fn permits(self, signature: Pss) -> bool {
         self.digest == signature.digest && self.salt_bytes <= signature.salt_bytes
     }
@@ -75,7 +75,7 @@ impl Pss {
     }
 }
 
-/// Section 3.1. The second value is the hash function of the mask.
+/// Parses the parameters (RFC 4055, section 3.1). The second value is the hash function of the mask.
 fn parse(parameters: Element<'_>) -> Option<(Pss, Digest)> {
     let sha1 = Digest::Classic(Hash::Sha1);
     let (mut digest, mut mask, mut salt_bytes) = (sha1, sha1, 20);

@@ -14,7 +14,7 @@ pub const PSS_SCHEMES: [(SignatureScheme, Pss, SignatureScheme); 3] = [
     (SignatureScheme::Unknown(0x080b), Pss::SHA512, SignatureScheme::RSA_PSS_SHA512),
 ];
 
-/// In order of preference.
+/// The supported signature schemes, in order of preference.
 const SCHEMES: [(SignatureScheme, Algorithm, KeyKind); 11] = [
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256), KeyKind::Ec(Curve::P256)),
     (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384), KeyKind::Ec(Curve::P384)),
@@ -29,12 +29,13 @@ const SCHEMES: [(SignatureScheme, Algorithm, KeyKind); 11] = [
     (SignatureScheme::ED448, Algorithm::Ed448, KeyKind::Ed448),
 ];
 
-/// What a peer may sign with. The schemes that TLS 1.2 cannot carry come last, so that a peer with several keys takes another one.
+/// The schemes that a peer may sign with. Those that TLS 1.2 cannot carry come last, so that a peer with
+/// several keys prefers another key.
 pub fn offered() -> Vec<SignatureScheme> {
     SCHEMES.map(|(scheme, ..)| scheme).into_iter().chain(PSS_SCHEMES.map(|(scheme, ..)| scheme)).collect()
 }
 
-/// None if the scheme is not offered, or not for this key and version.
+/// The algorithm of a scheme. None if the scheme is not offered, or is invalid for this key and TLS version.
 pub fn algorithm(scheme: SignatureScheme, key: KeyKind, is_tls13: bool) -> Option<Algorithm> {
     if let KeyKind::RsaPss(_) = key {
         return PSS_SCHEMES

@@ -16,9 +16,10 @@ const DSA: &str = "1.2.840.10040.4.1";
 const EC: &str = "1.2.840.10045.2.1";
 const ED25519: &str = "1.3.101.112";
 const ED448: &str = "1.3.101.113";
-/// Java's `jdk.certpath.disabledAlgorithms`, and the largest key that it loads.
+/// The accepted RSA key sizes: from the minimum in Java's `jdk.certpath.disabledAlgorithms` to the largest
+/// key that Java loads.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 1024..=16384;
-/// The same lower bound. The upper one is OpenSSL's, and bounds the work.
+/// The accepted DSA key sizes. The minimum is Java's. The maximum is OpenSSL's, and bounds the work.
 const DSA_BITS: std::ops::RangeInclusive<usize> = 1024..=10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +76,7 @@ impl Algorithm {
     }
 }
 
-/// For error messages: the algorithms and curves that people meet, and that are not supported here.
+/// The names of common algorithms and curves that are not supported here, for error messages.
 pub fn algorithm_name(oid: &str) -> String {
     let name = match oid {
         "1.2.840.113549.1.1.2" => "MD2withRSA",
@@ -94,7 +95,7 @@ pub fn algorithm_name(oid: &str) -> String {
     name.to_owned()
 }
 
-/// What kind of key an `AlgorithmIdentifier` announces.
+/// The key type in an `AlgorithmIdentifier`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyKind {
     Rsa,
@@ -145,7 +146,7 @@ pub struct PublicKey<'a> {
 }
 
 impl<'a> PublicKey<'a> {
-    /// From a `SubjectPublicKeyInfo`.
+    /// Parses a `SubjectPublicKeyInfo`.
     ///
     /// # Errors
     /// The name of a kind or size that is disabled or not supported.
@@ -165,19 +166,19 @@ impl<'a> PublicKey<'a> {
         }
     }
 
-    /// Whether both belong to the same private key, whatever they are restricted to.
+    /// Whether both public keys belong to the same private key, regardless of their restrictions.
     pub fn is_same(self, other: PublicKey<'_>) -> bool {
         let unrestricted = |kind| if let KeyKind::RsaPss(_) = kind { KeyKind::Rsa } else { kind };
         unrestricted(self.kind) == unrestricted(other.kind) && self.bytes == other.bytes
     }
 
-    /// p, q and g.
+    /// The DSA parameters p, q and g.
     fn dsa_group(self) -> Option<[&'a [u8]; 3]> {
         let [p, q, g] = self.identifier.algorithm()?.1?.fields()?.map(|number| number.content);
         [160, 224, 256].contains(&bit_count(q)).then_some([p, q, g])
     }
 
-    /// Modulus and exponent.
+    /// The RSA modulus and exponent.
     fn rsa_numbers(self) -> Option<[&'a [u8]; 2]> {
         Some(Element::first(self.bytes)?.fields()?.map(|number| number.content))
     }
@@ -200,7 +201,7 @@ impl<'a> PublicKey<'a> {
             (KeyKind::Ec(Curve::P256), Algorithm::Ecdsa(hash)) => ecdsa!(p256, hash).is_ok(),
             (KeyKind::Ec(Curve::P384), Algorithm::Ecdsa(hash)) => ecdsa!(p384, hash).is_ok(),
             (KeyKind::Ec(Curve::P521), Algorithm::Ecdsa(hash)) => ecdsa!(p521, hash).is_ok(),
-            // Java takes a PSS key without parameters for an ordinary one.
+            // Java treats a PSS key without parameters as an ordinary RSA key.
             (KeyKind::Rsa | KeyKind::RsaPss(None), Algorithm::Pkcs1(hash)) => self.rsa().is_some_and(|key| {
                 let padding = with_hash!(hash, H => Pkcs1v15Sign::new::<H>());
                 key.verify(padding, &hash.digest(message), signature).is_ok()
@@ -253,7 +254,7 @@ impl<'a> PublicKey<'a> {
     fn dsa(self) -> Option<dsa::VerifyingKey> {
         let [p, q, g] = self.dsa_group()?;
         let p = number(p);
-        // The crate computes with the precision of p.
+        // The `dsa` crate computes with the bit precision of p.
         let element =
             |bytes| BoxedUint::from_be_slice(unpadded(bytes), p.bits_precision()).ok().filter(|one| *one < p);
         let (g, y) = (element(g)?, element(Element::first(self.bytes)?.content)?);
@@ -269,7 +270,7 @@ impl<'a> PublicKey<'a> {
     }
 }
 
-/// From big-endian bytes.
+/// Converts big-endian bytes to a number.
 pub fn number(bytes: &[u8]) -> BoxedUint {
     BoxedUint::from_be_slice_vartime(unpadded(bytes))
 }
@@ -278,7 +279,7 @@ fn unpadded(number: &[u8]) -> &[u8] {
     number.split_at(number.iter().take_while(|byte| **byte == 0).count()).1
 }
 
-/// The size of a big-endian number.
+/// The bit length of a big-endian number.
 pub fn bit_count(number: &[u8]) -> usize {
     let number = unpadded(number);
     number.first().map_or(0, |first| number.len() * 8 - first.leading_zeros() as usize)

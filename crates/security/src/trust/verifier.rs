@@ -1,4 +1,4 @@
-//! The trust store as rustls asks for it, on either side of a connection.
+//! Implements rustls's certificate verifier traits with the trust store, for clients and servers.
 
 use std::sync::Arc;
 
@@ -12,16 +12,17 @@ use rustls::{
 use super::certificate::Certificate;
 use super::{Role, TrustStore, scheme};
 
-/// Java's clients refuse handshake messages above 32 KiB. Without a list of CAs, a client sends the certificate that it has.
+/// The size limit of the list of accepted CAs, since Java clients reject handshake messages above 32 KiB.
+/// Without the list, a client sends whichever certificate it has.
 const HINT_BYTES_MAX: usize = 30_000;
 
 impl TrustStore {
-    /// For a client. `checks_names`: the server's certificate must name its host.
+    /// The verifier for a client. With `checks_names`, the server's certificate must match its host name.
     pub fn server_verifier(self, checks_names: bool) -> Arc<dyn ServerCertVerifier> {
         Arc::new(ServerVerifier { store: self, checks_names })
     }
 
-    /// For a listener. `is_required`: a client without a certificate is refused.
+    /// The verifier for a listener. With `is_required`, a client without a certificate is rejected.
     pub fn client_verifier(self, is_required: bool) -> Arc<dyn ClientCertVerifier> {
         let first = self.by_subject.values().filter_map(|same| Certificate::parse(same.first()?).ok());
         let mut hints: Vec<DistinguishedName> =

@@ -1,4 +1,4 @@
-//! The shapes for signature algorithms and kinds of keys.
+//! The test cases for signature algorithms and key types.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ struct Kind {
     refusal: Option<&'static str>,
     /// The signatures of such a CA that are accepted, as for `Key::algorithm`.
     accepted: &'static str,
-    /// Those that are refused, and why.
+    /// The signatures that are rejected, each with the reason.
     refused: &'static [(&'static str, &'static str)],
 }
 
@@ -86,7 +86,7 @@ pub fn algorithms(s: &mut Shapes) {
     small_dsa(s);
     for kind in KINDS {
         let (name, key) = (kind.key, Key::new(kind.key));
-        // Java's lower bound for RSA keys misses those that are restricted to PSS.
+        // Java's minimum size for RSA keys does not cover keys that are restricted to PSS.
         let is_unsupported = name == "RSA-PSS:768";
         let is_dsa = name.starts_with("DSA");
         let anchor = ca("ca").key(&key).signed(&s.root.draft);
@@ -94,7 +94,7 @@ pub fn algorithms(s: &mut Shapes) {
         for hash in kind.accepted.split_whitespace() {
             let mut leaf = signed(hash);
             s.add(&format!("signed by {name} with {hash}"), &[&leaf], &[&anchor]).is_path_only = is_dsa;
-            // The same signature under another subject.
+            // Change the subject but keep the signature, which makes the certificate invalid.
             let at = leaf.der.windows(5).position(|five| five == b"alice").unwrap();
             leaf.der[at..at + 5].copy_from_slice(b"admin");
             let altered = s.add(&format!("altered after {name} with {hash}"), &[&leaf], &[&anchor]);

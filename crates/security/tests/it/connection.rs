@@ -30,7 +30,7 @@ pub fn client(
     .unwrap()
 }
 
-/// With `trust` it requires a certificate.
+/// A server configuration. With `trust`, it requires a client certificate.
 pub fn server(keys: &Store, trust: Option<&Store>) -> ServerConfig {
     let builder = ServerConfig::builder_with_provider(Arc::new(thalweg_security::provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap();
@@ -47,7 +47,7 @@ pub fn shake_hands(client: ClientConfig, server: ServerConfig, host: &'static st
     connect(client, server, host).map(drop)
 }
 
-/// Also delivers what follows the handshake, such as tickets. Returns whether the session was resumed.
+/// Runs a handshake, and also delivers the messages after it, such as tickets. Returns whether the session was resumed.
 pub fn connect(client: ClientConfig, server: ServerConfig, host: &'static str) -> Result<bool, Error> {
     let client = ClientConnection::new(Arc::new(client), ServerName::try_from(host).unwrap())?;
     let mut sides: [Connection; 2] = [client.into(), ServerConnection::new(Arc::new(server))?.into()];

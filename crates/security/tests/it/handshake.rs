@@ -65,7 +65,7 @@ fn a_peer_signs_with_its_own_key_and_a_scheme_for_that_key() {
         let case = format!("{} {scheme:?} {versions:?}", key.kind);
         let mut as_client = client(None, &trust, versions, false);
         as_client.client_auth_cert_resolver = peer.clone();
-        // The client's suites, with which a server may use Ed448 in TLS 1.2.
+        // Use the client's cipher suites, with which a server may use Ed448 in TLS 1.2.
         let builder = rustls::ServerConfig::builder_with_provider(as_client.crypto_provider().clone());
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         assert_eq!(shake_hands(as_client, server(&own, Some(&trust)), "a"), expected, "client {case}");
@@ -105,7 +105,7 @@ fn an_rsa_key_of_an_unusual_size_signs_with_every_scheme_that_fits_it() {
 }
 
 #[test]
-fn a_client_is_told_what_cannot_be_negotiated() {
+fn a_client_error_names_what_cannot_be_negotiated() {
     let message = |error: Error| Refusal::of_tls(&error).message;
     assert!(message(Error::AlertReceived(AlertDescription::HandshakeFailure)).contains("replace a DSA key"));
     assert!(message(PeerMisbehaved::SignedKxWithWrongAlgorithm.into()).contains("needs TLSv1.3"));

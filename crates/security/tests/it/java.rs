@@ -15,7 +15,7 @@ use crate::shapes;
 use crate::stores::{chain_of, ders, file, trusted_by};
 use crate::trust::{KEY_KINDS, needs_tls13};
 
-/// It ends when its input is closed.
+/// A running JVM. It exits when its input is closed.
 struct Jvm {
     process: Child,
     output: BufReader<ChildStdout>,
@@ -31,7 +31,7 @@ impl Jvm {
         Jvm { output: BufReader::new(process.stdout.take().unwrap()), process }
     }
 
-    /// Writes the files that the command is about, and returns the line that answers it.
+    /// Writes the files for a command, sends the command, and returns the JVM's response line.
     fn ask(&mut self, dir: &Path, command: &str, chain: &[Issued], trusted: &[Issued]) -> String {
         std::fs::write(dir.join("key.der"), &chain[0].draft.key.pkcs8).unwrap();
         std::fs::write(dir.join("chain.pem"), pem_of(chain)).unwrap();
@@ -75,7 +75,7 @@ fn handshakes(jvm: &mut Jvm, dir: &Path) {
     let root = [ca("root").self_signed()];
     for kind in KEY_KINDS {
         let chain = [draft("localhost").version(1).key(&Key::new(kind)).by(&root[0])];
-        // The last one has only P-521 for the key exchange.
+        // The last case allows only P-521 for the key exchange.
         for (versions, keeps_groups) in [(TLS12, true), (TLS13, true), (TLS13, false)] {
             if versions == TLS12 && needs_tls13(kind) {
                 continue;
@@ -109,7 +109,7 @@ fn peers_only(jvm: &mut Jvm, dir: &Path) {
     }
 }
 
-/// To a Java server that presents `chain`.
+/// Connects to a Java server that presents `chain`.
 fn connect(
     jvm: &mut Jvm,
     dir: &Path,
@@ -122,7 +122,7 @@ fn connect(
     StreamOwned::new(session, TcpStream::connect(("127.0.0.1", port))?).read_exact(&mut [0])
 }
 
-/// A Java client that presents `chain`.
+/// Accepts a Java client that presents `chain`.
 fn accept(
     jvm: &mut Jvm,
     dir: &Path,
@@ -139,7 +139,7 @@ fn accept(
     stream.flush()
 }
 
-/// A key that is not encrypted is no entry for Java, so its certificate is not trusted either.
+/// Java ignores an entry whose key is not encrypted, so its certificate is not trusted either.
 fn plain_keys(jvm: &mut Jvm, dir: &Path) {
     let chain = [draft("broker").self_signed()];
     std::fs::write(dir.join("both.pem"), pem("PRIVATE KEY", &chain[0].draft.key.pkcs8) + &pem_of(&chain))

@@ -52,7 +52,8 @@ fn pss_algorithm([hash, salt, mask]: [&str; 3]) -> Vec<u8> {
 
 #[derive(Debug, Clone)]
 pub struct Key {
-    /// Such as `RSA:2048`, `DSA:2048:256`, `EC:P-521`, `ED25519`, `RSA-PSS:2048`, or with parameters `RSA-PSS:2048:sha256:32`.
+    /// The key type, such as `RSA:2048`, `DSA:2048:256`, `EC:P-521`, `ED25519`, `RSA-PSS:2048`, or with
+    /// parameters `RSA-PSS:2048:sha256:32`.
     pub kind: &'static str,
     pub pkcs8: Vec<u8>,
     pub info: Vec<u8>,
@@ -101,7 +102,7 @@ impl Key {
         })
     }
 
-    /// A key that is restricted to PSS signs whatever it is asked to.
+    /// Signs `message`. Any PSS restriction of the key is ignored.
     pub fn sign(&self, signature: &str, message: &[u8]) -> Vec<u8> {
         if (self.kind, signature) == ("EC:P-256", "sha256") {
             let pair = EcdsaKeyPair::from_pkcs8(&P256, &self.pkcs8, &SystemRandom::new()).unwrap();

@@ -1,4 +1,4 @@
-//! Makes certificates of any shape, also those that no CA would issue.
+//! Builds arbitrary certificates, including ones that no CA would issue.
 
 use std::path::Path;
 use std::process::Command;
@@ -41,7 +41,7 @@ pub fn oid(text: &str) -> Vec<u8> {
 pub const UTF8: u8 = 0x0c;
 pub const PRINTABLE: u8 = 0x13;
 
-/// From `O=a/CN=b`, with the given type of string.
+/// Encodes a name such as `O=a/CN=b`, with the given ASN.1 string type.
 pub fn name(text: &str, tag: u8) -> Vec<u8> {
     let part = |part: &str| {
         let (kind, value) = part.split_once('=').unwrap_or(("CN", part));
@@ -51,7 +51,7 @@ pub fn name(text: &str, tag: u8) -> Vec<u8> {
     sequence(&text.split_terminator('/').map(part).collect::<Vec<_>>())
 }
 
-/// From `DNS:a`, `IP:1.2.3.4`, `IP:1.2.3.0.255.255.255.0`, `EMAIL:a@b`, `URI:a://b` or `DN:O=a`.
+/// Encodes a general name: `DNS:a`, `IP:1.2.3.4`, `IP:1.2.3.0.255.255.255.0`, `EMAIL:a@b`, `URI:a://b` or `DN:O=a`.
 pub fn general_name(text: &str) -> Vec<u8> {
     match text.split_once(':').unwrap() {
         ("EMAIL", address) => der(0x81, address.as_bytes()),
@@ -93,7 +93,7 @@ pub struct Draft {
     pub key: Rc<Key>,
     pub version: u8,
     pub serial: u8,
-    /// First and last year, in two digits.
+    /// The first and the last year of validity, as two digits each.
     pub years: [u8; 2],
     pub hash: &'static str,
     pub extensions: Vec<Vec<u8>>,
@@ -105,7 +105,7 @@ pub struct Issued {
     pub draft: Draft,
 }
 
-/// Version 3 without extensions, with a new key.
+/// A version 3 certificate without extensions, with a new key.
 pub fn draft(subject: &str) -> Draft {
     let (subject, key) = (name(subject, UTF8), Key::new("EC:P-256"));
     Draft { subject, key, version: 3, serial: 1, years: [20, 49], hash: "sha256", extensions: Vec::new() }

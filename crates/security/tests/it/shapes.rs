@@ -1,4 +1,5 @@
-//! Certificate chains and trust stores, each with its verdict. `trust` holds Thalweg to these verdicts, and `java` a JVM.
+//! Test cases of certificate chains and trust stores, each with its expected result. `trust` checks Thalweg
+//! against them, and `java` checks a JVM.
 
 use crate::algorithms::algorithms;
 use crate::pki::{
@@ -11,11 +12,13 @@ pub struct Shape {
     pub trusted: Vec<Issued>,
     /// The host that a client connects to, if it checks the name.
     pub host: Option<&'static str>,
-    /// For the chain as a client's and as a server's: None if it is accepted, or a part of the reason.
+    /// The expected result as a client chain and as a server chain: None if it is accepted, or else part of
+    /// the error message.
     pub refusals: [Option<&'static str>; 2],
-    /// Java accepts it, and Thalweg refuses the algorithm.
+    /// Whether Java accepts the chain although Thalweg does not support its algorithm.
     pub is_unsupported: bool,
-    /// Java's trust manager is asked without a handshake, because some systems disable DSA in `jdk.tls.disabledAlgorithms`.
+    /// Whether Java's trust manager is called without a handshake, because some systems disable DSA in
+    /// `jdk.tls.disabledAlgorithms`.
     pub is_path_only: bool,
 }
 
@@ -36,7 +39,7 @@ pub struct Shapes {
 }
 
 impl Shapes {
-    /// Accepted, unless the caller says otherwise.
+    /// Adds a case that is expected to be accepted, unless the caller changes that.
     pub fn add(&mut self, name: &str, chain: &[&Issued], trusted: &[&Issued]) -> &mut Shape {
         let owned = |all: &[&Issued]| all.iter().copied().cloned().collect();
         let (name, chain, trusted) = (name.to_owned(), owned(chain), owned(trusted));
@@ -52,19 +55,19 @@ impl Shapes {
         self.all.last_mut().unwrap()
     }
 
-    /// Signed by the trusted root.
+    /// Adds a case with a leaf that the trusted root has signed.
     pub fn leaf(&mut self, name: &str, leaf: Draft) -> &mut Shape {
         let root = self.root.clone();
         self.add(name, &[&leaf.by(&root)], &[&root])
     }
 
-    /// A leaf of this trusted certificate.
+    /// Adds a case with a leaf that is signed by this trusted certificate.
     fn anchor(&mut self, name: &str, anchor: Draft) -> &mut Shape {
         let anchor = anchor.self_signed();
         self.add(name, &[&draft("alice").by(&anchor)], &[&anchor])
     }
 
-    /// Each signs the next, below the trusted root.
+    /// Adds a case with a chain below the trusted root, in which each draft signs the next.
     pub fn below(&mut self, name: &str, drafts: Vec<Draft>) -> &mut Shape {
         let (root, mut chain) = (self.root.clone(), Vec::<Issued>::new());
         for draft in drafts {

@@ -1,4 +1,4 @@
-//! Key stores and trust stores as people have them, and what is said about those that cannot be used.
+//! Tests key stores and trust stores in their common forms, and the errors for unusable ones.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub fn ders(certificates: &[Issued]) -> Vec<Vec<u8>> {
     certificates.iter().map(|one| one.der.clone()).collect()
 }
 
-/// The chain of a store whose key fits it.
+/// The chain of a store, after checking that the store's key matches it.
 pub fn chain_of(store: &Store) -> Result<Vec<Vec<u8>>, String> {
     let identity =
         Keys::load(store).and_then(|_| keystore::identity(store)).map_err(|error| error.to_string())?;
@@ -68,7 +68,7 @@ impl Files {
         self.openssl(&format!("pkcs12 -export -inkey key.pem -in chain.pem -passout pass:secret {options}"))
     }
 
-    /// The output of `openssl`, which is a key, with the chain behind it.
+    /// The key that `openssl` prints, followed by the chain.
     fn with_chain(&self, arguments: &str) -> Vec<u8> {
         [self.openssl(arguments), pem_of(&self.chain).into_bytes()].concat()
     }
@@ -94,7 +94,7 @@ fn with_key_password(store: Store, password: &str) -> Store {
 }
 
 #[test]
-fn pem_is_read_however_it_is_laid_out() {
+fn pem_is_read_in_any_layout() {
     let files = Files::new();
     let text = files.key.clone() + &pem_of(&files.chain);
     for (layout, text) in [
@@ -248,7 +248,7 @@ fn an_error_names_the_file_and_the_cause() {
     assert!(trusted_by(&unmarked).unwrap_err().contains("keytool -importcert"));
 }
 
-/// `THALWEG_FIRST_SEED=N` damages them differently.
+/// `THALWEG_FIRST_SEED=N` selects different random corruptions.
 #[test]
 fn damaged_certificates_and_stores_cause_no_panic() {
     let seed: u64 = std::env::var("THALWEG_FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());

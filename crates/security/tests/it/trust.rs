@@ -1,4 +1,4 @@
-//! Whom Thalweg trusts.
+//! Tests which certificates Thalweg trusts.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -31,7 +31,7 @@ pub fn needs_tls13(kind: &str) -> bool {
     kind.starts_with("RSA-PSS")
 }
 
-/// Why the chain is refused as a client's, and as a server's.
+/// Why the chain is rejected as a client chain, and as a server chain.
 fn refusals(shape: &Shape) -> [Option<String>; 2] {
     let store = TrustStore::load(&inline(pem_of(&shape.trusted))).unwrap();
     let chain: Vec<CertificateDer<'_>> = shape.chain.iter().map(|one| one.der.as_slice().into()).collect();
@@ -46,7 +46,7 @@ fn refusals(shape: &Shape) -> [Option<String>; 2] {
 }
 
 #[test]
-fn every_shape_gets_its_verdict() {
+fn every_certificate_case_has_its_expected_result() {
     let mut wrong = Vec::new();
     for shape in shapes::all() {
         let got = refusals(&shape);
@@ -113,7 +113,7 @@ fn a_client_presents_no_certificate_of_a_ca_that_the_server_does_not_list() {
 }
 
 #[test]
-fn a_client_is_told_the_issuer_and_the_setting() {
+fn a_client_error_names_the_issuer_and_the_setting() {
     let keys = key_store(&[draft("broker\nline").by(&ca("issuer").self_signed())]);
     let trust = inline(pem_of(&[ca("other").self_signed()]));
     let error = shake_hands(client(None, &trust, TLS13, false), server(&keys, None), "a").unwrap_err();
@@ -122,7 +122,7 @@ fn a_client_is_told_the_issuer_and_the_setting() {
     assert!(!message.contains('\n'), "{message}");
 }
 
-/// What an HTTPS server with `own` certificate answers a client that trusts `trusted`.
+/// The response of an HTTPS server with the certificate `own` to a client that trusts `trusted`.
 fn fetch(own: Issued, trusted: Issued) -> Result<String, String> {
     let config = Arc::new(server(&key_store(&[own]), None));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
