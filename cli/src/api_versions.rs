@@ -1,5 +1,5 @@
-//! `kafka-broker-api-versions.sh`: which requests each broker answers, in which versions,
-//! and which this tool would use.
+//! `kafka-broker-api-versions.sh`: the APIs and versions that each broker supports, and the version that this
+//! tool would use.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -40,7 +40,7 @@ const SPEC: Spec = Spec {
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options.require(&["bootstrap-server"])?;
     let mut client = session::connect(options)?;
-    // Whoever asks for versions wants to know whether somebody answers now: each server is tried once.
+    // This tool often serves as a liveness check, so each server is tried only once.
     client.set_api_timeout(Duration::ZERO);
     let nodes: Vec<Node> = client.nodes()?.to_vec();
     for node in nodes {
@@ -65,7 +65,7 @@ fn listed(theirs: &BTreeMap<i16, VersionRange>) -> String {
     }
     for (key, range) in theirs {
         let line = match ApiKey::try_from(*key) {
-            Ok(api) => format!("\t{api:?}({key}): {} [usable: {}]", span(range), usable(range, &spoken(api))),
+            Ok(api) => format!("\t{api:?}({key}): {} [usable: {}]", span(range), usable(range, &supported_versions(api))),
             Err(_) => format!("\tUNKNOWN({key}): {}", span(range)),
         };
         lines.insert(*key, line);
@@ -74,12 +74,12 @@ fn listed(theirs: &BTreeMap<i16, VersionRange>) -> String {
 }
 
 /// The versions that the tools can send. The share requests come from `thalweg-messages`, which has newer ones.
-fn spoken(api: ApiKey) -> VersionRange {
+fn supported_versions(api: ApiKey) -> VersionRange {
     match api {
         ApiKey::ShareFetch => ShareFetchRequest::VERSIONS,
         ApiKey::ShareAcknowledge => ShareAcknowledgeRequest::VERSIONS,
         ApiKey::DescribeShareGroupOffsets => DescribeShareGroupOffsetsRequest::VERSIONS,
-        // For these, `valid_versions` has the range of the response, which goes further.
+        // For these APIs, `valid_versions` is the range of the response, which is wider than that of the request.
         ApiKey::OffsetCommit => OffsetCommitRequest::VERSIONS,
         ApiKey::OffsetFetch => OffsetFetchRequest::VERSIONS,
         other => other.valid_versions(),

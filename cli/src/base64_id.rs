@@ -11,7 +11,7 @@ pub fn text(id: Uuid) -> String {
 }
 
 /// # Errors
-/// When it is no id; in the words of Kafka's tools where they have a word for it.
+/// If `text` is not a valid id. The message is that of Kafka's tools, where they have one.
 pub fn parse(text: &str) -> Result<Uuid, Failure> {
     if text.len() > 24 {
         return Err(Failure::message(format!(
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_survives_its_text() {
+    fn an_id_round_trips_through_base64() {
         let id = Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
         assert_eq!(text(id).len(), 22);
         assert_eq!(parse(&text(id)).unwrap(), id);

@@ -1,7 +1,7 @@
-//! Times as Java's `SimpleDateFormat` writes them, which is how users of the performance tools give a format.
+//! Formats times with the patterns of Java's `SimpleDateFormat`, which the performance tools accept.
 //!
-//! English names, as in Kafka's scripts' default locale. Deliberately absent: the letters whose meaning
-//! depends on where weeks begin (`Y`, `w`, `W`, `F`); they are refused by name.
+//! Names are in English, as in the default locale of Kafka's scripts. The letters that depend on the first
+//! day of the week (`Y`, `w`, `W`, `F`) are deliberately unsupported, and the error names them.
 
 use jiff::Zoned;
 
@@ -10,11 +10,11 @@ pub fn now_ms() -> u128 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_millis())
 }
 
-/// A moment in the zone of this machine.
+/// An instant in this machine's time zone.
 #[derive(Debug, Clone)]
 pub struct LocalTime(Zoned);
 
-/// A pattern that cannot be followed.
+/// An invalid or unsupported date pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     #[error("Illegal pattern character '{0}'")]
@@ -37,7 +37,7 @@ impl LocalTime {
     }
 
     /// # Errors
-    /// When the pattern is not one that `SimpleDateFormat` takes, or asks for weeks.
+    /// If the pattern is invalid for `SimpleDateFormat`, or has a week-based field.
     pub fn format(&self, pattern: &str) -> Result<String, PatternError> {
         let mut text = String::new();
         let mut rest = pattern.chars().peekable();
@@ -104,7 +104,7 @@ fn iso_offset(seconds: i32, width: usize) -> String {
     }
 }
 
-/// Text between quotes; two quotes are one, inside and outside of such text.
+/// Reads quoted literal text. Two quotes stand for one, inside and outside of such text.
 fn quoted(
     rest: &mut std::iter::Peekable<std::str::Chars<'_>>,
     text: &mut String,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_as_java_writes_them() {
+    fn patterns_are_formatted_as_in_java() {
         let time = at("2022-05-03T00:07:08.009+02:00[+02:00]");
         for (pattern, expected) in [
             ("yyyy-MM-dd HH:mm:ss:SSS", "2022-05-03 00:07:08:009"),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_named() {
+    fn invalid_patterns_are_reported() {
         let time = at("2022-05-03T00:07:08Z[UTC]");
         assert_eq!(time.format("yyyy-mm-DDTHH"), Err(PatternError::Illegal('T')));
         assert_eq!(time.format("ww"), Err(PatternError::Week('w')));

@@ -75,10 +75,10 @@ const SHORT_NAMES: [(&str, Opt); 4] =
 /// The first version of DescribeCluster that can list fenced brokers (KIP-1073).
 const FENCED_VERSION: i16 = 2;
 
-/// Reads a command line.
+/// Parses the command line.
 ///
 /// # Errors
-/// In argparse4j's words.
+/// If it is invalid, with argparse4j's message.
 pub fn parse(words: &[String]) -> Result<Outcome, Failure> {
     COMMANDS.parse_with_short_names(TOOL.spec, TOOL.summary, &SHORT_NAMES, words)
 }
@@ -146,7 +146,7 @@ fn list_endpoints(client: &mut Client, options: &Parsed, out: &mut dyn Write) ->
     Ok(table(&nodes, are_controllers, out)?)
 }
 
-/// The columns of Kafka 4, in which a controller has no state.
+/// Prints the nodes with the columns of Kafka 4. Controllers have no state column.
 fn table(nodes: &[DescribeClusterBroker], are_controllers: bool, out: &mut dyn Write) -> io::Result<()> {
     let hosts = nodes.iter().map(|node| node.host.len()).max().unwrap_or(0);
     let racks = nodes.iter().filter_map(|node| Some(node.rack.as_ref()?.len())).max().unwrap_or(10);

@@ -8,7 +8,7 @@ use crate::tool::{TOOLS, commands};
 pub fn script(shell: &str) -> Option<String> {
     match shell {
         "bash" => Some(bash()),
-        // zsh reads bash's through its own emulation.
+        // zsh runs the bash script through its `bashcompinit` emulation.
         "zsh" => Some(format!("autoload -Uz bashcompinit && bashcompinit\n{}", bash())),
         "fish" => Some(fish()),
         _ => None,

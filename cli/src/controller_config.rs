@@ -1,4 +1,5 @@
-//! What the tools read from the properties file of a KRaft controller. The controller is Kafka's, which validates the rest.
+//! The settings that the tools read from the properties file of a KRaft controller. The controller is
+//! Kafka's, and validates the rest itself.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,7 +40,7 @@ impl ControllerConfig {
         Ok(ControllerConfig { id, directory: directory.trim().into(), properties })
     }
 
-    /// A setting that is not empty.
+    /// The value of a setting, unless it is empty.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_brokers_file_is_refused() {
+    fn a_broker_configuration_is_rejected_as_a_controller_configuration() {
         let error = config("node.id=1 process.roles=broker log.dirs=/a").err().unwrap();
         assert!(error.contains("process.roles did not contain 'controller'"), "{error}");
     }

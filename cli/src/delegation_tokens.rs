@@ -65,7 +65,7 @@ const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-/// As Java's decoder, it does not require padding.
+/// Like Java's Base64 decoder, this one does not require padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
@@ -166,7 +166,7 @@ fn principals(options: &Parsed, name: &'static str) -> Result<Vec<Principal>, Fa
     options.values(name).iter().map(|text| principal(text)).collect()
 }
 
-/// The name may contain colons.
+/// Parses `TYPE:NAME`. The name may contain colons.
 fn principal(text: &str) -> Result<Principal, Failure> {
     let text = text.trim();
     text.split_once(':').map(|(kind, name)| Principal::new(kind, name)).ok_or_else(|| {
@@ -183,7 +183,7 @@ fn list(principals: &[Principal]) -> String {
     format!("[{}]", java::join(principals, ", "))
 }
 
-/// In local time. A time beyond the calendar's range is shown as the number.
+/// Formats a timestamp in local time. A value outside the calendar's range is shown as a number.
 fn date(ms: i64) -> String {
     match Timestamp::from_millisecond(ms) {
         Ok(time) => time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M").to_string(),

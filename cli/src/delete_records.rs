@@ -41,7 +41,7 @@ const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-/// The file; version 1 is the only one there is.
+/// The content of the offset JSON file. Version 1 is the only version.
 #[derive(Deserialize)]
 struct Asked {
     version: Option<i64>,
@@ -62,10 +62,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     writeln!(out, "Executing records delete operation")?;
     let deleted = records::delete_before(&mut client, &offsets)?;
     writeln!(out, "Records delete operation completed:")?;
-    for (place, result) in deleted {
+    for (topic_partition, result) in deleted {
         match result {
-            Ok(start) => writeln!(out, "partition: {place}\tlow_watermark: {start}")?,
-            Err(error) => writeln!(out, "partition: {place}\terror: {}", error.described())?,
+            Ok(start) => writeln!(out, "partition: {topic_partition}\tlow_watermark: {start}")?,
+            Err(error) => writeln!(out, "partition: {topic_partition}\terror: {}", error.described())?,
         }
     }
     Ok(())
@@ -79,10 +79,10 @@ fn read(path: &str) -> Result<BTreeMap<Place, i64>, Failure> {
     };
     let mut offsets = BTreeMap::new();
     for one in partitions {
-        let place = Place::new(&one.topic, one.partition);
-        if offsets.insert(place.clone(), one.offset).is_some() {
+        let topic_partition = Place::new(&one.topic, one.partition);
+        if offsets.insert(topic_partition.clone(), one.offset).is_some() {
             return Err(Failure::message(format!(
-                "Offset json file contains duplicate topic partitions: {place}"
+                "Offset json file contains duplicate topic partitions: {topic_partition}"
             )));
         }
     }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_read_and_nonsense_is_named() {
+    fn offsets_are_parsed_and_invalid_files_are_reported() {
         let text = r#"{"partitions": [{"topic": "t", "partition": 0, "offset": 3}], "version": 1}"#;
         for text in [text.to_owned(), format!("\u{feff}{text}\r\n")] {
             assert_eq!(from(&text), Ok(BTreeMap::from([(Place::new("t", 0), 3)])));

@@ -1,22 +1,22 @@
-//! How a tool ends badly, cut by what the user then sees: the usage, a line on stderr, or
-//! what the tool already printed.
+//! The ways in which a tool fails, classified by what the user sees: the usage, a line on stderr, or only
+//! what the tool has already printed.
 
 use std::io;
 
 use crate::client::ClientError;
 
-/// Why a tool stops. It becomes an exit code in [`crate::tool`] alone.
+/// Why a tool stops. Only [`crate::tool`] converts it to an exit code.
 #[derive(Debug)]
 pub enum Failure {
-    /// The command line makes no sense: the message, then the tool's options, on stderr. Exit code 1.
+    /// The command line is invalid. Prints the message and the tool's options on stderr, and exits with 1.
     Usage(String),
-    /// One line on stderr and exit code 1.
+    /// Prints one line on stderr, and exits with 1.
     Message(String),
-    /// A client's error: the same, with more to tell for tools that show Java's name of it.
+    /// Like `Message`, but keeps the client error for tools that print its Java exception name.
     Client(ClientError),
-    /// The tool has said all there is to say.
-    Said(u8),
-    /// stdout is gone: the reader of a pipe had enough, or the disk behind it is full.
+    /// The tool has already reported the failure, and only this exit code remains.
+    Reported(u8),
+    /// Writing to stdout failed: the pipe was closed, or the disk is full.
     Output(io::Error),
 }
 
@@ -29,7 +29,7 @@ impl Failure {
         Failure::Message(message.into())
     }
 
-    /// An exception that Kafka's tool does not catch: the JVM says so in front of it.
+    /// Adds the prefix that the JVM prints for an exception that Kafka's tool does not catch.
     pub fn uncaught(self) -> Failure {
         match self {
             Failure::Message(message) => Failure::Message(format!("Exception in thread \"main\" {message}")),
@@ -37,25 +37,26 @@ impl Failure {
         }
     }
 
-    /// Prints the failure behind `prefix`, for Kafka's tools that report errors on stdout. What remains is exit code 1.
+    /// Prints the failure after `prefix`, for Kafka's tools that report errors on stdout. The result only
+    /// carries exit code 1.
     pub fn printed(self, prefix: &str, out: &mut dyn io::Write) -> Failure {
-        if matches!(self, Failure::Said(_) | Failure::Output(_)) {
+        if matches!(self, Failure::Reported(_) | Failure::Output(_)) {
             return self;
         }
-        writeln!(out, "{prefix}{}", self.described()).map_or_else(Failure::Output, |()| Failure::Said(1))
+        writeln!(out, "{prefix}{}", self.described()).map_or_else(Failure::Output, |()| Failure::Reported(1))
     }
 
-    /// The message alone.
+    /// The message without an exception class.
     pub fn text(&self) -> String {
         match self {
             Failure::Usage(message) | Failure::Message(message) => message.clone(),
             Failure::Client(error) => error.to_string(),
-            Failure::Said(code) => format!("exit code {code}"),
+            Failure::Reported(code) => format!("exit code {code}"),
             Failure::Output(error) => error.to_string(),
         }
     }
 
-    /// The message behind the class of Java's exception, if it has one.
+    /// The message, prefixed with the Java exception class if there is one.
     pub fn described(&self) -> String {
         match self {
             Failure::Client(error) => error.described(),
@@ -65,8 +66,8 @@ impl Failure {
 }
 
 impl From<io::Error> for Failure {
-    /// Only writes to a tool's output are propagated as they are; every other I/O
-    /// error is worded where it happens.
+    /// Only errors from writing a tool's output are propagated with `?`. Every other I/O error gets a message
+    /// where it happens.
     fn from(error: io::Error) -> Failure {
         Failure::Output(error)
     }

@@ -12,11 +12,11 @@ const INCOMPLETE: u8 = 2;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     Good(String),
-    /// It works, and could be better or safer: what, and how.
+    /// The setup works, but could be better or safer. The text says what to improve and how.
     Advice(String),
-    /// The check could not be made: why, and how to allow it.
+    /// The check could not run. The text says why, and how to allow it.
     Unknown(String),
-    /// It cannot work: why, and the fix.
+    /// The setup cannot work. The text says why, and names the fix.
     Fault(String),
 }
 
@@ -44,14 +44,14 @@ pub fn report(findings: &[Finding], out: &mut dyn Write) -> Result<(), Failure> 
             Finding::Unknown(text) => ("unknown", text, INCOMPLETE),
             Finding::Fault(text) => ("FAULT", text, 1),
         };
-        // Names and values come from the cluster, and must not pass for a line of their own.
+        // Names and values come from the cluster, so replace control characters that could forge an output line.
         writeln!(out, "{label:<8}{}", text.replace(char::is_control, "\u{fffd}"))?;
         code = if code == 1 || own == 0 { code } else { own };
     }
-    if code == 0 { Ok(()) } else { Err(Failure::Said(code)) }
+    if code == 0 { Ok(()) } else { Err(Failure::Reported(code)) }
 }
 
-/// The first names, and how many more there are.
+/// Lists the first few names, and how many more there are.
 pub fn listed(names: &[impl std::fmt::Display]) -> String {
     let shown = crate::java::join(names.iter().take(NAMES_SHOWN_MAX), ", ");
     match names.len().saturating_sub(NAMES_SHOWN_MAX) {
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn a_fault_outweighs_an_incomplete_check_and_a_finding_is_one_line() {
         let code = |findings: &[Finding]| match report(findings, &mut Vec::new()) {
-            Err(Failure::Said(code)) => code,
+            Err(Failure::Reported(code)) => code,
             _ => 0,
         };
         let [advice, unknown, fault] =

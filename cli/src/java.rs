@@ -1,5 +1,5 @@
-//! Where it shows that Kafka's tools are Java: properties files, the order of a `HashMap`, the text of a double,
-//! and lists that may end with commas.
+//! Java behaviour that is visible in Kafka's tools: properties files, `HashMap` order, the formatting of
+//! doubles, and trailing commas in lists.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,14 +11,14 @@ use thalweg_engine::format::java_properties;
 /// The settings of a properties file.
 ///
 /// # Errors
-/// When it cannot be read, or has a line that Java would refuse.
+/// If the file cannot be read, or has a line that Java would reject.
 pub fn properties(path: impl AsRef<Path>) -> io::Result<BTreeMap<String, String>> {
     let found = java_properties::decode(&std::fs::read(path)?)
         .map_err(|malformed| io::Error::new(io::ErrorKind::InvalidData, malformed))?;
     Ok(found.into_iter().map(|property| (property.key, property.value)).collect())
 }
 
-/// The parts of a list as `String.split` gives them: empty ones at its end are none.
+/// Splits like Java's `String.split`, which drops trailing empty strings.
 pub fn split(list: &str, separator: char) -> impl Iterator<Item = &str> {
     let kept = list.trim_end_matches(separator);
     let count = if kept.is_empty() && !list.is_empty() { 0 } else { usize::MAX };
@@ -30,18 +30,19 @@ pub fn join<T: Display>(items: impl IntoIterator<Item = T>, separator: &str) -> 
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }
 
-/// Sorts as a `java.util.HashMap` with these keys, put in this order, is iterated: by bucket, then by age.
+/// Sorts entries in the iteration order of a `java.util.HashMap` into which they were inserted in order: by
+/// bucket, then by insertion.
 pub fn hash_map_order<T>(entries: &mut [T], key: impl Fn(&T) -> &str) {
     hash_order(entries, 16, |entry| string_hash(key(entry)));
 }
 
-/// The same for a map that was made for just so many entries.
+/// Like [`hash_map_order`], for a map that was sized for exactly this many entries.
 pub fn sized_hash_map_order<T>(entries: &mut [T], key: impl Fn(&T) -> &str) {
     let capacity = entries.len().next_power_of_two();
     hash_order(entries, capacity, |entry| string_hash(key(entry)));
 }
 
-/// The same by the keys' `hashCode`, for a map that begins with `capacity` buckets, a power of two.
+/// Like [`hash_map_order`], with the keys' `hashCode` and an initial `capacity`, which is a power of two.
 pub fn hash_order<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
     let mut buckets = capacity;
     while entries.len() * 4 > buckets * 3 {
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_and_doubles_are_java_s() {
+    fn hashes_and_doubles_match_java() {
         assert_eq!(
             string_hash("retention.ms"),
             "retention.ms".chars().fold(0u32, |h, c| h.wrapping_mul(31).wrapping_add(c as u32))
@@ -100,16 +101,17 @@ mod tests {
     }
 
     #[test]
-    fn a_long_s_hash_folds_its_halves() {
-        // As `Long.hashCode` of Java 17 gives them.
+    fn the_hash_of_a_long_combines_its_halves() {
+        // The expected values come from `Long.hashCode` in Java 17.
         assert_eq!(long_hash(2_406_198_988_477_917) as i32, -604_038_735);
         assert_eq!(long_hash(-5 << 20), 5_242_879);
         assert_eq!(long_hash(-1), 0);
     }
 
     #[test]
-    fn a_hash_map_of_java_is_not_sorted() {
-        // As `kafka-topics.sh --describe` of Kafka 3.2.0 prints the settings of __consumer_offsets.
+    fn hash_map_order_matches_java() {
+        // The expected order is how Kafka 3.2.0's `kafka-topics.sh --describe` prints the settings of
+        // __consumer_offsets.
         let mut names = ["cleanup.policy", "compression.type", "segment.bytes"];
         hash_map_order(&mut names, |name| name);
         assert_eq!(names, ["compression.type", "cleanup.policy", "segment.bytes"]);

@@ -10,7 +10,7 @@ use crate::text_file;
 /// Reads a file. `what` names its expected content in the error.
 ///
 /// # Errors
-/// With the path, and with the line of a mistake.
+/// If the file cannot be read or is malformed. The error has the path, and the line of a syntax error.
 pub fn read<T: DeserializeOwned>(path: &str, what: &str) -> Result<T, Failure> {
     let text = text_file::read(path).map_err(|error| Failure::message(format!("{path}: {error}")))?;
     serde_json::from_str(&text).map_err(|error| {

@@ -66,10 +66,10 @@ struct Entry {
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     check(options)?;
     let (election, name) = election(options.value("election-type")?.unwrap_or_default())?;
-    let places = places(options)?;
+    let topic_partitions = topic_partitions(options)?;
     let settings = session::settings_or(options, "admin.config")?;
     let mut client = Client::new(options.value("bootstrap-server")?.unwrap_or_default(), settings)?;
-    match elections::elect(&mut client, election, places.as_deref()) {
+    match elections::elect(&mut client, election, topic_partitions.as_deref()) {
         Ok(outcomes) => report(name, &outcomes, out),
         Err(error) => {
             let Some(summary) = summary(&error) else { return Err(error.into()) };
@@ -97,15 +97,15 @@ fn check(options: &Parsed) -> Result<(), Failure> {
     Err(Failure::message(refusal))
 }
 
-/// The type, and its name in the output.
+/// Parses the election type, and also returns its name for the output.
 fn election(text: &str) -> Result<(Election, &'static str), Fault> {
     let types = [(Election::Preferred, "PREFERRED"), (Election::Unclean, "UNCLEAN")];
     let found = types.into_iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
     found.ok_or_else(|| Fault::Unreadable { option: "election-type", value: text.to_owned() })
 }
 
-/// None means all partitions, so an empty list must never become None.
-fn places(options: &Parsed) -> Result<Option<Vec<Place>>, Failure> {
+/// The selected partitions. None means all partitions, so an empty list must never become None.
+fn topic_partitions(options: &Parsed) -> Result<Option<Vec<Place>>, Failure> {
     if let Some(path) = options.value("path-to-json-file")? {
         return listed(json_file::read(path, "list of partitions")?).map(Some);
     }
@@ -115,19 +115,19 @@ fn places(options: &Parsed) -> Result<Option<Vec<Place>>, Failure> {
 
 fn listed(file: File) -> Result<Vec<Place>, Failure> {
     let missing = || Failure::message("Replica election data is missing \"partitions\" field");
-    let places: Vec<Place> = file
+    let topic_partitions: Vec<Place> = file
         .partitions
         .ok_or_else(missing)?
         .iter()
         .map(|entry| Place::new(&entry.topic, entry.partition))
         .collect();
-    let duplicates = java::join(json_file::duplicates(&places), ",");
+    let duplicates = java::join(json_file::duplicates(&topic_partitions), ",");
     if !duplicates.is_empty() {
         return Err(Failure::message(format!(
             "Replica election data contains duplicate partitions: {duplicates}"
         )));
     }
-    Ok(places)
+    Ok(topic_partitions)
 }
 
 fn summary(error: &ClientError) -> Option<&'static str> {
@@ -144,8 +144,8 @@ fn summary(error: &ClientError) -> Option<&'static str> {
 
 fn report(election: &str, outcomes: &BTreeMap<Place, Outcome>, out: &mut dyn Write) -> Result<(), Failure> {
     let with = |wanted: Outcome| {
-        let places = outcomes.iter().filter(|(_, outcome)| **outcome == wanted).map(|(place, _)| place);
-        Some(java::join(places, ", ")).filter(|list| !list.is_empty())
+        let topic_partitions = outcomes.iter().filter(|(_, outcome)| **outcome == wanted).map(|(topic_partition, _)| topic_partition);
+        Some(java::join(topic_partitions, ", ")).filter(|list| !list.is_empty())
     };
     if let Some(elected) = with(Outcome::Elected) {
         writeln!(out, "Successfully completed leader election ({election}) for partitions {elected}")?;
@@ -154,11 +154,11 @@ fn report(election: &str, outcomes: &BTreeMap<Place, Outcome>, out: &mut dyn Wri
         writeln!(out, "Valid replica already elected for partitions {unchanged}")?;
     }
     let mut failures = 0;
-    for (place, outcome) in outcomes {
+    for (topic_partition, outcome) in outcomes {
         let Outcome::Failed(error) = outcome else { continue };
         writeln!(
             out,
-            "Error completing leader election ({election}) for partition: {place}: {}",
+            "Error completing leader election ({election}) for partition: {topic_partition}: {}",
             error.described()
         )?;
         failures += 1;
@@ -180,7 +180,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "\u{feff}{\"partitions\": []}\r\n").unwrap();
         let words = ["--path-to-json-file".to_owned(), file.path().display().to_string()];
-        assert_eq!(places(&Parsed::parse(&SPEC, &words).unwrap()).unwrap(), Some(Vec::new()));
+        assert_eq!(topic_partitions(&Parsed::parse(&SPEC, &words).unwrap()).unwrap(), Some(Vec::new()));
     }
 
     #[test]

@@ -1,12 +1,11 @@
 //! Kafka's command-line tools: the options, the exit codes and the output of
 //! Apache Kafka 3.2.0, and of 4.4.0 for what is newer, without a JVM.
 //!
-//! One module per tool; [`tool`] lists them and runs one by name. [`options`] reads a command line as Kafka's
-//! tools do, [`client`] speaks to brokers, [`failure`] is how a tool ends badly. A tool writes to the `Write`
-//! it is given and returns; it never exits the process, so that tests can run it.
+//! There is one module per tool; [`tool`] lists them and runs one by name. [`options`] parses command lines
+//! as Kafka's tools do, [`client`] talks to brokers, and [`failure`] defines how a tool fails. A tool writes
+//! to the `Write` that it is given and returns. It never exits the process, so that tests can run it.
 
-/// Says something on standard error. A program whose words nobody can take, on a full disk for example, goes on with its work,
-/// where `eprintln!` would end it.
+/// Prints a line on stderr. Unlike `eprintln!`, it does not panic if the write fails, for example on a full disk.
 macro_rules! tell {
     ($($words:tt)*) => {{
         let words = format!("{}\n", format_args!($($words)*));

@@ -1,4 +1,4 @@
-//! `kafka-log-dirs.sh`: what lies in which log directory, as JSON.
+//! `kafka-log-dirs.sh`: prints the replicas in each log directory as JSON.
 
 use std::io::Write;
 
@@ -36,7 +36,7 @@ const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-// The fields stand in the order in which Kafka's tool prints them.
+// The fields are in the order in which Kafka's tool prints them.
 
 #[derive(Serialize)]
 struct Report {
@@ -113,8 +113,8 @@ fn report(client: &mut Client, brokers: &[i32], topics: &[&str]) -> Result<Repor
 fn dir(dir: &LogDir, topics: &[&str]) -> Dir {
     let wanted = |topic: &str| topics.is_empty() || topics.contains(&topic);
     let partitions =
-        dir.replicas.iter().filter(|replica| wanted(&replica.place.topic)).map(|replica| Partition {
-            partition: replica.place.to_string(),
+        dir.replicas.iter().filter(|replica| wanted(&replica.topic_partition.topic)).map(|replica| Partition {
+            partition: replica.topic_partition.to_string(),
             size: replica.size,
             offset_lag: replica.lag,
             is_future: replica.future,

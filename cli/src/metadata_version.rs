@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 
-/// The feature whose levels these are.
+/// The name of the metadata version feature.
 pub const FEATURE: &str = "metadata.version";
 
 /// The names of the levels, from [`OLDEST`] on.
@@ -35,7 +35,7 @@ pub fn name(level: i16) -> Option<&'static str> {
 /// The level that `wanted` names, or the newest stable one of the release that it names (`3.7` or `3.7.1`).
 ///
 /// # Errors
-/// If there is none, or it is unstable and `allows_unstable` is false.
+/// If there is no such level, or it is unstable and `allows_unstable` is false.
 pub fn level(wanted: &str, allows_unstable: bool) -> Result<i16, Failure> {
     let key = wanted.split('.').take(2).collect::<Vec<_>>().join(".");
     let known: Vec<(i16, &str)> = (OLDEST..)

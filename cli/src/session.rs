@@ -1,4 +1,4 @@
-//! What every tool begins with: `--bootstrap-server` and `--command-config`.
+//! Creates a tool's client from `--bootstrap-server` and `--command-config`.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ pub const BOOTSTRAP_CONTROLLER: Opt =
     text("bootstrap-controller", "HOST:PORT", "KRaft controllers to connect to instead.");
 pub const COMMAND_CONFIG: Opt = text("command-config", "FILE", "A client properties file.");
 
-/// A client for those options.
+/// Creates a client from `--bootstrap-server` or `--bootstrap-controller`.
 ///
 /// # Errors
 /// Unless exactly one of the two lists is given, and is valid.
@@ -33,7 +33,7 @@ pub fn connect_to_either(options: &Parsed, settings: Settings) -> Result<Client,
 /// A client for the options that all tools share.
 ///
 /// # Errors
-/// When an address or a property is none, or the file of properties cannot be read.
+/// If an address or a property is invalid, or the properties file cannot be read.
 pub fn connect(options: &Parsed) -> Result<Client, Failure> {
     let settings = settings(options)?;
     Ok(Client::new(options.value("bootstrap-server")?.unwrap_or_default(), settings)?)
@@ -42,12 +42,12 @@ pub fn connect(options: &Parsed) -> Result<Client, Failure> {
 /// The settings in `--command-config`, or the defaults.
 ///
 /// # Errors
-/// When a property is none, or the file cannot be read.
+/// If a property is invalid, or the file cannot be read.
 pub fn settings(options: &Parsed) -> Result<Settings, Failure> {
     settings_in(options.value("command-config")?)
 }
 
-/// The same for a tool in which Kafka 4 has renamed the option `older` to `--command-config`.
+/// Like [`settings`], for a tool in which Kafka 4 has renamed the option `older` to `--command-config`.
 ///
 /// # Errors
 /// As [`settings`], and when both are given.
@@ -66,7 +66,7 @@ fn settings_in(path: Option<&str>) -> Result<Settings, Failure> {
     Ok(settings)
 }
 
-/// The settings in a file that is not only a client's, so that other keys cause no warning.
+/// The client settings in a file that also has other settings, so that unknown keys cause no warning.
 ///
 /// # Errors
 /// As [`settings`].

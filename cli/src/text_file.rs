@@ -1,4 +1,4 @@
-//! Files that people write for the tools, as editors and spreadsheets save them: UTF-8 or UTF-16, with or without a
+//! Reads the tools' input files as editors and spreadsheets save them: UTF-8 or UTF-16, with or without a
 //! byte-order mark.
 //!
 //! Properties files are read elsewhere, since Java has an encoding of its own for them.
@@ -9,7 +9,7 @@ use std::path::Path;
 /// The text of a file.
 ///
 /// # Errors
-/// When it cannot be read, or is in an encoding that its bytes do not tell: then the line is named.
+/// If the file cannot be read, or its encoding cannot be detected. The latter error names the line.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
     let text = decode(&std::fs::read(path)?);
     match malformed_line(&text) {
@@ -21,8 +21,7 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
     }
 }
 
-/// The text of these bytes, in the encoding that their byte-order mark names, else in UTF-8. What is no text becomes
-/// U+FFFD.
+/// Decodes bytes in the encoding of their byte-order mark, or else as UTF-8. Invalid sequences become U+FFFD.
 pub fn decode(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, half) = bytes.as_chunks();
@@ -36,7 +35,8 @@ pub fn decode(bytes: &[u8]) -> String {
     }
 }
 
-/// The first line with anything in it that is no text. A zero byte is none: UTF-16 without a mark is full of them.
+/// The first line with invalid text. A zero byte counts as invalid, because it indicates UTF-16 without a
+/// byte-order mark.
 fn malformed_line(text: &str) -> Option<usize> {
     let end = text.find(['\0', char::REPLACEMENT_CHARACTER])?;
     Some(1 + text[..end].matches('\n').count())
@@ -49,7 +49,7 @@ mod tests {
     const TEXT: &str = "zürich,0,20\r\n";
 
     #[test]
-    fn a_file_is_read_in_the_encoding_that_its_bytes_tell() {
+    fn the_encoding_of_a_file_is_detected_from_its_bytes() {
         let marked = format!("\u{feff}{TEXT}");
         let utf16 =
             |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
@@ -63,7 +63,7 @@ mod tests {
         }
     }
 
-    /// A group's name in the code page of some Windows could be any of several.
+    /// The Windows code page cannot be detected, so a non-ASCII group id in one would be ambiguous.
     #[test]
     fn a_line_in_another_encoding_is_named() {
         let line = |bytes| malformed_line(&decode(bytes));

@@ -1,4 +1,4 @@
-//! The tools by name, and what becomes of a tool's result: exit code and last words.
+//! The table of tools, and the conversion of a tool's result to an exit code and an error message.
 
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
@@ -86,7 +86,7 @@ const ARGPARSE: &[(&str, &Program)] = &[
     (verifiable_producer::TOOL.name, &verifiable_producer::PROGRAM),
 ];
 
-/// The same for the tools with commands.
+/// The argparse4j tools that have subcommands.
 const WITH_COMMANDS: &[(&str, &Commands)] = &[
     (cluster::TOOL.name, &cluster::COMMANDS),
     (features::TOOL.name, &features::COMMANDS),
@@ -97,7 +97,7 @@ const WITH_COMMANDS: &[(&str, &Commands)] = &[
 
 type Parser = fn(&[String]) -> Result<Outcome, Failure>;
 
-/// Those of them that follow Kafka 4, where options have short names and the help exits with 0.
+/// The subcommand tools that follow Kafka 4, where options have short names and the help exits with 0.
 const WITH_PARSERS: &[(&str, Parser)] = &[
     (cluster::TOOL.name, cluster::parse),
     (features::TOOL.name, features::parse),
@@ -106,7 +106,7 @@ const WITH_PARSERS: &[(&str, Parser)] = &[
     (verify::TOOL.name, verify::parse),
 ];
 
-/// The names of a tool's commands, of which most tools have none.
+/// The names of a tool's subcommands. Most tools have none.
 pub fn commands(tool: &Tool) -> impl Iterator<Item = &'static str> {
     let found = WITH_COMMANDS.iter().find(|(name, _)| *name == tool.name);
     found.into_iter().flat_map(|(_, commands)| commands.commands).map(|command| command.name)
@@ -115,7 +115,7 @@ pub fn commands(tool: &Tool) -> impl Iterator<Item = &'static str> {
 /// Runs the tool that the first argument names.
 pub fn run(arguments: &[String]) -> ExitCode {
     let Some((name, rest)) = arguments.split_first() else {
-        tell!("{}", without_last_break(&overview()));
+        tell!("{}", without_trailing_newline(&overview()));
         return ExitCode::from(1);
     };
     match name.as_str() {
@@ -150,10 +150,10 @@ fn run_tool(tool: &Tool, arguments: &[String]) -> ExitCode {
     conclude(tool, outcome.and(flushed))
 }
 
-/// Reads the command line and runs the tool, with `--help` and `--version` answered for all of them.
+/// Parses the command line and runs the tool. Handles `--help` and `--version` for all tools.
 ///
 /// # Errors
-/// Whatever the tool ends with.
+/// The tool's failure.
 pub fn start(tool: &Tool, arguments: &[String], out: &mut dyn Write) -> Result<(), Failure> {
     if let Some((_, program)) = ARGPARSE.iter().find(|(name, _)| *name == tool.name) {
         return follow(tool, program.parse(tool.spec, tool.summary, arguments)?, out);
@@ -178,14 +178,14 @@ pub fn start(tool: &Tool, arguments: &[String], out: &mut dyn Write) -> Result<(
     (tool.run)(&parsed, out)
 }
 
-/// Does what a command line of argparse4j's asks for.
+/// Acts on an argparse4j command line: runs the tool, or prints the help or the version.
 fn follow(tool: &Tool, asked: Outcome, out: &mut dyn Write) -> Result<(), Failure> {
     match asked {
         Outcome::Parsed(parsed) => (tool.run)(&parsed, out),
         Outcome::Version => Ok(writeln!(out, "{}", version())?),
         Outcome::Help(help, code) => {
             write!(out, "{help}")?;
-            if code == 0 { Ok(()) } else { Err(Failure::Said(code)) }
+            if code == 0 { Ok(()) } else { Err(Failure::Reported(code)) }
         }
     }
 }
@@ -198,13 +198,13 @@ fn show(text: &str) -> ExitCode {
     }
 }
 
-/// What is told ends its line by itself.
-fn without_last_break(text: &str) -> &str {
+/// Strips a trailing newline, since printing the message adds one.
+fn without_trailing_newline(text: &str) -> &str {
     text.strip_suffix('\n').unwrap_or(text)
 }
 
 fn unwritten(error: &io::Error) -> ExitCode {
-    // `kafka-topics.sh --list | head -1`: not an error of this tool.
+    // A closed pipe, as in `kafka-topics.sh --list | head -1`, is not an error.
     if error.kind() == io::ErrorKind::BrokenPipe {
         return ExitCode::SUCCESS;
     }
@@ -216,19 +216,19 @@ fn conclude(tool: &Tool, outcome: Result<(), Failure>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Usage(message)) => {
-            tell!("{message}\n{}", without_last_break(&usage(tool.spec)));
+            tell!("{message}\n{}", without_trailing_newline(&usage(tool.spec)));
             ExitCode::from(1)
         }
         Err(failure @ (Failure::Message(_) | Failure::Client(_))) => {
             tell!("{}", failure.text());
             ExitCode::from(1)
         }
-        Err(Failure::Said(code)) => ExitCode::from(code),
+        Err(Failure::Reported(code)) => ExitCode::from(code),
         Err(Failure::Output(error)) => unwritten(&error),
     }
 }
 
-/// The release, and the release of Kafka whose tools these are.
+/// Thalweg's version, and the version of Kafka whose tools these reproduce.
 pub fn version() -> String {
     format!("{} (Thalweg; the tools of Kafka 3.2.0)", env!("CARGO_PKG_VERSION"))
 }

@@ -23,7 +23,8 @@ pub const TOOL: Tool = Tool {
 const SPEC: Spec = Spec { options: &[HELP, VERSION], abbreviations: false };
 
 const DAMAGED: u8 = 1;
-/// Also for a wrong command line, which a script must not take for damage.
+/// The exit code if verification is incomplete. It is also used for an invalid command line, which a script
+/// must not mistake for damage.
 const UNVERIFIED: u8 = 2;
 
 const USAGE: &str = "USAGE: thalweg verify DIR...\n\n\
@@ -42,12 +43,12 @@ pub fn parse(arguments: &[String]) -> Result<Outcome, Failure> {
         Err(fault) => fault.to_string(),
     };
     tell!("{problem}\n{}", USAGE.trim_end());
-    Err(Failure::Said(UNVERIFIED))
+    Err(Failure::Reported(UNVERIFIED))
 }
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let dirs: Vec<PathBuf> = options.rest.iter().flat_map(|word| directories(word)).collect();
-    // The exit status is the result, even if nobody reads the output to its end.
+    // A write error does not stop the check, because the exit status is the result even if the output is not read.
     let mut written = Ok(());
     let mut print = |severity, text: String| {
         let label = match severity {
@@ -61,7 +62,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         }
     };
     let mut summary = verify::log_dirs(&dirs, &mut |finding| print(finding.severity, finding.to_string()));
-    // A running broker's files can change.
+    // Skip this check if anything was unverified, since a running broker's files can change.
     let conflicts = if summary.unverified == 0 { completeness::conflicts(&dirs) } else { Ok(Vec::new()) };
     let conflicts = conflicts.unwrap_or_else(|why| {
         summary.unverified += 1;
@@ -74,13 +75,13 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
     let written = written.and_then(|()| writeln!(out, "{}", conclusion(&summary)));
     match summary {
-        Summary { damaged: 1.., .. } => Err(Failure::Said(DAMAGED)),
-        Summary { unverified: 1.., .. } => Err(Failure::Said(UNVERIFIED)),
+        Summary { damaged: 1.., .. } => Err(Failure::Reported(DAMAGED)),
+        Summary { unverified: 1.., .. } => Err(Failure::Reported(UNVERIFIED)),
         _ => Ok(written?),
     }
 }
 
-/// A word is a directory, or a list as in `log.dirs`.
+/// Parses an argument, which is a directory or a comma-separated list as in `log.dirs`.
 fn directories(word: &str) -> Vec<PathBuf> {
     let path = PathBuf::from(word);
     if path.exists() { vec![path] } else { word.split(',').map(|dir| dir.trim().into()).collect() }

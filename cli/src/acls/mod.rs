@@ -1,6 +1,6 @@
 //! `kafka-acls.sh`: adds, lists and removes ACLs.
 //!
-//! [`options`] is the command line, [`wanted`] what it is about.
+//! [`options`] defines the command line, and [`wanted`] extracts the resources and ACL entries from it.
 
 mod options;
 mod wanted;
@@ -24,12 +24,12 @@ pub const TOOL: Tool = Tool {
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options::check(options)?;
-    // From here on an error is a sentence on stdout, as scripts expect it.
+    // From here on, errors are printed on stdout, as scripts expect.
     perform(options, out).or_else(|failure| match failure {
-        Failure::Output(_) | Failure::Said(_) | Failure::Usage(_) => Err(failure),
+        Failure::Output(_) | Failure::Reported(_) | Failure::Usage(_) => Err(failure),
         failure => {
             writeln!(out, "Error while executing ACL command: {}", failure.described())?;
-            Err(Failure::Said(1))
+            Err(Failure::Reported(1))
         }
     })
 }
@@ -77,7 +77,7 @@ fn perform(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     list(&mut client, options, out)
 }
 
-/// The ACLs of the resources that are named, or of all.
+/// Prints the ACLs of the named resources, or of all resources.
 fn list(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let mut wanted = wanted::resources(options)?;
     if wanted.is_empty() {
@@ -122,7 +122,7 @@ fn lines(entries: &[Entry]) -> String {
     entries.iter().map(|entry| format!("\t{entry}")).collect::<Vec<_>>().join("\n")
 }
 
-/// Whether the user says yes. The end of the input says no.
+/// Asks the user for confirmation. End of input counts as no.
 fn confirm(question: &str, out: &mut dyn Write) -> Result<bool, Failure> {
     writeln!(out, "{question}")?;
     out.flush()?;

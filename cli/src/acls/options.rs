@@ -53,10 +53,10 @@ pub const SPEC: Spec = Spec {
     abbreviations: true,
 };
 
-/// Refuses what makes no sense together, in the words of Kafka's tool.
+/// Rejects invalid combinations of options, with the messages of Kafka's tool.
 ///
 /// # Errors
-/// The first that it finds.
+/// The first invalid combination.
 pub fn check(options: &Parsed) -> Result<(), Failure> {
     if ["authorizer", "authorizer-properties", "zk-tls-config-file"].into_iter().any(|name| options.has(name))
     {

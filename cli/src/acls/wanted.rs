@@ -1,4 +1,4 @@
-//! What a command line is about: resources, and for each of them who may do what.
+//! The resource patterns and ACL entries that a command line specifies.
 
 use crate::admin::acls::{Entry, Operation, Pattern, PatternType, Permission, Resource};
 use crate::failure::Failure;
@@ -7,7 +7,7 @@ use crate::options::Parsed;
 const CLUSTER: &str = "kafka-cluster";
 const EVERYWHERE: &str = "*";
 
-/// What can be done to each kind of resource, in the order in which Kafka's tool names it.
+/// The valid operations of each resource type, in the order in which Kafka's tool lists them.
 const SUPPORTED: [(Resource, &[Operation]); 6] = [
     (Resource::TOPIC, {
         use Operation as O;
@@ -51,7 +51,7 @@ const SUPPORTED: [(Resource, &[Operation]); 6] = [
 /// The resources that are named, in the order of Kafka's tool.
 ///
 /// # Errors
-/// For a pattern type that there is not.
+/// For an unknown pattern type.
 pub fn resources(options: &Parsed) -> Result<Vec<Pattern>, Failure> {
     let kind = pattern_type(options)?;
     let mut found: Vec<Pattern> = Vec::new();
@@ -83,10 +83,10 @@ fn pattern_type(options: &Parsed) -> Result<PatternType, Failure> {
     })
 }
 
-/// What is to be added or removed, by resource. Without entries it is all of a resource.
+/// The ACL entries to add or remove, by resource. An empty list stands for all entries of the resource.
 ///
 /// # Errors
-/// If no resource is named, a principal is none, or an operation is not for its resource.
+/// If no resource is named, a principal is malformed, or an operation is invalid for its resource type.
 pub fn acls(options: &Parsed) -> Result<Vec<(Pattern, Vec<Entry>)>, Failure> {
     let resources = resources(options)?;
     if resources.is_empty() {
@@ -112,7 +112,7 @@ pub fn acls(options: &Parsed) -> Result<Vec<(Pattern, Vec<Entry>)>, Failure> {
     Ok(found)
 }
 
-/// What producers and consumers need of a resource; nothing of those that are not theirs.
+/// The operations that `--producer` and `--consumer` need on a resource. Empty for resource types that they do not use.
 fn role(resource: &Pattern, produces: bool, consumes: bool, is_idempotent: bool) -> Vec<Operation> {
     use Operation as O;
     let (needed, more): (&[O], &[O]) = match resource.resource {
@@ -155,10 +155,10 @@ fn entries(options: &Parsed, operations: &[Operation]) -> Result<Vec<Entry>, Fai
     Ok(entries)
 }
 
-/// `User:NAME`.
+/// Validates a principal of the form `TYPE:NAME`, such as `User:alice`.
 ///
 /// # Errors
-/// The sentence of Java's clients.
+/// If it is malformed, with the message of the Java clients.
 pub fn principal_of(text: &str) -> Result<String, Failure> {
     let text = text.trim();
     match text.split_once(':') {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_are_what_producers_and_consumers_need() {
+    fn producer_and_consumer_options_grant_the_operations_they_need() {
         let line = "--producer --consumer --idempotent --topic t --group g --allow-principal User:a";
         assert_eq!(
             wanted(line).unwrap(),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn every_principal_may_do_each_thing_from_each_host() {
+    fn an_entry_is_created_for_each_principal_operation_and_host() {
         let line = "--topic t --operation Read --allow-principal User:a --deny-principal User:b --deny-host 1.2.3.4 --deny-host ::1";
         assert_eq!(
             wanted(line).unwrap(),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_named() {
+    fn invalid_arguments_are_reported() {
         let refused = |line| wanted(line).unwrap_err();
         assert!(refused("--operation Read").starts_with("You must provide at least one resource"));
         assert!(refused("--topic t --allow-principal al").ends_with("but got al"));

@@ -1,4 +1,4 @@
-//! ACLs: who may do what to which resource.
+//! Admin requests that describe, create and delete ACLs.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
-use super::{settled, str_bytes};
+use super::{check_error, str_bytes};
 use crate::client::{Client, ClientError};
 
-/// Something that Kafka names in capitals, and by a number on the wire.
+/// Defines a protocol enumeration whose values have an upper-case name and a wire code.
 macro_rules! numbered {
     ($(#[$about:meta])* $kind:ident: $($name:ident = $number:literal,)*) => {
         $(#[$about])*
@@ -42,7 +42,7 @@ numbered! {
 }
 
 numbered! {
-    /// Which names a name stands for; the first two are for questions.
+    /// How a resource name is matched. `ANY` and `MATCH` are valid only in filters.
     PatternType:
     ANY = 1,
     MATCH = 2,
@@ -85,14 +85,14 @@ impl PatternType {
 }
 
 impl Operation {
-    /// From a command line, where it is `DescribeConfigs` or all in one case.
+    /// Parses a command-line name such as `DescribeConfigs`, which may also be all upper or lower case.
     pub fn parse(name: &str) -> Operation {
         let is_it = |known: &str| known.replace('_', "").eq_ignore_ascii_case(name);
         Operation::NAMES.iter().find(|(known, _)| is_it(known)).map_or(Operation::UNKNOWN, |(_, one)| *one)
     }
 }
 
-/// A resource, or what a question is about: then the name may be missing.
+/// A resource pattern, or a filter for patterns. Only a filter may lack the name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     pub resource: Resource,
@@ -101,11 +101,11 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// All that there are.
+    /// The filter that matches every resource.
     pub const ANY: Pattern = Pattern { resource: Resource::ANY, name: None, kind: PatternType::ANY };
 }
 
-/// As Java prints it.
+/// Formats the pattern as the Java client does.
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Pattern { resource, name, kind } = self;
@@ -114,7 +114,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Who may do something, or may not.
+/// An access control entry: allows or denies an operation to a principal on a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub principal: String,
@@ -123,7 +123,7 @@ pub struct Entry {
     pub permission: Permission,
 }
 
-/// As Java prints it.
+/// Formats the entry as the Java client does.
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Entry { principal, host, operation, permission } = self;
@@ -134,7 +134,7 @@ impl fmt::Display for Entry {
 /// The ACLs of all resources that match, by resource.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn describe(client: &mut Client, wanted: &Pattern) -> Result<Vec<(Pattern, Vec<Entry>)>, ClientError> {
     let request = |_| {
         DescribeAclsRequest::default()
@@ -146,10 +146,10 @@ pub fn describe(client: &mut Client, wanted: &Pattern) -> Result<Vec<(Pattern, V
             .with_operation(Operation::ANY.0)
             .with_permission_type(Permission::ANY.0)
     };
-    let answer = client.call_checked(&client.writer(), request, |answer| {
-        settled(answer.error_code, answer.error_message.as_deref())
+    let response = client.call_checked(&client.writer(), request, |response| {
+        check_error(response.error_code, response.error_message.as_deref())
     })?;
-    let found = answer.resources.iter().map(|resource| {
+    let found = response.resources.iter().map(|resource| {
         let entries = resource.acls.iter().map(|one| Entry {
             principal: one.principal.to_string(),
             host: one.host.to_string(),
@@ -169,7 +169,7 @@ pub fn describe(client: &mut Client, wanted: &Pattern) -> Result<Vec<(Pattern, V
 /// Adds ACLs of one resource.
 ///
 /// # Errors
-/// The broker's refusal of the first that it refuses.
+/// The first error that the broker returns.
 pub fn create(client: &mut Client, resource: &Pattern, entries: &[Entry]) -> Result<(), ClientError> {
     let name = resource.name.as_deref().unwrap_or_default();
     let creations = entries.iter().map(|entry| {
@@ -184,8 +184,8 @@ pub fn create(client: &mut Client, resource: &Pattern, entries: &[Entry]) -> Res
     });
     let creations: Vec<AclCreation> = creations.collect();
     let request = |_| CreateAclsRequest::default().with_creations(creations.clone());
-    client.call_checked(&client.writer(), request, |answer| {
-        answer.results.iter().try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
+    client.call_checked(&client.writer(), request, |response| {
+        response.results.iter().try_for_each(|one| check_error(one.error_code, one.error_message.as_deref()))
     })?;
     Ok(())
 }
@@ -193,7 +193,7 @@ pub fn create(client: &mut Client, resource: &Pattern, entries: &[Entry]) -> Res
 /// Removes these entries of all resources that match, or all entries if there are none.
 ///
 /// # Errors
-/// The broker's refusal of the first that it refuses.
+/// The first error that the broker returns.
 pub fn delete(client: &mut Client, matched: &Pattern, entries: &[Entry]) -> Result<(), ClientError> {
     let filter = |entry: Option<&Entry>| {
         DeleteAclsFilter::default()
@@ -210,13 +210,13 @@ pub fn delete(client: &mut Client, matched: &Pattern, entries: &[Entry]) -> Resu
         entries => entries.iter().map(|entry| filter(Some(entry))).collect(),
     };
     let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
-    client.call_checked(&client.writer(), request, |answer| {
-        answer.filter_results.iter().try_for_each(|found| {
-            settled(found.error_code, found.error_message.as_deref())?;
+    client.call_checked(&client.writer(), request, |response| {
+        response.filter_results.iter().try_for_each(|found| {
+            check_error(found.error_code, found.error_message.as_deref())?;
             found
                 .matching_acls
                 .iter()
-                .try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
+                .try_for_each(|one| check_error(one.error_code, one.error_message.as_deref()))
         })
     })?;
     Ok(())
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_read_as_people_write_them() {
+    fn operations_are_parsed_from_their_command_line_names() {
         for name in ["DescribeConfigs", "describeconfigs", "DESCRIBECONFIGS"] {
             assert_eq!(Operation::parse(name), Operation::DESCRIBE_CONFIGS);
         }
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_javas() {
+    fn display_formats_match_java() {
         let pattern =
             Pattern { resource: Resource::TOPIC, name: Some("t".to_owned()), kind: PatternType::LITERAL };
         assert_eq!(pattern.to_string(), "ResourcePattern(resourceType=TOPIC, name=t, patternType=LITERAL)");

@@ -3,17 +3,17 @@
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
 use thalweg_messages::UnregisterControllerRequest;
 
-use super::settled;
+use super::check_error;
 use crate::client::{Client, ClientError, Target};
 
 /// Removes a broker's registration.
 ///
 /// # Errors
-/// [`ClientError::Unsupported`] from a cluster without KRaft, or the controller's refusal.
+/// [`ClientError::Unsupported`] from a cluster without KRaft, or the error that the controller returns.
 pub fn unregister(client: &mut Client, broker: i32) -> Result<(), ClientError> {
     let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
     client.call_checked(&Target::Controller, request, |response| {
-        settled(response.error_code, response.error_message.as_deref())
+        check_error(response.error_code, response.error_message.as_deref())
     })?;
     Ok(())
 }
@@ -21,12 +21,12 @@ pub fn unregister(client: &mut Client, broker: i32) -> Result<(), ClientError> {
 /// Removes a controller's registration.
 ///
 /// # Errors
-/// [`ClientError::Unsupported`] from a cluster older than Kafka 4.4, or the controller's refusal.
+/// [`ClientError::Unsupported`] from a cluster older than Kafka 4.4, or the error that the controller returns.
 pub fn unregister_controller(client: &mut Client, controller_id: i32) -> Result<(), ClientError> {
     client.call_checked(
         &Target::Controller,
         |_| UnregisterControllerRequest { controller_id },
-        |response| settled(response.error_code, response.error_message.as_deref()),
+        |response| check_error(response.error_code, response.error_message.as_deref()),
     )?;
     Ok(())
 }

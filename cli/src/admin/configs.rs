@@ -8,13 +8,13 @@ use kafka_protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
 
-use super::{settled, str_bytes};
+use super::{check_error, str_bytes};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 const CLIENT_METRICS_RESOURCE: i8 = 16;
 const GROUP_RESOURCE: i8 = 32;
 
-/// What has a configuration.
+/// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resource {
     Topic(String),
@@ -45,7 +45,7 @@ impl Resource {
         }
     }
 
-    /// A broker's own configuration is known to that broker alone.
+    /// The broker to send the request to. Only a broker itself can serve its own configuration.
     fn target(&self) -> Target {
         match self {
             Resource::Broker(Some(id)) | Resource::BrokerLogger(id) => Target::Broker(*id),
@@ -54,7 +54,7 @@ impl Resource {
     }
 }
 
-/// Where a value comes from, by the number of the protocol.
+/// The source of a value, as its wire code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Source(pub i8);
 
@@ -66,7 +66,7 @@ impl Source {
     pub const CLIENT_METRICS: Source = Source(7);
     pub const GROUP: Source = Source(8);
 
-    /// As Kafka's tools print it.
+    /// The name of the source, as Kafka's tools print it.
     pub fn name(self) -> &'static str {
         match self.0 {
             1 => "DYNAMIC_TOPIC_CONFIG",
@@ -82,7 +82,7 @@ impl Source {
     }
 }
 
-/// One value, where it comes from, and what else would hold.
+/// A config entry: its value, its source and its synonyms.
 #[derive(Debug, Clone)]
 pub struct Entry {
     pub name: String,
@@ -90,7 +90,7 @@ pub struct Entry {
     pub value: Option<String>,
     pub sensitive: bool,
     pub source: Source,
-    /// In the order in which they hold: source, name, value.
+    /// Source, name and value of each synonym, in order of precedence.
     pub synonyms: Vec<(Source, String, Option<String>)>,
 }
 
@@ -104,16 +104,16 @@ pub enum Change {
 /// The configuration of one resource, with synonyms if `synonyms`.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn describe(client: &mut Client, resource: &Resource, synonyms: bool) -> Result<Vec<Entry>, ClientError> {
     let mut described = describe_all(client, std::slice::from_ref(resource), synonyms)?;
     Ok(described.pop().unwrap_or_default())
 }
 
-/// The same for several resources of one kind, in one request; they must not be single brokers.
+/// Like [`describe`], for several resources of one type in one request. They must not be individual brokers.
 ///
 /// # Errors
-/// The first refusal.
+/// The first error that a broker returns.
 pub fn describe_all(
     client: &mut Client,
     resources: &[Resource],
@@ -131,15 +131,15 @@ pub fn describe_all(
         .collect();
     let request =
         |_| DescribeConfigsRequest::default().with_resources(asked.clone()).with_include_synonyms(synonyms);
-    let answer = client.call_checked(&first.target(), request, |answer| {
-        let mut results = answer.results.iter();
+    let response = client.call_checked(&first.target(), request, |response| {
+        let mut results = response.results.iter();
         let refused = results.find_map(|one| KafkaError::of(one.error_code, one.error_message.as_deref()));
         refused.map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;
-    // The answer may come in another order than the question.
+    // The response may list the resources in a different order than the request.
     let of = |resource: &Resource| {
         let name = resource.name();
-        let mut results = answer.results.iter();
+        let mut results = response.results.iter();
         results.find(|one| *one.resource_name == *name).map(entries).unwrap_or_default()
     };
     Ok(resources.iter().map(of).collect())
@@ -165,10 +165,10 @@ fn entries(result: &DescribeConfigsResult) -> Vec<Entry> {
         .collect()
 }
 
-/// The groups that have settings of their own; `None` if the broker cannot list them, or not for this user.
+/// The groups that have config overrides; `None` if the broker cannot list them, or the user is not authorized.
 ///
 /// # Errors
-/// Any other refusal.
+/// Any other error that the broker returns.
 pub fn configured_groups(client: &mut Client) -> Result<Option<Vec<String>>, ClientError> {
     match client.version_of::<ListConfigResourcesRequest>(&Target::Any) {
         // Version 0 lists only client metrics.
@@ -177,7 +177,7 @@ pub fn configured_groups(client: &mut Client) -> Result<Option<Vec<String>>, Cli
     };
     let request = |_| ListConfigResourcesRequest::default().with_resource_types(vec![GROUP_RESOURCE]);
     let unavailable = [ResponseError::ClusterAuthorizationFailed, ResponseError::UnsupportedVersion];
-    match client.call_checked(&Target::Any, request, |response| settled(response.error_code, None)) {
+    match client.call_checked(&Target::Any, request, |response| check_error(response.error_code, None)) {
         Err(ClientError::Refused(error)) if unavailable.contains(&error.code) => Ok(None),
         response => {
             Ok(Some(response?.config_resources.iter().map(|one| one.resource_name.to_string()).collect()))
@@ -188,21 +188,21 @@ pub fn configured_groups(client: &mut Client) -> Result<Option<Vec<String>>, Cli
 /// The names of the client metrics subscriptions.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn client_metrics(client: &mut Client) -> Result<Vec<String>, ClientError> {
     let request = |version| {
         let types = if version == 0 { Vec::new() } else { vec![CLIENT_METRICS_RESOURCE] };
         ListConfigResourcesRequest::default().with_resource_types(types)
     };
     let response =
-        client.call_checked(&Target::Any, request, |response| settled(response.error_code, None))?;
+        client.call_checked(&Target::Any, request, |response| check_error(response.error_code, None))?;
     Ok(response.config_resources.iter().map(|one| one.resource_name.to_string()).collect())
 }
 
-/// Changes single keys of a resource and leaves the others alone.
+/// Changes individual keys of a resource and keeps the others.
 ///
 /// # Errors
-/// The broker's refusal; nothing has changed then.
+/// The error that the broker returns. Nothing has changed in that case.
 pub fn alter(client: &mut Client, resource: &Resource, changes: &[Change]) -> Result<(), ClientError> {
     let configs = changes.iter().map(|change| match change {
         Change::Set(name, value) => AlterableConfig::default()
@@ -220,8 +220,8 @@ pub fn alter(client: &mut Client, resource: &Resource, changes: &[Change]) -> Re
     let request = |_| IncrementalAlterConfigsRequest::default().with_resources(vec![asked.clone()]);
     let is_for_quorum = client.is_for_controllers() && !matches!(resource, Resource::BrokerLogger(_));
     let target = if is_for_quorum { client.writer() } else { resource.target() };
-    client.call_checked(&target, request, |answer| {
-        let mut results = answer.responses.iter();
+    client.call_checked(&target, request, |response| {
+        let mut results = response.responses.iter();
         let refused = results.find_map(|one| KafkaError::of(one.error_code, one.error_message.as_deref()));
         refused.map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;

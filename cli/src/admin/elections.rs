@@ -1,4 +1,4 @@
-//! Leader elections on request.
+//! The ElectLeaders request.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 
-use super::{Place, by_topic, settled, topic_name};
+use super::{Place, by_topic, check_error, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
-/// The type of an election, by its number in the protocol.
+/// The election type, with its wire code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
     /// The first replica becomes the leader, if it is in sync.
@@ -30,28 +30,28 @@ pub enum Outcome {
 /// need no election.
 ///
 /// # Errors
-/// The controller's refusal of the whole request.
+/// The top-level error that the controller returns.
 pub fn elect(
     client: &mut Client,
     election: Election,
-    places: Option<&[Place]>,
+    topic_partitions: Option<&[Place]>,
 ) -> Result<BTreeMap<Place, Outcome>, ClientError> {
     let topic = |(name, partitions)| {
         TopicPartitions::default().with_topic(topic_name(name)).with_partitions(partitions)
     };
     let request = ElectLeadersRequest::default()
         .with_election_type(election as i8)
-        .with_topic_partitions(places.map(|places| by_topic(places).into_iter().map(topic).collect()))
+        .with_topic_partitions(topic_partitions.map(|topic_partitions| by_topic(topic_partitions).into_iter().map(topic).collect()))
         .with_timeout_ms(client.settings().request_timeout_ms());
     let response = client.call_checked(
         &Target::Controller,
         |_| request.clone(),
         |response| {
-            // A broker that is no longer the controller says so for each partition.
+            // A broker that has lost the controller role returns that error for each partition.
             let mut results =
                 response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
             let moved = results.find(|result| result.error_code == ResponseError::NotController.code());
-            settled(moved.map_or(response.error_code, |result| result.error_code), None)
+            check_error(moved.map_or(response.error_code, |result| result.error_code), None)
         },
     )?;
     let mut outcomes = BTreeMap::new();

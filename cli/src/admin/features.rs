@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
 
-use super::{settled, str_bytes};
+use super::{check_error, str_bytes};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
-/// The features as one node knows them.
+/// The feature levels as one node reports them.
 #[derive(Debug, Clone, Default)]
 pub struct Features {
-    /// The node's lowest and highest level of each.
+    /// The lowest and highest level that the node supports, by feature.
     pub supported: BTreeMap<String, (i16, i16)>,
-    /// The cluster's levels.
+    /// The cluster's finalized levels, by feature.
     pub finalized: BTreeMap<String, i16>,
     pub epoch: Option<i64>,
 }
@@ -25,7 +25,7 @@ impl Features {
     }
 }
 
-/// The kind of a change, as UpdateFeatures numbers it.
+/// The upgrade type of UpdateFeatures, with its wire code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     Upgrade = 1,
@@ -34,7 +34,7 @@ pub enum Direction {
 }
 
 /// # Errors
-/// When the node does not answer in time.
+/// If the request times out.
 pub fn describe(client: &mut Client, target: &Target) -> Result<Features, ClientError> {
     let request = |version| match version {
         3.. => ApiVersionsRequest::default()
@@ -42,7 +42,7 @@ pub fn describe(client: &mut Client, target: &Target) -> Result<Features, Client
             .with_client_software_version(str_bytes(env!("CARGO_PKG_VERSION"))),
         _ => ApiVersionsRequest::default(),
     };
-    let response = client.call_checked(target, request, |response| settled(response.error_code, None))?;
+    let response = client.call_checked(target, request, |response| check_error(response.error_code, None))?;
     let (supported, finalized) = (response.supported_features.iter(), response.finalized_features.iter());
     Ok(Features {
         supported: supported.map(|one| (one.name.to_string(), (one.min_version, one.max_version))).collect(),
@@ -51,10 +51,10 @@ pub fn describe(client: &mut Client, target: &Target) -> Result<Features, Client
     })
 }
 
-/// Changes levels, or only validates the change. Returns the features that an older controller has refused one by one.
+/// Updates feature levels, or only validates the update. Returns the per-feature errors that older controllers report.
 ///
 /// # Errors
-/// The controller's refusal of the whole request.
+/// The top-level error that the controller returns.
 pub fn update(
     client: &mut Client,
     levels: &BTreeMap<String, i16>,
@@ -78,7 +78,7 @@ pub fn update(
             .with_validate_only(is_dry_run)
     };
     let response = client.call_checked(&Target::Controller, request, |response| {
-        settled(response.error_code, response.error_message.as_deref())
+        check_error(response.error_code, response.error_message.as_deref())
     })?;
     let refusals = response.results.iter().filter_map(|result| {
         Some((

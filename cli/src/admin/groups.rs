@@ -1,4 +1,4 @@
-//! Groups of all types: their listing and deletion. Consumer groups of both protocols: their description.
+//! Lists and deletes groups of all types, and describes consumer groups of both protocols.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -15,16 +15,16 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Decodable;
 
-use super::{Place, by_topic, settled, str_bytes, topic_name};
+use super::{Place, by_topic, check_error, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// The group types, as Kafka's tools print them.
 const KINDS: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
 
-/// The protocol types of consumer groups. A group that has only committed offsets has the empty one.
+/// The protocol types of consumer groups. A group that has only committed offsets has an empty protocol type.
 const CONSUMER_PROTOCOLS: [&str; 2] = ["consumer", ""];
 
-/// A group as a listing shows it.
+/// A group in a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
     pub id: String,
@@ -35,7 +35,7 @@ pub struct Listed {
     pub protocol: String,
 }
 
-/// A member and what it has.
+/// A group member and its assignment.
 #[derive(Debug, Clone, Default)]
 pub struct Member {
     pub id: String,
@@ -43,21 +43,22 @@ pub struct Member {
     pub client: String,
     pub host: String,
     pub assignment: Vec<Place>,
-    /// `None` in a classic group.
+    /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
     /// The target assignment, in a group with the consumer protocol.
     pub target: Vec<Place>,
-    /// Whether a member of such a group uses that protocol itself, if the broker reports it.
+    /// In a group with the consumer protocol, whether this member uses that protocol itself. `None` if the
+    /// broker does not report it.
     pub upgraded: Option<bool>,
 }
 
-/// A group as a description shows it.
+/// The description of a group.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
     pub id: String,
     pub state: String,
     pub strategy: String,
-    /// `None` for a classic group.
+    /// The group's epochs; `None` for a classic group.
     pub epochs: Option<Epochs>,
     pub members: Vec<Member>,
 }
@@ -81,7 +82,7 @@ impl Group {
     }
 }
 
-/// The group type with this name, in any case.
+/// Looks up a group type by name, ignoring case.
 pub fn kind(name: &str) -> Option<&'static str> {
     KINDS.into_iter().find(|kind| kind.eq_ignore_ascii_case(name))
 }
@@ -94,10 +95,10 @@ pub fn list(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientE
     Ok(list_all(client, states)?.into_iter().filter(Listed::is_consumer_group).collect())
 }
 
-/// The groups of all brokers, in the order in which the brokers name them. `states` filters, unless empty.
+/// The groups of all brokers, in response order. `states` is a filter, unless it is empty.
 ///
 /// # Errors
-/// When a broker does not answer, or cannot filter.
+/// If a broker does not respond, or does not support the filter.
 pub fn list_all(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientError> {
     let brokers: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();
     let request = |_| {
@@ -105,9 +106,9 @@ pub fn list_all(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, Cli
     };
     let (mut listed, mut seen) = (Vec::new(), HashSet::new());
     for broker in brokers {
-        let answer =
-            client.call_checked(&Target::Broker(broker), request, |answer| refusal(answer.error_code))?;
-        let unseen = answer.groups.into_iter().filter(|group| seen.insert(group.group_id.to_string()));
+        let response =
+            client.call_checked(&Target::Broker(broker), request, |response| refusal(response.error_code))?;
+        let unseen = response.groups.into_iter().filter(|group| seen.insert(group.group_id.to_string()));
         listed.extend(unseen.map(|group| Listed {
             id: group.group_id.to_string(),
             state: group.group_state.to_string(),
@@ -123,10 +124,10 @@ pub fn list_all(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, Cli
     Ok(listed)
 }
 
-/// A consumer group of either protocol.
+/// Describes a consumer group of either protocol.
 ///
 /// # Errors
-/// The coordinator's refusal. A group that does not exist is described as `Dead`.
+/// The error that the coordinator returns. A group that does not exist is described as `Dead`.
 pub fn describe(client: &mut Client, group: &str) -> Result<Group, ClientError> {
     let absent = [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion];
     match describe_consumer(client, group) {
@@ -139,7 +140,7 @@ pub fn describe(client: &mut Client, group: &str) -> Result<Group, ClientError> 
 fn describe_consumer(client: &mut Client, group: &str) -> Result<Group, ClientError> {
     let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(str_bytes(group))]);
     let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
-        response.groups.iter().try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
+        response.groups.iter().try_for_each(|one| check_error(one.error_code, one.error_message.as_deref()))
     })?;
     let described = response.groups.first().ok_or_else(|| omitted(group))?;
     Ok(Group {
@@ -151,13 +152,13 @@ fn describe_consumer(client: &mut Client, group: &str) -> Result<Group, ClientEr
     })
 }
 
-/// The error for a response without the group that was asked for.
+/// The error for a response that lacks the requested group.
 pub(super) fn omitted(group: &str) -> ClientError {
     ClientError::Unusable(format!("The coordinator's response does not include group {group}."))
 }
 
 fn consumer_member(member: &consumer::Member) -> Member {
-    let places = |assignment: &consumer::Assignment| {
+    let topic_partitions = |assignment: &consumer::Assignment| {
         let topics = assignment.topic_partitions.iter();
         topics
             .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic_name, *index)))
@@ -168,25 +169,26 @@ fn consumer_member(member: &consumer::Member) -> Member {
         instance: member.instance_id.as_ref().map(|instance| instance.to_string()),
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
-        assignment: places(&member.assignment),
+        assignment: topic_partitions(&member.assignment),
         epoch: Some(member.member_epoch),
-        target: places(&member.target_assignment),
+        target: topic_partitions(&member.target_assignment),
         upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
     }
 }
 
 fn describe_classic(client: &mut Client, group: &str) -> Result<Group, ClientError> {
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(group))]);
-    let answer = client.call_checked(&Target::Group(group.to_owned()), request, |answer| {
-        answer.groups.first().map_or(Ok(()), missing_is_no_error)
+    let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
+        response.groups.first().map_or(Ok(()), missing_is_no_error)
     });
-    match answer?.groups.first() {
+    match response?.groups.first() {
         Some(described) => decoded(described),
         None => Ok(Group { id: group.to_owned(), state: "Dead".to_owned(), ..Group::default() }),
     }
 }
 
-/// From version 6 on a group that is not there is an error, before it was in state Dead without one.
+/// Ignores the error that DescribeGroups returns for a missing group from version 6 on. Earlier versions
+/// report the state Dead without an error.
 fn missing_is_no_error(group: &DescribedGroup) -> Result<(), ClientError> {
     if group.group_state.as_str() == "Dead" { Ok(()) } else { refusal(group.error_code) }
 }
@@ -217,7 +219,7 @@ fn member(member: &DescribedGroupMember) -> Result<Member, ClientError> {
     })
 }
 
-/// The assignment is the clients' own format (`ConsumerProtocolAssignment`), which brokers pass on unread.
+/// Decodes a member's `ConsumerProtocolAssignment`, a client format that is opaque to brokers.
 fn assignment(member: &DescribedGroupMember) -> Result<Vec<Place>, ClientError> {
     let mut bytes = member.member_assignment.clone();
     if bytes.len() < 2 {
@@ -237,25 +239,25 @@ fn assignment(member: &DescribedGroupMember) -> Result<Vec<Place>, ClientError> 
 }
 
 /// # Errors
-/// The coordinator's refusal.
+/// The error that the coordinator returns.
 pub fn delete(client: &mut Client, group: &str) -> Result<(), ClientError> {
     let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(group))]);
-    client.call_checked(&Target::Group(group.to_owned()), request, |answer| {
-        answer.results.first().map_or(Ok(()), |result| refusal(result.error_code))
+    client.call_checked(&Target::Group(group.to_owned()), request, |response| {
+        response.results.first().map_or(Ok(()), |result| refusal(result.error_code))
     })?;
     Ok(())
 }
 
-/// Deletes committed offsets; what became of each partition.
+/// Deletes committed offsets, and returns the result for each partition.
 ///
 /// # Errors
-/// The coordinator's refusal of the whole.
+/// The top-level error that the coordinator returns.
 pub fn delete_offsets(
     client: &mut Client,
     group: &str,
-    places: &[Place],
+    topic_partitions: &[Place],
 ) -> Result<BTreeMap<Place, Option<KafkaError>>, ClientError> {
-    let topics = by_topic(places).into_iter().map(|(topic, partitions)| {
+    let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         let asked = partitions
             .into_iter()
             .map(|index| OffsetDeleteRequestPartition::default().with_partition_index(index));
@@ -265,13 +267,13 @@ pub fn delete_offsets(
     let request = |_| {
         OffsetDeleteRequest::default().with_group_id(GroupId(str_bytes(group))).with_topics(topics.clone())
     };
-    let answer = client
-        .call_checked(&Target::Group(group.to_owned()), request, |answer| refusal(answer.error_code))?;
+    let response = client
+        .call_checked(&Target::Group(group.to_owned()), request, |response| refusal(response.error_code))?;
     let mut results = BTreeMap::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for partition in &topic.partitions {
-            let place = Place::new(&topic.name, partition.partition_index);
-            results.insert(place, KafkaError::of(partition.error_code, None));
+            let topic_partition = Place::new(&topic.name, partition.partition_index);
+            results.insert(topic_partition, KafkaError::of(partition.error_code, None));
         }
     }
     Ok(results)

@@ -1,4 +1,4 @@
-//! Which broker leads which partition.
+//! Finds the leaders of partitions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -8,16 +8,16 @@ use super::Place;
 use crate::client::{Client, ClientError, KafkaError};
 
 /// The partitions of each leader.
-pub type Led = BTreeMap<i32, Vec<Place>>;
-/// The partitions that nobody leads, and why.
-pub type Unled = Vec<(Place, KafkaError)>;
+pub type ByLeader = BTreeMap<i32, Vec<Place>>;
+/// The partitions without a leader, each with its error.
+pub type Leaderless = Vec<(Place, KafkaError)>;
 
-/// Sorts partitions by their leaders.
+/// Groups partitions by their leaders.
 ///
 /// # Errors
-/// When nobody answers in time.
-pub fn leaders(client: &mut Client, places: &[Place]) -> Result<(Led, Unled), ClientError> {
-    let mut names: Vec<String> = places.iter().map(|place| place.topic.clone()).collect();
+/// If the request times out.
+pub fn leaders(client: &mut Client, topic_partitions: &[Place]) -> Result<(ByLeader, Leaderless), ClientError> {
+    let mut names: Vec<String> = topic_partitions.iter().map(|topic_partition| topic_partition.topic.clone()).collect();
     names.sort();
     names.dedup();
     let (mut known, mut topics) = (HashMap::new(), HashSet::new());
@@ -32,18 +32,18 @@ pub fn leaders(client: &mut Client, places: &[Place]) -> Result<(Led, Unled), Cl
             }
         }
     }
-    let (mut led, mut unled) = (Led::new(), Unled::new());
-    for place in places {
-        let missing = match known.get(place) {
+    let (mut led, mut leaderless) = (ByLeader::new(), Leaderless::new());
+    for topic_partition in topic_partitions {
+        let missing = match known.get(topic_partition) {
             Some(leader) if *leader >= 0 => {
-                led.entry(*leader).or_default().push(place.clone());
+                led.entry(*leader).or_default().push(topic_partition.clone());
                 continue;
             }
-            // A partition that a topic does not have is one without a leader: so Kafka's client takes it.
-            None if !topics.contains(&place.topic) => ResponseError::UnknownTopicOrPartition,
+            // Like Kafka's client, treat a nonexistent partition of an existing topic as having no leader.
+            None if !topics.contains(&topic_partition.topic) => ResponseError::UnknownTopicOrPartition,
             _ => ResponseError::LeaderNotAvailable,
         };
-        unled.extend(KafkaError::of(missing.code(), None).map(|error| (place.clone(), error)));
+        leaderless.extend(KafkaError::of(missing.code(), None).map(|error| (topic_partition.clone(), error)));
     }
-    Ok((led, unled))
+    Ok((led, leaderless))
 }

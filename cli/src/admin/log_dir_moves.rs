@@ -13,12 +13,12 @@ use crate::client::{Client, ClientError, KafkaError, Target};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaId {
     pub broker: i32,
-    pub place: Place,
+    pub topic_partition: Place,
 }
 
 impl fmt::Display for ReplicaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.place, self.broker)
+        write!(f, "{}-{}", self.topic_partition, self.broker)
     }
 }
 
@@ -38,17 +38,17 @@ pub fn brokers(targets: &Targets) -> BTreeSet<i32> {
     targets.keys().map(|replica| replica.broker).collect()
 }
 
-/// Where these replicas are.
+/// Finds the log directories of these replicas.
 ///
 /// # Errors
-/// If one of their brokers is down or refuses.
+/// If one of their brokers is down or returns an error.
 pub fn locate(client: &mut Client, targets: &Targets) -> Result<BTreeMap<ReplicaId, Location>, ClientError> {
     let mut found: BTreeMap<_, _> =
         targets.keys().map(|replica| (replica.clone(), Location::default())).collect();
     for broker in brokers(targets) {
         for dir in records::log_dirs(client, broker)? {
             for replica in dir.replicas {
-                let Some(location) = found.get_mut(&ReplicaId { broker, place: replica.place }) else {
+                let Some(location) = found.get_mut(&ReplicaId { broker, topic_partition: replica.topic_partition }) else {
                     continue;
                 };
                 let field = if replica.future { &mut location.future } else { &mut location.current };
@@ -59,15 +59,15 @@ pub fn locate(client: &mut Client, targets: &Targets) -> Result<BTreeMap<Replica
     Ok(found)
 }
 
-/// The directory of each replica on a broker. For a replica that is moving, that is the one that it is leaving.
+/// The directory of each replica on a broker. For a replica that is moving, this is the source directory.
 ///
 /// # Errors
-/// If the broker is down or refuses.
+/// If the broker is down or returns an error.
 pub fn current_dirs(client: &mut Client, broker: i32) -> Result<Targets, ClientError> {
     let mut found = Targets::new();
     for dir in records::log_dirs(client, broker)? {
         let current = dir.replicas.into_iter().filter(|replica| !replica.future);
-        found.extend(current.map(|replica| (ReplicaId { broker, place: replica.place }, dir.path.clone())));
+        found.extend(current.map(|replica| (ReplicaId { broker, topic_partition: replica.topic_partition }, dir.path.clone())));
     }
     Ok(found)
 }
@@ -85,8 +85,8 @@ pub fn start(
         let request = request(broker, targets);
         for topic in client.call(&Target::Broker(broker), |_| request.clone())?.results {
             for partition in &topic.partitions {
-                let place = Place::new(&topic.topic_name, partition.partition_index);
-                results.insert(ReplicaId { broker, place }, KafkaError::of(partition.error_code, None));
+                let topic_partition = Place::new(&topic.topic_name, partition.partition_index);
+                results.insert(ReplicaId { broker, topic_partition }, KafkaError::of(partition.error_code, None));
             }
         }
     }
@@ -96,10 +96,10 @@ pub fn start(
 fn request(broker: i32, targets: &Targets) -> AlterReplicaLogDirsRequest {
     let mut dirs: BTreeMap<&str, Vec<Place>> = BTreeMap::new();
     for (replica, dir) in targets.iter().filter(|(replica, _)| replica.broker == broker) {
-        dirs.entry(dir).or_default().push(replica.place.clone());
+        dirs.entry(dir).or_default().push(replica.topic_partition.clone());
     }
-    let dirs = dirs.iter().map(|(path, places)| {
-        let topics = by_topic(places).into_iter().map(|(name, partitions)| {
+    let dirs = dirs.iter().map(|(path, topic_partitions)| {
+        let topics = by_topic(topic_partitions).into_iter().map(|(name, partitions)| {
             AlterReplicaLogDirTopic::default().with_name(topic_name(name)).with_partitions(partitions)
         });
         AlterReplicaLogDir::default().with_path(str_bytes(path)).with_topics(topics.collect())

@@ -9,11 +9,11 @@ use thalweg_engine::id::METADATA_TOPIC_ID;
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::BatchHeaderWalker;
 
-use super::{quorum, settled, topic_name};
+use super::{quorum, check_error, topic_name};
 use crate::bounds::{METADATA_BYTES_MAX, METADATA_FETCH_BYTES};
 use crate::client::{Client, ClientError, Target};
 
-/// A place in the log: the next offset, and the epoch of the record before it.
+/// A fetch position: the next offset, and the epoch of the record before it.
 #[derive(Clone, Copy, Default)]
 struct Position {
     offset: i64,
@@ -23,7 +23,7 @@ struct Position {
 /// The batches of the latest snapshot, if there is one, and of the log from there up to the high watermark.
 ///
 /// # Errors
-/// The controller's refusal, or the last error if the leader keeps changing.
+/// The error that the controller returns, or the last error if the leader keeps changing.
 pub fn committed(client: &mut Client) -> Result<Vec<u8>, ClientError> {
     client.retry(|client| {
         let state = quorum::describe(client)?.state;
@@ -43,7 +43,7 @@ fn read(client: &mut Client, leader_epoch: i32, end: i64) -> Result<Vec<u8>, Cli
             batches = snapshot(client, leader_epoch, position)?;
         }
         let records = fetched.records.unwrap_or_default();
-        // The last batch may be cut off, and batches may reach beyond the high watermark.
+        // The last batch may be truncated, and batches may extend beyond the high watermark.
         for batch in BatchHeaderWalker::headers(&records)
             .map_while(Result::ok)
             .take_while(|batch| batch.base_offset < end)
@@ -67,10 +67,10 @@ fn fetch(client: &mut Client, leader_epoch: i32, position: Position) -> Result<P
     let topic = FetchTopic::default().with_topic_id(METADATA_TOPIC_ID).with_partitions(vec![partition]);
     let request = FetchRequest::default().with_max_bytes(METADATA_FETCH_BYTES).with_topics(vec![topic]);
     let response = client.call(&Target::Controller, |_| request.clone())?;
-    settled(response.error_code, None)?;
+    check_error(response.error_code, None)?;
     let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or_else(|| unusable("no partition"))?;
-    settled(partition.error_code, None)?;
+    check_error(partition.error_code, None)?;
     Ok(partition)
 }
 
@@ -86,10 +86,10 @@ fn snapshot(client: &mut Client, leader_epoch: i32, end: Position) -> Result<Vec
         let request =
             FetchSnapshotRequest::default().with_max_bytes(METADATA_FETCH_BYTES).with_topics(vec![topic]);
         let response = client.call(&Target::Controller, |_| request.clone())?;
-        settled(response.error_code, None)?;
+        check_error(response.error_code, None)?;
         let piece = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let piece = piece.ok_or_else(|| unusable("no partition"))?;
-        settled(piece.error_code, None)?;
+        check_error(piece.error_code, None)?;
         extend(&mut bytes, &piece.unaligned_records)?;
         if bytes.len() as i64 >= piece.size {
             return Ok(bytes);

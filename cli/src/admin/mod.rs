@@ -1,5 +1,6 @@
-//! What Kafka's admin client can ask, as functions over a [`Client`](crate::client::Client): one request
-//! each, sent to whoever must answer it, tried again where Kafka's client would, its answer in plain types.
+//! The operations of Kafka's admin client, as functions over a [`Client`](crate::client::Client). Each sends
+//! its request to the right broker, retries where Kafka's client would, and returns the response as plain
+//! types.
 
 pub mod acls;
 pub mod cluster;
@@ -29,8 +30,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::client::{ClientError, KafkaError};
 
-/// What an answer's error code says, as an outcome.
-pub(crate) fn settled(code: i16, message: Option<&str>) -> Result<(), ClientError> {
+/// Converts a response's error code and message to a `Result`.
+pub(crate) fn check_error(code: i16, message: Option<&str>) -> Result<(), ClientError> {
     KafkaError::of(code, message).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
 }
 
@@ -62,10 +63,10 @@ impl fmt::Display for Place {
 }
 
 /// The partitions by topic, as requests carry them.
-pub(crate) fn by_topic(places: &[Place]) -> BTreeMap<&str, Vec<i32>> {
+pub(crate) fn by_topic(topic_partitions: &[Place]) -> BTreeMap<&str, Vec<i32>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for place in places {
-        topics.entry(&place.topic).or_default().push(place.partition);
+    for topic_partition in topic_partitions {
+        topics.entry(&topic_partition.topic).or_default().push(topic_partition.partition);
     }
     topics
 }

@@ -1,4 +1,4 @@
-//! Offsets: those of a partition's log, by time or by its ends, and those that a group has committed.
+//! Looks up the offsets of partitions (earliest, latest or by timestamp), and fetches and commits group offsets.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +15,23 @@ use super::leader::leaders;
 use super::{Place, by_topic, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
-/// The end of the log: the offset that the next record will have.
+/// The ListOffsets timestamp that selects the end of the log: the offset of the next record.
 pub const LATEST: i64 = -1;
-/// The log's start.
+/// The ListOffsets timestamp that selects the log start offset.
 pub const EARLIEST: i64 = -2;
 
-/// An offset, or why there is none.
+/// A partition's offset, or its error.
 pub type Found = Result<i64, KafkaError>;
 
-/// The offset of each partition for a time in milliseconds, or one of the constants above; -1 if no record is
-/// so late. Each leader is asked once for all its partitions.
+/// The offset of each partition for a timestamp in milliseconds, [`LATEST`] or [`EARLIEST`]; -1 if all
+/// records are older. Sends one request to each leader.
 ///
 /// # Errors
-/// When nobody answers in time. What is wrong with a single partition stands at that partition.
-pub fn at(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Place, Found>, ClientError> {
+/// If the request times out. Errors of individual partitions are in the returned map.
+pub fn at(client: &mut Client, topic_partitions: &[(Place, i64)]) -> Result<BTreeMap<Place, Found>, ClientError> {
     client.retry(|client| {
-        let found = at_once(client, places)?;
-        // A leader that is moving or not elected yet will be there in a moment;
-        // an unknown partition will not.
+        let found = at_once(client, topic_partitions)?;
+        // Retry while a leader is moving or not elected yet, but not for an unknown partition.
         let moving = found.values().find_map(|found| match found {
             Err(error)
                 if error.code.is_retriable() && error.code != ResponseError::UnknownTopicOrPartition =>
@@ -45,12 +44,12 @@ pub fn at(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Place
     })
 }
 
-fn at_once(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Place, Found>, ClientError> {
-    let times: BTreeMap<&Place, i64> = places.iter().map(|(place, time)| (place, *time)).collect();
-    let asked: Vec<Place> = times.keys().map(|place| (*place).clone()).collect();
-    let (leaders, unled) = leaders(client, &asked)?;
+fn at_once(client: &mut Client, topic_partitions: &[(Place, i64)]) -> Result<BTreeMap<Place, Found>, ClientError> {
+    let times: BTreeMap<&Place, i64> = topic_partitions.iter().map(|(topic_partition, time)| (topic_partition, *time)).collect();
+    let asked: Vec<Place> = times.keys().map(|topic_partition| (*topic_partition).clone()).collect();
+    let (leaders, leaderless) = leaders(client, &asked)?;
     let mut found: BTreeMap<Place, Found> =
-        unled.into_iter().map(|(place, error)| (place, Err(error))).collect();
+        leaderless.into_iter().map(|(topic_partition, error)| (topic_partition, Err(error))).collect();
     for (leader, asked) in leaders {
         let topics = request_topics(&asked, &times);
         let timeout_ms = client.settings().request_timeout_ms();
@@ -60,12 +59,12 @@ fn at_once(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Plac
             timeout_ms,
             ..Default::default()
         };
-        let answer = client.call(&Target::Broker(leader), request)?;
-        for topic in &answer.topics {
+        let response = client.call(&Target::Broker(leader), request)?;
+        for topic in &response.topics {
             for partition in &topic.partitions {
                 let error = KafkaError::of(partition.error_code, None);
-                let place = Place::new(&topic.name, partition.partition_index);
-                found.insert(place, error.map_or(Ok(partition.offset), Err));
+                let topic_partition = Place::new(&topic.name, partition.partition_index);
+                found.insert(topic_partition, error.map_or(Ok(partition.offset), Err));
             }
         }
     }
@@ -74,13 +73,13 @@ fn at_once(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Plac
 
 fn request_topics(asked: &[Place], times: &BTreeMap<&Place, i64>) -> Vec<ListOffsetsTopic> {
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for place in asked {
+    for topic_partition in asked {
         let partition = ListOffsetsPartition {
-            partition_index: place.partition,
+            partition_index: topic_partition.partition,
             current_leader_epoch: -1,
-            timestamp: times[place],
+            timestamp: times[topic_partition],
         };
-        topics.entry(&place.topic).or_default().push(partition);
+        topics.entry(&topic_partition.topic).or_default().push(partition);
     }
     topics
         .into_iter()
@@ -98,16 +97,16 @@ pub struct Committed {
 /// All offsets that a group has committed.
 ///
 /// # Errors
-/// The coordinator's refusal.
+/// The error that the coordinator returns.
 pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<Place, i64>, ClientError> {
     let committed = committed_with_epochs(client, group)?;
-    Ok(committed.into_iter().map(|(place, committed)| (place, committed.offset)).collect())
+    Ok(committed.into_iter().map(|(topic_partition, committed)| (topic_partition, committed.offset)).collect())
 }
 
-/// The same with their leader epochs.
+/// Like [`committed`], with the leader epoch of each offset.
 ///
 /// # Errors
-/// The coordinator's refusal.
+/// The error that the coordinator returns.
 pub fn committed_with_epochs(
     client: &mut Client,
     group: &str,
@@ -120,8 +119,8 @@ pub fn committed_with_epochs(
         }
         _ => OffsetFetchRequest::default().with_group_id(id.clone()).with_topics(None),
     };
-    let answer = client.call_checked(&Target::Group(group.to_owned()), request, |answer| {
-        let code = answer.groups.first().map_or(answer.error_code, |group| group.error_code);
+    let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
+        let code = response.groups.first().map_or(response.error_code, |group| group.error_code);
         KafkaError::of(code, None).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;
     let mut offsets = BTreeMap::new();
@@ -133,12 +132,12 @@ pub fn committed_with_epochs(
             );
         }
     };
-    for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+    for topic in response.groups.iter().flat_map(|group| &group.topics) {
         for one in &topic.partitions {
             insert(&topic.name, one.partition_index, one.committed_offset, one.committed_leader_epoch);
         }
     }
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for one in &topic.partitions {
             insert(&topic.name, one.partition_index, one.committed_offset, one.committed_leader_epoch);
         }
@@ -149,13 +148,13 @@ pub fn committed_with_epochs(
 /// Commits offsets for a group without members.
 ///
 /// # Errors
-/// The coordinator's first refusal.
+/// The first error that the coordinator returns.
 pub fn commit(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -> Result<(), ClientError> {
     if offsets.is_empty() {
         return Ok(());
     }
-    let places: Vec<Place> = offsets.keys().cloned().collect();
-    let topics: Vec<OffsetCommitRequestTopic> = by_topic(&places)
+    let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
+    let topics: Vec<OffsetCommitRequestTopic> = by_topic(&topic_partitions)
         .into_iter()
         .map(|(topic, partitions)| {
             let committed = partitions.into_iter().map(|index| {
@@ -176,8 +175,8 @@ pub fn commit(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) 
             .with_generation_id_or_member_epoch(-1)
             .with_topics(topics.clone())
     };
-    client.call_checked(&Target::Group(group.to_owned()), request, |answer| {
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    client.call_checked(&Target::Group(group.to_owned()), request, |response| {
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let refused = partitions.find_map(|partition| KafkaError::of(partition.error_code, None));
         refused.map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;

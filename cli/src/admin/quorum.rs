@@ -7,10 +7,10 @@ use kafka_protocol::messages::{AddRaftVoterRequest, DescribeQuorumRequest, Remov
 use thalweg_metadata::METADATA_TOPIC;
 use uuid::Uuid;
 
-use super::{settled, topic_name};
+use super::{check_error, topic_name};
 use crate::client::{Client, ClientError, Target};
 
-/// The quorum as its leader sees it.
+/// The state of the quorum, as its leader reports it.
 #[derive(Debug, Clone, Default)]
 pub struct Quorum {
     pub state: State,
@@ -19,28 +19,28 @@ pub struct Quorum {
 }
 
 /// # Errors
-/// [`ClientError::Unsupported`] from a cluster without KRaft, or the controller's refusal.
+/// [`ClientError::Unsupported`] from a cluster without KRaft, or the error that the controller returns.
 pub fn describe(client: &mut Client) -> Result<Quorum, ClientError> {
     let topic = TopicData::default()
         .with_topic_name(topic_name(METADATA_TOPIC))
         .with_partitions(vec![PartitionData::default()]);
     let request = |_| DescribeQuorumRequest::default().with_topics(vec![topic.clone()]);
     let response = client.call_checked(&Target::Controller, request, |response| {
-        settled(response.error_code, given(response.error_message.as_deref()))?;
+        check_error(response.error_code, given(response.error_message.as_deref()))?;
         let mut states = response.topics.iter().flat_map(|topic| &topic.partitions);
-        states.try_for_each(|state| settled(state.error_code, given(state.error_message.as_deref())))
+        states.try_for_each(|state| check_error(state.error_code, given(state.error_message.as_deref())))
     })?;
     let state = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let state = state.ok_or_else(|| ClientError::Unusable("The response describes no quorum.".to_owned()))?;
     Ok(Quorum { state, nodes: response.nodes })
 }
 
-/// Older versions have no message, which decodes as an empty one.
+/// Treats an empty error message as absent. Older response versions have no message, which decodes as an empty one.
 fn given(message: Option<&str>) -> Option<&str> {
     message.filter(|message| !message.is_empty())
 }
 
-/// Makes a controller that has caught up a voter.
+/// Adds a controller that has caught up to the voters.
 ///
 /// # Errors
 /// As [`describe`].
@@ -59,7 +59,7 @@ pub fn add_voter(
     client.call_checked(
         &Target::Controller,
         |_| request.clone(),
-        |response| settled(response.error_code, given(response.error_message.as_deref())),
+        |response| check_error(response.error_code, given(response.error_message.as_deref())),
     )?;
     Ok(())
 }
@@ -74,7 +74,7 @@ pub fn remove_voter(client: &mut Client, id: i32, directory: Uuid) -> Result<(),
     client.call_checked(
         &Target::Controller,
         |_| request.clone(),
-        |response| settled(response.error_code, given(response.error_message.as_deref())),
+        |response| check_error(response.error_code, given(response.error_message.as_deref())),
     )?;
     Ok(())
 }

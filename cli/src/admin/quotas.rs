@@ -12,13 +12,13 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest,
 };
 
-use super::{settled, str_bytes};
+use super::{check_error, str_bytes};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
-/// Whom a quota is for: pairs of a kind (`user`, `client-id`, `ip`) and a name, or no name for the default.
+/// A quota entity: pairs of an entity type (`user`, `client-id`, `ip`) and a name, or no name for the default.
 pub type Entity = Vec<(String, Option<String>)>;
 
-/// What a question asks of one kind of entity.
+/// How a DescribeClientQuotas filter matches one entity type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Match {
     Name(String),
@@ -29,10 +29,10 @@ pub enum Match {
 /// Quotas by name.
 pub type Values = Vec<(String, f64)>;
 
-/// The quotas of all entities of just these kinds that match.
+/// The quotas of all matching entities that have exactly these entity types.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn describe(
     client: &mut Client,
     components: &[(&str, Match)],
@@ -53,10 +53,10 @@ pub fn describe(
         .collect();
     let request =
         |_| DescribeClientQuotasRequest::default().with_strict(true).with_components(components.clone());
-    let answer = client.call_checked(&Target::Any, request, |answer| {
-        settled(answer.error_code, answer.error_message.as_deref())
+    let response = client.call_checked(&Target::Any, request, |response| {
+        check_error(response.error_code, response.error_message.as_deref())
     })?;
-    Ok(answer
+    Ok(response
         .entries
         .unwrap_or_default()
         .iter()
@@ -74,7 +74,7 @@ pub fn describe(
 /// Sets quotas, and removes those without a value.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn alter(
     client: &mut Client,
     entity: &Entity,
@@ -91,14 +91,14 @@ pub fn alter(
     });
     let entry = EntryData::default().with_entity(entity.collect()).with_ops(ops.collect());
     let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
-    client.call_checked(&Target::Controller, request, |answer| {
-        let first = answer.entries.first();
-        first.map_or(Ok(()), |entry| settled(entry.error_code, entry.error_message.as_deref()))
+    client.call_checked(&Target::Controller, request, |response| {
+        let first = response.entries.first();
+        first.map_or(Ok(()), |entry| check_error(entry.error_code, entry.error_message.as_deref()))
     })?;
     Ok(())
 }
 
-/// A user's SCRAM credentials: mechanism and iterations each.
+/// A user's SCRAM credentials, each as mechanism and iteration count.
 #[derive(Debug)]
 pub struct Credentials {
     pub user: String,
@@ -108,23 +108,23 @@ pub struct Credentials {
 /// The credentials of these users, or of all.
 ///
 /// # Errors
-/// The broker's refusal of the whole.
+/// The top-level error that the broker returns.
 pub fn describe_scram(client: &mut Client, users: &[String]) -> Result<Vec<Credentials>, ClientError> {
     let names = users.iter().map(|user| UserName::default().with_name(str_bytes(user))).collect::<Vec<_>>();
     let names = Some(names).filter(|names| !names.is_empty());
     let request = |_| DescribeUserScramCredentialsRequest::default().with_users(names.clone());
-    let answer = client.call_checked(&Target::Any, request, |answer| {
-        settled(answer.error_code, answer.error_message.as_deref())
+    let response = client.call_checked(&Target::Any, request, |response| {
+        check_error(response.error_code, response.error_message.as_deref())
     })?;
     let of = |result: &kafka_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult| {
         let infos = result.credential_infos.iter().map(|info| (info.mechanism, info.iterations)).collect();
         let error = KafkaError::of(result.error_code, result.error_message.as_deref());
         Credentials { user: result.user.to_string(), found: error.map_or(Ok(infos), Err) }
     };
-    Ok(answer.results.iter().map(of).collect())
+    Ok(response.results.iter().map(of).collect())
 }
 
-/// A credential as a broker stores it: never the password.
+/// A salted SCRAM credential for the broker to store. It does not contain the password.
 #[derive(Debug, Clone)]
 pub struct Salted {
     pub mechanism: i8,
@@ -134,7 +134,7 @@ pub struct Salted {
 }
 
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn alter_scram(
     client: &mut Client,
     user: &str,
@@ -158,9 +158,9 @@ pub fn alter_scram(
             .with_deletions(deletions.clone())
             .with_upsertions(upsertions.clone())
     };
-    client.call_checked(&Target::Controller, request, |answer| {
-        let first = answer.results.first();
-        first.map_or(Ok(()), |result| settled(result.error_code, result.error_message.as_deref()))
+    client.call_checked(&Target::Controller, request, |response| {
+        let first = response.results.first();
+        first.map_or(Ok(()), |result| check_error(result.error_code, result.error_message.as_deref()))
     })?;
     Ok(())
 }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
 };
 
-use super::{Place, by_topic, settled, topic_name};
+use super::{Place, by_topic, check_error, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// The replicas of each partition, the preferred leader first.
@@ -43,7 +43,7 @@ impl Reassignment {
 /// All reassignments in progress.
 ///
 /// # Errors
-/// The controller's refusal.
+/// The error that the controller returns.
 pub fn list(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
     list_topics(client, None)
 }
@@ -51,9 +51,9 @@ pub fn list(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, Client
 /// The reassignments in progress among these partitions.
 ///
 /// # Errors
-/// The controller's refusal.
-pub fn list_of(client: &mut Client, places: &[Place]) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
-    let topics = by_topic(places).into_iter().map(|(topic, partitions)| {
+/// The error that the controller returns.
+pub fn list_of(client: &mut Client, topic_partitions: &[Place]) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+    let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         ListPartitionReassignmentsTopics::default()
             .with_name(topic_name(topic))
             .with_partition_indexes(partitions)
@@ -71,7 +71,7 @@ fn list_topics(
     let response = client.call_checked(
         &Target::Controller,
         |_| request.clone(),
-        |response| settled(response.error_code, response.error_message.as_deref()),
+        |response| check_error(response.error_code, response.error_message.as_deref()),
     )?;
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
     let mut found = BTreeMap::new();
@@ -91,9 +91,9 @@ fn list_topics(
 /// Starts to move partitions to these replicas. A new target replaces that of a reassignment in progress.
 ///
 /// # Errors
-/// The controller's refusal of the whole request.
+/// The top-level error that the controller returns.
 pub fn alter(client: &mut Client, targets: &Assignment) -> Result<Rejections, ClientError> {
-    send(client, targets.iter().map(|(place, replicas)| (place, Some(replicas.as_slice()))), true)
+    send(client, targets.iter().map(|(topic_partition, replicas)| (topic_partition, Some(replicas.as_slice()))), true)
 }
 
 /// Whether the controller supports [`alter_keeping_replication_factor`], as Kafka does from 4.1 on.
@@ -107,20 +107,20 @@ pub fn can_keep_replication_factor(client: &mut Client) -> Result<bool, ClientEr
 /// As [`alter`], but the controller rejects a target with another number of replicas.
 ///
 /// # Errors
-/// The controller's refusal of the whole request.
+/// The top-level error that the controller returns.
 pub fn alter_keeping_replication_factor(
     client: &mut Client,
     targets: &Assignment,
 ) -> Result<Rejections, ClientError> {
-    send(client, targets.iter().map(|(place, replicas)| (place, Some(replicas.as_slice()))), false)
+    send(client, targets.iter().map(|(topic_partition, replicas)| (topic_partition, Some(replicas.as_slice()))), false)
 }
 
 /// Cancels reassignments. A partition without one is rejected with NO_REASSIGNMENT_IN_PROGRESS.
 ///
 /// # Errors
-/// The controller's refusal of the whole request.
-pub fn cancel(client: &mut Client, places: &[Place]) -> Result<Rejections, ClientError> {
-    send(client, places.iter().map(|place| (place, None)), true)
+/// The top-level error that the controller returns.
+pub fn cancel(client: &mut Client, topic_partitions: &[Place]) -> Result<Rejections, ClientError> {
+    send(client, topic_partitions.iter().map(|topic_partition| (topic_partition, None)), true)
 }
 
 fn send<'a>(
@@ -135,7 +135,7 @@ fn send<'a>(
     let response = client.call_checked(
         &Target::Controller,
         |_| request.clone(),
-        |response| settled(response.error_code, response.error_message.as_deref()),
+        |response| check_error(response.error_code, response.error_message.as_deref()),
     )?;
     let mut rejections = Rejections::new();
     for topic in &response.responses {
@@ -149,11 +149,11 @@ fn send<'a>(
 
 fn reassignable<'a>(targets: impl Iterator<Item = (&'a Place, Option<&'a [i32]>)>) -> Vec<ReassignableTopic> {
     let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
-    for (place, replicas) in targets {
+    for (topic_partition, replicas) in targets {
         let partition = ReassignablePartition::default()
-            .with_partition_index(place.partition)
+            .with_partition_index(topic_partition.partition)
             .with_replicas(replicas.map(|ids| ids.iter().copied().map(BrokerId).collect()));
-        topics.entry(&place.topic).or_default().push(partition);
+        topics.entry(&topic_partition.topic).or_default().push(partition);
     }
     let topic = |(name, partitions)| {
         ReassignableTopic::default().with_name(topic_name(name)).with_partitions(partitions)

@@ -1,4 +1,4 @@
-//! Records and where they lie: deletion up to an offset, and the log directories of brokers.
+//! The DeleteRecords and DescribeLogDirs requests.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use super::leader::leaders;
 use super::{Place, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
-/// Deletes the records before an offset of each partition (-1: all), and returns where each log starts now.
+/// Deletes the records before an offset of each partition (-1: all), and returns the new log start offsets.
 ///
 /// # Errors
-/// When nobody answers in time. What is wrong with a single partition stands at that partition.
+/// If the request times out. Errors of individual partitions are in the result.
 pub fn delete_before(
     client: &mut Client,
     offsets: &BTreeMap<Place, i64>,
@@ -33,16 +33,16 @@ fn delete_once(
     offsets: &BTreeMap<Place, i64>,
 ) -> Result<BTreeMap<Place, Result<i64, KafkaError>>, ClientError> {
     let timeout = client.settings().request_timeout_ms();
-    let places: Vec<Place> = offsets.keys().cloned().collect();
-    let (leaders, unled) = leaders(client, &places)?;
-    let mut results: BTreeMap<_, _> = unled.into_iter().map(|(place, error)| (place, Err(error))).collect();
-    for (leader, places) in leaders {
+    let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
+    let (leaders, leaderless) = leaders(client, &topic_partitions)?;
+    let mut results: BTreeMap<_, _> = leaderless.into_iter().map(|(topic_partition, error)| (topic_partition, Err(error))).collect();
+    for (leader, topic_partitions) in leaders {
         let mut topics: BTreeMap<&str, Vec<DeleteRecordsPartition>> = BTreeMap::new();
-        for place in &places {
+        for topic_partition in &topic_partitions {
             let partition = DeleteRecordsPartition::default()
-                .with_partition_index(place.partition)
-                .with_offset(offsets[place]);
-            topics.entry(&place.topic).or_default().push(partition);
+                .with_partition_index(topic_partition.partition)
+                .with_offset(offsets[topic_partition]);
+            topics.entry(&topic_partition.topic).or_default().push(partition);
         }
         let topics: Vec<DeleteRecordsTopic> = topics
             .into_iter()
@@ -52,12 +52,12 @@ fn delete_once(
             .collect();
         let request =
             |_| DeleteRecordsRequest::default().with_timeout_ms(timeout).with_topics(topics.clone());
-        let answer = client.call(&Target::Broker(leader), request)?;
-        for topic in &answer.topics {
+        let response = client.call(&Target::Broker(leader), request)?;
+        for topic in &response.topics {
             for one in &topic.partitions {
                 let error = KafkaError::of(one.error_code, None);
-                let place = Place::new(&topic.name, one.partition_index);
-                results.insert(place, error.map_or(Ok(one.low_watermark), Err));
+                let topic_partition = Place::new(&topic.name, one.partition_index);
+                results.insert(topic_partition, error.map_or(Ok(one.low_watermark), Err));
             }
         }
     }
@@ -67,13 +67,13 @@ fn delete_once(
 /// A partition's replica in a log directory.
 #[derive(Debug, Clone)]
 pub struct Replica {
-    pub place: Place,
+    pub topic_partition: Place,
     pub size: i64,
     pub lag: i64,
     pub future: bool,
 }
 
-/// A log directory and what is in it.
+/// A log directory and its replicas.
 #[derive(Debug, Clone)]
 pub struct LogDir {
     pub path: String,
@@ -84,19 +84,19 @@ pub struct LogDir {
 /// The log directories of a broker.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn log_dirs(client: &mut Client, broker: i32) -> Result<Vec<LogDir>, ClientError> {
     let request = |_| DescribeLogDirsRequest::default().with_topics(None);
-    let answer = client.call_checked(&Target::Broker(broker), request, |answer| {
-        KafkaError::of(answer.error_code, None).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
+    let response = client.call_checked(&Target::Broker(broker), request, |response| {
+        KafkaError::of(response.error_code, None).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;
-    Ok(answer
+    Ok(response
         .results
         .iter()
         .map(|dir| {
             let replicas = dir.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|one| Replica {
-                    place: Place::new(&topic.name, one.partition_index),
+                    topic_partition: Place::new(&topic.name, one.partition_index),
                     size: one.partition_size,
                     lag: one.offset_lag,
                     future: one.is_future_key,

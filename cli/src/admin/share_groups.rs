@@ -14,10 +14,10 @@ use thalweg_messages::DescribeShareGroupOffsetsRequest;
 use thalweg_messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 
 use super::groups::{self, Epochs, Group, Listed, Member, omitted};
-use super::{Place, by_topic, settled, str_bytes, topic_name};
+use super::{Place, by_topic, check_error, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
-/// Where a share group stands in one partition.
+/// A share group's start offset and lag in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
     pub offset: i64,
@@ -29,7 +29,7 @@ pub struct Start {
 /// The share groups of all brokers. `states` filters, unless empty.
 ///
 /// # Errors
-/// When a broker does not answer.
+/// If a broker does not respond.
 pub fn list(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientError> {
     let mut listed = groups::list_all(client, states)?;
     listed.retain(|group| group.kind == "Share");
@@ -37,11 +37,11 @@ pub fn list(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientE
 }
 
 /// # Errors
-/// The coordinator's refusal: `GROUP_ID_NOT_FOUND` if there is no such share group.
+/// The error that the coordinator returns: `GROUP_ID_NOT_FOUND` if there is no such share group.
 pub fn describe(client: &mut Client, group: &str) -> Result<Group, ClientError> {
     let request = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![GroupId(str_bytes(group))]);
     let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
-        response.groups.iter().try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
+        response.groups.iter().try_for_each(|one| check_error(one.error_code, one.error_message.as_deref()))
     })?;
     let described = response.groups.first().ok_or_else(|| omitted(group))?;
     Ok(Group {
@@ -55,13 +55,13 @@ pub fn describe(client: &mut Client, group: &str) -> Result<Group, ClientError> 
 
 fn member(member: &described::Member) -> Member {
     let topics = member.assignment.topic_partitions.iter();
-    let places =
+    let topic_partitions =
         topics.flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic_name, *index)));
     Member {
         id: member.member_id.to_string(),
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
-        assignment: places.collect(),
+        assignment: topic_partitions.collect(),
         epoch: Some(member.member_epoch),
         ..Member::default()
     }
@@ -71,20 +71,20 @@ fn member(member: &described::Member) -> Member {
 /// state cannot be read is left out, with a warning.
 ///
 /// # Errors
-/// The coordinator's refusal.
+/// The error that the coordinator returns.
 pub fn starts(client: &mut Client, group: &str) -> Result<BTreeMap<Place, Option<Start>>, ClientError> {
     let request = |_| DescribeShareGroupOffsetsRequest {
         groups: vec![DescribeShareGroupOffsetsRequestGroup { group_id: str_bytes(group), topics: None }],
     };
     let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
-        response.groups.iter().try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
+        response.groups.iter().try_for_each(|one| check_error(one.error_code, one.error_message.as_deref()))
     })?;
     let mut starts = BTreeMap::new();
     for topic in response.groups.iter().flat_map(|group| &group.topics) {
         for partition in &topic.partitions {
-            let place = Place::new(&topic.topic_name, partition.partition_index);
+            let topic_partition = Place::new(&topic.topic_name, partition.partition_index);
             if let Some(error) = KafkaError::of(partition.error_code, partition.error_message.as_deref()) {
-                tell!("WARN Skipping the start offset of {place}: {}", error.message);
+                tell!("WARN Skipping the start offset of {topic_partition}: {}", error.message);
                 continue;
             }
             let start = Start {
@@ -92,7 +92,7 @@ pub fn starts(client: &mut Client, group: &str) -> Result<BTreeMap<Place, Option
                 leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
                 lag: Some(partition.lag).filter(|lag| *lag >= 0),
             };
-            starts.insert(place, Some(start).filter(|start| start.offset >= 0));
+            starts.insert(topic_partition, Some(start).filter(|start| start.offset >= 0));
         }
     }
     Ok(starts)
@@ -101,9 +101,9 @@ pub fn starts(client: &mut Client, group: &str) -> Result<BTreeMap<Place, Option
 /// Sets the start offsets of a group without members, and discards its delivery state for those partitions.
 ///
 /// # Errors
-/// The coordinator's first refusal, with all partitions that it refused.
+/// The first error that the coordinator returns, with all partitions that failed.
 pub fn alter(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -> Result<(), ClientError> {
-    let places: Vec<Place> = offsets.keys().cloned().collect();
+    let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
     let topic = |(name, indexes): (&str, Vec<i32>)| {
         let partition = |index| {
             AlterShareGroupOffsetsRequestPartition::default()
@@ -116,14 +116,14 @@ pub fn alter(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -
     };
     let request = AlterShareGroupOffsetsRequest::default()
         .with_group_id(GroupId(str_bytes(group)))
-        .with_topics(by_topic(&places).into_iter().map(topic).collect());
+        .with_topics(by_topic(&topic_partitions).into_iter().map(topic).collect());
     let checked = client.call_checked(
         &Target::Group(group.to_owned()),
         |_| request.clone(),
-        |response| settled(response.error_code, response.error_message.as_deref()),
+        |response| check_error(response.error_code, response.error_message.as_deref()),
     );
     let response = match checked {
-        Err(ClientError::Refused(error)) => return Err(not_altered(error, &places)),
+        Err(ClientError::Refused(error)) => return Err(not_altered(error, &topic_partitions)),
         other => other?,
     };
     let partitions =
@@ -132,21 +132,21 @@ pub fn alter(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -
         let error = KafkaError::of(one.error_code, one.error_message.as_deref())?;
         Some((Place::new(&topic.topic_name, one.partition_index), error))
     });
-    let (places, errors): (Vec<Place>, Vec<KafkaError>) = refused.unzip();
-    errors.into_iter().next().map_or(Ok(()), |error| Err(not_altered(error, &places)))
+    let (topic_partitions, errors): (Vec<Place>, Vec<KafkaError>) = refused.unzip();
+    errors.into_iter().next().map_or(Ok(()), |error| Err(not_altered(error, &topic_partitions)))
 }
 
-fn not_altered(error: KafkaError, places: &[Place]) -> ClientError {
-    let places = crate::java::join(places, ", ");
+fn not_altered(error: KafkaError, topic_partitions: &[Place]) -> ClientError {
+    let topic_partitions = crate::java::join(topic_partitions, ", ");
     let message =
-        format!("{} Failed altering group offsets for the following partitions: [{places}]", error.message);
+        format!("{} Failed altering group offsets for the following partitions: [{topic_partitions}]", error.message);
     ClientError::Refused(KafkaError { message, ..error })
 }
 
 /// Deletes the state that a group without members has for these topics. Returns the error of each topic, if any.
 ///
 /// # Errors
-/// The coordinator's refusal of the whole request.
+/// The top-level error that the coordinator returns.
 pub fn delete_offsets(
     client: &mut Client,
     group: &str,
@@ -160,7 +160,7 @@ pub fn delete_offsets(
             .with_topics(topics.iter().map(topic).collect())
     };
     let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
-        settled(response.error_code, response.error_message.as_deref())
+        check_error(response.error_code, response.error_message.as_deref())
     })?;
     let results = response.responses.iter();
     Ok(results

@@ -36,7 +36,8 @@ struct Move {
     /// All original replicas, since any of them can become the leader.
     sources: Vec<i32>,
     destinations: Vec<i32>,
-    /// A proposed move replaces any in progress, whoever has started that.
+    /// Whether the move is newly proposed. It then replaces any move in progress, regardless of which tool
+    /// started that.
     is_proposed: bool,
 }
 
@@ -49,19 +50,19 @@ impl Moves {
         current: &Assignment,
     ) -> Moves {
         let mut moves = BTreeMap::new();
-        for (place, reassignment) in in_progress {
+        for (topic_partition, reassignment) in in_progress {
             let running = Move {
                 sources: reassignment.original(),
                 destinations: reassignment.adding.clone(),
                 is_proposed: false,
             };
-            moves.insert(place.clone(), running);
+            moves.insert(topic_partition.clone(), running);
         }
-        for (place, replicas) in proposed {
-            let original = in_progress.get(place).map(Reassignment::original);
-            let Some(sources) = original.or_else(|| current.get(place).cloned()) else { continue };
+        for (topic_partition, replicas) in proposed {
+            let original = in_progress.get(topic_partition).map(Reassignment::original);
+            let Some(sources) = original.or_else(|| current.get(topic_partition).cloned()) else { continue };
             let destinations = replicas.iter().copied().filter(|id| !sources.contains(id)).collect();
-            moves.insert(place.clone(), Move { sources, destinations, is_proposed: true });
+            moves.insert(topic_partition.clone(), Move { sources, destinations, is_proposed: true });
         }
         Moves(moves)
     }
@@ -76,16 +77,16 @@ impl Moves {
         let [mut leaders, mut followers] = current.map(|list| self.marked_entries(topic, list));
         let marked: BTreeSet<i32> =
             leaders.iter().chain(&followers).filter_map(|entry| partition_of(entry)).collect();
-        for (place, one) in self.0.iter().filter(|(place, _)| place.topic == topic) {
-            let mark = if marked.contains(&place.partition) { "0" } else { "" };
-            let entry = |broker: &i32| format!("{mark}{}:{broker}", place.partition);
+        for (topic_partition, one) in self.0.iter().filter(|(topic_partition, _)| topic_partition.topic == topic) {
+            let mark = if marked.contains(&topic_partition.partition) { "0" } else { "" };
+            let entry = |broker: &i32| format!("{mark}{}:{broker}", topic_partition.partition);
             leaders.extend(one.sources.iter().map(entry));
             followers.extend(one.destinations.iter().map(entry));
         }
         [leaders, followers].map(|entries| Vec::from_iter(entries).join(","))
     }
 
-    /// Without those of the proposed partitions.
+    /// The marked entries of `list`, except those of the proposed partitions.
     fn marked_entries(&self, topic: &str, list: &str) -> BTreeSet<String> {
         let is_proposed =
             |partition| self.0.get(&Place::new(topic, partition)).is_some_and(|one| one.is_proposed);
@@ -101,9 +102,9 @@ fn partition_of(entry: &str) -> Option<i32> {
 /// Lists the moving replicas as throttled in their topics. That has no effect without [`set_rates`].
 ///
 /// # Errors
-/// The first refusal.
+/// The first error that a broker returns.
 pub fn set_replicas(client: &mut Client, moves: &Moves) -> Result<(), ClientError> {
-    for topic in moves.0.keys().map(|place| place.topic.as_str()).collect::<BTreeSet<_>>() {
+    for topic in moves.0.keys().map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>() {
         let resource = Resource::Topic(topic.to_owned());
         let entries = configs::describe(client, &resource, false)?;
         let current = [LEADER_REPLICAS, FOLLOWER_REPLICAS].map(|key| {
@@ -126,7 +127,7 @@ pub fn set_replicas(client: &mut Client, moves: &Moves) -> Result<(), ClientErro
 /// Sets the leader and the follower rate. Each broker stores its own, so all of them must be running.
 ///
 /// # Errors
-/// The first refusal.
+/// The first error that a broker returns.
 pub fn set_rates(
     client: &mut Client,
     brokers: &BTreeSet<i32>,
@@ -136,7 +137,8 @@ pub fn set_rates(
     alter_each(client, broker_resources(brokers), &changes)
 }
 
-/// A marker that outlived its rate would let `thalweg rebalance` overwrite and remove the next one.
+/// Adds the deletion of the rate markers to `changes`. A marker that outlived its rate would let `thalweg
+/// rebalance` overwrite and remove the next rate.
 fn unmarking(changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
     changes.into_iter().chain(RATES.map(|(_, marker)| Change::Delete(marker.to_owned()))).collect()
 }
@@ -144,7 +146,7 @@ fn unmarking(changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
 /// Sets the rate of moves between the log directories of each broker.
 ///
 /// # Errors
-/// The first refusal.
+/// The first error that a broker returns.
 pub fn set_log_dir_rate(
     client: &mut Client,
     brokers: &BTreeSet<i32>,
@@ -157,7 +159,7 @@ pub fn set_log_dir_rate(
 /// Removes all three rates from running brokers.
 ///
 /// # Errors
-/// The first refusal.
+/// The first error that a broker returns.
 pub fn clear_rates(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<(), ClientError> {
     let changes = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE].map(|key| Change::Delete(key.to_owned()));
     alter_each(client, broker_resources(brokers), &unmarking(changes))
@@ -166,7 +168,7 @@ pub fn clear_rates(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<(), C
 /// Removes both lists of throttled replicas from topics.
 ///
 /// # Errors
-/// The first refusal.
+/// The first error that a broker returns.
 pub fn clear_replicas(client: &mut Client, topics: &BTreeSet<String>) -> Result<(), ClientError> {
     let changes = [LEADER_REPLICAS, FOLLOWER_REPLICAS].map(|key| Change::Delete(key.to_owned()));
     alter_each(client, topics.iter().cloned().map(Resource::Topic).collect(), &changes)
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_still_being_added_is_no_source() {
+    fn a_replica_that_is_still_being_added_is_not_a_source() {
         let (current, proposed) = (assignment(&[("t", 0, &[2, 3, 1])]), assignment(&[("t", 0, &[3, 4])]));
         let moves = Moves::new(&moving_from_1_to_3(), &proposed, &current);
         assert_eq!(lists(&moves, "t"), ["0:1,0:2", "0:3,0:4"]);

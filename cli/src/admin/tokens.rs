@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     RenewDelegationTokenRequest,
 };
 
-use super::{settled, str_bytes};
+use super::{check_error, str_bytes};
 use crate::client::{Client, ClientError, Target};
 
 /// The first version of CreateDelegationToken that names an owner (KIP-373).
@@ -50,7 +50,7 @@ pub struct Token {
 /// Creates a token for `owner`, or for the authenticated user.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn create(
     client: &mut Client,
     owner: Option<&Principal>,
@@ -78,7 +78,7 @@ pub fn create(
         }
     };
     let created =
-        client.call_checked(&Target::Any, request, |response| settled(response.error_code, None))?;
+        client.call_checked(&Target::Any, request, |response| check_error(response.error_code, None))?;
     Ok(Token {
         id: created.token_id.to_string(),
         hmac: created.hmac,
@@ -93,32 +93,32 @@ pub fn create(
 /// Extends a token's validity, and returns its new expiry time.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn renew(client: &mut Client, hmac: &Bytes, period_ms: i64) -> Result<i64, ClientError> {
     let request =
         |_| RenewDelegationTokenRequest::default().with_hmac(hmac.clone()).with_renew_period_ms(period_ms);
     let renewed =
-        client.call_checked(&Target::Any, request, |response| settled(response.error_code, None))?;
+        client.call_checked(&Target::Any, request, |response| check_error(response.error_code, None))?;
     Ok(renewed.expiry_timestamp_ms)
 }
 
 /// Makes a token expire after `period_ms`, or at once if that is negative. Returns its new expiry time.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn expire(client: &mut Client, hmac: &Bytes, period_ms: i64) -> Result<i64, ClientError> {
     let request = |_| {
         ExpireDelegationTokenRequest::default().with_hmac(hmac.clone()).with_expiry_time_period_ms(period_ms)
     };
     let expired =
-        client.call_checked(&Target::Any, request, |response| settled(response.error_code, None))?;
+        client.call_checked(&Target::Any, request, |response| check_error(response.error_code, None))?;
     Ok(expired.expiry_timestamp_ms)
 }
 
 /// The tokens that the authenticated user may see: all, or those that one of `owners` owns or can renew.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn describe(client: &mut Client, owners: Option<&[Principal]>) -> Result<Vec<Token>, ClientError> {
     let owner = |one: &Principal| {
         DescribeDelegationTokenOwner::default()
@@ -130,7 +130,7 @@ pub fn describe(client: &mut Client, owners: Option<&[Principal]>) -> Result<Vec
             .with_owners(owners.map(|owners| owners.iter().map(owner).collect()))
     };
     let described =
-        client.call_checked(&Target::Any, request, |response| settled(response.error_code, None))?;
+        client.call_checked(&Target::Any, request, |response| check_error(response.error_code, None))?;
     Ok(described.tokens.iter().map(token).collect())
 }
 

@@ -1,4 +1,4 @@
-//! Topics: creation, deletion, more partitions, descriptions.
+//! Admin requests that create, delete and describe topics, and add partitions.
 
 use std::collections::BTreeMap;
 
@@ -25,16 +25,16 @@ use crate::client::{Client, ClientError, KafkaError, Target};
 #[derive(Debug, Clone, Default)]
 pub struct NewTopic {
     pub name: String,
-    /// The broker's default if `None`.
+    /// The partition count; `None` for the broker's default.
     pub partitions: Option<i32>,
-    /// The broker's default if `None`.
+    /// The replication factor; `None` for the broker's default.
     pub replication: Option<i16>,
-    /// The brokers of each partition; empty to leave that to the controller.
+    /// The replicas of each partition; empty to let the controller assign them.
     pub assignment: Vec<Vec<i32>>,
     pub configs: Vec<(String, String)>,
 }
 
-/// One partition as a description shows it.
+/// The description of one partition.
 #[derive(Debug, Clone)]
 pub struct Partition {
     pub index: i32,
@@ -43,18 +43,18 @@ pub struct Partition {
     pub isr: Vec<i32>,
 }
 
-/// A topic as a description shows it.
+/// The description of a topic.
 #[derive(Debug, Clone)]
 pub struct Topic {
     pub name: String,
     pub id: Uuid,
     pub internal: bool,
-    /// By index.
+    /// The partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn create(client: &mut Client, topic: &NewTopic) -> Result<(), ClientError> {
     let timeout = client.settings().request_timeout_ms();
     let assignments = topic.assignment.iter().enumerate().map(|(index, brokers)| {
@@ -73,15 +73,15 @@ pub fn create(client: &mut Client, topic: &NewTopic) -> Result<(), ClientError> 
         .with_configs(configs.collect());
     let request =
         |_| CreateTopicsRequest::default().with_timeout_ms(timeout).with_topics(vec![created.clone()]);
-    client.call_checked(&Target::Controller, request, |answer| {
-        let mut topics = answer.topics.iter();
-        settled(topics.find_map(|topic| KafkaError::of(topic.error_code, topic.error_message.as_deref())))
+    client.call_checked(&Target::Controller, request, |response| {
+        let mut topics = response.topics.iter();
+        check_error(topics.find_map(|topic| KafkaError::of(topic.error_code, topic.error_message.as_deref())))
     })?;
     Ok(())
 }
 
 /// # Errors
-/// The first refusal among the topics; the others may be gone.
+/// The first error among the topics. The other topics may have been deleted.
 pub fn delete(client: &mut Client, names: &[String]) -> Result<(), ClientError> {
     let timeout = client.settings().request_timeout_ms();
     let request = |version| {
@@ -96,15 +96,15 @@ pub fn delete(client: &mut Client, names: &[String]) -> Result<(), ClientError> 
             _ => request.with_topic_names(names.iter().map(|name| topic_name(name)).collect()),
         }
     };
-    client.call_checked(&Target::Controller, request, |answer| {
-        let mut topics = answer.responses.iter();
-        settled(topics.find_map(|topic| KafkaError::of(topic.error_code, topic.error_message.as_deref())))
+    client.call_checked(&Target::Controller, request, |response| {
+        let mut topics = response.responses.iter();
+        check_error(topics.find_map(|topic| KafkaError::of(topic.error_code, topic.error_message.as_deref())))
     })?;
     Ok(())
 }
 
-/// More partitions for topics: how many there shall be, and the brokers of the new ones if that is
-/// not the controller's choice.
+/// A request to add partitions to a topic: the new total count, and the replicas of the new partitions unless
+/// the controller assigns them.
 #[derive(Debug, Clone)]
 pub struct MorePartitions {
     pub topic: String,
@@ -113,7 +113,7 @@ pub struct MorePartitions {
 }
 
 /// # Errors
-/// The first refusal among the topics.
+/// The first error among the topics.
 pub fn create_partitions(client: &mut Client, topics: &[MorePartitions]) -> Result<(), ClientError> {
     let timeout = client.settings().request_timeout_ms();
     let topics: Vec<CreatePartitionsTopic> = topics
@@ -131,21 +131,21 @@ pub fn create_partitions(client: &mut Client, topics: &[MorePartitions]) -> Resu
         })
         .collect();
     let request = |_| CreatePartitionsRequest::default().with_timeout_ms(timeout).with_topics(topics.clone());
-    client.call_checked(&Target::Controller, request, |answer| {
-        let mut results = answer.results.iter();
-        settled(results.find_map(|one| KafkaError::of(one.error_code, one.error_message.as_deref())))
+    client.call_checked(&Target::Controller, request, |response| {
+        let mut results = response.results.iter();
+        check_error(results.find_map(|one| KafkaError::of(one.error_code, one.error_message.as_deref())))
     })?;
     Ok(())
 }
 
-/// Names of all topics and whether they are internal, by name.
+/// The name of each topic and whether it is internal, sorted by name.
 ///
 /// # Errors
-/// When nobody answers in time.
+/// If the request times out.
 pub fn names(client: &mut Client) -> Result<Vec<(String, bool)>, ClientError> {
-    let answer = client.describe_topics(None)?;
+    let response = client.describe_topics(None)?;
     let named =
-        answer.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic.is_internal)));
+        response.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic.is_internal)));
     let mut names: Vec<(String, bool)> = named.collect();
     names.sort();
     Ok(names)
@@ -154,27 +154,27 @@ pub fn names(client: &mut Client) -> Result<Vec<(String, bool)>, ClientError> {
 /// Descriptions of topics by name.
 ///
 /// # Errors
-/// The first topic's that cannot be described.
+/// The error of the first topic that cannot be described.
 pub fn describe(client: &mut Client, names: &[String]) -> Result<Vec<Topic>, ClientError> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let answer = client.describe_topics(Some(names))?;
-    answer.topics.iter().map(described).collect()
+    let response = client.describe_topics(Some(names))?;
+    response.topics.iter().map(described).collect()
 }
 
 /// The description of a topic by its id.
 ///
 /// # Errors
-/// UNKNOWN_TOPIC_ID, if there is none.
+/// UNKNOWN_TOPIC_ID if no topic has this id.
 pub fn describe_by_id(client: &mut Client, id: Uuid) -> Result<Topic, ClientError> {
-    // Waits for a broker that has just started, which knows no topic yet.
+    // Wait until the broker has metadata. One that has just started reports no topics.
     client.nodes()?;
     let asked = vec![MetadataRequestTopic::default().with_name(None).with_topic_id(id)];
     let request =
         |_| MetadataRequest::default().with_topics(Some(asked.clone())).with_allow_auto_topic_creation(false);
-    let answer = client.call(&Target::Any, request)?;
-    match answer.topics.first() {
+    let response = client.call(&Target::Any, request)?;
+    match response.topics.first() {
         Some(topic) => described(topic),
         None => Err(ClientError::refused(ResponseError::UnknownTopicId.code(), None)),
     }
@@ -190,7 +190,7 @@ pub struct Elr {
 /// The ELR of each partition of these topics, `page` partitions at a time. Metadata does not carry it.
 ///
 /// # Errors
-/// When nobody answers in time, or the broker lacks DescribeTopicPartitions.
+/// If the request times out, or the broker does not support DescribeTopicPartitions.
 pub fn eligible_leaders(
     client: &mut Client,
     names: &[&str],
@@ -224,7 +224,7 @@ pub fn eligible_leaders(
 }
 
 pub(crate) fn described(topic: &MetadataResponseTopic) -> Result<Topic, ClientError> {
-    settled(KafkaError::of(topic.error_code, None))?;
+    check_error(KafkaError::of(topic.error_code, None))?;
     let mut partitions: Vec<Partition> = topic
         .partitions
         .iter()
@@ -240,6 +240,6 @@ pub(crate) fn described(topic: &MetadataResponseTopic) -> Result<Topic, ClientEr
     Ok(Topic { name, id: topic.topic_id, internal: topic.is_internal, partitions })
 }
 
-fn settled(error: Option<KafkaError>) -> Result<(), ClientError> {
+fn check_error(error: Option<KafkaError>) -> Result<(), ClientError> {
     error.map_or(Ok(()), |error| Err(ClientError::Refused(error)))
 }

@@ -1,5 +1,4 @@
-//! Transactions: what their coordinators know of them, what producers have open in partitions, and the marker
-//! that ends one there.
+//! Admin requests for transactions: coordinator state, the producer state of partitions, and abort markers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,7 +33,7 @@ pub struct Description {
     pub timeout_ms: i32,
     /// Milliseconds since the epoch; `None` while no transaction is open.
     pub start_ms: Option<i64>,
-    /// Where the open transaction writes, or has no marker yet.
+    /// The partitions that the open transaction writes to, or that still lack its marker.
     pub partitions: Vec<Place>,
 }
 
@@ -43,49 +42,49 @@ pub struct Description {
 pub struct Producer {
     pub id: i64,
     pub epoch: i32,
-    /// Of the coordinator that wrote its last marker; -1 if none did.
+    /// The epoch of the coordinator that wrote the producer's last marker; -1 if there is none.
     pub coordinator_epoch: i32,
     pub last_sequence: i32,
-    /// Milliseconds since the epoch.
+    /// The producer's last timestamp, in milliseconds since the epoch.
     pub last_timestamp: i64,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<i64>,
 }
 
-/// A transaction that is to be aborted in one partition, whatever its coordinator thinks of it.
+/// A transaction to abort in one partition, regardless of its state at the coordinator.
 #[derive(Debug, Clone)]
-pub struct Abortion {
-    pub place: Place,
+pub struct AbortSpec {
+    pub topic_partition: Place,
     pub producer: i64,
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
 }
 
-impl fmt::Display for Abortion {
-    /// As Java's admin client shows it.
+impl fmt::Display for AbortSpec {
+    /// Formats it as the Java admin client does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
             "AbortTransactionSpec(topicPartition={}, producerId={}, producerEpoch={}, coordinatorEpoch={})",
-            self.place, self.producer, self.producer_epoch, self.coordinator_epoch
+            self.topic_partition, self.producer, self.producer_epoch, self.coordinator_epoch
         )
     }
 }
 
-/// Which transactional ids are listed; by default all.
+/// The filters of ListTransactions. The default lists all transactional ids.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Filter<'a> {
     pub producers: &'a [i64],
-    /// Only transactions that have been open for longer (KIP-994).
+    /// Lists only transactions that have been open for longer than this (KIP-994).
     pub duration_ms: Option<i64>,
-    /// A regular expression (KIP-1152).
+    /// A regular expression that the transactional id must match (KIP-1152).
     pub id_pattern: Option<&'a str>,
 }
 
 /// The transactional ids that a broker coordinates.
 ///
 /// # Errors
-/// The broker's refusal.
+/// The error that the broker returns.
 pub fn list(client: &mut Client, broker: i32, filter: Filter<'_>) -> Result<Vec<Listing>, ClientError> {
     let needed = if filter.id_pattern.is_some() { 2 } else { i16::from(filter.duration_ms.is_some()) };
     if client.version_of::<ListTransactionsRequest>(&Target::Broker(broker))? < needed {
@@ -99,20 +98,20 @@ pub fn list(client: &mut Client, broker: i32, filter: Filter<'_>) -> Result<Vec<
             .with_duration_filter(filter.duration_ms.unwrap_or(-1))
             .with_transactional_id_pattern(filter.id_pattern.map(str_bytes))
     };
-    let answer = client.call_checked(&Target::Broker(broker), request, |answer| {
+    let response = client.call_checked(&Target::Broker(broker), request, |response| {
         let failed = format!("ListTransactions request sent to broker {broker} failed");
-        match ResponseError::try_from_code(answer.error_code) {
-            // There is no other broker to ask for what this one coordinates.
+        match ResponseError::try_from_code(response.error_code) {
+            // Do not retry: no other broker can list the transactions that this one coordinates.
             Some(ResponseError::CoordinatorNotAvailable) => {
                 Err(ClientError::Unusable(format!("{failed} because the coordinator is shutting down")))
             }
             Some(ResponseError::InvalidRegularExpression) => Err(ClientError::Unusable(
                 "The transactional id pattern is not a valid regular expression".to_owned(),
             )),
-            _ => refusal(answer.error_code, |_| format!("{failed} with an unexpected exception")),
+            _ => refusal(response.error_code, |_| format!("{failed} with an unexpected exception")),
         }
     })?;
-    let listings = answer.transaction_states.iter().map(|one| Listing {
+    let listings = response.transaction_states.iter().map(|one| Listing {
         id: one.transactional_id.to_string(),
         producer: one.producer_id.0,
         state: one.transaction_state.to_string(),
@@ -121,12 +120,12 @@ pub fn list(client: &mut Client, broker: i32, filter: Filter<'_>) -> Result<Vec<
 }
 
 /// # Errors
-/// The coordinator's refusal; [`is_unknown`] tells whether it does not know the id.
+/// The error that the coordinator returns. [`is_unknown`] checks for an unknown transactional id.
 pub fn describe(client: &mut Client, id: &str) -> Result<Description, ClientError> {
     let ids = vec![TransactionalId(str_bytes(id))];
     let request = |_| DescribeTransactionsRequest::default().with_transactional_ids(ids.clone());
-    let answer = client.call_checked(&Target::Transaction(id.to_owned()), request, |answer| {
-        let code = answer.transaction_states.first().map_or(0, |one| one.error_code);
+    let response = client.call_checked(&Target::Transaction(id.to_owned()), request, |response| {
+        let code = response.transaction_states.first().map_or(0, |one| one.error_code);
         let failed = format!("DescribeTransactions request for transactionalId `{id}` failed");
         refusal(code, |code| match code {
             ResponseError::TransactionalIdAuthorizationFailed => {
@@ -137,13 +136,13 @@ pub fn describe(client: &mut Client, id: &str) -> Result<Description, ClientErro
         })
     })?;
     let coordinator = client.transaction_coordinator(id)?.id;
-    let Some(one) = answer.transaction_states.first() else {
+    let Some(one) = response.transaction_states.first() else {
         return Err(ClientError::Unusable(format!(
             "The response from broker {coordinator} does not include transactional id `{id}`"
         )));
     };
     let topics = one.topics.iter();
-    let places =
+    let topic_partitions =
         topics.flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic, *index)));
     Ok(Description {
         coordinator,
@@ -152,30 +151,30 @@ pub fn describe(client: &mut Client, id: &str) -> Result<Description, ClientErro
         state: one.transaction_state.to_string(),
         timeout_ms: one.transaction_timeout_ms,
         start_ms: Some(one.transaction_start_time_ms).filter(|start| *start >= 0),
-        partitions: places.collect(),
+        partitions: topic_partitions.collect(),
     })
 }
 
-/// Bumps the producer epoch of a transactional id, for which its coordinator aborts an open transaction.
+/// Bumps the producer epoch of a transactional id, which makes its coordinator abort an open transaction.
 ///
 /// # Errors
-/// The coordinator's refusal.
+/// The error that the coordinator returns.
 pub fn fence(client: &mut Client, id: &str) -> Result<(), ClientError> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(str_bytes(id))))
         .with_transaction_timeout_ms(client.settings().request_timeout_ms());
     let check = |response: &InitProducerIdResponse| match ResponseError::try_from_code(response.error_code) {
-        // The abort is in progress. The client retries the second code, but not the first.
+        // The abort is in progress. Map CONCURRENT_TRANSACTIONS to an error code that the client retries.
         Some(ResponseError::ConcurrentTransactions) => Err(ClientError::refused(
             ResponseError::CoordinatorLoadInProgress.code(),
             Some("The transaction is still being aborted"),
         )),
-        _ => super::settled(response.error_code, None),
+        _ => super::check_error(response.error_code, None),
     };
     client.call_checked(&Target::Transaction(id.to_owned()), |_| request.clone(), check).map(drop)
 }
 
-/// Whether a coordinator does not know the id that was asked for.
+/// Whether the error means that the coordinator has no such transactional id.
 pub fn is_unknown(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(error) if error.code == ResponseError::TransactionalIdNotFound)
 }
@@ -183,29 +182,29 @@ pub fn is_unknown(error: &ClientError) -> bool {
 /// The producers of each partition, from its leader, or from the replica on `broker`.
 ///
 /// # Errors
-/// The first refusal among the partitions.
+/// The first error among the partitions.
 pub fn producers(
     client: &mut Client,
-    places: &[Place],
+    topic_partitions: &[Place],
     broker: Option<i32>,
 ) -> Result<BTreeMap<Place, Vec<Producer>>, ClientError> {
     client.retry(|client| {
         let asked = match broker {
-            Some(broker) => BTreeMap::from([(broker, places.to_vec())]),
-            None => led(client, places)?,
+            Some(broker) => BTreeMap::from([(broker, topic_partitions.to_vec())]),
+            None => led(client, topic_partitions)?,
         };
         let mut found = BTreeMap::new();
-        for (leader, places) in asked {
-            found.extend(producers_at(client, leader, &places, broker.is_some())?);
+        for (leader, topic_partitions) in asked {
+            found.extend(producers_at(client, leader, &topic_partitions, broker.is_some())?);
         }
         Ok(found)
     })
 }
 
 /// The partitions of each leader.
-fn led(client: &mut Client, places: &[Place]) -> Result<BTreeMap<i32, Vec<Place>>, ClientError> {
-    let (led, unled) = leaders(client, places)?;
-    match unled.into_iter().next() {
+fn led(client: &mut Client, topic_partitions: &[Place]) -> Result<BTreeMap<i32, Vec<Place>>, ClientError> {
+    let (led, leaderless) = leaders(client, topic_partitions)?;
+    match leaderless.into_iter().next() {
         Some((_, error)) => Err(ClientError::Refused(error)),
         None => Ok(led),
     }
@@ -214,24 +213,24 @@ fn led(client: &mut Client, places: &[Place]) -> Result<BTreeMap<i32, Vec<Place>
 fn producers_at(
     client: &mut Client,
     broker: i32,
-    places: &[Place],
+    topic_partitions: &[Place],
     chosen: bool,
 ) -> Result<BTreeMap<Place, Vec<Producer>>, ClientError> {
-    let topics = by_topic(places).into_iter().map(|(topic, partitions)| {
+    let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         TopicRequest::default().with_name(topic_name(topic)).with_partition_indexes(partitions)
     });
     let topics: Vec<TopicRequest> = topics.collect();
     let request = |_| DescribeProducersRequest::default().with_topics(topics.clone());
-    let answer = client.call(&Target::Broker(broker), request)?;
+    let response = client.call(&Target::Broker(broker), request)?;
     let mut found = BTreeMap::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for partition in &topic.partitions {
-            let place = Place::new(&topic.name, partition.partition_index);
+            let topic_partition = Place::new(&topic.name, partition.partition_index);
             match KafkaError::of(partition.error_code, partition.error_message.as_deref()) {
-                // Whoever names a broker wants to know that it has no replica; a leader is looked up again.
+                // If the user chose the broker, report that it has no replica. Otherwise the leader is looked up again.
                 Some(error) if chosen && error.code == ResponseError::NotLeaderOrFollower => {
                     let why = format!(
-                        "Failed to describe active producers for partition {place} on brokerId {broker}"
+                        "Failed to describe active producers for partition {topic_partition} on brokerId {broker}"
                     );
                     return Err(ClientError::Unusable(why));
                 }
@@ -246,51 +245,51 @@ fn producers_at(
                 last_timestamp: one.last_timestamp,
                 transaction_start: Some(one.current_txn_start_offset).filter(|offset| *offset >= 0),
             });
-            found.insert(place, producers.collect());
+            found.insert(topic_partition, producers.collect());
         }
     }
     Ok(found)
 }
 
-/// Has the partition's leader write the marker of an aborted transaction.
+/// Makes the partition's leader write an abort marker.
 ///
 /// # Errors
-/// The leader's refusal.
-pub fn abort(client: &mut Client, abortion: &Abortion) -> Result<(), ClientError> {
-    let place = &abortion.place;
+/// The error that the leader returns.
+pub fn abort(client: &mut Client, abort_spec: &AbortSpec) -> Result<(), ClientError> {
+    let topic_partition = &abort_spec.topic_partition;
     let topic = WritableTxnMarkerTopic::default()
-        .with_name(topic_name(&place.topic))
-        .with_partition_indexes(vec![place.partition]);
+        .with_name(topic_name(&topic_partition.topic))
+        .with_partition_indexes(vec![topic_partition.partition]);
     let marker = WritableTxnMarker::default()
-        .with_producer_id(ProducerId(abortion.producer))
-        .with_producer_epoch(abortion.producer_epoch)
-        .with_coordinator_epoch(abortion.coordinator_epoch)
+        .with_producer_id(ProducerId(abort_spec.producer))
+        .with_producer_epoch(abort_spec.producer_epoch)
+        .with_coordinator_epoch(abort_spec.coordinator_epoch)
         .with_transaction_result(false)
         .with_topics(vec![topic]);
     client.retry(|client| {
-        let leader = led(client, std::slice::from_ref(place))?.into_keys().next();
+        let leader = led(client, std::slice::from_ref(topic_partition))?.into_keys().next();
         let target = leader.map_or(Target::Any, Target::Broker);
         let request = |_| WriteTxnMarkersRequest::default().with_markers(vec![marker.clone()]);
-        let answer = client.call(&target, request)?;
+        let response = client.call(&target, request)?;
         let mut partitions =
-            answer.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions);
+            response.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions);
         let Some(partition) = partitions.next() else {
             return Err(ClientError::Unusable(format!(
-                "The response from the leader of {place} has no result for the transaction marker"
+                "The response from the leader of {topic_partition} has no result for the transaction marker"
             )));
         };
-        refusal(partition.error_code, |code| marker_refusal(abortion, code))
+        refusal(partition.error_code, |code| marker_refusal(abort_spec, code))
     })
 }
 
-fn marker_refusal(abortion: &Abortion, code: ResponseError) -> String {
-    let failed = format!("WriteTxnMarkers request with {abortion} failed");
+fn marker_refusal(abort_spec: &AbortSpec, code: ResponseError) -> String {
+    let failed = format!("WriteTxnMarkers request with {abort_spec} failed");
     match code {
         ResponseError::ClusterAuthorizationFailed => format!("{failed} due to cluster authorization error"),
         ResponseError::InvalidProducerEpoch => format!("{failed} due an invalid producer epoch"),
         ResponseError::TransactionCoordinatorFenced => format!(
             "{failed} since the provided coordinator epoch {} has been fenced by the active coordinator",
-            abortion.coordinator_epoch
+            abort_spec.coordinator_epoch
         ),
         other => {
             let why = KafkaError::of(other.code(), None).map(|error| error.message).unwrap_or_default();
@@ -299,7 +298,7 @@ fn marker_refusal(abortion: &Abortion, code: ResponseError) -> String {
     }
 }
 
-/// An error code in the words that Java's admin client has for it.
+/// Converts an error code to a `Result` with the message of the Java admin client.
 fn refusal(code: i16, message: impl Fn(ResponseError) -> String) -> Result<(), ClientError> {
     match ResponseError::try_from_code(code) {
         Some(error) => Err(ClientError::refused(code, Some(&message(error)))),

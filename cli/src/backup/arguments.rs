@@ -1,10 +1,12 @@
-//! Refuses two forms that Kafka's command line grammar accepts, and that would make these tools change the wrong data.
+//! Rejects two forms that Kafka's command-line syntax accepts, but that would make the backup tools change
+//! the wrong data.
 
 use super::Result;
 use crate::failure::Failure;
 use crate::options::{Argument, Parsed, Spec};
 
-/// Refuses a flag with a value (`--overwrite=false`), and an option that has taken the next one for its argument (`--to --overwrite`).
+/// Rejects a flag with a value (`--overwrite=false`), and an option whose argument is the next option
+/// (`--to --overwrite`).
 pub(super) fn check(spec: &Spec, options: &Parsed) -> Result<()> {
     let option_in = |word: &str| {
         let name = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;

@@ -15,7 +15,7 @@ use crate::bounds::COPY_CHUNK_BYTES;
 use crate::dump_log::{legacy, unpack};
 use crate::failure::Failure;
 
-/// Why a batch cannot be used.
+/// The result of applying a batch. The error says why the batch is unusable.
 pub(super) type Applied = std::result::Result<(), String>;
 
 /// Passes each batch from the log start offset on to `apply`.
@@ -39,7 +39,7 @@ fn for_each_in(
     let unreadable = |at: u64, why: &str| {
         Failure::message(format!("Failed to read {} at byte {at}: {why}.", segment.path.display()))
     };
-    // `pending` has the bytes from `position` on.
+    // `pending` holds the bytes from `position` onwards.
     let (mut pending, mut position) = (Vec::new(), 0);
     while position < segment.bytes {
         let read = position + pending.len() as u64;
@@ -84,7 +84,7 @@ pub(super) fn metadata(log: Option<&Partition>, identity: &MetaProperties) -> Re
     Ok(reader.finish())
 }
 
-/// Adds a batch that the tool has built to the partition's appendix, in the latest leader epoch.
+/// Queues a batch that the tool has built for appending to the partition, in the latest leader epoch.
 pub(super) fn append(partition: &mut Partition, mut batch: Vec<u8>) {
     let cut = &mut partition.cut;
     let latest = epoch_checkpoint::decode(&cut.epochs).ok().and_then(|epochs| Some(epochs.last()?.epoch));

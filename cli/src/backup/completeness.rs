@@ -1,4 +1,5 @@
-//! Whether a backup has all the files that it was written with, and a broker all its journal's records, for `thalweg verify`.
+//! Checks for `thalweg verify`: a backup has all the files in its manifest, and a broker has all the records
+//! of its journal.
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +11,11 @@ use thalweg_lifecycle::backup::INCOMPLETE_NAME;
 use super::log_dir;
 use super::manifest::Manifest;
 
-/// One sentence for each partition whose directory does not fit a held file. The check of the log directories reports missing
-/// directories and damaged held files.
+/// One message for each partition whose directory conflicts with a held file. Missing directories and damaged
+/// held files are reported by the log directory check.
 ///
 /// # Errors
-/// Why the two could not be compared.
+/// If the directories and the held files cannot be compared.
 pub(crate) fn conflicts(dirs: &[PathBuf]) -> Result<Vec<String>, String> {
     if log_dir::held_files(dirs).unwrap_or_default().iter().all(|(id, _)| id.is_aside) {
         return Ok(Vec::new());
@@ -36,7 +37,7 @@ pub(crate) fn conflicts(dirs: &[PathBuf]) -> Result<Vec<String>, String> {
     Ok(inspection.disputes.iter().filter_map(conflict).collect())
 }
 
-/// One sentence for each fault. None for a directory that is no backup, or on which a broker has run since.
+/// One message for each problem. Empty for a directory that is not a backup, or on which a broker has run since.
 pub(crate) fn faults(dir: &Path) -> Vec<String> {
     if dir.join(INCOMPLETE_NAME).exists() {
         return vec![format!(
@@ -44,7 +45,7 @@ pub(crate) fn faults(dir: &Path) -> Vec<String> {
             dir.display()
         )];
     }
-    // The check of the log directory reports what cannot be read.
+    // Read errors are reported by the log directory check.
     if log_dir::is_used(dir).unwrap_or(true) {
         return Vec::new();
     }

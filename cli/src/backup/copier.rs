@@ -16,10 +16,10 @@ use crate::failure::Failure;
 /// The highest nice value.
 const LOWEST_PRIORITY: i32 = 19;
 
-/// How many chunks a throttled copy aims at per second.
+/// The target number of chunks per second of a throttled copy.
 const CHUNKS_PER_SECOND: u64 = 200;
 
-/// See the module.
+/// Copies segments, applies the throttle and reports progress.
 pub(super) struct Copier {
     bytes_per_second: Option<u64>,
     ignores_damage: bool,
@@ -27,7 +27,7 @@ pub(super) struct Copier {
     total_bytes: u64,
     copied_bytes: u64,
     started: Instant,
-    /// When the throttle lets the next chunk pass.
+    /// The earliest time at which the throttle allows the next chunk.
     due: Instant,
     reported: Instant,
 }
@@ -50,7 +50,7 @@ impl Copier {
         }
     }
 
-    /// Announces how much is to be copied. A throttled copy also leaves the CPU to others from now on.
+    /// Sets the total size for progress reports. A throttled copy also lowers the process's CPU priority.
     pub fn begin(&mut self, total_bytes: u64) {
         if self.bytes_per_second.is_some() {
             // A failure is harmless: the tool then competes with the broker.
@@ -82,7 +82,7 @@ impl Copier {
             position += bytes;
             self.advance(bytes);
         }
-        // Retention goes by it if the records have no timestamps.
+        // Preserve the modification time: retention uses it if the records have no timestamps.
         let modified = segment.file.metadata().and_then(|metadata| metadata.modified()).ok();
         writer.finish(modified, |damage| {
             let what = format!("{} has a damaged batch at byte {}", segment.path.display(), from + damage);
@@ -98,7 +98,7 @@ impl Copier {
         self.copied_bytes += bytes;
         let now = Instant::now();
         if let Some(rate) = self.bytes_per_second {
-            // Time that a slow disk has taken is not made up for by a burst.
+            // Do not burst to make up for time lost to a slow disk.
             self.due = (self.due + Duration::from_secs_f64(bytes as f64 / rate as f64)).max(now);
             std::thread::sleep(self.due - now);
         }
@@ -118,7 +118,7 @@ impl Copier {
         let left_s = self.total_bytes.saturating_sub(self.copied_bytes) as f64 / rate;
         let percent = 100 * self.copied_bytes / self.total_bytes.max(1);
         let (copied, total, rate) = (size(self.copied_bytes), size(self.total_bytes), size(rate as u64));
-        // Up one line, and erase it.
+        // Move the cursor up one line, and erase that line.
         let over = if is_terminal && !is_first { "\x1b[A\x1b[2K" } else { "" };
         tell!("{over}Copied {copied} of {total} ({percent}%) at {rate}/s, {left_s:.0} s left");
     }

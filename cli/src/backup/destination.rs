@@ -1,7 +1,8 @@
 //! The directory of a backup, and how a new backup replaces the previous one.
 //!
-//! The new one is built beside it, in `.NAME.thalweg-partial`, with hard links to the segments that are reused. One
-//! `renameat2(RENAME_EXCHANGE)` then swaps the two. An interrupted backup leaves that directory, and the next one goes on with it.
+//! The new backup is built beside the old one, in `.NAME.thalweg-partial`, with hard links to the segments
+//! that are reused. One `renameat2(RENAME_EXCHANGE)` then swaps the two. An interrupted backup leaves that
+//! directory, and the next run resumes it.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
@@ -21,7 +22,7 @@ use super::source::Source;
 use super::{Result, loss};
 use crate::failure::Failure;
 
-/// See the module.
+/// The directory of a backup, with its staging directory and the previous backup.
 pub(super) struct Destination {
     dir: PathBuf,
     staging: PathBuf,
@@ -35,13 +36,13 @@ pub(super) struct Destination {
 
 struct Previous {
     manifest: Manifest,
-    /// A broker has run on it, so nothing of it is reused.
+    /// Whether a broker has run on the previous backup, in which case none of its files are reused.
     is_used: bool,
     _lock: Lock,
 }
 
 impl Destination {
-    /// Checks that `to` may take a backup of `source`, and locks the previous one.
+    /// Checks that `to` is a valid destination for a backup of `source`, and locks the previous backup.
     pub fn open(to: &Path, source: &LogDirs, overwrites: bool) -> Result<Destination> {
         let dir = files::resolve(to)?;
         source.dirs.iter().try_for_each(|log_dir| files::check_apart(&dir, log_dir))?;
@@ -57,7 +58,7 @@ impl Destination {
         let file_access = Access::at(&source.dirs[0].join(meta_properties::FILE_NAME))?;
         let previous = Previous::open(&dir, &source.identity, file_access, overwrites)?;
         if dir.exists() {
-            // The operator may have restricted it.
+            // Keep the permissions of an existing directory, which the operator may have restricted.
             let existing = Access::at(&dir)?;
             access = if previous.is_some() {
                 existing
@@ -68,7 +69,7 @@ impl Destination {
         Ok(Destination { dir, staging, retired, previous, overwrites, access, file_access })
     }
 
-    /// Writes a backup of `source`, and puts it in the place of the previous one.
+    /// Writes a backup of `source`, and replaces the previous backup with it.
     pub fn replace(self, source: Source, copier: &mut Copier) -> Result<()> {
         let taken = format!("{:.0}", jiff::Timestamp::now());
         let names: HashSet<String> = source.partitions.iter().map(|partition| partition.cut.name()).collect();
@@ -82,7 +83,7 @@ impl Destination {
         });
         let plans = plans.collect::<Result<Vec<_>>>()?;
         copier.begin(plans.iter().map(Plan::bytes_to_copy).sum());
-        let cuts = plans.into_iter().map(|plan| plan.carry_out(copier)).collect::<Result<Vec<_>>>()?;
+        let cuts = plans.into_iter().map(|plan| plan.execute(copier)).collect::<Result<Vec<_>>>()?;
 
         let (staging, access) = (&self.staging, self.file_access);
         access
@@ -98,7 +99,8 @@ impl Destination {
         self.publish()
     }
 
-    /// A backup that lacks offline partitions must not replace one that has them, nor that of a member one with metadata.
+    /// Rejects a new backup that would drop partitions of the previous one because they are offline, or drop
+    /// its metadata log because the source is a cluster member.
     fn check_no_partition_is_lost(&self, source: &Source, names: &HashSet<String>) -> Result<()> {
         let mut before = self.previous.iter().flat_map(|previous| previous.manifest.partitions.keys());
         let is_needed = |name: &str| !source.offline.is_empty() || name == thalweg_metadata::METADATA_LOG;
@@ -125,7 +127,8 @@ impl Destination {
         )))
     }
 
-    /// Creates and locks the staging directory. Of an interrupted backup it keeps the partitions that have one of the `names`.
+    /// Creates and locks the staging directory. If an interrupted backup is there, keeps its partitions that
+    /// are in `names`.
     fn open_staging(&self, names: &HashSet<String>) -> Result<Lock> {
         let parent = files::make_parents(&self.dir)?;
         self.access.make_dir(&self.staging).map_err(|failure| {
@@ -136,7 +139,7 @@ impl Destination {
             ))
         })?;
         let lock = Lock::exclusive(&self.staging, self.file_access)?;
-        // Without the mark it is what was left of a replaced backup, on which a broker may have run.
+        // Without the marker, the directory is the remains of a replaced backup, on which a broker may have run.
         let is_resumed = self.staging.join(INCOMPLETE_NAME).exists();
         let is_kept =
             |name: &str| name == LOCK_NAME || is_resumed && (name == INCOMPLETE_NAME || names.contains(name));
@@ -169,7 +172,7 @@ impl Destination {
         let replaced =
             match renameat2(AT_FDCWD, &self.staging, AT_FDCWD, &self.dir, RenameFlags::RENAME_EXCHANGE) {
                 Ok(()) => &self.staging,
-                // NFS, for example.
+                // The file system does not support `RENAME_EXCHANGE` (NFS, for example).
                 Err(Errno::EINVAL | Errno::ENOSYS | Errno::EOPNOTSUPP) => {
                     files::rename(&self.dir, &self.retired)?;
                     files::rename(&self.staging, &self.dir)?;
@@ -178,7 +181,7 @@ impl Destination {
                 Err(errno) => return Err(failed("replace", &self.dir)(errno)),
             };
         files::sync_dir(parent)?;
-        // The new backup is complete, and the next one removes what stays.
+        // A failure is not fatal: the new backup is complete, and the next run removes any leftovers.
         if let Err(failure) = files::remove(replaced) {
             tell!("{}", failure.text());
         }
@@ -231,7 +234,7 @@ fn is_brokers_name(name: &str) -> bool {
     name.starts_with("thalweg-") || name.starts_with("thalweg.") && !name.ends_with(".properties")
 }
 
-/// A mount point cannot be renamed.
+/// Rejects a directory that is a mount point, because it cannot be renamed.
 fn check_not_mounted(dir: &Path) -> Result<()> {
     let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
     if device(dir).is_none() || dir.parent().is_some_and(|parent| device(parent) == device(dir)) {

@@ -29,7 +29,7 @@ pub(super) fn failed<E: Into<io::Error>>(action: &str, path: &Path) -> impl FnOn
     }
 }
 
-/// The permissions and the owner of a file. Only root can pass on the owner.
+/// The permissions and the owner of a file. Only root can copy the owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Access {
     pub mode: u32,
@@ -46,7 +46,7 @@ impl Access {
         Ok(Access::of(&fs::metadata(path).map_err(failed("read", path))?))
     }
 
-    /// For a new file in a directory with this access.
+    /// The permissions for a new file in a directory that has these permissions.
     pub fn for_files(self) -> Access {
         Access { mode: self.mode & 0o644, ..self }
     }
@@ -72,7 +72,7 @@ impl Access {
         Ok(file)
     }
 
-    /// Creates a file and syncs it. Its name is durable once its directory is synced.
+    /// Creates a file and fsyncs it. Its name is durable once its directory is synced.
     pub fn write(self, path: &Path, content: &[u8]) -> Result<()> {
         let mut file = self.create(path)?;
         if content.is_empty() {
@@ -81,14 +81,14 @@ impl Access {
         file.write_all(content).and_then(|()| file.sync_all()).map_err(failed("write", path))
     }
 
-    /// Replaces a file in one step.
+    /// Replaces a file atomically.
     pub fn replace(self, path: &Path, content: &[u8]) -> Result<()> {
         let temporary = path.with_added_extension("tmp");
         self.write(&temporary, content)?;
         rename(&temporary, path)
     }
 
-    /// Creates a directory unless it exists, and gives it this access.
+    /// Creates a directory unless it exists, and sets these permissions on it.
     pub fn make_dir(self, path: &Path) -> Result<()> {
         match DirBuilder::new().mode(0o700).create(path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => {
@@ -101,7 +101,7 @@ impl Access {
     }
 }
 
-/// The names in a directory, sorted. None if it does not exist.
+/// The names in a directory, sorted. Empty if the directory does not exist.
 pub(super) fn list(dir: &Path) -> Result<Vec<String>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -113,7 +113,7 @@ pub(super) fn list(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// None if the file does not exist.
+/// Reads a file. Returns None if it does not exist.
 pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -135,7 +135,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to).map_err(failed(&format!("rename {} to", from.display()), to))
 }
 
-/// Gives a file a second name, or copies it on a file system without hard links.
+/// Hard-links a file, or copies it on a file system without hard links.
 pub(super) fn link(from: &Path, to: &Path) -> Result<()> {
     remove(to)?;
     if fs::hard_link(from, to).is_ok() {
@@ -150,7 +150,7 @@ pub(super) fn sync_dir(dir: &Path) -> Result<()> {
     File::open(dir).and_then(|open| open.sync_all()).map_err(failed("sync", dir))
 }
 
-/// The absolute path without links. Its last components need not exist.
+/// The absolute path with symbolic links resolved. Its last components need not exist.
 pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path).map_err(failed("resolve", path))?;
     match (absolute.canonicalize(), absolute.parent(), absolute.file_name()) {
@@ -163,7 +163,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Creates the missing parents of `path`, durably, and returns the closest.
+/// Durably creates the missing ancestors of `path`, and returns its parent.
 pub(super) fn make_parents(path: &Path) -> Result<&Path> {
     let parent = path.parent().unwrap_or(path);
     if !parent.exists() {
@@ -174,7 +174,7 @@ pub(super) fn make_parents(path: &Path) -> Result<&Path> {
     Ok(parent)
 }
 
-/// Refuses two resolved paths of which one contains the other.
+/// Fails if one of the two resolved paths contains the other.
 pub(super) fn check_apart(backup: &Path, log_dir: &Path) -> Result<()> {
     if !backup.starts_with(log_dir) && !log_dir.starts_with(backup) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Log directories as a whole: their locks, whose they are, and whether their broker has shut down cleanly.
+//! Log directories as a whole: their locks, their broker's identity, and whether that broker shut down cleanly.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -28,13 +28,13 @@ use crate::failure::Failure;
 
 pub(super) const LOCK_NAME: &str = ".lock";
 
-/// The lock that a broker holds on a log directory, or one that excludes it. Dropping it releases it.
+/// An exclusive or shared lock on a log directory, which keeps brokers out. It is released on drop.
 pub(super) struct Lock {
     _file: Option<File>,
 }
 
 impl Lock {
-    /// Keeps brokers out without creating a file. None if the directory is in use.
+    /// Takes a shared lock, which keeps brokers out, without creating a lock file. None if the directory is in use.
     pub fn shared(dir: &Path) -> Result<Option<Lock>> {
         let path = dir.join(LOCK_NAME);
         match File::open(&path) {
@@ -73,12 +73,12 @@ pub(super) fn in_use(dir: &Path) -> Failure {
     ))
 }
 
-/// The log directories of one broker, to be read. Those of a stopped broker are locked.
+/// The source log directories of one broker. They are locked if the broker is stopped.
 pub(super) struct LogDirs {
     pub dirs: Vec<PathBuf>,
     pub identity: MetaProperties,
     pub is_running: bool,
-    /// Those that cannot be used, and why.
+    /// The directories that cannot be used, each with the reason.
     pub offline: Vec<String>,
     _locks: Vec<Lock>,
 }
@@ -114,7 +114,7 @@ impl LogDirs {
     }
 }
 
-/// Resolves the paths, and refuses a directory that is named twice or lies in another.
+/// Resolves the paths, and rejects a directory that is listed twice or is inside another.
 pub(super) fn resolve_all(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut dirs: Vec<PathBuf> = Vec::new();
     for path in paths {
@@ -130,7 +130,7 @@ pub(super) fn resolve_all(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
     Ok(dirs)
 }
 
-/// None if the directory has no `meta.properties`.
+/// Reads the directory's `meta.properties`. None if it has none.
 pub(super) fn identity(dir: &Path) -> Result<Option<MetaProperties>> {
     let path = dir.join(meta_properties::FILE_NAME);
     let decoded = files::read(&path)?.map(|content| meta_properties::decode(&content)).transpose();
@@ -166,12 +166,12 @@ pub(super) fn held_files(dirs: &[PathBuf]) -> Result<Vec<(HeldId, PathBuf)>> {
     Ok(found)
 }
 
-/// Whether the directories have the metadata of a standalone broker. That of a KRaft node has the same name.
+/// Whether the directories have the metadata log of a standalone broker. A KRaft node's metadata log has the same name.
 pub(super) fn is_standalone(dirs: &[PathBuf]) -> bool {
     dirs.iter().any(|dir| dir.join(METADATA_LOG).is_dir()) && !dirs.iter().any(|dir| is_kraft(dir))
 }
 
-/// Whether the directories show that they are a cluster member's.
+/// Whether the directories belong to a cluster member.
 pub(super) fn is_member(dirs: &[PathBuf]) -> bool {
     !is_standalone(dirs) && dirs.iter().any(|dir| is_kraft(dir) || dir.join(SESSION_FILE).exists())
 }
@@ -188,7 +188,7 @@ pub(super) fn partitions(dirs: &[PathBuf]) -> Result<BTreeMap<(String, i32), Pat
             let parsed =
                 PartitionDirectory::parse(&name).filter(|parsed| parsed.stage == DirectoryStage::Live);
             let path = dir.join(&name);
-            // A link that leads nowhere is a partition on a disk that is not mounted.
+            // A dangling symbolic link is a partition on a disk that is not mounted.
             let Some(parsed) = parsed.filter(|_| !path.is_file()) else { continue };
             if let Some(other) = found.insert((parsed.topic, parsed.partition), path) {
                 let (other, dir) = (other.display(), dir.display());
@@ -201,7 +201,7 @@ pub(super) fn partitions(dirs: &[PathBuf]) -> Result<BTreeMap<(String, i32), Pat
     Ok(found)
 }
 
-/// Refuses a directory whose journals may have records that its segments lack. `advice` ends the message.
+/// Rejects a directory whose journals may have records that its segments lack. `advice` is appended to the message.
 pub(super) fn check_clean(dir: &Path, advice: &str) -> Result<()> {
     let is_marked = dir.join(clean_shutdown::FILE_NAME).exists() || partitions(&[dir.to_owned()])?.is_empty();
     if is_marked && !is_guarded(dir) {
@@ -214,15 +214,15 @@ pub(super) fn check_clean(dir: &Path, advice: &str) -> Result<()> {
     )))
 }
 
-/// One of Kafka's offset checkpoints; empty if it does not exist.
+/// Reads one of Kafka's offset checkpoint files; empty if it does not exist.
 pub(super) fn read_offsets(dir: &Path, name: &str) -> Result<Vec<PartitionOffset>> {
     let path = dir.join(name);
     let decoded = files::read(&path)?.map(|content| offset_checkpoint::decode(&content)).transpose();
     Ok(decoded.map_err(|fault| Failure::message(format!("{}: {fault}", path.display())))?.unwrap_or_default())
 }
 
-/// Writes what Kafka leaves at a clean shutdown: the offset checkpoints, and the marker. They get the offsets of `partitions`, and keep
-/// their entries for the topics that `keeps` accepts.
+/// Writes the files that Kafka leaves at a clean shutdown: the offset checkpoints and the marker. The
+/// checkpoints get the offsets of `partitions`, and keep their entries for the topics that `keeps` accepts.
 pub(super) fn write_clean_shutdown(
     dir: &Path,
     access: Access,

@@ -1,7 +1,8 @@
 //! Finds records of the previous backup that the broker has lost, so that an update does not destroy their only copy.
 //!
-//! Retention and `DeleteRecords` raise the log start offset, a recreated topic has another id, and compaction keeps the log end
-//! offset. None of them is a loss. Nor is a partition that was deleted or reassigned, but only the metadata tells that from a lost one.
+//! Retention and `DeleteRecords` raise the log start offset, a recreated topic has another id, and compaction
+//! keeps the log end offset. None of them is a loss. Neither is a deleted or reassigned partition, but only
+//! the metadata distinguishes it from a lost one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -15,10 +16,10 @@ use super::manifest::Manifest;
 use super::source::{self, Partition, Segment, Source};
 use super::{Result, batches, files, log_dir, partition};
 
-/// One sentence for each partition of which `source` lacks records that the backup in `dir` has.
+/// One message for each partition in which `source` lacks records that the backup in `dir` has.
 pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<Vec<String>> {
     let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
-    // The copy reports a damaged metadata log.
+    // A damaged metadata log is reported later, when it is copied.
     let image = batches::metadata(log, &source.identity).ok();
     let mut losses = if source.has_metadata { Vec::new() } else { missing(source, manifest) };
     for partition in &source.partitions {
@@ -45,7 +46,7 @@ pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<V
     Ok(losses)
 }
 
-/// One sentence for each partition that has records in the backup, and that `source` lacks altogether.
+/// One message for each partition that has records in the backup but is missing from `source`.
 fn missing(source: &Source, manifest: &Manifest) -> Vec<String> {
     let present: HashSet<String> = source.partitions.iter().map(|partition| partition.cut.name()).collect();
     let has_records = |files| segment_sizes(files).values().any(|bytes| *bytes > 0);
@@ -60,7 +61,7 @@ fn missing(source: &Source, manifest: &Manifest) -> Vec<String> {
     missing.map(describe).collect()
 }
 
-/// By base offset.
+/// The size of each segment, by base offset.
 fn segment_sizes(files: &BTreeMap<String, u64>) -> BTreeMap<i64, u64> {
     let segment = |(name, bytes): (&String, &u64)| {
         let file = SegmentFile::parse(name)?;
@@ -77,7 +78,8 @@ fn is_compacted(partition: &Partition, image: Option<&MetadataImage>) -> bool {
         || image.and_then(|image| image.topic(topic)).is_some_and(|topic| topic.config.log.compact)
 }
 
-/// Whether the files show a first compaction that is not complete. The policy may be a broker default, which the metadata lacks.
+/// Whether the files show an unfinished first compaction. The metadata is not enough, because the cleanup
+/// policy may be a broker default.
 fn is_in_first_pass(partition: &Partition) -> bool {
     let Some(dir) = partition.segments.first().and_then(|segment| segment.path.parent()) else {
         return false;
@@ -93,20 +95,22 @@ fn is_in_first_pass(partition: &Partition) -> bool {
             .any(|it| (&it.topic, it.partition) == (&partition.cut.topic, partition.cut.partition))
 }
 
-/// The first and last offset of the first segment in `dir` whose last batch is not at its place in `partition`.
+/// The first and last offset of the first segment in `dir` whose last batch is not at the expected position
+/// in `partition`.
 ///
-/// The two may be split into segments differently. From a base offset that both have, they must be the same sequence of bytes.
+/// The two logs may be split into segments differently. Starting at a common base offset, their bytes must be
+/// identical.
 fn first_difference(
     partition: &Partition,
     dir: &Path,
     sizes: &BTreeMap<i64, u64>,
 ) -> Result<Option<(i64, i64)>> {
     let segments = &partition.segments;
-    let places: HashMap<i64, usize> = segments.iter().map(|segment| segment.base_offset).zip(0..).collect();
+    let indexes: HashMap<i64, usize> = segments.iter().map(|segment| segment.base_offset).zip(0..).collect();
     // The segments of `partition` from the last common base offset on, and the position in them.
     let mut cursor: Option<(&[Segment], u64)> = None;
     for ((&base_offset, &bytes), &next_base) in sizes.iter().zip(sizes.keys().skip(1)) {
-        cursor = places.get(&base_offset).map(|place| (&segments[*place..], 0)).or(cursor);
+        cursor = indexes.get(&base_offset).map(|index| (&segments[*index..], 0)).or(cursor);
         let Some((rest, position)) = &mut cursor else { continue };
         if next_base > partition.cut.log_start
             && let Some((at, header)) = partition::last_header(dir, base_offset)

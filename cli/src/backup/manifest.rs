@@ -15,14 +15,14 @@ const VERSION: u32 = 1;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Manifest {
     version: u32,
-    /// When the cut was taken, in RFC 3339.
+    /// When the backup's consistent cut was taken, in RFC 3339 format.
     pub taken: String,
-    /// The size of each file, by the names of its partition's directory and its own.
+    /// The size of each file, by partition directory name and file name.
     pub partitions: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 impl Manifest {
-    /// Lists the partitions in `dir`, and stores that there.
+    /// Lists the partition files in `dir`, and writes the manifest there.
     pub fn write(dir: &Path, access: Access, taken: String) -> Result<()> {
         let mut partitions = BTreeMap::new();
         for ((topic, index), path) in log_dir::partitions(&[dir.to_owned()])? {
@@ -39,7 +39,7 @@ impl Manifest {
         access.write(&path, &content.map_err(failed("write", &path))?)
     }
 
-    /// None if `dir` has no manifest.
+    /// Reads the manifest of `dir`. None if it has none.
     pub fn read(dir: &Path) -> Result<Option<Manifest>> {
         let path = dir.join(MANIFEST_NAME);
         let Some(content) = files::read(&path)? else { return Ok(None) };

@@ -2,14 +2,17 @@
 //!
 //! ```text
 //! running broker -> cut (running) --\
-//!                                    Source: open segments -> partition: what is there already, and the rest -> destination
+//!                                    Source: open segments -> partition: reused parts, and new data
+//!                                    -> destination
 //! stopped broker, backup (stopped) -/
 //! ```
 //!
-//! Only the `.log` files of the source are copied. Their indexes are built on the way, and all other files come from the cut.
+//! A *cut* is a consistent point-in-time state of the partitions: their offsets, segment sizes and producer
+//! state. Only the `.log` files of the source are copied. Their indexes are built during the copy, and all
+//! other files are generated from the cut.
 //!
-//! Invariants: the source is never changed. A file of a backup is never changed once it has its name, so backups may share files by
-//! hard links. A new backup takes the place of the previous one by one rename.
+//! Invariants: the source is never changed. A backup file is immutable once it has its final name, so backups
+//! may share files through hard links. A new backup replaces the previous one with a single rename.
 
 mod arguments;
 mod batches;
@@ -92,7 +95,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let dirs = LogDirs::open(&dirs)?;
     let destination = Destination::open(&to, &dirs, options.has("overwrite"))?;
     let source = if dirs.is_running { running::read(&dirs)? } else { stopped::read(&dirs, |_| true)? };
-    // The segments are open, so a broker may start again.
+    // The segment files are open, so the locks can be released and a broker may start again.
     drop(dirs);
     accept_offline(&source, options)?;
     if source.is_member {
@@ -107,7 +110,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     Ok(writeln!(out, "Backup complete: {count} partitions with {total} in {to} ({copied} copied)")?)
 }
 
-/// The log directories, and the directory of the option `backup`.
+/// The log directories, and the backup directory from the option that `backup` names.
 fn paths(options: &Parsed, backup: &'static str) -> Result<(Vec<PathBuf>, PathBuf)> {
     if let Some(word) = options.rest.first() {
         let advice = match (options.has(backup), options.has_if_known("topic")) {
@@ -143,7 +146,7 @@ fn bytes_per_second(text: &str) -> Option<u64> {
     digits.parse::<u64>().ok()?.checked_mul(1 << shift).filter(|rate| *rate > 0)
 }
 
-/// Refuses a source that lacks something, unless the user has accepted that.
+/// Rejects a source with offline partitions or directories, unless the user has accepted that.
 fn accept_offline(source: &Source, options: &Parsed) -> Result<()> {
     source.offline.iter().for_each(|what| tell!("Cannot copy {what}"));
     if source.offline.is_empty() || options.has("ignore-damage") {

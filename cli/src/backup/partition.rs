@@ -1,11 +1,12 @@
 //! Writes the directory of one partition, and reuses the segments of earlier backups.
 //!
-//! What a segment of the broker has gained since the last backup becomes a segment of its own, a *part*, so nothing is appended to a
-//! file that the previous backup has. A part is reused if its first and last batch headers, which have offsets, timestamps and CRCs,
-//! are at the same positions in the source. Compaction, truncation and the loss of unsynced records all change those.
+//! Data that was appended to a broker's segment since the last backup becomes a separate segment, a *part*,
+//! so no file of the previous backup is appended to. A part is reused if its first and last batch headers,
+//! which have offsets, timestamps and CRCs, are at the same positions in the source. Compaction, truncation
+//! and the loss of unsynced records all change those.
 //!
-//! The directory ends with an empty segment at the log end offset. So a broker that starts on it reads no records, and appends to
-//! no file that other backups share.
+//! The directory ends with an empty segment at the log end offset. So a broker that starts on it reads no
+//! records, and appends to no file that other backups share.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -29,7 +30,7 @@ use super::segment::SegmentWriter;
 use super::source::{self, Partition, Segment};
 use crate::bounds::BACKUP_PARTS_MAX;
 
-/// The files of a part, in the order in which they get their names.
+/// The files of a part, in the order in which they get their final names.
 const PART_FILES: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
 
 /// A segment of an earlier backup that equals a range of a source segment.
@@ -37,30 +38,30 @@ struct Part {
     dir: PathBuf,
     base_offset: i64,
     bytes: u64,
-    /// The offset after its last batch.
+    /// The offset after the part's last batch.
     end_offset: i64,
 }
 
-/// What has to be done for one partition.
+/// The copy plan for one partition.
 pub(super) struct Plan {
     partition: Partition,
     dir: PathBuf,
     previous: Option<PathBuf>,
-    /// For each segment of the partition, the parts that it begins with.
+    /// For each source segment, the reusable parts that it begins with.
     parts: Vec<Vec<Part>>,
 }
 
 impl Plan {
-    /// Plans a copy in `dir`, with the segments that are there already or in the directory `previous`.
+    /// Plans a copy into `dir` that reuses segments which are already there or in the directory `previous`.
     pub fn new(partition: Partition, dir: PathBuf, previous: Option<&Path>) -> Result<Plan> {
         let mut candidates = BTreeMap::new();
-        for place in previous.into_iter().chain([dir.as_path()]) {
-            if source::stored_id(place).is_ok_and(|id| id == partition.stored_id) {
-                let stored = files::list(place)?.into_iter().filter_map(|name| SegmentFile::parse(&name));
+        for candidate_dir in previous.into_iter().chain([dir.as_path()]) {
+            if source::stored_id(candidate_dir).is_ok_and(|id| id == partition.stored_id) {
+                let stored = files::list(candidate_dir)?.into_iter().filter_map(|name| SegmentFile::parse(&name));
                 let logs =
                     stored.filter(|file| (file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live));
                 for log in logs {
-                    candidates.entry(log.base_offset).or_insert_with(Vec::new).insert(0, place);
+                    candidates.entry(log.base_offset).or_insert_with(Vec::new).insert(0, candidate_dir);
                 }
             }
         }
@@ -77,7 +78,7 @@ impl Plan {
     }
 
     /// Writes and syncs the directory. Each source segment is closed once it is copied, which frees it if the broker has deleted it.
-    pub fn carry_out(self, copier: &mut Copier) -> Result<PartitionCut> {
+    pub fn execute(self, copier: &mut Copier) -> Result<PartitionCut> {
         let access = self.partition.file_access();
         self.prepare(access)?;
         let Plan { partition: Partition { cut, segments, appendix, .. }, dir, previous, parts } = self;
@@ -106,7 +107,7 @@ impl Plan {
         Ok(cut)
     }
 
-    /// Leaves only the reused parts in the directory, and gives it its topic id.
+    /// Removes everything but the reused parts from the directory, and writes its topic id.
     fn prepare(&self, access: Access) -> Result<()> {
         self.partition.access.make_dir(&self.dir)?;
         let here = self.parts.iter().flatten().filter(|part| part.dir == self.dir);
@@ -115,7 +116,7 @@ impl Plan {
         let mut outdated: Vec<PathBuf> =
             files::list(&self.dir)?.iter().map(|name| self.dir.join(name)).collect();
         outdated.retain(|path| !kept.contains(path));
-        // A segment must not outlast its indexes or its topic id.
+        // Remove `.log` files first, so that a crash leaves no segment without its indexes or its topic id.
         outdated.sort_by_key(|path| path.extension().is_none_or(|extension| extension != "log"));
         outdated.iter().try_for_each(|path| files::remove(path))?;
         let id = self.partition.stored_id.map(partition_metadata::encode);
@@ -125,7 +126,8 @@ impl Plan {
     }
 }
 
-/// The parts that `segment` begins with. `candidates`: the directories that have a segment, by its base offset.
+/// The reusable parts that `segment` begins with. `candidates` maps a base offset to the directories that
+/// have such a segment.
 fn find_parts(segment: &Segment, candidates: &BTreeMap<i64, Vec<&Path>>) -> Result<Vec<Part>> {
     let (mut parts, mut position) = (Vec::<Part>::new(), 0);
     while position < segment.bytes {
@@ -162,7 +164,7 @@ fn matching_part(dir: &Path, base_offset: i64, segment: &Segment, position: u64)
     Ok(Some(part))
 }
 
-/// A position in a part, and the bytes from there.
+/// A position in a part, and the bytes at that position.
 type Window = (u64, Vec<u8>);
 
 /// Reads the first header of a part, and all headers from its last index entry on. None if anything is missing or malformed, or if its
@@ -202,7 +204,8 @@ pub(super) fn last_header(dir: &Path, base_offset: i64) -> Option<Window> {
     Some((start + last as u64, window[last..].iter().copied().take(HEADER_BYTES).collect()))
 }
 
-/// Writes a small file, or links the equal one of the directory `previous`, which saves a sync. An empty segment is never shared.
+/// Writes a small file, or hard-links an identical one from the directory `previous`, which saves an fsync.
+/// An empty segment is never shared.
 fn put(path: &Path, content: &[u8], access: Access, previous: Option<&Path>) -> Result<()> {
     let is_equal = |old: &PathBuf| {
         Access::at(old).is_ok_and(|old| old.mode == access.mode)
@@ -215,7 +218,7 @@ fn put(path: &Path, content: &[u8], access: Access, previous: Option<&Path>) -> 
     }
 }
 
-/// Writes what follows from the cut. `bases`: the base offsets of the segments with records.
+/// Writes the files that are generated from the cut. `bases` has the base offsets of the non-empty segments.
 fn write_derived(
     dir: &Path,
     cut: &PartitionCut,
@@ -233,7 +236,7 @@ fn write_derived(
             put(&FileKind::TransactionIndex.path(dir, *base_offset), &transaction_index::encode(&aborted))?;
         }
     }
-    // Compaction may have emptied the first segment, without which the log would start later.
+    // Compaction may have emptied the first segment. It is still needed, or the log start offset would move forward.
     let starts_empty = cut.log_start < bases.first().copied().unwrap_or(cut.log_end);
     for base_offset in starts_empty.then_some(cut.log_start).into_iter().chain([cut.log_end]) {
         PART_FILES.into_iter().try_for_each(|kind| put(&kind.path(dir, base_offset), &[]))?;

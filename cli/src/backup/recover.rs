@@ -122,7 +122,8 @@ fn side(options: &Parsed) -> Result<Option<Side>> {
     }
 }
 
-/// To change files, root becomes the broker's user, who has to be able to write what is created.
+/// Locks the directories. If files will change, root switches to the broker's user, so that the broker can
+/// write the new files.
 fn lock(dirs: &[PathBuf], changes_files: bool) -> Result<Vec<Lock>> {
     if !changes_files {
         return dirs.iter().map(|dir| Lock::shared(dir)?.ok_or_else(|| log_dir::in_use(dir))).collect();
@@ -222,7 +223,7 @@ fn show_dispute(dispute: &Dispute, out: &mut dyn Write) -> Result<()> {
     Ok(writeln!(out)?)
 }
 
-/// The side that `--keep journal` keeps, if it has records.
+/// The journal's copy of a partition, which `--keep journal` keeps, if it has records.
 fn journal_side(dispute: &Dispute) -> Option<(&HeldSide, &Records)> {
     let side = dispute.held.first()?;
     Some((side, side.records.as_ref().ok().filter(|records| !records.offsets.is_empty())?))

@@ -1,4 +1,4 @@
-//! Gets a cut from a running broker. [`thalweg_lifecycle::backup`] describes the exchange.
+//! Requests a consistent cut from a running broker. [`thalweg_lifecycle::backup`] describes the protocol.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -25,7 +25,7 @@ use crate::failure::Failure;
 pub(super) fn read(dirs: &LogDirs) -> Result<Source> {
     raise_open_files_limit();
     let first = &dirs.dirs[0];
-    // Backups to different places take turns at the socket.
+    // Lock the directory, so that concurrent backups to different destinations use the socket one at a time.
     let dir = File::open(first).map_err(failed("open", first))?;
     dir.lock().map_err(failed("lock", first))?;
     let mut cuts = 0;
@@ -46,7 +46,7 @@ pub(super) fn read(dirs: &LogDirs) -> Result<Source> {
                 });
             }
             Err(failure) if cuts == BACKUP_CUTS_MAX => return Err(failure),
-            // A partition has been deleted or moved since the cut.
+            // A partition has been deleted or moved since the cut was taken. Request a new cut.
             Err(_) => (),
         }
     }
@@ -57,7 +57,7 @@ fn wait_for_broker(path: &Path, dir: &File) -> Result<UnixStream> {
     let deadline = Instant::now() + BACKUP_CONNECT_TIMEOUT;
     let mut listener = listen_in(path, dir)?;
     let accepted = loop {
-        // The broker removes the name after it has connected, or has found the socket of a tool that died.
+        // The broker unlinks the socket after it has connected, or if the socket was left by a tool that died.
         let is_named = socket_path.symlink_metadata().is_ok();
         if poll(&mut [PollFd::new(listener.as_fd(), PollFlags::POLLIN)], 100_u16).is_ok_and(|ready| ready > 0)
         {
@@ -90,7 +90,7 @@ fn listen_in(path: &Path, dir: &File) -> Result<UnixListener> {
     let create = || -> io::Result<UnixListener> {
         let socket = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
         fchmod(&socket, Mode::S_IRUSR | Mode::S_IWUSR)?;
-        // The address of a socket has at most 107 bytes, and the path of a log directory may be longer.
+        // A Unix socket address is limited to 107 bytes, and the path of a log directory may be longer.
         let address = format!("/proc/self/fd/{}/{SOCKET_NAME}.tmp", dir.as_raw_fd());
         bind(socket.as_raw_fd(), &UnixAddr::new(address.as_str())?)?;
         listen(&socket, Backlog::new(1)?)?;

@@ -1,4 +1,4 @@
-//! Follows the batches of a segment as its bytes pass by, in chunks of any size: it checks their CRCs and builds the indexes.
+//! Scans a segment's bytes in chunks of any size, checks the CRC of each batch, and builds the indexes.
 
 use thalweg_engine::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
 use thalweg_protocol::batch::{
@@ -11,10 +11,10 @@ use thalweg_protocol::message_set;
 /// `index.interval.bytes` of the indexes that are built: Kafka's default.
 pub(super) const INDEX_INTERVAL_BYTES: u32 = 4096;
 
-/// What the first bytes of a batch say, or those of a message of an older format.
+/// The header fields of a batch, or of a message in an older format.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
-    /// Of the whole batch.
+    /// The size of the whole batch.
     pub bytes: u64,
     pub last_offset: i64,
     max_timestamp: i64,
@@ -23,7 +23,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// How many bytes a header has that begins with `start`. Every batch is at least as long.
+    /// The length of the header that begins with `start`. Every batch is at least that long.
     fn len(start: &[u8]) -> usize {
         match start.get(MAGIC_AT) {
             None => PEEK_BYTES,
@@ -32,7 +32,7 @@ impl Header {
         }
     }
 
-    /// None if `bytes` do not begin with a whole header.
+    /// Parses a header. None if `bytes` do not begin with a complete one.
     pub fn parse(bytes: &[u8]) -> Option<Header> {
         let header = bytes.get(..Header::len(bytes))?;
         let long = |at: usize| Some(i64::from_be_bytes(*header.get(at..)?.first_chunk()?));
@@ -49,7 +49,7 @@ impl Header {
     }
 }
 
-/// See the module.
+/// A streaming parser of one segment.
 pub struct Scanner {
     indexer: SegmentIndexer,
     index: IndexBytes,
@@ -62,7 +62,7 @@ pub struct Scanner {
 }
 
 enum State {
-    /// With the part of it that has passed.
+    /// Reading a header; holds the bytes received so far.
     Header(Vec<u8>),
     Body {
         header: Header,
@@ -121,7 +121,7 @@ impl Scanner {
         if header.crc.is_some_and(|stored| stored != crc) || last_offset < self.next_offset {
             self.damage.get_or_insert(self.position);
         } else if let Ok(position) = u32::try_from(self.position) {
-            // Without an entry that does not fit, a lookup only scans more.
+            // If the index is full, the entry is dropped. Lookups then only scan more.
             let _full =
                 self.indexer.append(BatchSpan { last_offset, max_timestamp, position }, &mut self.index);
             self.next_offset = last_offset + 1;

@@ -1,4 +1,5 @@
-//! Writes one segment with its offset and time index. The `.log` file gets its name last, so one that has it is complete.
+//! Writes one segment with its offset and time index. The `.log` file gets its final name last, so a segment
+//! with that name is complete.
 
 use std::fs::File;
 use std::io;
@@ -17,12 +18,12 @@ use super::scanner::Scanner;
 use crate::bounds::COPY_SYNC_BYTES;
 use crate::failure::Failure;
 
-/// See the module. It uses direct I/O where it can, so that no sync has much to write at once.
+/// The writer of one segment. It uses direct I/O where possible, so that no fsync has much to write at once.
 pub(super) struct SegmentWriter {
     dir: PathBuf,
     base_offset: i64,
     access: Access,
-    /// A name that a broker's recovery removes.
+    /// The temporary name, of a kind that a broker's recovery deletes.
     temporary: PathBuf,
     file: File,
     is_direct: bool,
@@ -76,20 +77,21 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Writes whole pages. Only the last call may leave a part of one unused.
+    /// Writes whole pages. Only the last call may write a partly filled page.
     fn flush(&mut self) -> io::Result<()> {
         self.file.write_all_at(&self.buffer[..self.buffered.next_multiple_of(PAGE_BYTES)], self.written)?;
         self.written += std::mem::take(&mut self.buffered) as u64;
         if !self.is_direct && self.written - self.synced >= COPY_SYNC_BYTES {
             self.file.sync_data()?;
             self.synced = self.written;
-            // Only a hint.
+            // Dropping the pages from the cache is only a hint, so errors are ignored.
             let _dropped = posix_fadvise(&self.file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         }
         Ok(())
     }
 
-    /// Syncs the files and names the segment, unless `on_damage` refuses the position of a damaged batch.
+    /// Syncs the files and gives the segment its final name. If a batch is damaged, `on_damage` gets its
+    /// position and can fail the call.
     pub fn finish(
         mut self,
         modified: Option<SystemTime>,

@@ -1,4 +1,5 @@
-//! What is to be copied: a cut of each partition, with its segment files open. An open file outlives retention and compaction.
+//! The source of a copy: a consistent cut of each partition, with its segment files open. An open file stays
+//! readable after retention or compaction deletes it.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -22,10 +23,11 @@ use crate::failure::Failure;
 pub(super) struct Source {
     pub identity: MetaProperties,
     pub is_member: bool,
-    /// It is known which partitions the broker should have, so `offline` is complete. Not so for a stopped cluster member.
+    /// Whether it is known which partitions the broker should have, so that `offline` is complete. False for
+    /// a stopped cluster member.
     pub has_metadata: bool,
     pub partitions: Vec<Partition>,
-    /// What is missing, and why.
+    /// A message for each missing partition or directory, with the reason.
     pub offline: Vec<String>,
 }
 
@@ -39,7 +41,7 @@ pub(super) struct Partition {
     pub cut: PartitionCut,
     /// The id in `partition.metadata`, which the directory of an old topic lacks.
     pub stored_id: Option<Uuid>,
-    /// Of its directory.
+    /// The permissions of the partition's directory.
     pub access: Access,
     pub segments: Vec<Segment>,
     /// Batches that a restore adds after the segments. `cut` includes them.
@@ -53,7 +55,7 @@ impl Partition {
         let needed = cut.segments.iter().zip(next_bases).filter(|(_, next_base)| *next_base > cut.log_start);
         let segments =
             needed.map(|((base, bytes), _)| Segment::open(dir, *base, *bytes)).collect::<Result<_>>()?;
-        // Last, since a topic of the same name may have taken the directory's place meanwhile.
+        // Read the topic id last, since a recreated topic may have replaced the directory in the meantime.
         let (access, stored_id) = (Access::at(dir)?, stored_id(dir)?);
         if stored_id.is_some_and(|id| topic_id::format(id) != cut.topic_id) {
             return Err(Failure::message(format!(
@@ -68,12 +70,12 @@ impl Partition {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// For the files that are not copies: that of the newest segment.
+    /// The permissions for generated files, which are those of the newest segment.
     pub fn file_access(&self) -> Access {
         self.segments.last().map_or(self.access.for_files(), |segment| segment.access)
     }
 
-    /// Has the copy belong to the user and the group of `owner`.
+    /// Makes the copy belong to the user and the group of `owner`.
     pub fn set_owner(&mut self, owner: Access) {
         self.access = self.access.owned_like(owner);
         self.segments.iter_mut().for_each(|segment| segment.access = segment.access.owned_like(owner));
@@ -97,7 +99,8 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Opens it for direct I/O where that is possible: pages in the cache would slow down the broker's direct writes.
+    /// Opens the segment for direct I/O where possible, because cached pages would slow down the broker's
+    /// direct writes.
     pub fn open(dir: &Path, base_offset: i64, bytes: u64) -> Result<Segment> {
         let path = FileKind::Log.path(dir, base_offset);
         let file = match File::options().read(true).custom_flags(libc::O_DIRECT).open(&path) {
@@ -109,7 +112,7 @@ impl Segment {
         Ok(Segment { base_offset, bytes, path, access, file })
     }
 
-    /// Reads `len` bytes from `position`, or as many of them as `buffer` takes.
+    /// Reads `len` bytes at `position`, or as many as fit in `buffer`.
     pub fn read<'a>(&self, buffer: &'a mut AlignedBuf, position: u64, len: u64) -> Result<&'a [u8]> {
         let skipped = (position % PAGE_BYTES as u64) as usize;
         let end = usize::try_from(len).unwrap_or(usize::MAX).saturating_add(skipped).min(buffer.len());
@@ -131,13 +134,13 @@ impl Segment {
         Ok(&buffer[skipped..end])
     }
 
-    /// Reads a few bytes.
+    /// Reads exactly `len` bytes at `position`. Meant for small reads.
     pub fn read_exactly(&self, position: u64, len: usize) -> Result<Vec<u8>> {
         Ok(self.read(&mut AlignedBuf::zeroed(len + PAGE_BYTES), position, len as u64)?.to_vec())
     }
 }
 
-/// Lets the process open as many segments as the hard limit allows.
+/// Raises the open files limit to the hard limit, since all segments are open at once.
 pub(super) fn raise_open_files_limit() {
     // If it fails, the error of a later `open` names the limit.
     let _raised = getrlimit(Resource::RLIMIT_NOFILE)

@@ -1,4 +1,4 @@
-//! Reads the cut from the files of a broker that has shut down cleanly, or of a backup.
+//! Builds a consistent cut from the files of a broker that has shut down cleanly, or of a backup.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,7 +23,7 @@ use super::source::{self, Partition, Segment, Source};
 use super::{Result, batches};
 use crate::failure::Failure;
 
-/// The file with which recovery has taken a partition offline.
+/// The marker file of a partition that recovery has taken offline.
 const REFUSED_NAME: &str = "thalweg.refused";
 
 /// Opens the partitions of the topics that `is_wanted`, which include the metadata log.
@@ -49,7 +49,8 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
                 .topics()
                 .flat_map(|topic| topic.partition_ids().map(|id| (topic.name.clone(), id.index)));
             offline.extend(all.filter(|name| is_read(&name.0) && !found.contains_key(name)).map(not_found));
-            // Their directories are missing. A standalone broker does not need those of a deleted topic.
+            // The remaining held files belong to partitions whose directories are missing. A standalone
+            // broker does not need those of a deleted topic.
             for (id, path) in &reader.held {
                 let name = match image.topic_by_id(id.topic) {
                     Some(topic) if is_read(&topic.name) => format!("{}-{}", topic.name, id.index),
@@ -92,22 +93,23 @@ fn is_member(dirs: &LogDirs) -> Result<bool> {
 /// Opens partitions. It reads the checkpoints of each log directory once.
 pub(super) struct Reader {
     checkpoints: HashMap<PathBuf, Checkpoints>,
-    /// The held files that keep a partition offline, until it is opened.
+    /// The held files that keep a partition offline. An entry is removed when its partition is opened.
     held: BTreeMap<PartitionId, PathBuf>,
 }
 
-/// What the checkpoints of a log directory say.
+/// The content of a log directory's checkpoints.
 struct Checkpoints {
     log_starts: HashMap<(String, i32), i64>,
     cleaned: HashMap<(String, i32), i64>,
-    /// From Thalweg's own: the log start and end offset, and the checksum of the aborted transactions between them.
+    /// From Thalweg's checkpoint: the log start and end offset, and the checksum of the aborted transactions
+    /// between them.
     closed: HashMap<PartitionId, (Range<i64>, Option<u64>)>,
     /// The names of the partitions in `closed`.
     names: Vec<(String, i32)>,
 }
 
 impl Reader {
-    /// `dirs`: all log directories, since a held file need not be in that of its partition.
+    /// `dirs` must be all log directories, since a held file may be in a different one than its partition.
     pub fn new(dirs: &[PathBuf]) -> Result<Reader> {
         let pending = log_dir::held_files(dirs)?.into_iter().filter(|(id, _)| !id.is_aside);
         Ok(Reader {
@@ -142,7 +144,7 @@ impl Reader {
         let records_end = segments.last().map(|(base, bytes)| end_offset(dir, *base, *bytes)).transpose()?;
         let stored_start = checkpoints.log_starts.get(&name).copied();
         let log_end = records_end.max(bases(SegmentFileKind::Log).max()).or(stored_start).unwrap_or(0);
-        // A checkpoint that does not fit was written for another log.
+        // A checkpoint entry with a different log end offset was written for another log.
         let closed = checkpoints.closed.get(&id).filter(|(offsets, _)| offsets.end == log_end);
         let stored_start =
             stored_start.filter(|start| *start <= log_end).max(closed.map(|(offsets, _)| offsets.start));
@@ -150,7 +152,7 @@ impl Reader {
         let aborted = read_aborted(dir, bases(SegmentFileKind::TransactionIndex))?;
         let has_all_aborted = match closed {
             Some((offsets, Some(checksum))) => aborted.aborted_checksum(offsets.clone()) == *checksum,
-            // Kafka's rule: the transaction index of a segment goes with its offset index.
+            // As in Kafka, a segment's transaction index counts as complete if its offset index exists.
             _ => segments.iter().all(|(base, _)| FileKind::Index.path(dir, *base).exists()),
         };
         if !has_all_aborted {
@@ -203,18 +205,18 @@ impl Checkpoints {
                 .collect())
         };
         let (mut closed, mut names) = (HashMap::new(), Vec::new());
-        // Kafka may have compacted the logs since.
+        // If Kafka has run on the directory, it may have compacted the logs since Thalweg's checkpoint.
         let is_current = !log_dir::is_kafkas(dir)?;
         for name in
             files::list(dir)?.iter().filter(|name| is_current && name.starts_with(checkpoint::BASE_NAME))
         {
             let content = files::read(&dir.join(name))?.unwrap_or_default();
-            // The files alone describe a log after a clean shutdown, so a checkpoint may be damaged.
+            // A damaged checkpoint is tolerated: after a clean shutdown, a log's files are enough to describe it.
             if let Ok((Checkpoint { clean: true, partitions, .. }, identities)) =
                 checkpoint::decode_with_identities(&content)
             {
-                for (place, partition) in partitions.into_iter().enumerate() {
-                    let checksum = identities.as_ref().and_then(|all| all.get(place)?.aborted_checksum);
+                for (index, partition) in partitions.into_iter().enumerate() {
+                    let checksum = identities.as_ref().and_then(|all| all.get(index)?.aborted_checksum);
                     closed.insert(partition.id, (partition.log_start..partition.synced.offset, checksum));
                     names.push((partition.name.topic, partition.name.partition));
                 }

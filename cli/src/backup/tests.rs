@@ -20,14 +20,15 @@ fn batches(offsets: impl IntoIterator<Item = i64>, timestamp: i64) -> Vec<u8> {
     offsets.into_iter().flat_map(batch).collect()
 }
 
-/// Copies a log of one segment into `home/NUMBER`, with what the copy before has. Returns the bytes copied, and its segments.
+/// Backs up a one-segment log into the subdirectory `number`, reusing the previous backup. Returns the bytes
+/// copied and the segment count.
 fn back_up(home: &Path, number: usize, segment: &[u8], log_end: i64) -> (usize, usize) {
     std::fs::write(FileKind::Log.path(home, 0), segment).unwrap();
     let cut = PartitionCut { log_end, segments: vec![(0, segment.len() as u64)], ..PartitionCut::default() };
     let (dir, previous) = (home.join(number.to_string()), home.join((number - 1).to_string()));
     let mut copier = Copier::new(None, false);
     let plan = Plan::new(Partition::open(cut, home).unwrap(), dir.clone(), Some(&previous)).unwrap();
-    plan.carry_out(&mut copier).unwrap();
+    plan.execute(&mut copier).unwrap();
     let logs: Vec<_> = files::list(&dir).unwrap().into_iter().filter(|name| name.ends_with(".log")).collect();
     let copy: Vec<u8> = logs.iter().flat_map(|name| std::fs::read(dir.join(name)).unwrap()).collect();
     assert!(copy == segment, "backup {number} differs from its source");
@@ -74,7 +75,7 @@ fn a_throttle_is_a_positive_number_with_an_optional_unit() {
 
 proptest! {
     #[test]
-    fn the_scanner_finds_a_changed_byte_whatever_the_chunks(chunk_bytes in 1..5000_usize, batch in 0..8_usize, at in 17..1500_usize) {
+    fn the_scanner_detects_a_changed_byte_at_any_chunk_size(chunk_bytes in 1..5000_usize, batch in 0..8_usize, at in 17..1500_usize) {
         let scan = |bytes: &[u8]| {
             let mut scanner = Scanner::new(0);
             bytes.chunks(chunk_bytes).for_each(|chunk| scanner.push(chunk));

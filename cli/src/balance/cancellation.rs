@@ -1,4 +1,4 @@
-//! `--cancel`: ends the moves that are certainly ours, unless that would put records at risk.
+//! `--cancel`: cancels the moves that this tool certainly started, unless that would put records at risk.
 
 use std::io::Write;
 
@@ -14,14 +14,14 @@ pub struct Cancellation {
     cancelled: Vec<Place>,
     /// Why the other moves continue, and what to do about them.
     refusals: Vec<String>,
-    /// How many reassignments have no sign of being ours.
+    /// The number of reassignments that lack this tool's throttle marker.
     foreign: usize,
 }
 
 impl Cancellation {
     pub fn new(view: &View, own: &[Place], presumed: &[Place]) -> Cancellation {
         let (needed, cancelled): (Vec<Place>, Vec<Place>) =
-            own.iter().cloned().partition(|place| view.endangered_replica(place, &[]).is_some());
+            own.iter().cloned().partition(|topic_partition| view.endangered_replica(topic_partition, &[]).is_some());
         let mut refusals = Vec::new();
         if !needed.is_empty() {
             refusals.push(format!(
@@ -40,15 +40,15 @@ impl Cancellation {
         Cancellation { cancelled, refusals, foreign: view.reassignments.len() - own.len() - presumed.len() }
     }
 
-    /// Fails if moves continue that may need the throttle.
+    /// Cancels the moves. Fails if any moves continue that may need the throttle.
     pub fn run(&self, client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
         if !self.cancelled.is_empty() {
             let mut rejections = reassignments::cancel(client, &self.cancelled)?.into_iter();
-            if let Some((place, error)) =
+            if let Some((topic_partition, error)) =
                 rejections.find(|(_, one)| one.code != ResponseError::NoReassignmentInProgress)
             {
                 return Err(Failure::message(format!(
-                    "Failed to cancel the move of {place}: {}",
+                    "Failed to cancel the move of {topic_partition}: {}",
                     error.message
                 )));
             }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_presumed_move_is_not_cancelled() {
+    fn a_move_that_may_be_another_tools_is_not_cancelled() {
         let (view, presumed) = moving_from_1_to_4(&[1, 2, 3]);
         let cancellation = Cancellation::new(&view, &[], &presumed);
         assert!(

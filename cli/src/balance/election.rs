@@ -13,10 +13,10 @@ use crate::bounds::BALANCE_MOVES_MAX;
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
 
-/// How long elections are repeated while none succeeds.
+/// How long elections are retried while none succeeds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Covers all partitions, because a resumed run does not know which of them earlier runs have moved.
+/// Elects preferred leaders for all partitions, because a resumed run cannot tell which ones earlier runs have moved.
 pub fn elect_preferred(client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
     let (mut elected, mut deadline) = (BTreeSet::new(), Instant::now() + TIMEOUT);
     loop {
@@ -27,9 +27,9 @@ pub fn elect_preferred(client: &mut Client, out: &mut dyn Write) -> Result<(), F
             break;
         }
         if Instant::now() > deadline {
-            let places = list(&pending);
+            let topic_partitions = list(&pending);
             return Err(Failure::message(format!(
-                "The preferred leaders of {places} were not elected. Run the command again."
+                "The preferred leaders of {topic_partitions} were not elected. Run the command again."
             )));
         }
         let before = elected.len();
@@ -48,20 +48,20 @@ pub fn elect_preferred(client: &mut Client, out: &mut dyn Write) -> Result<(), F
 
 /// The partitions whose first replica is in sync but does not lead, except those that are being reassigned.
 fn electable(view: &View) -> Vec<Place> {
-    let electable = view.partitions.iter().filter(|(place, partition)| {
+    let electable = view.partitions.iter().filter(|(topic_partition, partition)| {
         let is_ready = |first: &i32| view.is_live(*first) && partition.isr.contains(first);
         let preferred = partition.replicas.first().copied().filter(is_ready);
-        preferred.is_some() && preferred != partition.leader && !view.reassignments.contains_key(place)
+        preferred.is_some() && preferred != partition.leader && !view.reassignments.contains_key(topic_partition)
     });
-    electable.map(|(place, _)| place.clone()).collect()
+    electable.map(|(topic_partition, _)| topic_partition.clone()).collect()
 }
 
 /// Returns the partitions that have a new leader.
-fn elect(client: &mut Client, places: &[Place]) -> Result<Vec<Place>, ClientError> {
+fn elect(client: &mut Client, topic_partitions: &[Place]) -> Result<Vec<Place>, ClientError> {
     let mut elected = Vec::new();
-    for (place, outcome) in elections::elect(client, Election::Preferred, Some(places))? {
+    for (topic_partition, outcome) in elections::elect(client, Election::Preferred, Some(topic_partitions))? {
         match outcome {
-            Outcome::Elected => elected.push(place),
+            Outcome::Elected => elected.push(topic_partition),
             Outcome::Failed(error) if !error.code.is_retriable() => return Err(ClientError::Refused(error)),
             Outcome::Failed(_) | Outcome::NotNeeded => {}
         }

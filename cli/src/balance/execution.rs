@@ -1,8 +1,9 @@
-//! Carries out a plan, a few partitions at a time, and outlasts broker restarts and controller failovers.
+//! Executes a plan, a few partitions at a time, and tolerates broker restarts and controller failovers.
 //!
-//! Each step compares the active moves with the cluster and acts on the difference, so a step that fails can be repeated. A move
-//! starts only if its partition still has the replicas that the plan assumed. The controller removes the old replica only after
-//! the new one has joined the ISR, so no move takes a partition below `min.insync.replicas`.
+//! Each step compares the active moves with the cluster and acts on the difference, so a step that fails can
+//! be repeated. A move starts only if its partition still has the replicas that the plan assumed. The
+//! controller removes the old replica only after the new one has joined the ISR, so no move takes a partition
+//! below `min.insync.replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -30,15 +31,15 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 const MEASURE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Execution {
-    /// The moves that copy, and those that only reorder. The next one is the last.
+    /// Two queues: moves that copy data, and moves that only reorder replicas. The next move is at the end of each.
     queues: [Vec<Move>; 2],
     concurrent_moves: usize,
     active: Vec<Task>,
     /// The topics whose throttle lists differ from the active moves.
     stale_topics: BTreeSet<String>,
-    /// Of the finished moves.
+    /// The totals of the finished moves.
     finished: Status,
-    /// A move was dropped because its partition has changed.
+    /// Whether a move was dropped because its partition has changed.
     is_outdated: bool,
     next_measurement: Instant,
     /// Why the moves might not advance, as of the last step.
@@ -65,7 +66,7 @@ impl Execution {
         }
     }
 
-    /// Returns whether the plan has become outdated.
+    /// Runs the moves, and returns whether the plan has become outdated.
     pub fn run(
         mut self,
         client: &mut Client,
@@ -123,7 +124,7 @@ impl Execution {
     ) -> Result<(), Failure> {
         let view = View::fetch(
             client,
-            Some(self.active.iter().map(|task| task.planned.place.topic.as_str()).collect()),
+            Some(self.active.iter().map(|task| task.planned.topic_partition.topic.as_str()).collect()),
         )?;
         self.advance(&view)?;
         self.obstacle = self.active.iter().find_map(|task| task.obstacle(&view));
@@ -149,7 +150,7 @@ impl Execution {
         for task in &mut self.active {
             task.observe(view, Instant::now());
             if task.is_throttled() && matches!(task.state, State::Ready | State::Done | State::Dropped) {
-                self.stale_topics.insert(task.planned.place.topic.clone());
+                self.stale_topics.insert(task.planned.topic_partition.topic.clone());
             }
         }
         for task in self.active.extract_if(.., |task| matches!(task.state, State::Done | State::Dropped)) {
@@ -159,7 +160,7 @@ impl Execution {
         match self.active.iter().find(|task| task.state == State::Superseded) {
             Some(task) => Err(Failure::message(format!(
                 "Another tool has cancelled or replaced the move of {}. Run the command again for a new plan.",
-                task.planned.place
+                task.planned.topic_partition
             ))),
             None => Ok(()),
         }
@@ -171,7 +172,7 @@ impl Execution {
             throttle.set_moves(
                 client,
                 topic,
-                &throttled.filter(|one| one.place.topic == *topic).collect::<Vec<_>>(),
+                &throttled.filter(|one| one.topic_partition.topic == *topic).collect::<Vec<_>>(),
             )?;
             self.stale_topics.pop_first();
         }
@@ -185,14 +186,14 @@ impl Execution {
             return Ok(());
         }
         let targets =
-            ready.iter().map(|task| (task.planned.place.clone(), task.planned.to.clone())).collect();
+            ready.iter().map(|task| (task.planned.topic_partition.clone(), task.planned.to.clone())).collect();
         let rejections = reassignments::alter(client, &targets)?;
-        for task in ready.into_iter().filter(|task| !rejections.contains_key(&task.planned.place)) {
+        for task in ready.into_iter().filter(|task| !rejections.contains_key(&task.planned.topic_partition)) {
             task.state = State::Running;
         }
-        for (place, error) in rejections {
-            let message = format!("The controller rejects the move of {place}: {}", error.message);
-            if !may_pass(&error) {
+        for (topic_partition, error) in rejections {
+            let message = format!("The controller rejects the move of {topic_partition}: {}", error.message);
+            if !may_be_transient(&error) {
                 return Err(Failure::message(message));
             }
             self.obstacle = Some(message);
@@ -200,24 +201,25 @@ impl Execution {
         Ok(())
     }
 
-    /// Compares the new replicas' logs with their leaders'. A broker reports all its logs, so slow responses make this rarer.
+    /// Measures progress by comparing the log sizes of the new replicas and their leaders. A broker reports
+    /// all its logs, so the interval grows if responses are slow.
     fn measure(&mut self, client: &mut Client, view: &View) -> Result<(), ClientError> {
         let began = Instant::now();
         if began < self.next_measurement {
             return Ok(());
         }
-        let places: BTreeSet<&Place> = self.active.iter().map(|task| &task.planned.place).collect();
+        let topic_partitions: BTreeSet<&Place> = self.active.iter().map(|task| &task.planned.topic_partition).collect();
         let brokers: BTreeSet<i32> =
             self.active.iter().flat_map(|task| task.measured_brokers(view)).collect();
         let mut sizes: BTreeMap<Place, BTreeMap<i32, u64>> = BTreeMap::new();
         for broker in brokers {
             let dirs = records::log_dirs(client, broker)?;
-            for (place, bytes) in log_sizes(&dirs).filter(|(place, _)| places.contains(place)) {
-                sizes.entry(place.clone()).or_default().insert(broker, bytes);
+            for (topic_partition, bytes) in log_sizes(&dirs).filter(|(topic_partition, _)| topic_partitions.contains(topic_partition)) {
+                sizes.entry(topic_partition.clone()).or_default().insert(broker, bytes);
             }
         }
         for task in &mut self.active {
-            task.record_sizes(view, &sizes.remove(&task.planned.place).unwrap_or_default());
+            task.record_sizes(view, &sizes.remove(&task.planned.topic_partition).unwrap_or_default());
         }
         self.next_measurement =
             Instant::now() + MEASURE_INTERVAL.max(began.elapsed() * 4).min(MEASURE_INTERVAL * 20);
@@ -232,8 +234,9 @@ impl Execution {
     }
 }
 
-/// Whether the next view may explain a rejection: the topic is being deleted, or a new replica's broker has just stopped.
-fn may_pass(error: &KafkaError) -> bool {
+/// Whether a rejection may be explained by the next metadata: the topic is being deleted, or a new replica's
+/// broker has just stopped.
+fn may_be_transient(error: &KafkaError) -> bool {
     error.code.is_retriable() || error.code == ResponseError::InvalidReplicaAssignment
 }
 
@@ -251,7 +254,7 @@ mod tests {
         let mut active_after = |view: View| {
             execution.advance(&view).unwrap();
             execution.refill();
-            execution.active.iter().map(|task| task.planned.place.partition).collect::<BTreeSet<_>>()
+            execution.active.iter().map(|task| task.planned.topic_partition.partition).collect::<BTreeSet<_>>()
         };
         assert_eq!(active_after(view(&[1, 2], &[&[1], &[1], &[1], &[1]])), [0, 1].into());
         assert_eq!(active_after(view(&[1, 2], &[&[1], &[1], &[1], &[1]])), [0, 1].into());

@@ -1,9 +1,11 @@
-//! `thalweg rebalance` and `thalweg decommission`: plan replica moves, show them, and carry them out under a throttle.
+//! `thalweg rebalance` and `thalweg decommission`: plan replica moves, show them, and execute them under a throttle.
 //!
-//! A [`snapshot`] of the cluster becomes a [`proposal`], whose moves come from the [`planner`] and go to an [`execution`].
+//! A [`snapshot`] of the cluster becomes a [`proposal`], whose moves come from the [`planner`] and go to an
+//! [`execution`].
 //!
-//! A run keeps no state of its own and handles no signal. The controller has the moves in progress, and the [`throttle`] settings
-//! say which of them are ours, so the same command resumes after any interruption, on any machine.
+//! A run keeps no state of its own and handles no signal. The controller stores the moves in progress, and
+//! the [`throttle`] settings mark those that this tool started, so the same command resumes after any
+//! interruption, on any machine.
 
 mod cancellation;
 mod election;
@@ -94,7 +96,7 @@ impl Run<'_> {
     }
 
     fn execute(&mut self, snapshot: Snapshot) -> Result<(), Failure> {
-        // A broker that an interrupted run has emptied may be gone, which looks like a mistyped id.
+        // A broker that an interrupted run has emptied may have been stopped, which looks the same as a mistyped id.
         if let Err(unknown) = proposal::check_known(&snapshot, &self.options.leaving) {
             return self.release_after(Err(unknown));
         }
@@ -107,7 +109,7 @@ impl Run<'_> {
         self.conclude(&snapshot)
     }
 
-    /// Removes the throttle whatever the outcome, whose failure comes first.
+    /// Removes the throttle even if the run has failed. If both fail, the run's error is returned.
     fn release_after(&mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         let released = self.throttle.release(&mut self.client, self.out);
         if let (Err(_), Err(failure)) = (&outcome, &released) {
@@ -116,7 +118,8 @@ impl Run<'_> {
         outcome.and(released)
     }
 
-    /// Plans again if topics have changed meanwhile. A leaving broker may also have received new ones.
+    /// Executes the proposal, and plans again if topics have changed meanwhile. A leaving broker may also
+    /// have received new replicas.
     fn move_replicas(&mut self, mut proposal: Proposal) -> Result<(), Failure> {
         for round in 0..BALANCE_ROUNDS_MAX {
             if !proposal.has_work() {
@@ -142,7 +145,7 @@ impl Run<'_> {
         ))
     }
 
-    /// The last line. Only a snapshot in which no broker's metadata names a leaving broker makes it safe to stop.
+    /// Prints the final line. A leaving broker is safe to stop only if no broker's metadata still assigns it a replica.
     fn conclude(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
         if self.options.leaving.is_empty() {
             writeln!(self.out, "{}", rebalance_conclusion(&snapshot.view))?;

@@ -44,7 +44,7 @@ pub struct Options {
     pub action: Action,
     /// The brokers to decommission; none for a rebalance.
     pub leaving: BTreeSet<i32>,
-    /// Bytes per second.
+    /// The replication throttle, in bytes per second.
     pub throttle: u64,
     pub concurrent_moves: usize,
     pub tolerance_percent: u32,
@@ -123,7 +123,7 @@ fn bytes_per_second(text: &str) -> Option<u64> {
     let (number, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let factor: u64 = match unit.trim_start() {
-        // These mean bits.
+        // These units mean bits, not bytes.
         "Kb" | "Mb" | "Gb" => return None,
         unit => match unit.to_ascii_lowercase().as_str() {
             "" | "b" => 1,
@@ -170,7 +170,7 @@ pub mod tests {
     }
 
     #[test]
-    fn mistaken_command_lines_name_the_fix() {
+    fn errors_for_invalid_command_lines_name_the_fix() {
         for (line, expected) in [
             ("", "Specify the broker"),
             ("kafka-3", "'kafka-3' is not a broker id"),
@@ -187,7 +187,7 @@ pub mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_refused_or_is_a_rate_that_a_broker_accepts(text in "[0-9.]{0,22}\\PC{0,2}(MB|GiB)?(/s)?") {
+        fn any_throttle_text_is_rejected_or_gives_a_rate_that_a_broker_accepts(text in "[0-9.]{0,22}\\PC{0,2}(MB|GiB)?(/s)?") {
             if let Ok(rate) = rate(&text) {
                 prop_assert!((BALANCE_THROTTLE_MIN..=i64::MAX as u64).contains(&rate));
             }

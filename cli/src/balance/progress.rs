@@ -37,7 +37,8 @@ impl Status {
         self.finished_moves == self.moves
     }
 
-    /// Each move counts as a mebibyte, so that empty partitions advance it too and it is 100 only at the end.
+    /// The progress in percent. Each move counts as an extra MiB, so that empty partitions advance it too and
+    /// it reaches 100 only at the end.
     fn percent(&self) -> u64 {
         let work = |bytes: u64, moves: u64| u128::from(bytes) + (u128::from(moves) << 20);
         (work(self.copied_bytes, self.finished_moves) * 100 / work(self.bytes, self.moves).max(1)).min(100)
@@ -47,7 +48,7 @@ impl Status {
 
 pub struct Progress {
     is_terminal: bool,
-    /// The cursor is at the end of the bar.
+    /// Whether the cursor is at the end of the progress bar, with no newline written yet.
     is_line_open: bool,
     printed_at: Option<Instant>,
     first: Option<(Instant, Status)>,
@@ -81,7 +82,7 @@ impl Progress {
         let line = self.line(status, now);
         if self.is_terminal {
             let filled = (status.percent() * BAR_WIDTH / 100) as usize;
-            // Line wrapping is off meanwhile, so that a narrow terminal does not scroll.
+            // Disable line wrapping while drawing the bar, so that a narrow terminal does not scroll.
             write!(out, "\r\x1b[?7l[{:-<1$}] {line}\x1b[K\x1b[?7h", "#".repeat(filled), BAR_WIDTH as usize)?;
             self.is_line_open = true;
         } else if status.is_complete() || self.printed_at.is_none_or(|then| now - then >= LINE_INTERVAL) {
@@ -100,7 +101,8 @@ impl Progress {
         if std::mem::take(&mut self.is_line_open) { writeln!(out) } else { Ok(()) }
     }
 
-    /// Copied bytes alone are no progress, since producers may add more than the throttle lets through.
+    /// Whether the moves have stalled. Copied bytes alone do not count as progress, since producers may write
+    /// faster than the throttle allows.
     fn is_stalled(&mut self, status: Status, now: Instant) -> bool {
         let (since, furthest) = *self.furthest.get_or_insert((now, status));
         let has_advanced = status.finished_moves > furthest.finished_moves

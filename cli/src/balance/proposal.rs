@@ -1,4 +1,4 @@
-//! From a snapshot to the work to do, or to a refusal that names the fix. Pure.
+//! Turns a snapshot into the moves to make, or into an error that names the fix. Does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +17,9 @@ pub struct Proposal {
     pub moves: Vec<Move>,
     /// The moves that an interrupted run has left in progress.
     pub resumed: Vec<Move>,
-    /// Someone else's reassignments that take replicas off a leaving broker.
+    /// Reassignments by other tools that take replicas off a leaving broker.
     pub awaited: Vec<Move>,
-    /// How many reassignments are someone else's.
+    /// The number of reassignments by other tools.
     pub foreign: usize,
 }
 
@@ -37,18 +37,19 @@ impl Proposal {
         let moves = planner::plan(&cluster, options.tolerance_percent);
         check_redirections(view, &moves)?;
         let (mut resumed, mut awaited): (Vec<_>, Vec<_>) =
-            in_progress(snapshot).partition(|one| own.contains(&one.place));
+            in_progress(snapshot).partition(|one| own.contains(&one.topic_partition));
         check_not_arriving(&awaited, leaving)?;
         let foreign = awaited.len();
-        resumed.retain(|one| moves.iter().all(|planned| planned.place != one.place));
+        resumed.retain(|one| moves.iter().all(|planned| planned.topic_partition != one.topic_partition));
         awaited.retain(|one| includes(&one.from, leaving));
         Ok(Proposal { cluster, moves, resumed, awaited, foreign })
     }
 
-    /// Also follows the reassignments that may be an earlier run's. They are never redirected, since they may be another tool's.
+    /// Also tracks the reassignments that an earlier run may have started. They are never redirected, since
+    /// they may be another tool's.
     pub fn resuming(mut self, snapshot: &Snapshot, presumed: &[Place]) -> Proposal {
-        for one in in_progress(snapshot).filter(|one| presumed.contains(&one.place)) {
-            self.awaited.retain(|awaited| awaited.place != one.place);
+        for one in in_progress(snapshot).filter(|one| presumed.contains(&one.topic_partition)) {
+            self.awaited.retain(|awaited| awaited.topic_partition != one.topic_partition);
             self.foreign -= 1;
             self.resumed.push(one);
         }
@@ -70,39 +71,39 @@ fn brokers(view: &View, options: &Options) -> Vec<Broker> {
     ids.into_iter().map(|id| Broker { id, rack: rack(id), leaving: options.leaving.contains(&id) }).collect()
 }
 
-/// A partition stays as it is if it has no leader to copy from, or is being reassigned. Only a move of our own to a broker
-/// that is now leaving gets a new target.
+/// The planner's partitions. One is pinned if it has no leader to copy from, or is being reassigned. Only
+/// this tool's own move to a broker that is now leaving gets a new target.
 fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[Place]) -> Vec<Partition> {
     let view = &snapshot.view;
-    let partitions = view.partitions.iter().map(|(place, partition)| {
-        let replicas = view.target(place).unwrap_or_default();
-        let is_redirected = own.contains(place) && includes(&replicas, leaving);
-        let pinned = partition.leader.is_none() || (view.reassignments.contains_key(place) && !is_redirected);
+    let partitions = view.partitions.iter().map(|(topic_partition, partition)| {
+        let replicas = view.target(topic_partition).unwrap_or_default();
+        let is_redirected = own.contains(topic_partition) && includes(&replicas, leaving);
+        let pinned = partition.leader.is_none() || (view.reassignments.contains_key(topic_partition) && !is_redirected);
         Partition {
-            place: place.clone(),
+            topic_partition: topic_partition.clone(),
             replicas,
-            bytes: snapshot.sizes.get(place).copied().unwrap_or(0),
+            bytes: snapshot.sizes.get(topic_partition).copied().unwrap_or(0),
             pinned,
         }
     });
     partitions.collect()
 }
 
-/// Without those of offline partitions, which cannot complete.
+/// The reassignments in progress, except those of offline partitions, which cannot complete.
 fn in_progress(snapshot: &Snapshot) -> impl Iterator<Item = Move> {
     let has_leader =
-        |place: &Place| snapshot.view.partitions.get(place).is_some_and(|one| one.leader.is_some());
-    snapshot.view.reassignments.iter().filter(move |(place, _)| has_leader(place)).map(|(place, running)| {
+        |topic_partition: &Place| snapshot.view.partitions.get(topic_partition).is_some_and(|one| one.leader.is_some());
+    snapshot.view.reassignments.iter().filter(move |(topic_partition, _)| has_leader(topic_partition)).map(|(topic_partition, running)| {
         Move {
-            place: place.clone(),
+            topic_partition: topic_partition.clone(),
             from: running.original(),
             to: running.target(),
-            bytes: snapshot.sizes.get(place).copied().unwrap_or(0),
+            bytes: snapshot.sizes.get(topic_partition).copied().unwrap_or(0),
         }
     })
 }
 
-/// A broker that is neither running nor assigned anything is most likely a typing error.
+/// Rejects a broker id that is neither running nor assigned any replica, since it is most likely a typo.
 pub fn check_known(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     let view = &snapshot.view;
     let is_assigned = |id: &i32| view.partitions.values().any(|partition| partition.replicas.contains(id));
@@ -116,15 +117,15 @@ pub fn check_known(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), F
     }
 }
 
-/// Fails unless no partition has, or is about to get, a replica on a leaving broker.
+/// Fails if any partition has, or is about to get, a replica on a leaving broker.
 pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     let view = &snapshot.view;
     let is_arriving =
-        |place| view.reassignments.get(place).is_some_and(|one| includes(&one.replicas, leaving));
+        |topic_partition| view.reassignments.get(topic_partition).is_some_and(|one| includes(&one.replicas, leaving));
     let held =
-        view.partitions.iter().filter(|(place, one)| includes(&one.replicas, leaving) || is_arriving(*place));
+        view.partitions.iter().filter(|(topic_partition, one)| includes(&one.replicas, leaving) || is_arriving(*topic_partition));
     let (offline, online): (Vec<_>, Vec<_>) = held.partition(|(_, partition)| partition.leader.is_none());
-    let (places, advice) = match (offline.is_empty(), online.is_empty()) {
+    let (topic_partitions, advice) = match (offline.is_empty(), online.is_empty()) {
         (true, true) => return Ok(()),
         (true, false) => (online, "These partitions are new or have been reassigned. Run the command again"),
         (false, _) => (
@@ -133,13 +134,14 @@ pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), F
              unclean leader election or delete their topics, and then run the command again",
         ),
     };
-    let (brokers, places) = (list(leaving), list(places.iter().map(|(place, _)| place)));
+    let (brokers, topic_partitions) = (list(leaving), list(topic_partitions.iter().map(|(topic_partition, _)| topic_partition)));
     Err(Failure::message(format!(
-        "The decommission of broker {brokers} is not complete: it still holds {places}. {advice}."
+        "The decommission of broker {brokers} is not complete: it still holds {topic_partitions}. {advice}."
     )))
 }
 
-/// A reassignment completes only when all its replicas are in sync, and a plan without a broker's load would be wrong.
+/// Rejects an unhealthy cluster: a reassignment completes only when all its replicas are in sync, and a plan
+/// without a broker's load would be wrong.
 fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     let assigned = cluster.partitions.iter().flat_map(|partition| &partition.replicas);
     if let Some(id) = assigned.into_iter().find(|id| !snapshot.view.is_live(**id) && !leaving.contains(id)) {
@@ -156,9 +158,9 @@ fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>
     }
     let mut offline = snapshot.view.partitions.iter().filter(|(_, one)| one.leader.is_none()).peekable();
     if leaving.is_empty() && offline.peek().is_some() {
-        let places = list(offline.map(|(place, _)| place));
+        let topic_partitions = list(offline.map(|(topic_partition, _)| topic_partition));
         return Err(Failure::message(format!(
-            "These partitions are offline: {places}. Rebalance once they have leaders."
+            "These partitions are offline: {topic_partitions}. Rebalance once they have leaders."
         )));
     }
     Ok(())
@@ -167,7 +169,7 @@ fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>
 fn check_replication_factors(cluster: &Cluster) -> Result<(), Failure> {
     let remaining = cluster.brokers.iter().filter(|broker| !broker.leaving).count();
     let too_wide = cluster.partitions.iter().filter(|partition| partition.replicas.len() > remaining);
-    let topics: BTreeSet<&str> = too_wide.map(|partition| partition.place.topic.as_str()).collect();
+    let topics: BTreeSet<&str> = too_wide.map(|partition| partition.topic_partition.topic.as_str()).collect();
     if remaining == 0 {
         return Err(Failure::message("No broker would remain. Add a broker first."));
     }
@@ -181,7 +183,7 @@ fn check_replication_factors(cluster: &Cluster) -> Result<(), Failure> {
     )))
 }
 
-/// A broker without a rack may be in any of them.
+/// Rejects a mix of brokers with and without a rack, since a broker without one may be in any rack.
 fn check_racks(cluster: &Cluster) -> Result<(), Failure> {
     let staying = cluster.brokers.iter().filter(|broker| !broker.leaving);
     let (with, without): (Vec<&Broker>, Vec<&Broker>) = staying.partition(|broker| broker.rack.is_some());
@@ -195,9 +197,9 @@ fn check_racks(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 fn check_redirections(view: &View, moves: &[Move]) -> Result<(), Failure> {
-    match moves.iter().find_map(|one| Some((&one.place, view.endangered_replica(&one.place, &one.to)?))) {
-        Some((place, id)) => Err(Failure::message(format!(
-            "A new target for {place} would delete its in-sync replica on broker {id} while other replicas are out of sync. \
+    match moves.iter().find_map(|one| Some((&one.topic_partition, view.endangered_replica(&one.topic_partition, &one.to)?))) {
+        Some((topic_partition, id)) => Err(Failure::message(format!(
+            "A new target for {topic_partition} would delete its in-sync replica on broker {id} while other replicas are out of sync. \
              Let its move complete first: start the brokers that are down, or decommission them without broker {id}."
         ))),
         None => Ok(()),
@@ -206,8 +208,8 @@ fn check_redirections(view: &View, moves: &[Move]) -> Result<(), Failure> {
 
 fn check_not_arriving(foreign: &[Move], leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     match foreign.iter().find(|one| includes(&one.to, leaving)) {
-        Some(Move { place, to, .. }) => Err(Failure::message(format!(
-            "Another tool is reassigning {place} to brokers {}. Wait for that, or cancel it with kafka-reassign-partitions.sh.",
+        Some(Move { topic_partition, to, .. }) => Err(Failure::message(format!(
+            "Another tool is reassigning {topic_partition} to brokers {}. Wait for that, or cancel it with kafka-reassign-partitions.sh.",
             list(to)
         ))),
         None => Ok(()),
@@ -267,7 +269,7 @@ mod tests {
     fn an_offline_partition_stays_and_the_decommission_is_not_complete() {
         let snapshot = snapshot(view(&[1, 2], &[&[3], &[3, 1]]));
         let moves = Proposal::new(&snapshot, &options("3"), &[]).unwrap().moves;
-        assert_eq!(moves.iter().map(|one| one.place.partition).collect::<Vec<_>>(), [1]);
+        assert_eq!(moves.iter().map(|one| one.topic_partition.partition).collect::<Vec<_>>(), [1]);
         assert!(
             check_empty(&snapshot, &[3].into())
                 .unwrap_err()
@@ -286,14 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_still_sends_its_replica_is_not_empty() {
+    fn a_broker_whose_replica_is_still_being_moved_is_not_empty() {
         let snapshot = snapshot(moving(view(&[1, 2, 3, 4], &[&[1, 3, 2]]), 2, 3));
         assert!(check_empty(&snapshot, &[2].into()).is_err());
         assert!(check_empty(&snapshot, &[4].into()).is_ok());
     }
 
     #[test]
-    fn someone_elses_reassignment_is_never_changed() {
+    fn another_tools_reassignment_is_never_changed() {
         let snapshot = snapshot(moving(view(&[1, 2, 3, 4], &[&[1, 3, 2]]), 2, 3));
         assert!(!Proposal::new(&snapshot, &options(""), &[]).unwrap().has_work());
         let proposal = Proposal::new(&snapshot, &options("2"), &[]).unwrap();
@@ -322,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_presumed_move_is_followed_once() {
+    fn a_move_that_an_earlier_run_may_have_started_is_tracked_once() {
         let snapshot = snapshot(moving(view(&[1, 2, 3], &[&[1, 3, 2]]), 2, 3));
         let proposal =
             Proposal::new(&snapshot, &options("2"), &[]).unwrap().resuming(&snapshot, &[Place::new("t", 0)]);

@@ -9,10 +9,10 @@ use super::planner::{Broker, Move};
 use super::proposal::Proposal;
 use crate::doctor::size;
 
-/// Moves that are listed without `--verbose`.
+/// The maximum number of moves that are listed without `--verbose`.
 const MOVES_SHOWN: usize = 30;
 
-/// Names that one message lists.
+/// The maximum number of names in one message.
 const NAMES_SHOWN: usize = 10;
 
 pub fn plan(out: &mut dyn Write, proposal: &Proposal, options: &Options) -> io::Result<()> {
@@ -42,12 +42,12 @@ struct Load {
     bytes: u64,
 }
 
-/// The load of each broker, with `replicas` of these moves in place of their partitions' own.
+/// The load of each broker, where `replicas` selects the replica list of each partition in `moves`.
 fn loads(proposal: &Proposal, moves: &[Move], replicas: fn(&Move) -> &Vec<i32>) -> BTreeMap<i32, Load> {
-    let replaced: BTreeMap<_, _> = moves.iter().map(|one| (&one.place, replicas(one))).collect();
+    let replaced: BTreeMap<_, _> = moves.iter().map(|one| (&one.topic_partition, replicas(one))).collect();
     let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
     for partition in &proposal.cluster.partitions {
-        let replicas = replaced.get(&partition.place).copied().unwrap_or(&partition.replicas);
+        let replicas = replaced.get(&partition.topic_partition).copied().unwrap_or(&partition.replicas);
         for (position, broker) in replicas.iter().enumerate() {
             let load = loads.entry(*broker).or_default();
             load.replicas += 1;
@@ -79,7 +79,7 @@ fn list_moves(out: &mut dyn Write, moves: &[&Move], shown: usize) -> io::Result<
     let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let row = |one: &&Move| {
         let copied = if one.copies() == 0 { "-".to_owned() } else { size(one.bytes_to_copy()) };
-        [one.place.to_string(), change(ids(&one.from), ids(&one.to)), copied]
+        [one.topic_partition.to_string(), change(ids(&one.from), ids(&one.to)), copied]
     };
     table(out, ["PARTITION", "REPLICAS", "COPY"], moves.iter().take(shown).map(row))?;
     if moves.len() > shown {
@@ -130,12 +130,12 @@ fn table<const N: usize>(
     Ok(())
 }
 
-/// `1 move`, `2 moves`.
+/// Formats a count with its noun: `1 move`, `2 moves`.
 pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// The first names, and how many more there are.
+/// Lists the first few names, and how many more there are.
 pub fn list(names: impl IntoIterator<Item = impl Display>) -> String {
     let mut names = names.into_iter();
     let shown = names.by_ref().take(NAMES_SHOWN).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn the_plan_shows_brokers_before_and_after_the_moves_and_the_bytes_to_copy() {
         let view = view(&[1, 2, 3], &[&[1, 3], &[2, 1]]);
-        let sizes = view.partitions.keys().map(|place| (place.clone(), 10 << 30)).collect();
+        let sizes = view.partitions.keys().map(|topic_partition| (topic_partition.clone(), 10 << 30)).collect();
         let (snapshot, options) = (Snapshot { view, sizes, offline_dirs: Vec::new() }, options("3"));
         let mut out = Vec::new();
         plan(&mut out, &Proposal::new(&snapshot, &options, &[]).unwrap(), &options).unwrap();
@@ -183,7 +183,7 @@ At 50.0 MiB/s per broker, that takes at least 3 min.
     }
 
     #[test]
-    fn a_long_list_is_cut_off() {
+    fn a_long_list_is_truncated() {
         assert_eq!(list(1..=12), "1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more");
     }
 }

@@ -15,7 +15,7 @@ pub struct Snapshot {
     pub view: View,
     /// The size of each partition's largest replica.
     pub sizes: BTreeMap<Place, u64>,
-    /// Broker and path.
+    /// The offline log directories, as broker id and path.
     pub offline_dirs: Vec<(i32, String)>,
 }
 
@@ -32,7 +32,7 @@ impl Snapshot {
     }
 
     fn add_logs(&mut self, broker: i32, dirs: &[LogDir]) -> Result<(), ClientError> {
-        // That is how DescribeLogDirs reports missing authorization before version 3.
+        // Before version 3, DescribeLogDirs reports missing authorization as an empty list.
         if dirs.is_empty() {
             return Err(ClientError::Unusable(format!(
                 "Broker {broker} reports no log directories. This command needs the Describe permission on the cluster."
@@ -40,11 +40,11 @@ impl Snapshot {
         }
         let offline = dirs.iter().filter(|dir| dir.error.is_some());
         self.offline_dirs.extend(offline.map(|dir| (broker, dir.path.clone())));
-        for (place, bytes) in log_sizes(dirs) {
+        for (topic_partition, bytes) in log_sizes(dirs) {
             // A broker that was down when its replica was removed still has the log.
-            let is_stray = self.view.partitions.get(place).is_some_and(|one| !one.replicas.contains(&broker));
+            let is_stray = self.view.partitions.get(topic_partition).is_some_and(|one| !one.replicas.contains(&broker));
             if !is_stray {
-                let size = self.sizes.entry(place.clone()).or_default();
+                let size = self.sizes.entry(topic_partition.clone()).or_default();
                 *size = bytes.max(*size);
             }
         }
@@ -53,8 +53,8 @@ impl Snapshot {
 
     /// Metadata silently omits the topics that the user may not describe, but the log directories show them.
     fn check_visible(&self, client: &mut Client) -> Result<(), ClientError> {
-        let unlisted = self.sizes.keys().filter(|place| !self.view.partitions.contains_key(place));
-        let names = Vec::from_iter(unlisted.map(|place| place.topic.clone()).collect::<BTreeSet<_>>());
+        let unlisted = self.sizes.keys().filter(|topic_partition| !self.view.partitions.contains_key(topic_partition));
+        let names = Vec::from_iter(unlisted.map(|topic_partition| topic_partition.topic.clone()).collect::<BTreeSet<_>>());
         let metadata = client.describe_topics(Some(&names))?;
         let denied = ResponseError::TopicAuthorizationFailed.code();
         match metadata
@@ -72,14 +72,15 @@ impl Snapshot {
     }
 }
 
-/// The size of each log, except the copies that are on their way to another directory.
+/// The size of each log, except future replicas that are being moved to another directory.
 pub fn log_sizes(dirs: &[LogDir]) -> impl Iterator<Item = (&Place, u64)> {
     let logs = dirs.iter().flat_map(|dir| &dir.replicas).filter(|log| !log.future);
-    logs.map(|log| (&log.place, log.size.try_into().unwrap_or(0)))
+    logs.map(|log| (&log.topic_partition, log.size.try_into().unwrap_or(0)))
 }
 
-/// During a reassignment, metadata lists the old and the new replicas. A plan that took those for the assignment would raise
-/// the replication factor. So reassignments are listed before and after, and all brokers must agree on the other partitions.
+/// During a reassignment, metadata lists the old and the new replicas. A plan that mistook those for the
+/// assignment would raise the replication factor. So reassignments are listed before and after, and all
+/// brokers must agree on the other partitions.
 fn confirmed_view(client: &mut Client) -> Result<View, ClientError> {
     let mut view = View::fetch(client, None)?;
     let mut disputed = BTreeSet::new();
@@ -88,21 +89,21 @@ fn confirmed_view(client: &mut Client) -> Result<View, ClientError> {
         disputed.extend(merge(&mut view, View::of(&client.call(&Target::Broker(broker), all)?)?));
     }
     view.reassignments.extend(view::list_reassignments(client)?);
-    match disputed.iter().find(|place| !view.reassignments.contains_key(place)) {
-        Some(place) => Err(view::unsettled(&format!("the brokers disagree on the replicas of {place}"))),
+    match disputed.iter().find(|topic_partition| !view.reassignments.contains_key(topic_partition)) {
+        Some(topic_partition) => Err(view::unsettled(&format!("the brokers disagree on the replicas of {topic_partition}"))),
         None => Ok(view),
     }
 }
 
-/// Adds the partitions that only `other` knows, and returns those to which it assigns other replicas.
+/// Adds the partitions that only `other` has, and returns those for which it has different replicas.
 fn merge(view: &mut View, other: View) -> Vec<Place> {
     let mut disputed = Vec::new();
-    for (place, partition) in other.partitions {
-        match view.partitions.get(&place) {
+    for (topic_partition, partition) in other.partitions {
+        match view.partitions.get(&topic_partition) {
             Some(known) if known.replicas == partition.replicas => {}
-            Some(_) => disputed.push(place),
+            Some(_) => disputed.push(topic_partition),
             None => {
-                view.partitions.insert(place, partition);
+                view.partitions.insert(topic_partition, partition);
             }
         }
     }
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_that_any_broker_knows_counts_and_a_stale_assignment_is_disputed() {
+    fn merging_views_adds_missing_partitions_and_reports_conflicting_assignments() {
         let mut merged = view(&[1, 2], &[&[1], &[1, 2]]);
         assert_eq!(merge(&mut merged, view(&[1, 2], &[&[1], &[2], &[1]])), [Place::new("t", 1)]);
         assert_eq!(merged.partitions.len(), 3);
@@ -124,7 +125,7 @@ mod tests {
     #[test]
     fn a_stray_log_does_not_count_and_a_broker_without_directories_is_refused() {
         let dirs = |size| {
-            let log = records::Replica { place: Place::new("t", 0), size, lag: 0, future: false };
+            let log = records::Replica { topic_partition: Place::new("t", 0), size, lag: 0, future: false };
             [LogDir { path: "/data".to_owned(), error: None, replicas: vec![log] }]
         };
         let mut snapshot = Snapshot { view: view(&[1, 2, 3], &[&[1, 2]]), ..Snapshot::default() };

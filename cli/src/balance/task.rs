@@ -1,4 +1,4 @@
-//! One active move, and what a view of the cluster means for it. Pure.
+//! The state machine of one active move, driven by views of the cluster. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,24 +12,24 @@ const METADATA_LAG_MAX: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Planned,
-    /// An earlier run has started it.
+    /// An earlier run started the move.
     Resumed,
-    /// Another tool has started it, so it is only waited for.
+    /// Another tool started the move, so this run only waits for it.
     Foreign,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// It cannot start yet.
+    /// The move cannot start yet.
     Waiting,
     Ready,
     Running,
-    /// Since then the controller has not listed it, although the metadata does not show its result.
+    /// The controller has not listed the move since this time, but the metadata does not show its result yet.
     Unlisted(Instant),
     Done,
-    /// Its partition was deleted, or was reassigned before the move started.
+    /// The partition was deleted, or was reassigned before the move started.
     Dropped,
-    /// Someone has cancelled it or given it another target.
+    /// Another tool cancelled the move or changed its target.
     Superseded,
 }
 
@@ -54,8 +54,8 @@ impl Task {
     }
 
     pub fn observe(&mut self, view: &View, now: Instant) {
-        let running = view.reassignments.get(&self.planned.place);
-        self.state = match (view.target(&self.planned.place), self.state) {
+        let running = view.reassignments.get(&self.planned.topic_partition);
+        self.state = match (view.target(&self.planned.topic_partition), self.state) {
             (None, _) => State::Dropped,
             (Some(target), _) if target == self.planned.to => running.map_or(State::Done, |_| State::Running),
             (Some(target), State::Waiting | State::Ready) if target != self.assumed => State::Dropped,
@@ -65,7 +65,7 @@ impl Task {
             (_, State::Unlisted(since)) => State::Unlisted(since),
             _ => State::Unlisted(now),
         };
-        // A move that replaces one in progress copies from that one's sources.
+        // A move that replaces one in progress copies from the sources of the replaced move.
         if let (State::Ready, Some(running)) = (self.state, running) {
             self.planned.from = running.original();
         }
@@ -74,41 +74,41 @@ impl Task {
     fn can_start(&self, view: &View) -> bool {
         self.leader(view).is_some()
             && self.planned.to.iter().all(|broker| view.is_live(*broker))
-            && view.endangered_replica(&self.planned.place, &self.planned.to).is_none()
+            && view.endangered_replica(&self.planned.topic_partition, &self.planned.to).is_none()
     }
 
     fn leader(&self, view: &View) -> Option<i32> {
-        view.partitions.get(&self.planned.place)?.leader
+        view.partitions.get(&self.planned.topic_partition)?.leader
     }
 
     /// What keeps the move from completing, other than the copying.
     pub fn obstacle(&self, view: &View) -> Option<String> {
-        let Move { place, from, to, .. } = &self.planned;
-        let partition = view.partitions.get(place)?;
+        let Move { topic_partition, from, to, .. } = &self.planned;
+        let partition = view.partitions.get(topic_partition)?;
         if let Some(broker) = to.iter().find(|broker| !view.is_live(**broker)) {
             return Some(format!(
-                "The move of {place} needs broker {broker}, which is not running. Start or decommission it."
+                "The move of {topic_partition} needs broker {broker}, which is not running. Start or decommission it."
             ));
         }
         if partition.leader.is_none() {
-            return Some(format!("Partition {place} is offline, so there is no leader to copy from."));
+            return Some(format!("Partition {topic_partition} is offline, so there is no leader to copy from."));
         }
-        if let Some(broker) = view.endangered_replica(place, to) {
+        if let Some(broker) = view.endangered_replica(topic_partition, to) {
             return Some(format!(
-                "The move of {place} would delete the in-sync replica on broker {broker}, so it waits for the others to rejoin the ISR."
+                "The move of {topic_partition} would delete the in-sync replica on broker {broker}, so it waits for the others to rejoin the ISR."
             ));
         }
         let lagging = to.iter().find(|broker| from.contains(broker) && !partition.isr.contains(broker))?;
-        Some(format!("The move of {place} waits for its replica on broker {lagging} to rejoin the ISR."))
+        Some(format!("The move of {topic_partition} waits for its replica on broker {lagging} to rejoin the ISR."))
     }
 
-    /// The running brokers whose logs show how far the copy is.
+    /// The running brokers whose log sizes show the progress of the copy.
     pub fn measured_brokers(&self, view: &View) -> Vec<i32> {
         let leader = self.leader(view).filter(|_| self.planned.copies() > 0);
         self.planned.added().chain(leader).filter(|broker| view.is_live(*broker)).collect()
     }
 
-    /// `sizes` has the partition's logs by broker.
+    /// Records the progress. `sizes` has the partition's log size on each broker.
     pub fn record_sizes(&mut self, view: &View, sizes: &BTreeMap<i32, u64>) {
         if let Some(bytes) = self.leader(view).and_then(|leader| sizes.get(&leader)) {
             self.planned.bytes = *bytes;
@@ -128,7 +128,7 @@ mod tests {
 
     /// The states of a move from 1,2 to 1,3, with ten seconds between the views.
     fn states<const N: usize>(origin: Origin, views: [View; N]) -> [State; N] {
-        let planned = Move { place: Place::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
+        let planned = Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
         let (mut task, mut now) = (Task::new(planned, origin), Instant::now());
         views.map(|view| {
             now += Duration::from_secs(10);
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_redirected_move_waits_if_the_replica_that_it_drops_has_become_needed() {
-        let planned = Move { place: Place::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
+        let planned = Move { topic_partition: Place::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
         let mut task = Task::new(planned, Origin::Planned);
         let degraded = moving(view(&[2, 3, 4], &[&[4, 2, 1]]), 1, 4);
         task.observe(&degraded, Instant::now());

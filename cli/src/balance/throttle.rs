@@ -1,8 +1,11 @@
-//! The replication throttle of a run, marked so that any later run can tell it from an operator's and remove only ours.
+//! The replication throttle of a run. It is marked, so that any later run can distinguish it from an
+//! operator's throttle and remove only this tool's ("our") settings.
 //!
 //! - In a topic's lists of throttled replicas, our entries have a leading zero: `07:3` is partition 7 on broker 3.
-//! - Each rate that we set on a broker comes with a marker key, in the same request. The rate's value cannot be the marker,
-//!   nor can an operator's rate be saved and restored, because Kafka 3.2 hides it. So an operator's rate stays in effect.
+//! - Each rate that we set on a broker comes with a marker key, in the same request. The rate's value cannot
+//!   be the marker,
+//!   nor can an operator's rate be saved and restored, because Kafka 3.2 hides it. So an operator's rate
+//!   stays in effect.
 //!
 //! [`crate::admin::throttles`] keeps our entries when it adds its own, and takes over a rate by removing its marker.
 //! It clears these settings whoever owns them, as Kafka's tool does.
@@ -23,7 +26,7 @@ use crate::failure::Failure;
 const TOPICS_PER_REQUEST: usize = 200;
 
 pub struct Throttle {
-    /// Bytes per second.
+    /// The throttle rate, in bytes per second.
     rate: u64,
     /// The topics whose lists may have our entries.
     topics: BTreeSet<String>,
@@ -36,7 +39,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Finds what earlier runs have left.
+    /// Finds the throttle settings that earlier runs have left.
     pub fn find(client: &mut Client, snapshot: &Snapshot, rate: u64) -> Result<Throttle, ClientError> {
         let view = &snapshot.view;
         let mut brokers = BTreeSet::new();
@@ -48,9 +51,9 @@ impl Throttle {
         let topics =
             lists.iter().filter(|(_, lists)| lists.has_own()).map(|(topic, _)| topic.clone()).collect();
         let running = |test: &dyn Fn(&Lists, &Place) -> bool| -> Vec<Place> {
-            let places = view.reassignments.keys();
-            places
-                .filter(|place| lists.get(&place.topic).is_some_and(|one| test(one, place)))
+            let topic_partitions = view.reassignments.keys();
+            topic_partitions
+                .filter(|topic_partition| lists.get(&topic_partition.topic).is_some_and(|one| test(one, topic_partition)))
                 .cloned()
                 .collect()
         };
@@ -68,7 +71,8 @@ impl Throttle {
         &self.inherited_moves
     }
 
-    /// The reassignments in progress that cannot have a mark, if an earlier run has left its rates. They may be another tool's.
+    /// The reassignments in progress that cannot carry a marker, if an earlier run has left its rates. They
+    /// may belong to that run or to another tool.
     pub fn presumed_moves(&self) -> &[Place] {
         &self.presumed_moves
     }
@@ -99,8 +103,9 @@ impl Throttle {
         Ok(kept)
     }
 
-    /// Makes `moves` the only ones of ours that a topic throttles. A finished move must go at once, because brokers count
-    /// the traffic of listed replicas against the rate even while they are in sync.
+    /// Replaces this tool's entries in a topic's throttled replicas with `moves`. A finished move must be
+    /// removed at once, because brokers count the traffic of listed replicas against the rate even while they
+    /// are in sync.
     pub fn set_moves(
         &mut self,
         client: &mut Client,
@@ -126,10 +131,10 @@ impl Throttle {
         }
         let failed =
             |error| Failure::message(format!("The throttle is still set. {error} Run the command again."));
-        let borrowers = view::retry(client, |client| self.remove(client)).map_err(failed)?;
+        let brokers_sharing_rates = view::retry(client, |client| self.remove(client)).map_err(failed)?;
         writeln!(out, "The throttle is removed.")?;
-        if !borrowers.is_empty() {
-            let brokers = list(&borrowers);
+        if !brokers_sharing_rates.is_empty() {
+            let brokers = list(&brokers_sharing_rates);
             writeln!(
                 out,
                 "Broker {brokers}: the rate stays for another tool's reassignment, whose --verify removes it."
@@ -145,31 +150,31 @@ impl Throttle {
         Ok(())
     }
 
-    /// Returns the brokers whose rate is left to another tool's throttled reassignment.
+    /// Removes this tool's throttle. Returns the brokers whose rate is kept for another tool's throttled reassignment.
     fn remove(&mut self, client: &mut Client) -> Result<BTreeSet<i32>, ClientError> {
         let view = View::fetch(client, Some(BTreeSet::new()))?;
-        let borrowers = borrowers(&view, &read_lists(client, view.reassignments.keys())?)?;
+        let brokers_sharing_rates = brokers_sharing_rates(&view, &read_lists(client, view.reassignments.keys())?)?;
         for topic in self.topics.clone() {
             self.set_moves(client, &topic, &[])?;
         }
         for broker in view.brokers.keys() {
-            let changes = removing_rates(&broker_settings(client, *broker)?, borrowers.contains(broker));
+            let changes = removing_rates(&broker_settings(client, *broker)?, brokers_sharing_rates.contains(broker));
             alter(client, &Resource::Broker(Some(*broker)), &changes)?;
             self.brokers.remove(broker);
         }
-        Ok(borrowers)
+        Ok(brokers_sharing_rates)
     }
 }
 
 /// The brokers of the throttled reassignments in progress. Fails if one of those is ours.
-fn borrowers(view: &View, lists: &BTreeMap<String, Lists>) -> Result<BTreeSet<i32>, ClientError> {
+fn brokers_sharing_rates(view: &View, lists: &BTreeMap<String, Lists>) -> Result<BTreeSet<i32>, ClientError> {
     let mut brokers = BTreeSet::new();
-    for (place, reassignment) in &view.reassignments {
-        let Some(lists) = lists.get(&place.topic) else { continue };
-        if lists.owns(place) {
-            return Err(ClientError::Unusable(format!("The move of {place} is still in progress.")));
+    for (topic_partition, reassignment) in &view.reassignments {
+        let Some(lists) = lists.get(&topic_partition.topic) else { continue };
+        if lists.owns(topic_partition) {
+            return Err(ClientError::Unusable(format!("The move of {topic_partition} is still in progress.")));
         }
-        if lists.entries().any(|entry| entry == "*" || entry.starts_with(&format!("{}:", place.partition))) {
+        if lists.entries().any(|entry| entry == "*" || entry.starts_with(&format!("{}:", topic_partition.partition))) {
             brokers.extend(&reassignment.replicas);
         }
     }
@@ -180,7 +185,7 @@ fn alter(client: &mut Client, resource: &Resource, changes: &[Change]) -> Result
     if changes.is_empty() { Ok(()) } else { configs::alter(client, resource, changes) }
 }
 
-/// The keys that are set dynamically for this very broker.
+/// The dynamic per-broker keys of this broker, without cluster-wide defaults.
 fn broker_settings(client: &mut Client, broker: i32) -> Result<BTreeSet<String>, ClientError> {
     let entries = configs::describe(client, &Resource::Broker(Some(broker)), false)?.into_iter();
     Ok(entries.filter(|entry| entry.source == Source::DYNAMIC_BROKER).map(|entry| entry.name).collect())
@@ -192,7 +197,7 @@ fn setting_rates(settings: &BTreeSet<String>, rate: u64) -> Vec<Change> {
     own.flat_map(<[&str; 2]>::from).map(|key| Change::Set(key.to_owned(), rate.to_string())).collect()
 }
 
-/// A rate that an operator has changed during the run stays.
+/// The changes that restore missing rates. A rate that an operator has changed during the run is kept.
 fn restoring_rates(settings: &BTreeSet<String>, rate: u64) -> Vec<Change> {
     let missing = RATES.into_iter().filter(|(key, _)| !settings.contains(*key));
     missing.flat_map(<[&str; 2]>::from).map(|key| Change::Set(key.to_owned(), rate.to_string())).collect()
@@ -204,12 +209,12 @@ fn removing_rates(settings: &BTreeSet<String>, markers_only: bool) -> Vec<Change
     keys.map(|key| Change::Delete(key.to_owned())).collect()
 }
 
-/// The lists of the topics of these partitions, except for deleted topics.
+/// The throttled replica lists of the topics of these partitions, except for deleted topics.
 fn read_lists<'a>(
     client: &mut Client,
-    places: impl Iterator<Item = &'a Place>,
+    topic_partitions: impl Iterator<Item = &'a Place>,
 ) -> Result<BTreeMap<String, Lists>, ClientError> {
-    let topics = Vec::from_iter(places.map(|place| place.topic.as_str()).collect::<BTreeSet<_>>());
+    let topics = Vec::from_iter(topic_partitions.map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>());
     let mut lists = BTreeMap::new();
     let mut batches: Vec<&[&str]> = topics.chunks(TOPICS_PER_REQUEST).collect();
     while let Some(batch) = batches.pop() {
@@ -255,19 +260,19 @@ impl Lists {
     }
 
     /// Whether a partition's reassignment is marked as ours.
-    fn owns(&self, place: &Place) -> bool {
-        let prefix = format!("0{}:", place.partition);
+    fn owns(&self, topic_partition: &Place) -> bool {
+        let prefix = format!("0{}:", topic_partition.partition);
         self.entries().any(|entry| entry.starts_with(&prefix))
     }
 
-    /// Two wildcards leave no room for a mark.
+    /// Whether both lists are `*`, so that they cannot hold a marked entry.
     fn is_unmarkable(&self) -> bool {
         self.leaders == ["*"] && self.followers == ["*"]
     }
 
     /// The changes that replace our entries with those of `moves`. Any old replica can become the leader.
     fn throttling(&self, moves: &[&Move]) -> Vec<Change> {
-        let entry = |one: &Move, broker: i32| format!("0{}:{broker}", one.place.partition);
+        let entry = |one: &Move, broker: i32| format!("0{}:{broker}", one.topic_partition.partition);
         let leaders = moves.iter().flat_map(|one| one.from.iter().map(|broker| entry(one, *broker)));
         let followers = moves.iter().flat_map(|one| one.added().map(|broker| entry(one, broker)));
         let changes = [
@@ -278,7 +283,8 @@ impl Lists {
     }
 }
 
-/// It writes even if nothing seems to change, since the list may have been read from a broker that lags.
+/// Replaces this tool's entries in one list. Writes even if nothing seems to change, since the list may have
+/// been read from a broker that lags.
 fn replacing(key: &str, list: &[String], own: impl Iterator<Item = String>) -> Option<Change> {
     if list == ["*"] {
         return None;
@@ -306,8 +312,8 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_entries_survive_ours() {
-        let planned = Move { place: Place::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
+    fn an_operators_throttled_replicas_are_preserved() {
+        let planned = Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
         let changes = Lists::parse("0:1, 10:2,07:1", "").throttling(&[&planned]);
         assert_eq!(changes, [set(LEADER_REPLICAS, "0:1,10:2,00:1,00:2"), set(FOLLOWER_REPLICAS, "00:3")]);
         let changes = Lists::parse("0:1,10:2,00:1,00:2", "00:3").throttling(&[]);
@@ -316,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_marked_reassignment_is_ours() {
+    fn only_a_marked_reassignment_belongs_to_this_tool() {
         let owns = |leaders, followers| Lists::parse(leaders, followers).owns(&Place::new("t", 1));
         assert!(owns("*", "01:3"));
         assert!(!owns("1:2", "1:3,011:3") && !owns("*", "*") && !owns("", ""));
@@ -337,7 +343,7 @@ mod tests {
     #[test]
     fn rates_stay_for_a_throttled_reassignment_in_progress() {
         let view = moving(view(&[1, 2, 3], &[&[2, 1]]), 1, 2);
-        let needing = |followers| borrowers(&view, &[("t".to_owned(), Lists::parse("", followers))].into());
+        let needing = |followers| brokers_sharing_rates(&view, &[("t".to_owned(), Lists::parse("", followers))].into());
         assert_eq!(needing("0:2").unwrap(), BTreeSet::from([1, 2]));
         assert_eq!(needing("5:2").unwrap(), BTreeSet::new());
         assert!(needing("00:2").is_err());

@@ -30,7 +30,7 @@ impl View {
         Ok(View { reassignments, ..View::of(&client.describe_topics(names.as_deref())?)? })
     }
 
-    /// Without reassignments, and without the topics that do not exist.
+    /// Builds a view from metadata, without reassignments and without the topics that do not exist.
     pub fn of(metadata: &MetadataResponse) -> Result<View, ClientError> {
         if metadata.brokers.is_empty() {
             return Err(unsettled("a broker has not received the cluster's metadata yet"));
@@ -54,22 +54,22 @@ impl View {
     }
 
     /// The replicas that a partition has, or will have after its reassignment.
-    pub fn target(&self, place: &Place) -> Option<Vec<i32>> {
-        let current = &self.partitions.get(place)?.replicas;
-        Some(self.reassignments.get(place).map_or_else(|| current.clone(), Reassignment::target))
+    pub fn target(&self, topic_partition: &Place) -> Option<Vec<i32>> {
+        let current = &self.partitions.get(topic_partition)?.replicas;
+        Some(self.reassignments.get(topic_partition).map_or_else(|| current.clone(), Reassignment::target))
     }
 
     /// The new replica whose records would be at risk if a reassignment in progress were replaced by one to `kept`, or cancelled
     /// if that is empty. The controller deletes the other new replicas at once, even from the ISR. That is safe only while
     /// all original replicas are in sync.
-    pub fn endangered_replica(&self, place: &Place, kept: &[i32]) -> Option<i32> {
-        let (running, isr) = (self.reassignments.get(place)?, &self.partitions.get(place)?.isr);
+    pub fn endangered_replica(&self, topic_partition: &Place, kept: &[i32]) -> Option<i32> {
+        let (running, isr) = (self.reassignments.get(topic_partition)?, &self.partitions.get(topic_partition)?.isr);
         let is_degraded = running.original().iter().any(|id| !isr.contains(id));
         running.adding.iter().copied().find(|id| is_degraded && isr.contains(id) && !kept.contains(id))
     }
 }
 
-/// A standalone broker has none, and does not know the request.
+/// Lists the reassignments in progress. A standalone broker has none, and does not support the request.
 pub fn list_reassignments(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
     match reassignments::list(client) {
         Err(ClientError::Unsupported { .. }) => Ok(BTreeMap::new()),
@@ -77,7 +77,7 @@ pub fn list_reassignments(client: &mut Client) -> Result<BTreeMap<Place, Reassig
     }
 }
 
-/// `None` if the topic has been deleted.
+/// Maps an unknown topic error to `None`, since the topic has been deleted.
 pub fn existing<T>(outcome: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match outcome {
         Err(ClientError::Refused(error)) if error.is_topic_unknown() => Ok(None),
@@ -99,7 +99,7 @@ pub fn is_transient(error: &ClientError) -> bool {
     }
 }
 
-/// Repeats an attempt after transient errors, for `default.api.timeout.ms`.
+/// Retries an operation after transient errors, for up to `default.api.timeout.ms`.
 pub fn retry<T>(
     client: &mut Client,
     mut attempt: impl FnMut(&mut Client) -> Result<T, ClientError>,
@@ -133,9 +133,9 @@ pub mod tests {
 
     /// Marks partition 0, whose replicas include both brokers, as moving from one to the other.
     pub fn moving(mut view: View, from: i32, to: i32) -> View {
-        let place = Place::new("t", 0);
-        let replicas = view.partitions[&place].replicas.clone();
-        view.reassignments.insert(place, Reassignment { replicas, adding: vec![to], removing: vec![from] });
+        let topic_partition = Place::new("t", 0);
+        let replicas = view.partitions[&topic_partition].replicas.clone();
+        view.reassignments.insert(topic_partition, Reassignment { replicas, adding: vec![to], removing: vec![from] });
         view
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::bounds::RESOLVE_INTERVAL;
 
-/// Where a broker listens.
+/// A broker's host and port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
     pub host: String,
@@ -23,10 +23,10 @@ impl fmt::Display for Address {
     }
 }
 
-/// Takes `host:port[,host:port...]` apart; IPv6 addresses stand in brackets.
+/// Parses `host:port[,host:port...]`. IPv6 addresses are in brackets.
 ///
 /// # Errors
-/// The message of Kafka's clients for the first address that is none.
+/// For the first invalid address, with the message of Kafka's clients.
 pub fn parse_bootstrap(list: &str) -> Result<Vec<Address>, String> {
     let addresses: Result<Vec<Address>, String> =
         list.split(',').map(str::trim).filter(|one| !one.is_empty()).map(parse_one).collect();
@@ -36,7 +36,7 @@ pub fn parse_bootstrap(list: &str) -> Result<Vec<Address>, String> {
     }
 }
 
-/// The same, for a list with a host that can be resolved now, or within `bootstrap.resolve.timeout.ms`.
+/// Like [`parse_bootstrap`], but at least one host must resolve, now or within `bootstrap.resolve.timeout.ms`.
 ///
 /// # Errors
 /// As [`parse_bootstrap`], or if there is no such host.
@@ -51,7 +51,7 @@ pub fn resolvable_bootstrap(list: &str, timeout: Duration) -> Result<Vec<Address
     Ok(addresses)
 }
 
-/// What Kafka's clients say when there is no server to try.
+/// The message of Kafka's clients when no bootstrap host resolves.
 const UNRESOLVABLE: &str = "No resolvable bootstrap urls given in bootstrap.servers";
 
 impl Address {
@@ -68,14 +68,14 @@ impl Address {
         })
     }
 
-    /// Whether the host's name can be resolved. Blocks for as long as that takes.
+    /// Whether the host name resolves. Blocks during the DNS lookup.
     fn is_known(&self) -> bool {
         (self.host.as_str(), self.port).to_socket_addrs().is_ok()
     }
 }
 
 fn parse_one(text: &str) -> Result<Address, String> {
-    // A protocol in front is accepted and without meaning, as in Kafka: `PLAINTEXT://host:9092`.
+    // As in Kafka, a protocol prefix is accepted and ignored: `PLAINTEXT://host:9092`.
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest);
     let split = bare.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u32>().ok()?)));
     let invalid = || format!("Invalid url in bootstrap.servers: {text}");
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn several_servers_and_brackets() {
+    fn several_servers_and_bracketed_ipv6_addresses_are_parsed() {
         let parsed = parse_bootstrap("a:1, [::1]:2,PLAINTEXT://b:3").unwrap();
         let shown: Vec<String> = parsed.iter().map(Address::to_string).collect();
         assert_eq!(shown, ["a:1", "[::1]:2", "b:3"]);
@@ -102,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_named() {
+    fn invalid_addresses_are_reported() {
         assert_eq!(parse_bootstrap("localhost").unwrap_err(), "Invalid url in bootstrap.servers: localhost");
         assert!(parse_bootstrap("a:1,b:x").unwrap_err().ends_with("b:x"));
         assert!(parse_bootstrap("").unwrap_err().starts_with("No resolvable"));
     }
 
     #[test]
-    fn an_empty_host_is_this_machine() {
+    fn an_empty_host_means_localhost() {
         let parsed = parse_bootstrap(":1,PLAINTEXT://:2,[]:3").unwrap();
         assert_eq!(crate::java::join(parsed, ","), "localhost:1,localhost:2,localhost:3");
         assert!(parse_bootstrap(":").is_err());

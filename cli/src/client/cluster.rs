@@ -1,4 +1,4 @@
-//! The brokers of a cluster, and a request's way to the one that must answer it.
+//! The cluster client: tracks the brokers, and routes each request to the right one.
 
 use std::collections::HashMap;
 use std::thread::sleep;
@@ -18,7 +18,7 @@ use super::{Address, ClientError, Connection, Settings, resolvable_bootstrap};
 const BROKER_ENDPOINT: i8 = 1;
 const CONTROLLER_ENDPOINT: i8 = 2;
 
-/// A broker as the cluster names it.
+/// A broker, as the cluster's metadata lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     pub id: i32,
@@ -26,10 +26,10 @@ pub struct Node {
     pub rack: Option<String>,
 }
 
-/// Who has to answer.
+/// The node that a request must be sent to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// Whichever broker is connected.
+    /// Any broker, preferably one that is already connected.
     Any,
     Controller,
     Broker(i32),
@@ -39,9 +39,9 @@ pub enum Target {
     Transaction(String),
 }
 
-/// What a coordinator coordinates, as FindCoordinator numbers it.
+/// The key type of FindCoordinator, with its wire code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Coordinated {
+enum CoordinatorType {
     Group = 0,
     Transaction = 1,
 }
@@ -51,20 +51,20 @@ enum Coordinated {
 pub struct Client {
     bootstrap: Vec<Address>,
     settings: Settings,
-    /// The nodes are KRaft controllers, not brokers.
+    /// Whether the nodes are KRaft controllers rather than brokers.
     is_for_controllers: bool,
     nodes: Vec<Node>,
     controller: Option<i32>,
-    coordinators: HashMap<(Coordinated, String), i32>,
+    coordinators: HashMap<(CoordinatorType, String), i32>,
     connections: HashMap<Address, Connection>,
     warned: Vec<Address>,
 }
 
 impl Client {
-    /// Looks the addresses up; connects when the first request is made.
+    /// Resolves the bootstrap addresses. The client connects on the first request.
     ///
     /// # Errors
-    /// When an address is none, or no host is known.
+    /// If an address is invalid, or no host resolves.
     pub fn new(bootstrap: &str, settings: Settings) -> Result<Client, ClientError> {
         let bootstrap =
             resolvable_bootstrap(bootstrap, settings.resolve_timeout).map_err(ClientError::Bootstrap)?;
@@ -92,7 +92,7 @@ impl Client {
         self.is_for_controllers
     }
 
-    /// Who takes a change of the cluster's metadata. Every broker forwards it, but a standby controller does not.
+    /// The target for requests that change metadata. Every broker forwards them, but a standby controller does not.
     pub fn writer(&self) -> Target {
         if self.is_for_controllers { Target::Controller } else { Target::Any }
     }
@@ -105,10 +105,10 @@ impl Client {
         self.retry(|client| client.connection(target)?.version_of::<R>())
     }
 
-    /// The cluster's id, and its brokers or controllers: those that this client is for.
+    /// The cluster id, and the brokers or the controllers, depending on which this client is for.
     ///
     /// # Errors
-    /// When nobody answers in time, or the address is that of the other kind of node.
+    /// If the request times out, or a broker's address was given for a controller's or vice versa.
     pub fn describe_cluster(&mut self, include_fenced: bool) -> Result<DescribeClusterResponse, ClientError> {
         self.retry(|client| client.describe_cluster_once(include_fenced))
     }
@@ -135,17 +135,17 @@ impl Client {
         &self.settings
     }
 
-    /// How long an operation may take from now on, with all its attempts.
+    /// Sets the time limit of later operations, including all their retries.
     pub fn set_api_timeout(&mut self, timeout: Duration) {
         self.settings.api_timeout = timeout;
     }
 
-    /// Sends a request to where it belongs and returns the answer, whose error codes are the caller's to
-    /// read. `build` makes the request for the version that was agreed. A lost connection is tried again
-    /// until `default.api.timeout.ms` is over.
+    /// Sends a request to `target` and returns the response. The caller checks its error codes. `build`
+    /// creates the request for the negotiated version. After a lost connection, the request is retried until
+    /// `default.api.timeout.ms` expires.
     ///
     /// # Errors
-    /// When nobody answers in time, or nobody speaks this request.
+    /// If the request times out, or the broker does not support it.
     pub fn call<R: Request>(
         &mut self,
         target: &Target,
@@ -154,11 +154,11 @@ impl Client {
         self.retry(|client| client.call_once(target, &build))
     }
 
-    /// As [`Client::call`], with `check` to turn an error in the answer into one that
-    /// [`Client::retry`] understands.
+    /// Like [`Client::call`], with `check` to convert an error code in the response into an error that
+    /// [`Client::retry`] can handle.
     ///
     /// # Errors
-    /// As [`Client::call`], and what `check` finds once that is not retriable or time is over.
+    /// As [`Client::call`], and the error from `check` once it is not retriable or the timeout has expired.
     pub fn call_checked<R: Request>(
         &mut self,
         target: &Target,
@@ -166,13 +166,13 @@ impl Client {
         check: impl Fn(&R::Response) -> Result<(), ClientError>,
     ) -> Result<R::Response, ClientError> {
         self.retry(|client| {
-            let answer = client.call_once(target, &build)?;
-            check(&answer)?;
-            Ok(answer)
+            let response = client.call_once(target, &build)?;
+            check(&response)?;
+            Ok(response)
         })
     }
 
-    /// Attempts something until it works, fails for good, or `default.api.timeout.ms` is over.
+    /// Retries an operation until it succeeds, fails with a non-retriable error, or `default.api.timeout.ms` expires.
     ///
     /// # Errors
     /// The last error, or [`ClientError::TimedOut`] if no broker could be reached at all.
@@ -188,7 +188,7 @@ impl Client {
             };
             self.forget(&error);
             if Instant::now() + self.settings.retry_backoff >= deadline {
-                return Err(overdue(error));
+                return Err(timeout_error(error));
             }
             sleep(self.settings.retry_backoff);
         }
@@ -201,20 +201,20 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let connection = self.connection(target)?;
         let version = connection.version_of::<R>()?;
-        let was_proven = connection.is_proven();
+        let was_protocol_confirmed = connection.is_protocol_confirmed();
         let answered = connection.call(version, &build(version));
         if let Err(error @ ClientError::Broken { address, .. }) = &answered
-            && !was_proven
+            && !was_protocol_confirmed
         {
             self.warn(address, error);
         }
         answered
     }
 
-    /// A connection to whoever has to answer.
+    /// A connection to `target`.
     ///
     /// # Errors
-    /// When there is none to be had now.
+    /// If the target cannot be found or reached right now.
     pub fn connection(&mut self, target: &Target) -> Result<&mut Connection, ClientError> {
         let address = match target {
             Target::Any => return self.any(),
@@ -229,13 +229,13 @@ impl Client {
                 self.learn_cluster()?;
                 self.address_of(*id)?
             }
-            Target::Group(group) => self.coordinator_of(Coordinated::Group, group)?,
-            Target::Transaction(id) => self.coordinator_of(Coordinated::Transaction, id)?,
+            Target::Group(group) => self.coordinator_of(CoordinatorType::Group, group)?,
+            Target::Transaction(id) => self.coordinator_of(CoordinatorType::Transaction, id)?,
         };
         self.connected(&address)
     }
 
-    /// The first broker that can be reached, those already connected first.
+    /// A connection to the first reachable broker, preferring existing connections.
     fn any(&mut self) -> Result<&mut Connection, ClientError> {
         if let Some(address) = self.connections.keys().next().cloned() {
             return self.connected(&address);
@@ -271,17 +271,17 @@ impl Client {
         }
     }
 
-    /// Once per address: the user should know why nothing happens.
+    /// Warns once per address, so that the user knows why the tool is waiting.
     fn warn(&mut self, address: &Address, error: &ClientError) {
-        // What is not tried again, the tool tells itself.
-        let is_told = matches!(error, ClientError::Unauthenticated(_));
-        if !is_told && !self.warned.contains(address) {
+        // Authentication errors are not retried, and the tool reports them itself.
+        let is_reported = matches!(error, ClientError::Unauthenticated(_));
+        if !is_reported && !self.warned.contains(address) {
             self.warned.push(address.clone());
             tell!("WARN {error}");
         }
     }
 
-    /// What an error says about what we believed of the cluster.
+    /// Invalidates the cached connections and metadata that `error` shows to be stale.
     fn forget(&mut self, error: &ClientError) {
         match error {
             ClientError::Broken { address, .. } | ClientError::Unreachable { address, .. } => {
@@ -291,7 +291,7 @@ impl Client {
                 self.coordinators.clear();
             }
             ClientError::Refused(refused) => match refused.code {
-                // A controller that has lost the leadership of the quorum gives the second.
+                // A KRaft controller that has lost the quorum leadership returns NOT_LEADER_OR_FOLLOWER instead.
                 ResponseError::NotController => self.nodes.clear(),
                 ResponseError::NotLeaderOrFollower if self.is_for_controllers => self.nodes.clear(),
                 ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable => {
@@ -329,7 +329,7 @@ impl Client {
         node.map(|node| node.address.clone()).ok_or_else(unassigned)
     }
 
-    fn coordinator_of(&mut self, kind: Coordinated, name: &str) -> Result<Address, ClientError> {
+    fn coordinator_of(&mut self, kind: CoordinatorType, name: &str) -> Result<Address, ClientError> {
         self.learn_cluster()?;
         let coordinated = (kind, name.to_owned());
         if let Some(id) = self.coordinators.get(&coordinated) {
@@ -342,7 +342,7 @@ impl Client {
             4.. => asked.clone().with_coordinator_keys(vec![key.clone()]),
             _ => asked.clone().with_key(key.clone()),
         })?;
-        // Up to version 3 the answer is one coordinator, from 4 on a list.
+        // Up to version 3 the response has one coordinator, and from version 4 a list.
         let (code, message, id, host, port) = match found.coordinators.into_iter().next() {
             Some(one) => (one.error_code, one.error_message, one.node_id, one.host, one.port),
             None => (found.error_code, found.error_message, found.node_id, found.host, found.port),
@@ -358,10 +358,10 @@ impl Client {
         Ok(address)
     }
 
-    /// The brokers that live now.
+    /// The live brokers.
     ///
     /// # Errors
-    /// When nobody answers in time.
+    /// If the request times out.
     pub fn nodes(&mut self) -> Result<&[Node], ClientError> {
         self.retry(Client::learn_cluster)?;
         Ok(&self.nodes)
@@ -370,31 +370,31 @@ impl Client {
     /// The coordinator of a group, as a node of the cluster.
     ///
     /// # Errors
-    /// When there is none in time.
+    /// If no coordinator is found before the timeout.
     pub fn coordinator(&mut self, group: &str) -> Result<Node, ClientError> {
-        self.coordinating(Coordinated::Group, group)
+        self.coordinating(CoordinatorType::Group, group)
     }
 
     /// The coordinator of a transactional id, as a node of the cluster.
     ///
     /// # Errors
-    /// When there is none in time.
+    /// If no coordinator is found before the timeout.
     pub fn transaction_coordinator(&mut self, id: &str) -> Result<Node, ClientError> {
-        self.coordinating(Coordinated::Transaction, id)
+        self.coordinating(CoordinatorType::Transaction, id)
     }
 
-    fn coordinating(&mut self, kind: Coordinated, name: &str) -> Result<Node, ClientError> {
+    fn coordinating(&mut self, kind: CoordinatorType, name: &str) -> Result<Node, ClientError> {
         self.retry(|client| client.coordinator_of(kind, name))?;
         let id = self.coordinators.get(&(kind, name.to_owned())).copied();
         let node = self.nodes.iter().find(|node| Some(node.id) == id).cloned();
         node.ok_or_else(unassigned)
     }
 
-    /// Metadata of these topics, or of all; never creates one. Errors of single
-    /// topics are the caller's to read.
+    /// The metadata of these topics, or of all. Never auto-creates a topic. The caller checks the errors of
+    /// individual topics.
     ///
     /// # Errors
-    /// When nobody answers in time.
+    /// If the request times out.
     pub fn describe_topics(&mut self, names: Option<&[String]>) -> Result<MetadataResponse, ClientError> {
         self.retry(|client| client.describe_topics_once(names))
     }
@@ -403,19 +403,19 @@ impl Client {
         let topics = names.map(|names| names.iter().map(|name| topic(name)).collect::<Vec<_>>());
         let request =
             |_| MetadataRequest::default().with_topics(topics.clone()).with_allow_auto_topic_creation(false);
-        let answer = self.call_once(&Target::Any, &request)?;
+        let response = self.call_once(&Target::Any, &request)?;
         // A Kafka broker that has just started reports no brokers and no topics, without an error.
-        if answer.brokers.is_empty() {
+        if response.brokers.is_empty() {
             let why = "The broker has not received the cluster's metadata yet.";
             return Err(ClientError::refused(ResponseError::LeaderNotAvailable.code(), Some(why)));
         }
-        self.remember(&answer)?;
-        Ok(answer)
+        self.remember(&response)?;
+        Ok(response)
     }
 
-    fn remember(&mut self, answer: &MetadataResponse) -> Result<(), ClientError> {
-        let mut nodes = Vec::with_capacity(answer.brokers.len());
-        for broker in &answer.brokers {
+    fn remember(&mut self, response: &MetadataResponse) -> Result<(), ClientError> {
+        let mut nodes = Vec::with_capacity(response.brokers.len());
+        for broker in &response.brokers {
             nodes.push(Node {
                 id: broker.node_id.0,
                 address: Address::of_broker(&broker.host, broker.port)?,
@@ -423,7 +423,7 @@ impl Client {
             });
         }
         self.nodes = nodes;
-        self.controller = Some(answer.controller_id.0).filter(|id| *id >= 0);
+        self.controller = Some(response.controller_id.0).filter(|id| *id >= 0);
         Ok(())
     }
 }
@@ -432,13 +432,13 @@ fn topic(name: &str) -> MetadataRequestTopic {
     MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_string(name.to_owned()))))
 }
 
-/// There is no broker to ask, in the words of Kafka's admin client.
+/// The error of Kafka's admin client when no broker is available.
 fn unassigned() -> ClientError {
     ClientError::TimedOut("Timed out waiting for a node assignment.".to_owned())
 }
 
-/// Whom nobody answered in time is told what Kafka's admin client would tell.
-fn overdue(last: ClientError) -> ClientError {
+/// The error to report after a timeout, as Kafka's admin client would report it.
+fn timeout_error(last: ClientError) -> ClientError {
     match last {
         ClientError::Unreachable { .. } => unassigned(),
         other => other,

@@ -1,4 +1,4 @@
-//! One connection to one broker: requests out, answers in, in order, in versions that both sides speak.
+//! One connection to one broker. Requests and responses are in order, and use versions that both sides support.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -16,10 +16,10 @@ use super::{Address, ClientError, Settings};
 use crate::bounds::RESPONSE_BYTES_MAX;
 
 const UNSUPPORTED_VERSION: i16 = 35;
-/// A request is not begun that an end of the authentication could cut off.
+/// No request is started this close to the end of the SASL session, since the expiry could interrupt it.
 const REAUTHENTICATION_HEADROOM: Duration = Duration::from_secs(1);
 
-/// A connection whose broker has said what it speaks.
+/// A connection to a broker whose API versions are known.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
@@ -27,17 +27,17 @@ pub struct Connection {
     client_id: StrBytes,
     correlation: i32,
     versions: HashMap<i16, VersionRange>,
-    /// When the broker wants the client to authenticate anew.
+    /// The time by which the client must re-authenticate.
     authenticated_until: Option<Instant>,
-    /// See [`Connection::is_proven`].
-    is_proven: bool,
+    /// See [`Connection::is_protocol_confirmed`].
+    is_protocol_confirmed: bool,
 }
 
 impl Connection {
-    /// Connects to the first address of the host that answers, and asks for its versions.
+    /// Connects to the first reachable address of the host, and sends ApiVersions.
     ///
     /// # Errors
-    /// When nothing listens there, or it is no Kafka broker.
+    /// If the connection fails, or the peer is not a Kafka broker.
     pub fn open(address: &Address, settings: &Settings) -> Result<Connection, ClientError> {
         let unreachable = |source| ClientError::Unreachable { address: address.clone(), source };
         let socket = connect(address, settings.connect_timeout).map_err(unreachable)?;
@@ -52,26 +52,27 @@ impl Connection {
             correlation: 0,
             versions: HashMap::new(),
             authenticated_until: lifetime.map(|lifetime| Instant::now() + lifetime),
-            is_proven: settings.security.credentials().is_some(),
+            is_protocol_confirmed: settings.security.credentials().is_some(),
         };
         connection.negotiate()?;
         Ok(connection)
     }
 
-    /// How long [`Connection::receive`] and a write may wait from now on; `None` for ever.
+    /// Sets the timeout of [`Connection::receive`] and of writes; `None` for no timeout.
     ///
     /// # Errors
-    /// When the socket refuses it, as it does a timeout of zero.
+    /// If the socket rejects the timeout, as it does for zero.
     pub fn set_timeout(&mut self, timeout: Option<Duration>) -> Result<(), ClientError> {
         set_timeouts(self.stream.socket(), timeout).map_err(|source| self.broken(source))
     }
 
-    /// Whether this kind of connection is what the listener wants: the broker has answered what it does not answer to everybody.
-    pub fn is_proven(&self) -> bool {
-        self.is_proven
+    /// Whether the security protocol is known to match the listener's: the broker has responded to a request
+    /// that it does not serve before authentication.
+    pub fn is_protocol_confirmed(&self) -> bool {
+        self.is_protocol_confirmed
     }
 
-    /// Whether the broker still takes the client for who it is, for a while longer.
+    /// Whether the SASL session is valid for long enough to send another request.
     pub fn is_authenticated(&self) -> bool {
         self.authenticated_until.is_none_or(|until| Instant::now() + REAUTHENTICATION_HEADROOM < until)
     }
@@ -87,23 +88,23 @@ impl Connection {
             .is_ok_and(|ready| ready > 0)
     }
 
-    /// The APIs and versions that the broker has named.
+    /// The APIs and versions that the broker supports.
     pub fn versions(&self) -> &HashMap<i16, VersionRange> {
         &self.versions
     }
 
-    /// The newest version of a request that both sides speak.
+    /// The newest version of a request that both sides support.
     ///
     /// # Errors
-    /// When there is none.
+    /// If there is no common version.
     pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
         self.version_within::<R>(i16::MAX)
     }
 
-    /// The same, and none above `ceiling`.
+    /// Like [`version_of`](Self::version_of), but at most `ceiling`.
     ///
     /// # Errors
-    /// When there is none.
+    /// If there is no common version.
     pub fn version_within<R: Request>(&self, ceiling: i16) -> Result<i16, ClientError> {
         let ours = VersionRange { min: R::VERSIONS.min, max: R::VERSIONS.max.min(ceiling) };
         let shared = self.versions.get(&R::KEY).map(|theirs| theirs.intersect(&ours));
@@ -113,10 +114,10 @@ impl Connection {
         }
     }
 
-    /// Sends a request and waits for its answer; nothing else may be under way.
+    /// Sends a request and waits for its response. No other request may be in flight.
     ///
     /// # Errors
-    /// When the connection breaks, the answer takes too long, or makes no sense.
+    /// If the connection breaks, or the response times out or is malformed.
     pub fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, ClientError> {
         let sent = self.send(version, request)?;
         self.receive::<R>(version, sent)
@@ -126,7 +127,7 @@ impl Connection {
     /// first [`Connection::receive`].
     ///
     /// # Errors
-    /// When the connection breaks, or the request cannot be said in this version.
+    /// If the connection breaks, or the request cannot be encoded in this version.
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<i32, ClientError> {
         self.correlation = self.correlation.wrapping_add(1);
         let header = RequestHeader::default()
@@ -139,7 +140,7 @@ impl Connection {
         let encoded = header
             .encode(&mut frame, R::header_version(version))
             .and_then(|()| request.encode(&mut frame, version));
-        encoded.map_err(|error| ClientError::Unsayable { api: R::KEY, version, why: error.to_string() })?;
+        encoded.map_err(|error| ClientError::Unencodable { api: R::KEY, version, why: error.to_string() })?;
         let length = (frame.len() - 4) as u32;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         let sent = self.stream.write_all(&frame).and_then(|()| self.stream.flush());
@@ -147,47 +148,47 @@ impl Connection {
         Ok(self.correlation)
     }
 
-    /// Waits for the answer to the request that was sent under this correlation id,
-    /// the oldest that is unanswered.
+    /// Waits for the response with this correlation id, which must be that of the oldest request in flight.
     ///
     /// # Errors
-    /// When the connection breaks, the answer takes too long, or makes no sense.
+    /// If the connection breaks, or the response times out or is malformed.
     pub fn receive<R: Request>(&mut self, version: i16, sent: i32) -> Result<R::Response, ClientError> {
         let mut frame = self.receive_frame()?;
         let mut header_version = R::Response::header_version(version);
-        // An answer to ApiVersions has the old header always, so that it can be read whatever was asked.
+        // An ApiVersions response always has header version 0, so that it can be decoded whatever the request
+        // version was.
         if R::KEY == ApiVersionsRequest::KEY {
             header_version = 0;
         }
         let header =
-            ResponseHeader::decode(&mut frame, header_version).map_err(|error| self.nonsense(&error))?;
+            ResponseHeader::decode(&mut frame, header_version).map_err(|error| self.malformed(&error))?;
         if header.correlation_id != sent {
             let why = format!("the response has correlation id {}, expected {sent}", header.correlation_id);
-            return Err(ClientError::Nonsense { address: self.address.clone(), why });
+            return Err(ClientError::Malformed { address: self.address.clone(), why });
         }
-        // Too new a version of ApiVersions is answered in version 0.
+        // A broker responds in version 0 to an ApiVersions version that it does not support.
         let version = match R::KEY == ApiVersionsRequest::KEY
             && frame.starts_with(&UNSUPPORTED_VERSION.to_be_bytes())
         {
             true => 0,
             false => version,
         };
-        self.is_proven |= R::KEY != ApiVersionsRequest::KEY;
-        R::Response::decode(&mut frame, version).map_err(|error| self.nonsense(&error))
+        self.is_protocol_confirmed |= R::KEY != ApiVersionsRequest::KEY;
+        R::Response::decode(&mut frame, version).map_err(|error| self.malformed(&error))
     }
 
     fn receive_frame(&mut self) -> Result<Bytes, ClientError> {
         let mut length = [0; 4];
-        self.stream.read_exact(&mut length).map_err(|source| self.broken(self.advised(source)))?;
+        self.stream.read_exact(&mut length).map_err(|source| self.broken(self.with_protocol_hint(source)))?;
         let length = (&length[..]).get_i32();
         let bounded = usize::try_from(length).ok().filter(|length| *length <= RESPONSE_BYTES_MAX);
         let Some(length) = bounded else {
             let why = format!(
                 "invalid response size of {length} bytes; if the listener uses TLS, set security.protocol to match it"
             );
-            return Err(ClientError::Nonsense { address: self.address.clone(), why });
+            return Err(ClientError::Malformed { address: self.address.clone(), why });
         };
-        // Grows with what arrives, not by what the length claims.
+        // The buffer grows as bytes arrive, not by the length prefix, which is untrusted.
         let mut frame = Vec::new();
         let read = (&mut self.stream).take(length as u64).read_to_end(&mut frame);
         match read {
@@ -198,14 +199,14 @@ impl Connection {
     }
 
     fn negotiate(&mut self) -> Result<(), ClientError> {
-        let mut answer = self.ask_versions(3)?;
-        if answer.error_code == UNSUPPORTED_VERSION {
-            answer = self.ask_versions(0)?;
+        let mut response = self.request_versions(3)?;
+        if response.error_code == UNSUPPORTED_VERSION {
+            response = self.request_versions(0)?;
         }
-        if answer.error_code != 0 {
-            return Err(ClientError::refused(answer.error_code, None));
+        if response.error_code != 0 {
+            return Err(ClientError::refused(response.error_code, None));
         }
-        self.versions = answer
+        self.versions = response
             .api_keys
             .iter()
             .map(|api| (api.api_key, VersionRange { min: api.min_version, max: api.max_version }))
@@ -213,7 +214,7 @@ impl Connection {
         Ok(())
     }
 
-    fn ask_versions(&mut self, version: i16) -> Result<ApiVersionsResponse, ClientError> {
+    fn request_versions(&mut self, version: i16) -> Result<ApiVersionsResponse, ClientError> {
         let mut request = ApiVersionsRequest::default();
         if version >= 3 {
             request = request
@@ -227,10 +228,11 @@ impl Connection {
         ClientError::broken(&self.address, source)
     }
 
-    /// A listener with TLS or SASL closes a connection without it, and says nothing.
-    fn advised(&self, source: io::Error) -> io::Error {
+    /// Adds a hint to the error: a TLS or SASL listener closes a connection with the wrong security protocol
+    /// without explanation.
+    fn with_protocol_hint(&self, source: io::Error) -> io::Error {
         let closed = matches!(source.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
-        if !closed || self.is_proven {
+        if !closed || self.is_protocol_confirmed {
             return source;
         }
         let advice = "the broker closed the connection without a response; if its listener uses TLS or SASL, set \
@@ -238,8 +240,8 @@ impl Connection {
         io::Error::new(source.kind(), advice)
     }
 
-    fn nonsense(&self, error: &dyn std::fmt::Display) -> ClientError {
-        ClientError::Nonsense { address: self.address.clone(), why: error.to_string() }
+    fn malformed(&self, error: &dyn std::fmt::Display) -> ClientError {
+        ClientError::Malformed { address: self.address.clone(), why: error.to_string() }
     }
 }
 
@@ -247,10 +249,10 @@ fn set_timeouts(socket: &TcpStream, timeout: Option<Duration>) -> io::Result<()>
     socket.set_read_timeout(timeout).and_then(|()| socket.set_write_timeout(timeout))
 }
 
-/// A socket to the first address of the host that takes one.
+/// Opens a socket to the first address of the host that accepts a connection.
 ///
 /// # Errors
-/// The last address's.
+/// The error of the last address.
 pub fn connect(address: &Address, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address");
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {

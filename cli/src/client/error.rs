@@ -1,4 +1,4 @@
-//! What goes wrong between a tool and its brokers, and the names under which Kafka's tools report it.
+//! The errors of the admin client, and the Java exception names under which Kafka's tools report them.
 
 use std::io;
 
@@ -7,27 +7,27 @@ use thalweg_security::client::Refusal;
 
 use super::Address;
 
-/// Why a request has no good answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("Failed to create new KafkaAdminClient: {0}")]
     Bootstrap(String),
-    /// An answer that this tool can do nothing with.
+    /// A response that the tool cannot use.
     #[error("{0}")]
     Unusable(String),
     #[error("Connection to {address} could not be established: {source}. Broker may not be available.")]
     Unreachable { address: Address, source: io::Error },
     #[error("Connection to {address} was lost: {source}")]
     Broken { address: Address, source: io::Error },
-    /// Without any broker's address, as Kafka tells it: all of them would refuse.
+    /// Authentication failed. As in Kafka, the message names no broker, since all of them would reject the client.
     #[error(transparent)]
     Unauthenticated(Refusal),
     #[error("Invalid response from {address}, which may not be a Kafka broker: {why}")]
-    Nonsense { address: Address, why: String },
+    Malformed { address: Address, why: String },
     #[error("The broker at {address} does not support a request that this command needs (API key {api}).")]
     Unsupported { api: i16, address: Address },
     #[error("Request {api} cannot be sent in version {version}: {why}")]
-    Unsayable { api: i16, version: i16, why: String },
+    Unencodable { api: i16, version: i16, why: String },
     #[error("{0}")]
     TimedOut(String),
     #[error("{}", .0.message)]
@@ -42,14 +42,14 @@ pub struct KafkaError {
 }
 
 impl KafkaError {
-    /// What a code and an optional message of a response mean; `None` for code 0.
+    /// The error for a response's code and optional message; `None` for code 0.
     pub fn of(code: i16, message: Option<&str>) -> Option<KafkaError> {
         let code = ResponseError::try_from_code(code)?;
         let message = message.map_or_else(|| default_message(code), str::to_owned);
         Some(KafkaError { code, message })
     }
 
-    /// As Java shows an exception: its class and its message.
+    /// Formats the error like a Java exception: its class and its message.
     pub fn described(&self) -> String {
         format!("{}: {}", exception(self.code), self.message)
     }
@@ -62,14 +62,14 @@ impl KafkaError {
         self.code == ResponseError::InvalidConfig
     }
 
-    /// By name or by id.
+    /// Whether the error reports an unknown topic name or topic id.
     pub fn is_topic_unknown(&self) -> bool {
         matches!(self.code, ResponseError::UnknownTopicOrPartition | ResponseError::UnknownTopicId)
     }
 }
 
 impl ClientError {
-    /// What a connection's error is: it may be that broker and client do not trust each other.
+    /// Classifies an I/O error on a connection as an authentication failure or a lost connection.
     pub fn broken(address: &Address, error: io::Error) -> ClientError {
         match Refusal::within(error) {
             Ok(refusal) => ClientError::Unauthenticated(refusal),
@@ -77,8 +77,10 @@ impl ClientError {
         }
     }
 
+    /// Creates the error for a response's code and optional message.
+    ///
     /// # Panics
-    /// When `code` is 0, which is no error.
+    /// If `code` is 0, which means success.
     pub fn refused(code: i16, message: Option<&str>) -> ClientError {
         match KafkaError::of(code, message) {
             Some(error) => ClientError::Refused(error),
@@ -86,13 +88,12 @@ impl ClientError {
         }
     }
 
-    /// Whether the same request may do better in a moment, perhaps at another broker.
+    /// Whether a retry of the same request may succeed, possibly at another broker.
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Unreachable { .. } | ClientError::Broken { .. } => true,
-            // What timed out at the broker may still be under way there: to ask again would find it
-            // half done. A topic that is not there is the user's to create, and Kafka's admin client
-            // does not wait for it either.
+            // A request that timed out at the broker may still be running there, so a retry would find it
+            // half done. An unknown topic is not retried either, as in Kafka's admin client.
             ClientError::Refused(error) => {
                 let settled = [
                     ResponseError::RequestTimedOut,
@@ -105,7 +106,7 @@ impl ClientError {
         }
     }
 
-    /// As Java shows the exception that Kafka's client would throw: its class and its message.
+    /// Formats the error like the exception that Kafka's client would throw: its class and its message.
     pub fn described(&self) -> String {
         match self {
             ClientError::Refused(error) => error.described(),
@@ -121,8 +122,7 @@ impl ClientError {
     }
 }
 
-/// The class of the Java exception for a code. It follows from the code's name, but
-/// for those whose names differ.
+/// The Java exception class for an error code. It is derived from the code's name, with a few exceptions.
 pub fn exception(code: ResponseError) -> String {
     let name = format!("{code}");
     let name = match code {
@@ -146,8 +146,8 @@ pub fn exception(code: ResponseError) -> String {
     format!("org.apache.kafka.common.errors.{name}Exception")
 }
 
-/// What Kafka's tools print for a code without a message from the broker. Only codes that
-/// the tools can meet stand here.
+/// The message that Kafka's tools print for a code if the broker sent none. Covers only the codes that the
+/// tools can receive.
 fn default_message(code: ResponseError) -> String {
     use ResponseError as E;
     let text = match code {
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_have_the_names_of_java_s_exceptions() {
+    fn error_codes_map_to_java_exception_names() {
         let name = |code: i16| exception(ResponseError::try_from_code(code).unwrap());
         let package = "org.apache.kafka.common.errors.";
         assert_eq!(name(3), format!("{package}UnknownTopicOrPartitionException"));

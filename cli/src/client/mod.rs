@@ -1,9 +1,9 @@
-//! A client of Kafka's protocol as a tool needs one: blocking, one request at a time,
-//! over any broker from 3.2 on.
+//! The tools' client of the Kafka protocol. It is blocking, sends one request at a time, and works with
+//! brokers from Kafka 3.2 on.
 //!
-//! [`Connection`] is one socket with the versions its broker speaks. [`Client`] knows the brokers of a
-//! cluster, finds the controller and a group's coordinator, and tries again what Kafka's own admin client
-//! would try again, until `default.api.timeout.ms` is over.
+//! [`Connection`] is one socket, with the API versions of its broker. [`Client`] tracks the brokers of a
+//! cluster, finds the controller and coordinators, and retries what Kafka's admin client would retry, until
+//! `default.api.timeout.ms` expires.
 
 mod address;
 mod cluster;

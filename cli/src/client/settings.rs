@@ -10,7 +10,8 @@ use thalweg_security::placeholder::{self, Resolved};
 use super::unused::{self, Unused};
 use crate::java;
 
-/// Keys of the admin client alone. Requests are retried until `default.api.timeout.ms` is over, each time with new metadata.
+/// Unused keys that only the admin client has. Requests are retried until `default.api.timeout.ms` expires,
+/// each time with new metadata.
 const UNUSED: Unused = &[("metadata.max.age.ms", &["300000"]), ("retries", &["2147483647"])];
 
 /// Keys in milliseconds, each with the lowest value that is valid, and the lowest that can be applied.
@@ -24,16 +25,16 @@ const TIMES: [(&str, i64, i64); 7] = [
     ("bootstrap.resolve.timeout.ms", 0, 0),
 ];
 
-/// The longest time, about 25 days: requests carry timeouts in 32 bits.
+/// The longest timeout, about 25 days: requests carry timeouts in 32 bits.
 const MILLIS_MAX: i64 = i32::MAX as i64;
 
 /// The settings of a client, with the defaults of Kafka's admin client.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub client_id: String,
-    /// `request.timeout.ms`: how long one answer may take.
+    /// `request.timeout.ms`: how long to wait for one response.
     pub request_timeout: Duration,
-    /// `default.api.timeout.ms`: how long a whole operation may take, with all its attempts.
+    /// `default.api.timeout.ms`: how long a whole operation may take, including retries.
     pub api_timeout: Duration,
     /// `retry.backoff.ms`
     pub retry_backoff: Duration,
@@ -43,9 +44,9 @@ pub struct Settings {
     pub resolve_timeout: Duration,
     /// `security.protocol`, `ssl.*`, `sasl.*`
     pub security: Security,
-    /// Everything in the file, for tools with more to read in it.
+    /// All properties in the file, for tools that read further keys.
     pub properties: BTreeMap<String, String>,
-    /// About numbers that were adjusted, and credentials that are not used.
+    /// Warnings about numbers that were adjusted, and credentials that are not used.
     pub warnings: Vec<String>,
 }
 
@@ -95,7 +96,7 @@ impl Settings {
     /// Reads a file of Java properties on top of the defaults.
     ///
     /// # Errors
-    /// When the file cannot be read, a number is none, or what secures the client cannot be had.
+    /// If the file cannot be read, a number is malformed, or the security settings cannot be applied.
     pub fn load(path: &Path) -> Result<Settings, SettingsError> {
         let read = java::properties(path)
             .map_err(|source| SettingsError::Unreadable { path: path.display().to_string(), source })?;
@@ -103,7 +104,7 @@ impl Settings {
     }
 
     /// # Errors
-    /// When a number is none, or what secures the client cannot be had.
+    /// If a number is malformed, or the security settings cannot be applied.
     pub fn from_properties(
         properties: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Settings, SettingsError> {
@@ -121,7 +122,8 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Backoff and connection timeout do not grow here, so their maximums only cap them.
+    /// Applies the timeouts and backoffs. There is no exponential backoff here, so the maximum settings only
+    /// cap the initial values.
     fn apply_times(&mut self, resolved: &Resolved) -> Result<(), SettingsError> {
         let mut times = [None; TIMES.len()];
         for (time, (key, valid_min, applied_min)) in times.iter_mut().zip(TIMES) {
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_are_resolved_and_their_text_is_in_no_error() {
+    fn placeholders_are_resolved_and_their_values_appear_in_no_error() {
         let with = |key: &str| {
             from(&format!(
                 "config.providers=env\nconfig.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_refused_by_name() {
+    fn unusable_settings_are_rejected_by_name() {
         assert!(from("security.protocol=SASL_SSL\n").unwrap_err().to_string().contains("GSSAPI"));
         assert!(
             from("security.protocol=SSL\nssl.truststore.location=/no\n")

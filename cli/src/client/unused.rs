@@ -1,5 +1,6 @@
-//! Keys of the Java clients that are accepted, but tune what these clients do not have. None of them affects security or
-//! which records are read or written. A value causes a warning, unless it is Java's default or what happens anyway.
+//! Keys of the Java clients that are accepted, but tune features that these clients do not have. None of them
+//! affects security or which records are read or written. A value causes a warning, unless it is Java's
+//! default or matches the actual behaviour.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use thalweg_security::Protocol;
 /// Keys, each with the values that cause no warning.
 pub type Unused = &'static [(&'static str, &'static [&'static str])];
 
-/// In every client.
+/// The keys that no client uses.
 pub const COMMON: Unused = &[
     ("enable.metrics.push", &["true", "false"]),
     ("metadata.cluster.check.enable", &["true", "false"]),
@@ -18,7 +19,7 @@ pub const COMMON: Unused = &[
     ("metrics.sample.window.ms", &["30000"]),
 ];
 
-/// In [`super::Client`], on which the admin tools and the share consumer run.
+/// The keys that [`super::Client`] does not use. The admin tools and the share consumer run on that client.
 pub const CONNECTION: Unused = &[
     ("client.dns.lookup", &["use_all_dns_ips"]),
     ("connections.max.idle.ms", &["300000", "540000"]),
@@ -65,7 +66,7 @@ pub fn security_warning(given: &BTreeMap<String, String>, protocol: Protocol) ->
     })
 }
 
-/// The warning about a number that a client cannot apply as it is.
+/// The warning about a number that a client has to adjust.
 pub fn adjusted(name: &str, given: i64, applied: i64) -> String {
     let (verb, limit) = if applied < given { ("lowered", "highest") } else { ("raised", "lowest") };
     format!("The configuration '{name}' is {verb} to {applied}, the {limit} value that this tool can apply.")

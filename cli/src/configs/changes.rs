@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::java;
 use crate::options::Parsed;
 
-/// What is to be set and what to be removed.
+/// The keys to set and the keys to delete.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub set: BTreeMap<String, String>,
@@ -16,7 +16,7 @@ pub struct Changes {
 
 impl Changes {
     /// # Errors
-    /// When the file cannot be read, or a setting is no `key=value`.
+    /// If the file cannot be read, or a setting is not `key=value`.
     pub fn of(options: &Parsed, out: &mut dyn Write) -> Result<Changes, Failure> {
         let mut changes = Changes::default();
         if let Some(path) = options.value("add-config-file")? {
@@ -40,7 +40,7 @@ impl Changes {
         Ok(changes)
     }
 
-    /// Whether a changed key is one of these.
+    /// Whether any changed key satisfies the predicate.
     pub fn any(&self, is: impl Fn(&str) -> bool) -> bool {
         self.set.keys().chain(&self.deleted).any(|key| is(key))
     }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brackets_hold_a_value_together() {
+    fn brackets_group_a_value_with_commas() {
         let parsed = settings("a=1,b=[x=1,y],c=").unwrap();
         let parsed: Vec<(&str, &str)> = parsed.iter().map(|(key, value)| (&**key, &**value)).collect();
         assert_eq!(parsed, [("a", "1"), ("b", "x=1,y"), ("c", "")]);

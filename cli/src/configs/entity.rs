@@ -1,12 +1,12 @@
-//! Whom a command line is about: `--entity-type` with `--entity-name` or
-//! `--entity-default`, or the short options.
+//! The entities that a command line selects: `--entity-type` with `--entity-name` or `--entity-default`, or
+//! the short options.
 
 use super::options;
 use crate::failure::Failure;
 use crate::java;
 use crate::options::Parsed;
 
-/// What can be configured.
+/// An entity type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Topic,
@@ -67,7 +67,7 @@ impl Kind {
     }
 }
 
-/// Kinds and names in the order of the command line; an empty name is the default.
+/// Entity types and names in command-line order. An empty name means the default entity.
 #[derive(Debug)]
 pub struct Entities {
     pub kinds: Vec<Kind>,
@@ -76,7 +76,7 @@ pub struct Entities {
 
 impl Entities {
     /// # Errors
-    /// When the action or the kinds make no sense, in the order in which Kafka's tool looks at them.
+    /// If the action or the entity types are invalid. The checks are in the order of Kafka's tool.
     pub fn of(options: &Parsed) -> Result<Entities, Failure> {
         options::check_action(options)?;
         let mut kinds = Vec::new();
@@ -150,7 +150,7 @@ fn check_styles(options: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `--entity-name` and `--entity-default` belong to the types in the order in which they stand.
+/// The entity names. Each `--entity-name` or `--entity-default` pairs with the entity type at the same position.
 fn names(options: &Parsed) -> Result<Vec<String>, Failure> {
     let mut given = options.values("entity-name").iter();
     let mut names = Vec::new();

@@ -1,8 +1,9 @@
 //! `kafka-configs.sh`: shows and changes the configuration of topics, groups, brokers and their loggers, and the
 //! quotas of users, clients and addresses.
 //!
-//! [`options`] is the command line, [`entity`] whom it is about, [`changes`] what is to be changed;
-//! [`resource`] acts on what has a configuration, [`quota`] and [`scram`] on the rest. [`zookeeper`] works without a broker.
+//! [`options`] defines the command line, [`entity`] selects the entities, and [`changes`] parses the changes.
+//! [`resource`] handles configs, [`quota`] quotas and [`scram`] credentials. [`zookeeper`] works without a
+//! broker.
 
 mod changes;
 mod entity;
@@ -36,7 +37,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     if options.has("zookeeper") {
         return zookeeper::run(options, &entities, out);
     }
-    // What a broker refuses is told with the command line, as Kafka's tool does.
+    // Like Kafka's tool, print the command line together with a broker's error.
     perform(options, &entities, out).map_err(|failure| match failure {
         Failure::Client(error) => {
             let words = without_passwords(&options.words);
@@ -50,7 +51,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     })
 }
 
-/// A command line as it may stand on a screen or in a log. A password ends where only its owner knows.
+/// The command line with passwords redacted. The rest of the word after `password=` is dropped, since the end
+/// of a password cannot be detected.
 fn without_passwords(words: &[String]) -> String {
     let shown = words.iter().map(|word| match word.split_once("password=") {
         Some((before, _)) => format!("{before}password=..."),
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_line_is_told_without_its_passwords() {
+    fn passwords_are_redacted_in_a_printed_command_line() {
         let words =
             ["--alter", "--add-config", "SCRAM-SHA-256=[iterations=20000,password=a],b]"].map(str::to_owned);
         assert_eq!(

@@ -69,10 +69,10 @@ pub const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-/// Refuses what makes no sense together.
+/// Rejects invalid combinations of options.
 ///
 /// # Errors
-/// The message of Kafka's tool.
+/// If the check fails, with the message of Kafka's tool.
 pub fn check(options: &Parsed, entities: &Entities) -> Result<(), Failure> {
     check_connection(options)?;
     let (named, defaulted) =
@@ -101,10 +101,10 @@ pub fn check(options: &Parsed, entities: &Entities) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The one action, before anything else is looked at.
+/// Checks that exactly one action is given. This runs before all other checks.
 ///
 /// # Errors
-/// The message of Kafka's tool.
+/// If the check fails, with the message of Kafka's tool.
 pub fn check_action(options: &Parsed) -> Result<(), Failure> {
     if options.has("alter") == options.has("describe") {
         return Err(Failure::usage("Command must include exactly one action: --describe, --alter"));

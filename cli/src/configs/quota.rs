@@ -19,10 +19,10 @@ pub fn is_quota(key: &str) -> bool {
     CLIENT_QUOTAS.contains(&key)
 }
 
-/// Refuses keys that this kind of entity does not have.
+/// Rejects keys that are invalid for this entity type.
 ///
 /// # Errors
-/// The message of Kafka's tool.
+/// If the check fails, with the message of Kafka's tool.
 pub fn check_names(entities: &Entities, changes: &Changes) -> Result<(), Failure> {
     let (kind, what, known): (_, _, fn(&str) -> bool) = match entities.first() {
         Kind::Ip => (Kind::Ip, "connection quota", |key| key == IP_QUOTA),
@@ -31,7 +31,7 @@ pub fn check_names(entities: &Entities, changes: &Changes) -> Result<(), Failure
         }
         _ => (Kind::Client, "quota", is_quota),
     };
-    // Kafka prints the others as Scala prints the collection that they are in.
+    // Except for IPs, Kafka prints the unexpected keys in the format of a Scala collection.
     let ips = kind == Kind::Ip;
     let kind = kind.plural();
     let unexpected = |keys: Vec<&String>, done: &str, collection: &str| {
@@ -73,7 +73,7 @@ pub fn describe(client: &mut Client, entities: &Entities, out: &mut dyn Write) -
     Ok(())
 }
 
-/// User, client, address, in this order whatever the broker's is.
+/// Formats an entity in the order user, client, IP, regardless of the order in the response.
 fn shown(entity: &Entity) -> String {
     let kinds = [("user", "user-principal"), ("client-id", "client-id"), ("ip", "ip")];
     let shown = kinds.iter().filter_map(|(kind, name)| {

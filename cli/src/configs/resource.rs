@@ -1,4 +1,4 @@
-//! What has a configuration: topics, groups, brokers, loggers of brokers.
+//! Describes and alters the configs of topics, groups, brokers and broker loggers.
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -89,7 +89,7 @@ fn is_unknown_group(client: &mut Client, name: &str) -> Result<bool, Failure> {
     Ok(is_unconfigured && groups::list_all(client, &[])?.iter().all(|group| group.id != name))
 }
 
-/// The entries of one resource: all, or those that were set for it itself.
+/// The config entries of one resource: all of them, or only its own overrides.
 fn own(
     client: &mut Client,
     kind: Kind,
@@ -134,8 +134,7 @@ fn resource(kind: Kind, name: &str) -> Result<(Resource, Option<Source>), Failur
     })
 }
 
-/// Only the named keys change, whatever else is set: also for brokers, where Kafka's
-/// tool sends all of them anew.
+/// Alters only the named keys. This also holds for brokers, where Kafka's tool sends all keys again.
 pub fn alter(client: &mut Client, entities: &Entities, changes: &Changes) -> Result<(), Failure> {
     let (kind, name) = (entities.first(), &entities.names[0]);
     // Controllers cannot describe a broker, and a group or subscription need not exist yet.
@@ -150,7 +149,7 @@ pub fn alter(client: &mut Client, entities: &Entities, changes: &Changes) -> Res
     Ok(configs::alter(client, &resource(kind, name)?.0, &all)?)
 }
 
-/// Rejects a logger that does not exist. As in Kafka 4, deleting a key that is not set is no error.
+/// Rejects a logger that does not exist. As in Kafka 4, deleting a key that is not set is not an error.
 fn check_keys(client: &mut Client, kind: Kind, name: &str, changes: &Changes) -> Result<(), Failure> {
     let entries = own(client, kind, name, false, false)?;
     let known = |key: &String| entries.iter().any(|entry| entry.name == *key);

@@ -17,10 +17,10 @@ use crate::failure::Failure;
 
 const SHA_256: i8 = 1;
 const SHA_512: i8 = 2;
-/// The least that either mechanism accepts, and what holds if none is given.
+/// The minimum iteration count of both mechanisms, which is also the default.
 const ITERATIONS_MIN: i32 = 4096;
 
-/// The number of a mechanism in the protocol.
+/// The wire code of a SCRAM mechanism.
 pub fn mechanism(name: &str) -> Option<i8> {
     match name {
         "SCRAM-SHA-256" => Some(SHA_256),
@@ -29,7 +29,7 @@ pub fn mechanism(name: &str) -> Option<i8> {
     }
 }
 
-/// Shown unless clients or defaults are asked about, which have no credentials.
+/// Prints the users' SCRAM credentials. Clients and default entities have none, so nothing is printed for them.
 pub fn describe(client: &mut Client, entities: &Entities, out: &mut dyn Write) -> Result<(), Failure> {
     if entities.has(Kind::Client) || entities.names.iter().any(String::is_empty) {
         return Ok(());
@@ -81,9 +81,9 @@ fn of_number(number: i8) -> Mechanism {
     if number == SHA_256 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 }
 }
 
-/// `[iterations=8192,]password=secret`
+/// Parses `[iterations=8192,]password=secret`, and salts the password.
 fn salted(name: &str, mechanism: i8, text: &str) -> Result<Salted, Failure> {
-    // Without what was given: most of it is the password.
+    // The error omits the input, since it contains the password.
     let invalid = || {
         Failure::message(format!(
             "Invalid credential property {}: it must be [password=...] or [iterations=8192,password=...]",
@@ -118,8 +118,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_salted_password_is_the_one_of_rfc_7677() {
-        // Its example: user "user", password "pencil", 4096 iterations.
+    fn the_salted_password_matches_rfc_7677() {
+        // The RFC's example: user "user", password "pencil", 4096 iterations.
         let salt =
             [0x5b, 0x6d, 0x99, 0x68, 0x9d, 0x12, 0x35, 0x8e, 0xec, 0xa0, 0x4b, 0x14, 0x12, 0x36, 0xfa, 0x81];
         let salted = hashed(SHA_256, b"pencil", &salt, 4096).unwrap();
@@ -127,16 +127,16 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_a_password_and_perhaps_iterations() {
+    fn a_credential_has_a_password_and_optional_iterations() {
         assert_eq!(salted("SCRAM-SHA-256", SHA_256, "iterations=8192,password=a").unwrap().iterations, 8192);
         assert_eq!(salted("SCRAM-SHA-512", SHA_512, "password=a").unwrap().password.len(), 64);
         assert!(
             salted("SCRAM-SHA-256", SHA_256, "iterations=1,password=a").unwrap_err().text().contains("4096")
         );
         for wrong in ["geheim", "pasword=geheim", "iterations=many,password=geheim", "iterations=geheim"] {
-            let told = salted("SCRAM-SHA-256", SHA_256, wrong).unwrap_err();
-            let told = told.text();
-            assert!(told.contains("password=...") && !told.contains("geheim"), "{told}");
+            let message = salted("SCRAM-SHA-256", SHA_256, wrong).unwrap_err();
+            let message = message.text();
+            assert!(message.contains("password=...") && !message.contains("geheim"), "{message}");
         }
     }
 }

@@ -14,7 +14,7 @@ pub type Edits = Vec<(String, Option<String>)>;
 /// The edits of a user's credentials.
 ///
 /// # Errors
-/// For any other key, or an invalid credential. The error does not repeat a password.
+/// For a key that is not a SCRAM mechanism, or an invalid credential. The error never contains a password.
 pub fn of_user(changes: &Changes) -> Result<Edits, Failure> {
     let mechanism = |key: &str| {
         scram::mechanism(key).ok_or_else(|| {
@@ -68,7 +68,7 @@ pub fn of_broker(changes: &Changes, is_default: bool) -> Result<Edits, Failure> 
 /// A broker's configuration that has only these settings.
 ///
 /// # Errors
-/// The first invalid one.
+/// The first invalid setting.
 pub fn broker_config<'a>(
     settings: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<BrokerConfig, Failure> {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_s_password_is_stored_only_as_a_credential() {
+    fn a_users_password_is_stored_only_as_a_credential() {
         let credential = ("SCRAM-SHA-512", "iterations=5000,password=hidden");
         let edits = of_user(&changes(&[credential])).unwrap();
         let stored = Credential::parse(edits[0].1.as_ref().unwrap()).unwrap();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_s_password_is_encrypted_and_the_secret_is_not_stored() {
+    fn a_brokers_password_is_encrypted_and_the_secret_is_not_stored() {
         let edits = of_broker(&changes(&[PASSWORD, SECRET]), false).unwrap();
         let [(key, Some(stored))] = &edits[..] else { panic!("{edits:?}") };
         assert!(key == PASSWORD.0 && !stored.contains("hidden"), "{edits:?}");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_s_settings_are_checked_by_name_and_type_only() {
+    fn broker_settings_are_checked_by_name_and_type_only() {
         let refusal = |set: &[_], is_default| of_broker(&changes(set), is_default).unwrap_err().text();
         assert!(refusal(&[("log.dirs", "/x")], false).starts_with("Cannot update these configs dynamically"));
         assert!(refusal(&[("log.retention.ms", "soon")], false).contains("log.retention.ms"));

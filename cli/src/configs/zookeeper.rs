@@ -21,7 +21,7 @@ use crate::options::Parsed;
 
 const DEFAULT: &str = "<default>";
 
-/// A user or broker, by the name of its node.
+/// A user or a broker, identified by the name of its znode.
 struct Entity {
     kind: Kind,
     node: String,
@@ -34,7 +34,7 @@ enum Request {
 }
 
 /// # Errors
-/// As the tool.
+/// If a check, a request or the output fails.
 pub fn run(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result<(), Failure> {
     writeln!(out, "Warning: --zookeeper is deprecated and will be removed in a future version of Kafka.")?;
     writeln!(out, "Use --bootstrap-server instead to specify a broker to connect to.")?;
@@ -82,7 +82,8 @@ fn request(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     Ok(Request::Alter(entity, edits))
 }
 
-/// As in Kafka, the file may be a broker's `server.properties`, of which only the TLS settings count.
+/// Reads the ZooKeeper TLS settings. As in Kafka, the file may be a broker's `server.properties`, whose other
+/// settings are ignored.
 fn tls_settings(options: &Parsed) -> Result<ClusterConfig, Failure> {
     let read = |path: &str| java::properties(path).map_err(|error| failure(format!("{path}: {error}")));
     let file = options.value("zk-tls-config-file")?.map(read).transpose()?.unwrap_or_default();
@@ -157,7 +158,7 @@ async fn describe(
     Ok(())
 }
 
-/// A running broker has to validate changes to its settings itself.
+/// Fails if the broker is running, because a running broker must validate changes to its settings itself.
 async fn check_stopped(session: &ConfigSession, entity: &Entity, action: &str) -> Result<(), Failure> {
     if entity.kind != Kind::Broker {
         return Ok(());
@@ -175,11 +176,11 @@ async fn check_stopped(session: &ConfigSession, entity: &Entity, action: &str) -
 }
 
 impl Entity {
-    /// An empty name is the default.
+    /// An empty name means the default entity.
     fn new(kind: Kind, name: &str) -> Entity {
         let node = match (kind, name.parse::<i32>()) {
             _ if name.is_empty() => DEFAULT.to_owned(),
-            // A broker reads `1`, not `01`.
+            // Normalize the id: a broker reads the znode `1`, not `01`.
             (Kind::Broker, Ok(id)) => id.to_string(),
             _ => sanitized(name),
         };
@@ -216,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_leave_its_node() {
+    fn entity_names_are_escaped_in_znode_paths() {
         let user = Entity::new(Kind::User, "CN=a/clients/b");
         assert_eq!(
             (user.path(), user.to_string()),

@@ -1,14 +1,14 @@
-//! Kafka's deserializers by class name, and what Java's `toString` makes of what they give.
+//! Kafka's deserializers by class name. The output matches Java's `toString` of the deserialized value.
 //!
-//! A missing key or value is deserialized like bytes that spell the null literal, as Kafka's formatter does
-//! it. `ByteArrayDeserializer` shows an address in Java; here it shows the bytes as they are.
+//! As in Kafka's formatter, a null key or value is deserialized as the bytes of the null literal.
+//! `ByteArrayDeserializer` prints an object address in Java; here it prints the raw bytes.
 
 use std::borrow::Cow;
 
 use crate::record_client::Properties;
 use crate::record_client::exception::Exception;
 
-/// How bytes become text.
+/// Converts the bytes of a key or value to text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deserializer {
     Bytes,
@@ -25,7 +25,7 @@ pub enum Deserializer {
     Void,
 }
 
-/// The encodings of text that every JVM has.
+/// The charsets that every JVM supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Charset {
     Utf8,
@@ -41,8 +41,7 @@ fn serialization(message: impl Into<String>) -> Exception {
 }
 
 impl Deserializer {
-    /// The deserializer of a class, configured by the properties under `prefix`, which is
-    /// `key.deserializer` or its like.
+    /// The deserializer for a class name, configured by the properties under `prefix`, such as `key.deserializer`.
     ///
     /// # Errors
     /// When the class or an encoding is not known.
@@ -67,7 +66,7 @@ impl Deserializer {
     }
 
     /// # Errors
-    /// When the bytes are not what the deserializer takes.
+    /// If the bytes are invalid for this deserializer.
     pub fn text<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, Exception> {
         let owned = |text: String| Ok(Cow::Owned(text.into_bytes()));
         match self {
@@ -110,7 +109,7 @@ impl Deserializer {
 }
 
 fn encoding_name<'a>(prefix: &str, properties: &'a Properties) -> Option<&'a str> {
-    // Stripped of its prefix it is one of these two to the deserializer.
+    // After the formatter strips the prefix, the deserializer reads one of these two keys.
     let own = if prefix == "key.deserializer" {
         "key.deserializer.encoding"
     } else {
@@ -133,8 +132,9 @@ fn uuid(text: &str) -> Result<Cow<'static, [u8]>, Exception> {
     }
 }
 
-/// Java's text of a float: plain between 10^-3 and 10^7, otherwise with an exponent, and always with a point.
-/// `shortest` is Rust's exponential form, whose digits are the shortest that tell the number.
+/// Formats a float like Java: plain between 10^-3 and 10^7, otherwise with an exponent, and always with a
+/// decimal point. `shortest` is Rust's exponential form, which has the fewest digits that identify the
+/// number.
 fn java_float(value: f64, shortest: &str) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_read_as_in_java() {
+    fn numbers_are_printed_as_in_java() {
         assert_eq!(text("IntegerDeserializer", &[0, 0, 1, 0]).unwrap(), "256");
         assert_eq!(text("LongDeserializer", &(-1i64).to_be_bytes()).unwrap(), "-1");
         assert_eq!(
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn other_classes_read_as_in_java() {
+    fn other_deserializers_print_as_in_java() {
         assert_eq!(text("StringDeserializer", b"a\xff").unwrap(), "a\u{fffd}");
         assert_eq!(text("BytesDeserializer", b"a\\\x00~").unwrap(), "a\\x5C\\x00~");
         assert_eq!(

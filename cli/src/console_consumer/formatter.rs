@@ -1,4 +1,4 @@
-//! How a record is written: Kafka's formatters by the names of their classes.
+//! Kafka's message formatters, by class name.
 
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
@@ -18,18 +18,18 @@ use crate::record_client::exception::Exception;
 pub struct Incoming<'a> {
     pub partition: i32,
     pub offset: i64,
-    /// Only a share consumer has one.
+    /// The delivery count, which only a share consumer has.
     pub delivery_count: Option<i16>,
-    pub timestamp: Stamp,
+    pub timestamp: RecordTimestamp,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
-    /// Names and values; a value may be missing.
+    /// Header names and values. A value may be null.
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],
 }
 
-/// A record's timestamp in ms since the epoch, by who set it.
+/// A record's timestamp in ms since the epoch, with its timestamp type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stamp {
+pub enum RecordTimestamp {
     None,
     Create(i64),
     LogAppend(i64),
@@ -42,7 +42,7 @@ pub enum FormatError {
     Thrown(Exception),
     #[error(transparent)]
     Record(#[from] CoordinatorRecordError),
-    /// Nobody reads stdout any more.
+    /// Writing to stdout failed, usually because the pipe was closed.
     #[error("cannot write to stdout: {0}")]
     Output(#[from] io::Error),
 }
@@ -50,7 +50,8 @@ pub enum FormatError {
 /// One of Kafka's formatters.
 pub enum Formatter {
     Default(Box<Columns>),
-    /// The default one; what it logs is below the level that Kafka's tools show.
+    /// `LoggingMessageFormatter`. It prints like the default formatter, because its log output is below the
+    /// level that Kafka's tools show.
     Logging(Box<Columns>),
     NoOp,
     Offsets,
@@ -63,7 +64,7 @@ pub enum Formatter {
 
 impl Formatter {
     /// # Errors
-    /// When there is no such class, or a property names something that is not known.
+    /// If the class is unknown, or a property has an unknown value.
     pub fn of_class(class: &str, properties: &Properties) -> Result<Formatter, Exception> {
         match class {
             "kafka.tools.DefaultMessageFormatter"
@@ -104,7 +105,7 @@ impl Formatter {
     }
 
     /// # Errors
-    /// When the record is not what the formatter takes, or stdout is gone.
+    /// If the formatter cannot decode the record, or stdout is closed.
     pub fn write(&self, record: &Incoming<'_>, out: &mut dyn Write) -> Result<(), FormatError> {
         match self {
             Formatter::Default(columns) | Formatter::Logging(columns) => return columns.write(record, out),
@@ -134,7 +135,7 @@ impl Formatter {
     }
 }
 
-/// `DefaultMessageFormatter`: columns that are switched on one by one, in an order of their own.
+/// `DefaultMessageFormatter`: columns that are enabled individually, and printed in a fixed order.
 #[derive(Debug)]
 pub struct Columns {
     timestamp: bool,
@@ -208,9 +209,9 @@ impl Columns {
 
     fn write_timestamp(&self, record: &Incoming<'_>, out: &mut dyn Write) -> Result<(), FormatError> {
         match record.timestamp {
-            Stamp::None => write!(out, "NO_TIMESTAMP")?,
-            Stamp::Create(at) => write!(out, "CreateTime:{at}")?,
-            Stamp::LogAppend(at) => write!(out, "LogAppendTime:{at}")?,
+            RecordTimestamp::None => write!(out, "NO_TIMESTAMP")?,
+            RecordTimestamp::Create(at) => write!(out, "CreateTime:{at}")?,
+            RecordTimestamp::LogAppend(at) => write!(out, "LogAppendTime:{at}")?,
         }
         Ok(())
     }
@@ -260,7 +261,7 @@ mod tests {
             partition: 1,
             offset: 2,
             delivery_count: Some(4),
-            timestamp: Stamp::Create(3),
+            timestamp: RecordTimestamp::Create(3),
             key: Some(b"k"),
             value: None,
             headers: &[("a", Some(b"1")), ("b", None)],
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_in_kafkas_order() {
+    fn columns_are_in_kafkas_order() {
         assert_eq!(written(&[]), "null\n");
         let all = [
             "print.timestamp=true",
@@ -294,7 +295,7 @@ mod tests {
             partition: 0,
             offset: 0,
             delivery_count: None,
-            timestamp: Stamp::None,
+            timestamp: RecordTimestamp::None,
             key,
             value: None,
             headers: &[],

@@ -1,13 +1,13 @@
-//! `kafka-console-consumer.sh`: records become lines on stdout.
+//! `kafka-console-consumer.sh`: prints records as lines on stdout.
 //!
 //! ```text
-//! librdkafka -> poll -> Formatter -> stdout, written out whenever no record waits, and now and then
+//! librdkafka -> poll -> Formatter -> stdout, flushed periodically and whenever no record is available
 //!                                         -> offsets stored, for the next auto commit
 //! ```
-//! An offset is stored, and so may be committed, only once its record has been written out. At the end the
-//! stored offsets are committed if the group commits at all. Like Kafka's tool, it says how many records it
-//! has seen on stderr and ends with 0, also after `--timeout-ms` or when the consumer fails; with 1 if a
-//! record could not be written; with 128 + the signal after Ctrl-C.
+//! An offset is stored, and so may be committed, only after its record has been flushed to stdout. At the
+//! end, the stored offsets are committed if the group commits at all. Like Kafka's tool, it prints the record
+//! count on stderr. It exits with 0, even after `--timeout-ms` or a consumer failure; with 1 if a record
+//! could not be written; and with 128 plus the signal number after Ctrl-C.
 
 mod deserializer;
 pub(crate) mod formatter;
@@ -23,12 +23,12 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message, Timestamp};
 use thalweg_engine::format::names::check_topic_name;
 
-use self::formatter::{FormatError, Formatter, Incoming, Stamp};
+use self::formatter::{FormatError, Formatter, Incoming, RecordTimestamp};
 use self::options::{From, Settings, Source};
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::beginning::Beginning;
-use crate::record_client::consumer::{self, Trouble};
+use crate::record_client::consumer::{self, PollError};
 use crate::record_client::exception;
 use crate::record_client::log::{self, Level};
 use crate::record_client::signal::Signals;
@@ -50,10 +50,10 @@ pub(crate) const UNKNOWN_ERROR: &str = "Unknown error when running consumer: ";
 pub(crate) const TERMINATING: &str = "Error processing message, terminating consumer process: ";
 const UNREAD: &str = "Unable to write to standard out, closing consumer.";
 
-/// How long one wait for records is at most: signals are looked at in between.
+/// The longest single wait for records. Signals are checked between waits.
 pub(crate) const WAIT: Duration = Duration::from_millis(50);
 
-/// Records between two times that stdout is written out.
+/// The maximum number of records between two flushes of stdout.
 const UNWRITTEN_MAX: usize = 500;
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
@@ -63,7 +63,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let signals = Signals::watch()?;
     let config = consumer::configure(settings.consumer.clone()).map_err(|failure| {
         log::write_caught(Level::Error, LOGGER, UNKNOWN_ERROR, failure.text());
-        Failure::Said(1)
+        Failure::Reported(1)
     })?;
     let consumer = config.consumer(Beginning::of(&config))?;
     let subscription = begin(&consumer, &settings, &config)?;
@@ -83,7 +83,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     console.finish(outcome, out)
 }
 
-/// Subscribes, or takes the one partition.
+/// Subscribes to the topics, or assigns the single partition.
 fn begin(
     consumer: &BaseConsumer<Beginning>,
     settings: &Settings,
@@ -92,7 +92,7 @@ fn begin(
     let failed = |error: KafkaError| {
         let message = format!("{}", exception::of(&error));
         log::write_caught(Level::Error, LOGGER, UNKNOWN_ERROR, message);
-        Failure::Said(1)
+        Failure::Reported(1)
     };
     match &settings.source {
         Source::Topic(topic) => {
@@ -124,20 +124,20 @@ struct Console {
     /// Whether offsets will be committed.
     stores: bool,
     records: u64,
-    /// Records since stdout was last written out, and the last offset of each partition among them.
+    /// The number of records since stdout was last flushed. The next field has their last offset in each partition.
     unwritten: usize,
     reached: Vec<(String, i32, i64)>,
 }
 
-/// Why reading has come to an end.
+/// Why consumption ended.
 pub(crate) enum End {
     Enough,
     Signal(u8),
-    /// Told on stderr already.
+    /// The consumer failed, and the error has been printed on stderr.
     Failed,
-    /// A record could not be written, and was not to be skipped.
+    /// A record could not be formatted, and skipping is not enabled.
     Broken(String),
-    /// Nobody reads stdout any more.
+    /// The reader of stdout has closed it.
     Unread,
 }
 
@@ -146,7 +146,7 @@ impl Console {
         if let Source::Topic(topic) | Source::Partition { topic, .. } = &self.settings.source
             && check_topic_name(topic).is_err()
         {
-            self.complain(&consumer::invalid_topic(topic).to_string());
+            self.log_error(&consumer::invalid_topic(topic).to_string());
             return End::Failed;
         }
         let mut waiting_since = Instant::now();
@@ -159,12 +159,12 @@ impl Console {
                 Some(Ok(message)) => {
                     (waiting_since, pause) = (Instant::now(), Duration::ZERO);
                     self.records += 1;
-                    let end = self.judge(write(&self.formatter, &message, out));
+                    let end = self.classify(write(&self.formatter, &message, out));
                     note(&mut self.reached, &message);
                     self.unwritten += 1;
                     if self.unwritten < UNWRITTEN_MAX { end } else { end.or(self.write_out(out)) }
                 }
-                Some(Err(error)) => self.trouble(&error).or_else(|| self.overdue(waiting_since)),
+                Some(Err(error)) => self.handle_error(&error).or_else(|| self.check_timeout(waiting_since)),
                 None if self.unwritten > 0 => self.write_out(out),
                 None => {
                     pause = WAIT;
@@ -178,31 +178,31 @@ impl Console {
         End::Enough
     }
 
-    /// Nothing waits to be read: looks after the subscription and the time.
+    /// Runs when no record is available: refreshes the subscription and checks `--timeout-ms`.
     fn idle(&mut self, since: Instant, pause: &mut Duration) -> Option<End> {
         if let Err(error) = self.subscription.refresh(&self.consumer)
-            && let Some(end) = self.trouble(&error)
+            && let Some(end) = self.handle_error(&error)
         {
             return Some(end);
         }
-        let end = self.overdue(since);
+        let end = self.check_timeout(since);
         if let Some(limit) = self.settings.timeout_ms.map(Duration::from_millis) {
             *pause = WAIT.min(limit.saturating_sub(since.elapsed()) + Duration::from_millis(1));
         }
         end
     }
 
-    /// There was no record for `--timeout-ms`.
-    fn overdue(&self, since: Instant) -> Option<End> {
+    /// Ends consumption if no record has arrived for `--timeout-ms`.
+    fn check_timeout(&self, since: Instant) -> Option<End> {
         let limit = self.settings.timeout_ms.map(Duration::from_millis)?;
         if since.elapsed() <= limit {
             return None;
         }
-        self.complain(&exception::timeout().to_string());
+        self.log_error(&exception::timeout().to_string());
         Some(End::Failed)
     }
 
-    /// Writes stdout out; then the next commit may count its records as read.
+    /// Flushes stdout, and then stores the offsets of the flushed records for the next commit.
     fn write_out(&mut self, out: &mut dyn Write) -> Option<End> {
         if out.flush().is_err() {
             return Some(End::Unread);
@@ -210,14 +210,14 @@ impl Console {
         self.unwritten = 0;
         for (topic, partition, offset) in self.reached.drain(..) {
             if self.stores {
-                // Fails only for a partition that another member has by now.
+                // This fails only for a partition that has been reassigned to another member.
                 drop(self.consumer.store_offset(&topic, partition, offset));
             }
         }
         None
     }
 
-    fn judge(&self, written: Result<(), FormatError>) -> Option<End> {
+    fn classify(&self, written: Result<(), FormatError>) -> Option<End> {
         match written {
             Ok(()) => None,
             Err(FormatError::Output(_)) => Some(End::Unread),
@@ -230,24 +230,24 @@ impl Console {
         }
     }
 
-    fn trouble(&self, error: &KafkaError) -> Option<End> {
+    fn handle_error(&self, error: &KafkaError) -> Option<End> {
         if error.rdkafka_error_code() == Some(RDKafkaErrorCode::UnknownTopicOrPartition) {
             self.subscription.create(&self.consumer);
         }
-        match consumer::judge(error, &self.client_id, self.subscription.name()) {
-            Trouble::Passing => None,
-            Trouble::Ends(exception) => {
-                self.complain(&exception.to_string());
+        match consumer::classify(error, &self.client_id, self.subscription.name()) {
+            PollError::Transient => None,
+            PollError::Fatal(exception) => {
+                self.log_error(&exception.to_string());
                 Some(End::Failed)
             }
         }
     }
 
-    fn complain(&self, what: &str) {
+    fn log_error(&self, what: &str) {
         log::write_caught(Level::Error, LOGGER, TERMINATING, what);
     }
 
-    /// Leaves the group, which commits what was stored, and says how many records there were.
+    /// Leaves the group, which commits the stored offsets, and prints the record count.
     fn finish(mut self, end: End, out: &mut dyn Write) -> Result<(), Failure> {
         if !matches!(end, End::Unread) && self.write_out(out).is_some() {
             tell!("{UNREAD}");
@@ -278,19 +278,19 @@ impl End {
             End::Enough | End::Failed | End::Unread => Ok(()),
             End::Broken(why) => {
                 log::write_caught(Level::Error, logger, UNKNOWN_ERROR, why);
-                Err(Failure::Said(1))
+                Err(Failure::Reported(1))
             }
-            End::Signal(code) => Err(Failure::Said(code)),
+            End::Signal(code) => Err(Failure::Reported(code)),
         }
     }
 }
 
-/// `reached`: the last offset of each partition.
+/// Records the message's offset in `reached`, which has the last offset of each partition.
 fn note(reached: &mut Vec<(String, i32, i64)>, message: &BorrowedMessage<'_>) {
-    let place = (message.topic(), message.partition());
-    match reached.iter_mut().rev().find(|(topic, partition, _)| (topic.as_str(), *partition) == place) {
+    let topic_partition = (message.topic(), message.partition());
+    match reached.iter_mut().rev().find(|(topic, partition, _)| (topic.as_str(), *partition) == topic_partition) {
         Some((_, _, offset)) => *offset = message.offset(),
-        None => reached.push((place.0.to_owned(), place.1, message.offset())),
+        None => reached.push((topic_partition.0.to_owned(), topic_partition.1, message.offset())),
     }
 }
 
@@ -304,9 +304,9 @@ fn write(
         .map(|headers| headers.iter().map(|header| (header.key, header.value)).collect())
         .unwrap_or_default();
     let timestamp = match message.timestamp() {
-        Timestamp::NotAvailable => Stamp::None,
-        Timestamp::CreateTime(at) => Stamp::Create(at),
-        Timestamp::LogAppendTime(at) => Stamp::LogAppend(at),
+        Timestamp::NotAvailable => RecordTimestamp::None,
+        Timestamp::CreateTime(at) => RecordTimestamp::Create(at),
+        Timestamp::LogAppendTime(at) => RecordTimestamp::LogAppend(at),
     };
     let record = Incoming {
         partition: message.partition(),

@@ -1,4 +1,4 @@
-//! The options of `kafka-console-consumer.sh` in Kafka 3.2.0, checked in its order and in its words, and their
+//! The options of `kafka-console-consumer.sh` in Kafka 3.2.0, with its check order and messages, and their
 //! spellings in Kafka 4.
 
 use crate::failure::Failure;
@@ -60,7 +60,7 @@ const OPTIONS: &[Opt] = &[
     VERSION,
 ];
 
-/// What is read.
+/// The topics or the partition to consume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Topic(String),
@@ -73,7 +73,7 @@ pub enum Source {
     },
 }
 
-/// Where reading a single partition begins.
+/// The start offset when consuming a single partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum From {
     Earliest,
@@ -81,7 +81,7 @@ pub enum From {
     Offset(i64),
 }
 
-/// A command line that makes sense.
+/// A validated command line.
 #[derive(Debug)]
 pub struct Settings {
     pub source: Source,
@@ -96,7 +96,7 @@ pub struct Settings {
 
 impl Settings {
     /// # Errors
-    /// In Kafka's words; most come with the usage.
+    /// If the command line is invalid, with Kafka's message. Most errors include the usage.
     pub fn of(options: &Parsed) -> Result<Settings, Failure> {
         let (mut file, given) = given_properties(options)?;
         let formatter = formatter_properties(options)?;
@@ -108,7 +108,7 @@ impl Settings {
         if options.value("bootstrap-server")?.is_none() {
             return Err(Failure::usage("Missing required argument \"[bootstrap-server]\""));
         }
-        let group_given = settle_group(options, &mut file, &given)?;
+        let group_given = resolve_group(options, &mut file, &given)?;
         let partition: Option<i32> = options.number("partition")?;
         if group_given && partition.is_some() {
             return Err(Failure::usage("Options group and partition cannot be specified together."));
@@ -210,8 +210,8 @@ fn from(options: &Parsed) -> Result<From, Failure> {
     }
 }
 
-/// Without a group one is made up, which commits nothing. Whether one was given.
-fn settle_group(options: &Parsed, file: &mut Properties, given: &Properties) -> Result<bool, Failure> {
+/// Sets the group id. If none was given, generates one and disables commits. Returns whether one was given.
+fn resolve_group(options: &Parsed, file: &mut Properties, given: &Properties) -> Result<bool, Failure> {
     let Some(group) = given_group(options, file, given, "consumer.config")? else {
         file.set("group.id", format!("console-consumer-{}", number_below(100_000)));
         file.set_default("enable.auto.commit", "false");
@@ -245,7 +245,7 @@ pub fn given_group(
     Ok(groups.pop().map(str::to_owned))
 }
 
-/// Good enough to keep made-up groups apart.
+/// A pseudo-random number, good enough to keep generated group ids distinct.
 pub fn number_below(bound: u128) -> u128 {
     uuid::Uuid::new_v4().as_u128() % bound
 }
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_need_a_partition_and_a_partition_no_group() {
+    fn an_offset_requires_a_partition_and_a_partition_excludes_a_group() {
         let line = "--bootstrap-server a:1 --topic t --partition 3 --offset 7";
         let expected = Source::Partition { topic: "t".into(), partition: 3, from: From::Offset(7) };
         assert_eq!(settings(line).unwrap().source, expected);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_made_up_group_commits_nothing_and_a_named_one_does() {
+    fn a_generated_group_commits_nothing_and_a_named_one_does() {
         let made_up = settings("--bootstrap-server a:1 --topic t").unwrap().consumer;
         assert!(made_up.get("group.id").unwrap().starts_with("console-consumer-"));
         assert_eq!(made_up.get("enable.auto.commit"), Some("false"));

@@ -1,10 +1,10 @@
-//! Lines of stdin, as Java's `BufferedReader` cuts them: at `\n`, at `\r`, and at both together;
-//! the last one without an end.
+//! Splits stdin into lines like Java's `BufferedReader`: at `\n`, `\r` or `\r\n`. The last line needs no terminator.
 //!
-//! A byte-order mark before the first line is dropped. Java keeps it as a letter of the first key, which nobody finds then.
+//! A byte-order mark before the first line is dropped. Java keeps it as part of the first key, so that
+//! lookups of that key fail.
 //!
-//! Input arrives in pieces from a descriptor that is read when it is readable, so that signals and deliveries
-//! are seen to while a terminal is silent. One line is bounded, since no record may be larger.
+//! The descriptor is read only when it is readable, so that signals and delivery reports are handled while a
+//! terminal is idle. The length of a line is limited, since no record may be larger.
 
 use std::io::{self, Read};
 
@@ -13,15 +13,15 @@ use crate::bounds::{LINE_BYTES_MAX, READ_BYTES};
 /// Byte-order marks of UTF-8 and UTF-16.
 const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
-/// Cuts what it is fed into lines.
+/// Splits its input into lines.
 #[derive(Default)]
 pub struct LineSplitter {
-    /// It is known whether the input begins with a byte-order mark.
+    /// Whether the start of the input has been checked for a byte-order mark.
     begun: bool,
     pending: Vec<u8>,
     /// Bytes of `pending` that belong to lines already taken.
     taken: usize,
-    /// Bytes behind `taken` in which no end of line is.
+    /// The number of bytes after `taken` that are known to contain no line terminator.
     searched: usize,
     /// The last line ended with `\r`: a `\n` that follows belongs to it.
     skip_newline: bool,
@@ -29,10 +29,10 @@ pub struct LineSplitter {
 }
 
 impl LineSplitter {
-    /// Reads once from `input`; nothing read is its end.
+    /// Reads once from `input`. A read of zero bytes means end of input.
     ///
     /// # Errors
-    /// Those of the input, a line beyond the bound, and input in UTF-16.
+    /// If the read fails, a line exceeds the limit, or the input is UTF-16.
     pub fn fill(&mut self, input: &mut dyn Read) -> io::Result<()> {
         self.pending.drain(..self.taken);
         self.taken = 0;
@@ -49,7 +49,7 @@ impl LineSplitter {
         self.begin()
     }
 
-    /// Looks for a byte-order mark as soon as there is enough to tell.
+    /// Checks for a byte-order mark as soon as enough bytes have arrived.
     fn begin(&mut self) -> io::Result<()> {
         let is_cut = |mark: &&[u8]| mark.len() > self.pending.len() && mark.starts_with(&self.pending);
         if self.begun || !self.ended && MARKS.iter().any(is_cut) {
@@ -68,7 +68,7 @@ impl LineSplitter {
         Ok(())
     }
 
-    /// The next whole line without its end.
+    /// The next complete line, without its terminator.
     pub fn take(&mut self) -> Option<&[u8]> {
         if !self.begun {
             return None;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_end_as_in_java_wherever_the_input_is_cut() {
+    fn lines_are_split_as_in_java_at_any_read_size() {
         for piece in 1..12 {
             assert_eq!(
                 lines(b"a\nbc\r\nd\re\n\n\r\n\rlast", piece),
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_the_first_line() {
+    fn a_byte_order_mark_is_not_part_of_the_first_line() {
         for piece in 1..12 {
             assert_eq!(lines("\u{feff}k\tv\r\n\u{feff}w".as_bytes(), piece), ["k\tv", "\u{feff}w"]);
             assert_eq!(lines("\u{feff}\u{feff}".as_bytes(), piece), ["\u{feff}"]);

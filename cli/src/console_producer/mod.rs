@@ -3,10 +3,10 @@
 //! ```text
 //! stdin -> LineSplitter -> LineReader -> Sender -> librdkafka -> delivery: ERROR line on stderr, or nothing
 //! ```
-//! One thread: it sleeps on stdin and the signals' descriptor, and serves deliveries in between. The
-//! end of the input and Ctrl-C both wait for what has been read to be acknowledged; then the exit code
-//! is 0, or 128 + the signal. Like Kafka's tool, it ends with 0 even if records could not be
-//! delivered, unless `--sync` was given.
+//! A single thread polls stdin and the signal descriptor, and handles delivery reports in between. At end of
+//! input or Ctrl-C, it waits until all records read so far are acknowledged, and then exits with 0, or 128
+//! plus the signal number. Like Kafka's tool, it exits with 0 even if records could not be delivered, unless
+//! `--sync` was given.
 
 mod line;
 mod options;
@@ -48,7 +48,7 @@ pub const TOOL: Tool = Tool {
 const READER_CLASS: &str = "kafka.tools.ConsoleProducer$LineMessageReader";
 const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
 
-/// How long the tool sleeps at most before it serves deliveries again.
+/// The longest sleep between two polls for delivery reports.
 const IDLE_MS: u16 = 50;
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
@@ -72,7 +72,7 @@ fn check_reader_class(options: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// Tells of records that could not be delivered, and keeps the last failure for `--sync`.
+/// Reports records that could not be delivered, and keeps the last failure for `--sync`.
 #[derive(Default)]
 struct Deliveries {
     failed: std::sync::Mutex<Option<Exception>>,
@@ -80,21 +80,21 @@ struct Deliveries {
 
 impl ClientContext for Deliveries {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::pass_on(level, facility, message);
+        log::forward(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}
 }
 
 impl ProducerContext<NoCustomPartitioner> for Deliveries {
-    /// Whether somebody waits for this very record.
+    /// Nonzero if the tool is waiting synchronously for this record.
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, waits: usize) {
         let Err((error, message)) = result else { return };
         let exception = exception::of(error);
         if waits == 0 {
-            complain(
+            log_error(
                 message.topic(),
                 message.key().map(<[u8]>::len),
                 message.payload().map(<[u8]>::len),
@@ -108,7 +108,7 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
     }
 }
 
-fn complain(topic: &str, key: Option<usize>, value: Option<usize>, exception: &Exception) {
+fn log_error(topic: &str, key: Option<usize>, value: Option<usize>, exception: &Exception) {
     let bytes = |length: Option<usize>| length.map_or("null".to_owned(), |length| format!("{length} bytes"));
     let (key, value) = (bytes(key), bytes(value));
     let what =
@@ -129,13 +129,14 @@ impl Console<'_> {
     fn run(mut self, out: &mut dyn Write) -> Result<(), Failure> {
         let mut lines = LineSplitter::default();
         let outcome = self.pump(&mut lines, out);
-        // Whatever happened, what was read is delivered or fails in its time; a second signal ends that.
+        // Even after an error, wait until all records read so far are delivered or time out. A second signal
+        // ends the wait.
         let stopped = self.signals.exit_code();
         let Console { mut signals, sender, .. } = self;
         signals.forget();
         sender.flush(&mut || signals.exit_code().is_some());
         outcome?;
-        stopped.map_or(Ok(()), |code| Err(Failure::Said(code)))
+        stopped.map_or(Ok(()), |code| Err(Failure::Reported(code)))
     }
 
     fn pump(&mut self, lines: &mut LineSplitter, out: &mut dyn Write) -> Result<(), Failure> {
@@ -188,7 +189,7 @@ impl Console<'_> {
             Err((exception, _)) if self.sync => return Err(thrown(&exception)),
             Err((exception, _)) => {
                 let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map(Vec::len);
-                complain(self.topic, length(&record.key), length(&record.value), &exception);
+                log_error(self.topic, length(&record.key), length(&record.value), &exception);
             }
         }
         let failed = self.sender.producer.context().failed.lock().ok().and_then(|mut failed| failed.take());
@@ -200,7 +201,7 @@ fn thrown(exception: &Exception) -> Failure {
     Failure::message(format!("java.util.concurrent.ExecutionException: {exception}"))
 }
 
-/// Sleeps until there is input or a signal; whether there is input (its end counts).
+/// Sleeps until there is input or a signal. Returns whether stdin is readable, which includes end of input.
 fn readable(stdin: BorrowedFd<'_>, signals: BorrowedFd<'_>) -> Result<bool, Failure> {
     let mut descriptors = [PollFd::new(stdin, PollFlags::POLLIN), PollFd::new(signals, PollFlags::POLLIN)];
     match poll(&mut descriptors, PollTimeout::from(IDLE_MS)) {

@@ -1,5 +1,4 @@
-//! The options of `kafka-console-producer.sh` in Kafka 3.2.0, and the producer's
-//! properties that they amount to.
+//! The options of `kafka-console-producer.sh` in Kafka 3.2.0, and the producer properties that they map to.
 
 use crate::client::parse_bootstrap;
 use crate::failure::Failure;
@@ -118,10 +117,10 @@ pub fn reader_properties(options: &Parsed) -> Result<Properties, Failure> {
     Ok(properties)
 }
 
-/// The brokers that were named.
+/// The value of `--bootstrap-server` or `--broker-list`.
 ///
 /// # Errors
-/// When none was.
+/// If neither is given.
 pub fn servers(options: &Parsed) -> Result<&str, Failure> {
     match (options.value("bootstrap-server")?, options.value("broker-list")?) {
         (Some(servers), _) | (None, Some(servers)) => Ok(servers),
@@ -129,7 +128,7 @@ pub fn servers(options: &Parsed) -> Result<&str, Failure> {
     }
 }
 
-/// The same, checked for their form.
+/// Like [`servers`], but also validates the addresses.
 fn bootstrap(options: &Parsed) -> Result<String, Failure> {
     let named = servers(options)?;
     if parse_bootstrap(named).is_err() {

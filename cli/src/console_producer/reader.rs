@@ -1,9 +1,9 @@
-//! From a line to a record: Kafka's `LineMessageReader` with its `--property` settings.
+//! Parses a line into a record, like Kafka's `LineMessageReader` with its `--property` settings.
 //!
 //! ```text
 //! headers DELIMITER key SEPARATOR value        headers: key:value,key:value
 //! ```
-//! Fields are cut as text: what is no UTF-8 becomes U+FFFD, as it does in Java.
+//! Fields are split as text, so invalid UTF-8 becomes U+FFFD, as in Java.
 
 use crate::record_client::Properties;
 use crate::record_client::exception::Exception;
@@ -34,7 +34,7 @@ fn bad(message: impl Into<String>) -> Exception {
 
 impl LineReader {
     /// # Errors
-    /// When two of the separators are the same, or the headers' separator is no regular expression.
+    /// If two of the separators are equal, or the header separator is not a valid regular expression.
     pub fn new(properties: &Properties) -> Result<LineReader, Exception> {
         let is =
             |key: &str| properties.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
@@ -71,10 +71,10 @@ impl LineReader {
         })
     }
 
-    /// The record that the next line holds.
+    /// Parses a line as a record.
     ///
     /// # Errors
-    /// When a separator is missing and that is not to be ignored.
+    /// If a separator is missing and `ignore.error` is not set.
     pub fn read(&mut self, line: &[u8]) -> Result<Outgoing, Exception> {
         self.line_number += 1;
         let text = String::from_utf8_lossy(line);
@@ -100,7 +100,7 @@ impl LineReader {
         })
     }
 
-    /// What stands in `rest` before `separator`, which is cut off with it.
+    /// Returns the text before `separator`, and advances `rest` past the separator.
     fn cut<'a>(
         &self,
         line: &str,
@@ -124,8 +124,7 @@ impl LineReader {
 
     fn headers(&self, text: &str, syntax: &HeaderSyntax) -> Result<Vec<RecordHeader>, Exception> {
         let mut pairs: Vec<&str> = syntax.separator.split(text).collect();
-        // Java's split gives no empty strings at the end, but the whole text if
-        // there was nothing to split at.
+        // Java's `split` drops trailing empty strings, but returns the whole text if it has no separator.
         while pairs.len() > 1 && pairs.last() == Some(&"") {
             pairs.pop();
         }
@@ -167,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_are_cut_at_the_first_separator() {
+    fn keys_and_values_are_split_at_the_first_separator() {
         let record = read(&["parse.key=true"], "k\tv\tw").unwrap();
         assert_eq!((record.key, record.value), (some("k"), some("v\tw")));
         let plain = read(&[], "k\tv").unwrap();
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_stand_before_the_key() {
+    fn headers_precede_the_key() {
         let all = &["parse.key=true", "parse.headers=true", "key.separator=|", "null.marker=NULL"];
         let record = read(all, "a:1,b:NULL,c:\tk|NULL").unwrap();
         assert_eq!(record.headers, [("a".into(), some("1")), ("b".into(), None), ("c".into(), some(""))]);
@@ -197,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_utf8_becomes_the_replacement_character() {
+    fn invalid_utf8_becomes_the_replacement_character() {
         let record = reader(&[]).unwrap().read(b"a\xffb").unwrap();
         assert_eq!(record.value, some("a\u{fffd}b"));
     }

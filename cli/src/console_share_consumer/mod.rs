@@ -38,7 +38,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         .and_then(|config| Ok(ShareConsumer::new(config, &settings.topic)?));
     let consumer = consumer.map_err(|failure| {
         log::write_caught(Level::Error, LOGGER, UNKNOWN_ERROR, failure.text());
-        Failure::Said(1)
+        Failure::Reported(1)
     })?;
     let mut console = Console { consumer, signals: Signals::watch()?, settings, records: 0 };
     let end = console.process(out);

@@ -91,7 +91,7 @@ impl Settings {
     }
 }
 
-/// The spelling of a renamed option that was given.
+/// Which spelling of a renamed option was given.
 fn spelling(
     options: &Parsed,
     old: &'static str,

@@ -1,7 +1,7 @@
 //! `kafka-consumer-perf-test.sh`: reads records as fast as they come, and reports rates.
 //!
-//! Records are taken in the Java consumer's portions (`max.poll.records`): like Kafka's tool, it counts whole
-//! portions, so it may read more than `--messages`.
+//! Records are consumed in batches of `max.poll.records`, as in the Java consumer. Like Kafka's tool, it
+//! counts whole batches, so it may read more than `--messages`.
 
 mod options;
 mod report;
@@ -19,7 +19,7 @@ use rdkafka::error::KafkaError;
 use self::report::{Progress, Reporter};
 use crate::failure::Failure;
 use crate::options::Parsed;
-use crate::record_client::consumer::{self, Portion, Trouble};
+use crate::record_client::consumer::{self, PollBatch, PollError};
 use crate::record_client::log::{self, Level};
 use crate::record_client::metrics::{self, Metrics, Side};
 use crate::record_client::property;
@@ -54,7 +54,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let reporter = Reporter::new(options).map_err(Failure::uncaught)?;
     reporter.header(out)?;
     let mut config = consumer::configure(properties).map_err(Failure::uncaught)?;
-    // Nothing is done with a record but counting it, so what was fetched may be committed.
+    // Records are only counted, so their offsets may be committed as soon as they are fetched.
     config.client.set("enable.auto.offset.store", "true");
     if options.has("print-metrics") {
         config.client.set("statistics.interval.ms", metrics::INTERVAL_MS);
@@ -70,10 +70,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         metrics.renew(|wait| drop(test.consumer.poll(wait)));
         metrics.print(Side::Consumer, client_id, out)?;
     }
-    test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Said(code)))
+    test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Reported(code)))
 }
 
-/// How long the group has taken to settle: each time from losing partitions to getting some.
+/// The time spent in rebalances, each measured from the revocation of partitions to the next assignment.
 #[derive(Debug)]
 struct Joining {
     since: Instant,
@@ -100,7 +100,7 @@ impl Watch {
 
 impl ClientContext for Watch {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::pass_on(level, facility, message);
+        log::forward(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}
@@ -127,13 +127,13 @@ impl ConsumerContext for Watch {
 
 struct Test<'a> {
     consumer: BaseConsumer<Watch>,
-    portion: Portion,
+    poll_batch: PollBatch,
     signals: Signals,
     reporter: Reporter,
     client_id: &'a str,
     subscription: Subscription,
     records_wanted: u64,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl<'a> Test<'a> {
@@ -145,7 +145,7 @@ impl<'a> Test<'a> {
         reporter: Reporter,
         client_id: &'a str,
     ) -> Result<Test<'a>, Failure> {
-        let patience = options.number::<i64>("timeout")?.unwrap_or(10_000);
+        let timeout = options.number::<i64>("timeout")?.unwrap_or(10_000);
         let subscription = match options.value("include")? {
             Some(pattern) => Subscription::matching(pattern, config)?,
             None => {
@@ -156,7 +156,7 @@ impl<'a> Test<'a> {
         };
         Ok(Test {
             consumer,
-            portion: Portion::of(config),
+            poll_batch: PollBatch::of(config),
             signals,
             reporter,
             client_id,
@@ -165,7 +165,7 @@ impl<'a> Test<'a> {
                 .number::<i64>(options::count_option(options)?)?
                 .and_then(|count| u64::try_from(count).ok())
                 .unwrap_or(0),
-            patience: Duration::from_millis(u64::try_from(patience).unwrap_or(0)),
+            timeout: Duration::from_millis(u64::try_from(timeout).unwrap_or(0)),
         })
     }
 
@@ -180,7 +180,7 @@ impl<'a> Test<'a> {
                 out,
                 "WARNING: Exiting before consuming the expected number of messages: timeout ({} ms) exceeded. You can \
                  use the --timeout option to increase the timeout.",
-                self.patience.as_millis()
+                self.timeout.as_millis()
             )?;
         }
         let joined = self.consumer.context().joining().total;
@@ -191,17 +191,17 @@ impl<'a> Test<'a> {
         let (mut read, mut reported) = (Progress::default(), Progress::default());
         let (mut last_report, mut last_record) = (Instant::now(), Instant::now());
         while read.records < self.records_wanted
-            && last_record.elapsed() <= self.patience
+            && last_record.elapsed() <= self.timeout
             && self.signals.exit_code().is_none()
         {
             self.subscription.refresh(&self.consumer).map_err(|error| property::refused(&error))?;
             let mut sizes = Vec::new();
-            let fault = self.portion.take(&self.consumer, Duration::from_millis(100), |message| {
+            let fault = self.poll_batch.take(&self.consumer, Duration::from_millis(100), |message| {
                 sizes.push(consumer::payload_bytes(&message));
             });
             if let Some(error) = fault
-                && let Trouble::Ends(exception) =
-                    consumer::judge(&error, self.client_id, self.subscription.name())
+                && let PollError::Fatal(exception) =
+                    consumer::classify(&error, self.client_id, self.subscription.name())
             {
                 log::write(Level::Error, "kafka.tools.ConsumerPerformance$", &exception);
                 return Err(Failure::message(exception.to_string()));

@@ -1,5 +1,4 @@
-//! The options of `kafka-consumer-perf-test.sh` in Kafka 3.2.0, and the consumer's
-//! properties that they amount to.
+//! The options of `kafka-consumer-perf-test.sh` in Kafka 3.2.0, and the consumer properties that they map to.
 
 use crate::console_consumer::number_below;
 use crate::console_producer::servers;
@@ -42,7 +41,7 @@ const OPTIONS: &[Opt] = &[
     VERSION,
 ];
 
-/// The option that has the number of records.
+/// The name of the option that gives the number of records.
 ///
 /// # Errors
 /// When both of its spellings are given.
@@ -53,7 +52,7 @@ pub fn count_option(options: &Parsed) -> Result<&'static str, Failure> {
 }
 
 /// # Errors
-/// For an option that was given twice, brokers that are not named, or a file that cannot be read.
+/// If an option is repeated, no bootstrap server is given, or the file cannot be read.
 pub fn properties(options: &Parsed) -> Result<Properties, Failure> {
     options.exclude("consumer.config", &["command-config"])?;
     let mut properties =

@@ -1,4 +1,4 @@
-//! The lines of the consumer's performance test.
+//! The output of the consumer performance test.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::record_client::number::fixed;
 const COLUMNS: &str = "data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, \
                        fetch.MB.sec, fetch.nMsg.sec";
 
-/// What has been read.
+/// The records and bytes consumed so far.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Progress {
     pub records: u64,
@@ -30,7 +30,7 @@ impl Progress {
     }
 }
 
-/// How and how often is reported.
+/// The format and interval of the reports.
 #[derive(Debug)]
 pub struct Reporter {
     detailed: bool,
@@ -41,7 +41,7 @@ pub struct Reporter {
 
 impl Reporter {
     /// # Errors
-    /// For an interval or a date format that makes no sense.
+    /// If the interval or the date format is invalid.
     pub fn new(options: &Parsed) -> Result<Reporter, Failure> {
         let illegal = |why: String| Failure::message(format!("java.lang.IllegalArgumentException: {why}"));
         let interval = options.number::<i32>("reporting-interval")?.unwrap_or(0);
@@ -59,7 +59,7 @@ impl Reporter {
     }
 
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn header(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.header {
             let times = if self.detailed { "time, threadId" } else { "start.time, end.time" };
@@ -72,10 +72,10 @@ impl Reporter {
         LocalTime::of(time.clone()).format(&self.date_format).unwrap_or_default()
     }
 
-    /// The line of one interval, if they are asked for.
+    /// Prints the line for one interval, if detailed statistics are enabled.
     ///
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn progress(
         &self,
         read: Progress,
@@ -105,10 +105,10 @@ impl Reporter {
         out.flush()
     }
 
-    /// The line at the end, if there were none in between.
+    /// Prints the summary line, unless detailed statistics are enabled.
     ///
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn total(
         &self,
         begun: &Zoned,

@@ -8,7 +8,7 @@ use super::{CoordinatorRecordError, topic_partition};
 
 const UNKNOWN_GROUP_VERSION: &str = "Unknown group metadata message version";
 
-/// Whether a key has a type above those of offsets and classic groups.
+/// Whether a key's record type is newer than those of offsets and classic groups.
 pub fn is_newer_type(key: &[u8]) -> bool {
     key.first_chunk().is_some_and(|kind| i16::from_be_bytes(*kind) > 2)
 }
@@ -22,7 +22,7 @@ fn decode_offset(bytes: &[u8]) -> Result<OffsetValue<'_>, CoordinatorRecordError
         .map_err(|error| CoordinatorRecordError::new(error, "Unknown offset message version"))
 }
 
-/// With the members in the order in which Kafka prints them.
+/// Decodes a group's value, and sorts the members in the order in which Kafka prints them.
 fn decode_group(bytes: &[u8]) -> Result<GroupValue<'_>, CoordinatorRecordError> {
     let mut group = GroupValue::decode(bytes)
         .map_err(|error| CoordinatorRecordError::new(error, UNKNOWN_GROUP_VERSION))?;
@@ -30,10 +30,10 @@ fn decode_group(bytes: &[u8]) -> Result<GroupValue<'_>, CoordinatorRecordError> 
     Ok(group)
 }
 
-/// The line of `OffsetsMessageFormatter`; nothing for a record that is no committed offset.
+/// The output line of `OffsetsMessageFormatter`; `None` for a record that is not a committed offset.
 ///
 /// # Errors
-/// When the record is none that is known.
+/// If the record is malformed, or its type or version is unknown.
 pub fn format_offset(key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, CoordinatorRecordError> {
     let Key::Offset { group, topic, partition } = decode_key(key)? else { return Ok(None) };
     let text = match value {
@@ -55,10 +55,10 @@ pub fn format_offset(key: &[u8], value: Option<&[u8]>) -> Result<Option<String>,
     Ok(Some(format!("[{group},{topic},{partition}]::{text}\n")))
 }
 
-/// The line of `GroupMetadataMessageFormatter`; nothing for a record that is no group.
+/// The output line of `GroupMetadataMessageFormatter`; `None` for a record that is not group metadata.
 ///
 /// # Errors
-/// When the record is none that is known.
+/// If the record is malformed, or its type or version is unknown.
 pub fn format_group(key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, CoordinatorRecordError> {
     let Key::Group { group: id } = decode_key(key)? else { return Ok(None) };
     let text = match value {
@@ -100,7 +100,7 @@ fn member_text(member: &MemberValue<'_>, protocol: Option<&str>) -> String {
 /// Key and value as `kafka-dump-log.sh --offsets-decoder` shows them.
 ///
 /// # Errors
-/// When the record is none that is known.
+/// If the record is malformed, or its type or version is unknown.
 pub fn dump(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(String, String), CoordinatorRecordError> {
     let key = key.ok_or(CoordinatorRecordError::Missing(
         "Failed to decode message using offset topic decoder (message had a missing key)",
@@ -141,14 +141,14 @@ fn dump_group(group: &GroupValue<'_>) -> Result<String, CoordinatorRecordError> 
         "generationId": group.generation,
         "assignment": format!("{{{}}}", assignments.join(",")),
     });
-    // The order of Scala's map of four, which keeps it as written.
+    // The fields are in Kafka's order: a Scala map of up to four entries keeps insertion order.
     Ok(format!(
         "{{\"protocolType\":{},\"protocol\":{},\"generationId\":{},\"assignment\":{}}}",
         text["protocolType"], text["protocol"], text["generationId"], text["assignment"]
     ))
 }
 
-/// `[topic-0, topic-1]`, with the assignor's own data behind a colon.
+/// Formats an assignment as `[topic-0, topic-1]`, followed by a colon and the assignor's user data.
 fn consumer_assignment(bytes: &[u8]) -> Result<String, CoordinatorRecordError> {
     let Assignment { partitions, user_data } = Assignment::decode(bytes)?;
     let partitions: Vec<_> =
@@ -158,7 +158,7 @@ fn consumer_assignment(bytes: &[u8]) -> Result<String, CoordinatorRecordError> {
     Ok(if data.is_empty() { partitions } else { format!("{partitions}:{data}") })
 }
 
-/// The number that the bytes are, in hexadecimal without leading zeros.
+/// Formats the bytes as one hexadecimal number without leading zeros.
 fn hex(bytes: &[u8]) -> String {
     let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
     match digits.trim_start_matches('0') {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_reads_as_in_kafka() {
+    fn an_offset_is_printed_as_in_kafka() {
         let mut value = vec![0, 3];
         value.extend(42i64.to_be_bytes());
         value.extend(7i32.to_be_bytes());
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_later_kinds_are_errors() {
+    fn newer_record_types_are_errors() {
         assert!(matches!(decode_key(&[0, 9]), Err(CoordinatorRecordError::Version(_, 9))));
         assert!(matches!(decode_key(&[0]), Err(CoordinatorRecordError::Malformed(_))));
         assert!(matches!(dump(None, None), Err(CoordinatorRecordError::Missing(_))));

@@ -13,11 +13,11 @@ pub type Topic = &'static [RecordCodec];
 struct Json {
     kind: i16,
     key: String,
-    /// The version and the data; `None` for a tombstone.
+    /// The value's version and JSON; `None` for a tombstone.
     value: Option<(i16, String)>,
 }
 
-/// `None` for a record type that `topic` does not have.
+/// Decodes a record. Returns `None` for a record type that `topic` does not have.
 fn decode(topic: Topic, key: &[u8], value: Option<&[u8]>) -> Result<Option<Json>, CodecError> {
     let kind = record::prefix(key)?;
     let Some(codec) = RecordCodec::find(topic, kind) else { return Ok(None) };

@@ -1,9 +1,10 @@
 //! Formats the records of `__consumer_offsets` and `__transaction_state` as Kafka's tools do. The codecs are in
 //! [`thalweg_protocol::coordinator`].
 //!
-//! Each record has two texts: that of the console consumer's formatters, which is the `toString` of Scala's classes
-//! down to the order of a hash map, and that of `kafka-dump-log.sh`. Any input gives a text or an error.
-//! The record types that Kafka 3.2.0 lacks, and the formatters of Kafka 4, use [`json`].
+//! Each record has two output formats: that of the console consumer's formatters, which matches the
+//! `toString` of Scala's classes including hash map order, and that of `kafka-dump-log.sh`. Any input gives
+//! either text or an error. The record types that Kafka 3.2.0 lacks, and the formatters of Kafka 4, use
+//! [`json`].
 
 mod group;
 pub mod json;
@@ -18,7 +19,7 @@ pub use transaction::{
 use thalweg_protocol::coordinator::RecordError;
 use thalweg_protocol::wire::WireError;
 
-/// Why a record is none of these.
+/// Why a coordinator record cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CoordinatorRecordError {
     #[error("java.lang.IllegalStateException: {0}: {1}")]

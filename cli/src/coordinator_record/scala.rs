@@ -1,10 +1,9 @@
-//! The order in which Scala 2.13's mutable hash collections list their elements, since
-//! Kafka prints them as they are.
+//! The iteration order of Scala 2.13's mutable hash collections, which Kafka prints unsorted.
 //!
-//! A table whose size is a power of two, at least 16, that doubles beyond three quarters full; an element
-//! stands at its mixed hash modulo that size, and what shares a place stands by ascending hash.
+//! The table size is a power of two, at least 16, and doubles above a load factor of 0.75. An element's
+//! bucket is its mixed hash modulo that size, and each bucket is sorted by ascending hash.
 
-/// `String.hashCode` of Java: over UTF-16 units.
+/// Java's `String.hashCode`, computed over UTF-16 code units.
 pub fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
@@ -32,14 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn hashes_match_java() {
         assert_eq!(java_hash("consumer"), -567_770_122);
         assert_eq!(java_hash(""), 0);
         assert_eq!(topic_partition_hash("", 0), 961);
     }
 
     #[test]
-    fn elements_stand_by_place_and_then_by_hash() {
+    fn elements_are_ordered_by_bucket_and_then_by_hash() {
         let mut elements = vec![33, 1, 2, 17];
         sort_by_hash(&mut elements, |&element| element);
         assert_eq!(elements, [1, 17, 33, 2]);

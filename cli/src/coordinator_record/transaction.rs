@@ -1,4 +1,4 @@
-//! `__transaction_state`: what a transaction coordinator knows of each transactional id.
+//! Formats the records of `__transaction_state`, which hold the coordinator's state of each transactional id.
 
 use serde_json::Value;
 use thalweg_protocol::coordinator::transaction::{self, TransactionValue};
@@ -14,7 +14,7 @@ fn decode_key(bytes: &[u8]) -> Result<&str, CoordinatorRecordError> {
     })
 }
 
-/// With the partitions in the order in which Kafka prints them.
+/// Decodes a value, and sorts the partitions in the order in which Kafka prints them.
 fn decode_value(bytes: &[u8]) -> Result<TransactionValue<'_>, CoordinatorRecordError> {
     let mut value = TransactionValue::decode(bytes).map_err(|error| {
         CoordinatorRecordError::new(error, "Unknown version from the transaction log message value")
@@ -32,7 +32,7 @@ fn partitions(transaction: &TransactionValue<'_>, separator: &str) -> String {
 /// The line of `TransactionLogMessageFormatter`.
 ///
 /// # Errors
-/// When the record is none that is known.
+/// If the record is malformed, or its type or version is unknown.
 pub fn format(key: &[u8], value: Option<&[u8]>) -> Result<String, CoordinatorRecordError> {
     let id = decode_key(key)?;
     let text = match value.map(decode_value).transpose()? {
@@ -55,7 +55,7 @@ pub fn format(key: &[u8], value: Option<&[u8]>) -> Result<String, CoordinatorRec
 /// The output of Kafka 4's `TransactionLogMessageFormatter`, without a line break.
 ///
 /// # Errors
-/// When the record is none that is known.
+/// If the record is malformed, or its type or version is unknown.
 pub fn format_json(key: &[u8], value: Option<&[u8]>) -> Result<String, CoordinatorRecordError> {
     let id = Value::from(decode_key(key)?);
     let value = match value {
@@ -113,7 +113,7 @@ fn partitions_json(fields: &mut Reader<'_>) -> Result<String, WireError> {
 /// Key and value as `kafka-dump-log.sh --transaction-log-decoder` shows them.
 ///
 /// # Errors
-/// When the record is none that is known.
+/// If the record is malformed, or its type or version is unknown.
 pub fn dump(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(String, String), CoordinatorRecordError> {
     let key = key.ok_or(CoordinatorRecordError::Missing("the record has no key"))?;
     let id = decode_key(key)?;
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_reads_as_in_kafka() {
+    fn a_transaction_is_printed_as_in_kafka() {
         let key = [0, 0, 0, 1, b'x'];
         let mut value = vec![0, 0];
         value.extend(9i64.to_be_bytes());

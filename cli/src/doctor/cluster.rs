@@ -1,4 +1,4 @@
-//! Whether Thalweg can replace the brokers of a running cluster. It only reads.
+//! Checks whether Thalweg can replace the brokers of a running cluster. It changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,22 +14,22 @@ use crate::client::{Client, ClientError, Target};
 use crate::finding::{Finding, listed};
 
 /// # Errors
-/// If no broker answers.
-pub(super) fn look(client: &mut Client) -> Result<Vec<Finding>, ClientError> {
+/// If no broker responds.
+pub(super) fn check(client: &mut Client) -> Result<Vec<Finding>, ClientError> {
     let features = features::describe(client, &Target::Any)?;
     let mut brokers: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();
     brokers.sort_unstable();
     let is_kraft = features.level(feature::METADATA) > 0;
-    let mut findings = if is_kraft { feature_levels::look(&features) } else { Vec::new() };
-    findings.extend(look_at_brokers(client, &brokers));
-    findings.extend(look_at_stopped_brokers(client));
+    let mut findings = if is_kraft { feature_levels::check(&features) } else { Vec::new() };
+    findings.extend(check_brokers(client, &brokers));
+    findings.extend(check_stopped_brokers(client));
     let hosted = hosted_topics(client, &brokers);
     if let Err(error) = &hosted {
         findings.push(unchecked("hidden topics and groups", "Describe on the cluster", error));
     }
-    findings.extend(look_at_topics(client, hosted.as_ref().ok())?);
+    findings.extend(check_topics(client, hosted.as_ref().ok())?);
     if features.level(feature::STREAMS) > 0 {
-        findings.extend(look_at_streams_groups(client, hosted.is_ok()));
+        findings.extend(check_streams_groups(client, hosted.is_ok()));
     }
     Ok(findings)
 }
@@ -44,12 +44,12 @@ fn unchecked(what: &str, permission: &str, error: &ClientError) -> Finding {
     })
 }
 
-/// What several brokers have in common is one finding.
-fn look_at_brokers(client: &mut Client, brokers: &[i32]) -> Vec<Finding> {
+/// Checks each broker's settings. Findings that several brokers share are merged into one.
+fn check_brokers(client: &mut Client, brokers: &[i32]) -> Vec<Finding> {
     let mut found: Vec<(Finding, Vec<i32>)> = Vec::new();
     for &broker in brokers {
         let findings = match configs::describe(client, &Resource::Broker(Some(broker)), true) {
-            Ok(entries) => settings::look(&entries),
+            Ok(entries) => settings::check(&entries),
             Err(error) => {
                 vec![unchecked("roles, settings and plug-ins", "DescribeConfigs on the cluster", &error)]
             }
@@ -67,8 +67,8 @@ fn look_at_brokers(client: &mut Client, brokers: &[i32]) -> Vec<Finding> {
     found.into_iter().map(named).collect()
 }
 
-/// Only Kafka 4 lists them.
-fn look_at_stopped_brokers(client: &mut Client) -> Option<Finding> {
+/// Reports fenced brokers, which only Kafka 4 lists.
+fn check_stopped_brokers(client: &mut Client) -> Option<Finding> {
     let brokers = client.describe_cluster(true).ok()?.brokers;
     let fenced: Vec<i32> =
         brokers.iter().filter(|broker| broker.is_fenced).map(|broker| broker.broker_id.0).collect();
@@ -85,13 +85,13 @@ fn hosted_topics(client: &mut Client, brokers: &[i32]) -> Result<BTreeSet<String
             directories
                 .into_iter()
                 .flat_map(|directory| directory.replicas)
-                .map(|replica| replica.place.topic),
+                .map(|replica| replica.topic_partition.topic),
         );
     }
     Ok(names)
 }
 
-fn look_at_topics(
+fn check_topics(
     client: &mut Client,
     hosted: Option<&BTreeSet<String>>,
 ) -> Result<Vec<Finding>, ClientError> {
@@ -102,12 +102,12 @@ fn look_at_topics(
         visible.iter().map(|topic| &topic.name).chain(hosted.into_iter().flatten()).collect();
     let (described, mut findings) = topic_settings(client, &names.into_iter().cloned().collect::<Vec<_>>());
     let is_complete = findings.is_empty() && hosted.is_some();
-    findings.extend(look_at_topic_settings(&described));
+    findings.extend(check_topic_settings(&described));
     if findings.is_empty() && is_complete {
         findings
             .push(Finding::Good("no topic uses tiered storage, or a setting that Thalweg lacks".to_owned()));
     }
-    findings.extend(look_at_replication(&visible));
+    findings.extend(check_replication(&visible));
     Ok(findings)
 }
 
@@ -119,7 +119,7 @@ fn topic_settings(client: &mut Client, names: &[String]) -> (Vec<(String, Vec<En
         let resources: Vec<Resource> = names.iter().cloned().map(Resource::Topic).collect();
         match configs::describe_all(client, &resources, false) {
             Ok(entries) => described.extend(names.iter().cloned().zip(entries)),
-            // One refusal fails the whole call.
+            // One topic's error fails the whole call, so retry the topics one by one.
             Err(ClientError::Refused(_)) if names.len() > 1 => pending.extend(names.chunks(1).rev()),
             Err(ClientError::Refused(refusal)) if refusal.is_topic_unknown() => {}
             Err(error) => {
@@ -132,7 +132,7 @@ fn topic_settings(client: &mut Client, names: &[String]) -> (Vec<(String, Vec<En
     (described, reason.iter().map(|error| unchecked(&what, "DescribeConfigs on all topics", error)).collect())
 }
 
-fn look_at_topic_settings(topics: &[(String, Vec<Entry>)]) -> Vec<Finding> {
+fn check_topic_settings(topics: &[(String, Vec<Entry>)]) -> Vec<Finding> {
     let (mut tiered, mut ignored) = (Vec::new(), BTreeMap::<&str, Vec<&String>>::new());
     for (topic, entries) in topics {
         for entry in entries.iter().filter(|entry| entry.source == Source::TOPIC) {
@@ -162,7 +162,7 @@ fn look_at_topic_settings(topics: &[(String, Vec<Entry>)]) -> Vec<Finding> {
     tiered.into_iter().chain(ignored).collect()
 }
 
-fn look_at_replication(topics: &[topics::Topic]) -> Vec<Finding> {
+fn check_replication(topics: &[topics::Topic]) -> Vec<Finding> {
     let advice = |applies: fn(&topics::Partition) -> bool, text: &str| {
         let found = topics.iter().filter(|topic| topic.partitions.iter().any(applies));
         let mut names: Vec<&String> = found.map(|topic| &topic.name).collect();
@@ -179,7 +179,7 @@ fn look_at_replication(topics: &[topics::Topic]) -> Vec<Finding> {
 }
 
 /// Without Describe on the cluster, ListGroups silently omits groups.
-fn look_at_streams_groups(client: &mut Client, sees_all: bool) -> Option<Finding> {
+fn check_streams_groups(client: &mut Client, sees_all: bool) -> Option<Finding> {
     let groups = match groups::list_all(client, &[]) {
         Ok(groups) => groups,
         Err(error) => return Some(unchecked("streams groups", "Describe on the cluster", &error)),
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_topics_own_tiered_storage_is_a_fault() {
+    fn only_tiered_storage_enabled_on_the_topic_itself_is_a_fault() {
         let topic = |name: &str, key: &str, value: &str, source| {
             let entry = Entry {
                 name: key.into(),
@@ -212,7 +212,7 @@ mod tests {
             };
             (name.to_owned(), vec![entry])
         };
-        let findings = look_at_topic_settings(&[
+        let findings = check_topic_settings(&[
             topic("cold", "remote.storage.enable", "true", Source::TOPIC),
             topic("local", "remote.storage.enable", "false", Source::TOPIC),
             topic("plain", "future.key", "1", Source::DEFAULT),

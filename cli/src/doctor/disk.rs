@@ -1,4 +1,4 @@
-//! One log directory: what it lies on, its room, and how long a durable write takes.
+//! Checks one log directory: its file system, its free space, and the latency of a durable write.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -18,29 +18,30 @@ use super::size;
 
 const WRITES: usize = 50;
 
-/// As in statfs(2); nix has it for glibc alone.
+/// The XFS magic number from statfs(2). `nix` defines it only for glibc.
 const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 const PAGE: [u8; 4096] = [0; 4096];
 
-/// Slower than this in the median, durable appends are felt by every producer that waits.
+/// Above this median latency, durable appends noticeably delay every producer that waits for them.
 const SLOW: Duration = Duration::from_millis(5);
 
-/// No medium keeps a page in less: something in between only says so.
+/// No device can persist a page faster than this. A lower latency means that some layer acknowledges writes
+/// before they are durable.
 const TOO_FAST: Duration = Duration::from_micros(5);
 
-pub fn look(dir: &Path) -> Vec<Finding> {
+pub fn check(dir: &Path) -> Vec<Finding> {
     let shown = dir.display();
-    // One that a server is to make is as the directory that it will be in.
-    let Some(place) = dir.ancestors().find(|place| place.exists()) else {
+    // If the broker has yet to create the directory, check its nearest existing ancestor.
+    let Some(existing_dir) = dir.ancestors().find(|existing_dir| existing_dir.exists()) else {
         return vec![Fault(format!("{shown} does not exist"))];
     };
-    let kind = match statfs(place) {
+    let kind = match statfs(existing_dir) {
         Ok(found) => found.filesystem_type(),
         Err(error) => return vec![Fault(format!("{shown}: {error}"))],
     };
     let mut findings = vec![file_system(dir, kind)];
-    findings.extend(room(dir, place));
-    findings.push(match durable_write(place) {
+    findings.extend(room(dir, existing_dir));
+    findings.push(match durable_write(existing_dir) {
         Err(error) => Fault(format!("{shown} is not writable: {error}")),
         Ok(median) if median > SLOW => Advice(format!(
             "{shown}: a durable write takes {median:.1?}, which adds to produce latency. Use a faster disk, \
@@ -81,9 +82,9 @@ fn file_system(dir: &Path, kind: FsType) -> Finding {
     }
 }
 
-fn room(dir: &Path, place: &Path) -> Option<Finding> {
+fn room(dir: &Path, existing_dir: &Path) -> Option<Finding> {
     // Some file systems, such as ramfs, report no size.
-    let found = statvfs(place).ok().filter(|found| found.blocks() > 0)?;
+    let found = statvfs(existing_dir).ok().filter(|found| found.blocks() > 0)?;
     let free = found.blocks_available() as u64 * found.fragment_size() as u64;
     let (shown, text) = (dir.display(), size(free));
     Some(match free {
@@ -95,7 +96,7 @@ fn room(dir: &Path, place: &Path) -> Option<Finding> {
     })
 }
 
-/// The median of some writes of a page each, into blocks that were written before.
+/// The median latency of several durable one-page writes that overwrite existing blocks.
 fn durable_write(dir: &Path) -> io::Result<Duration> {
     let path = dir.join(format!(".thalweg-doctor.{}", std::process::id()));
     let measured = measure(&path);

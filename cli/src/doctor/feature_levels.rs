@@ -8,7 +8,7 @@ use crate::finding::Finding;
 use crate::java;
 use crate::metadata_version::shown;
 
-pub(super) fn look(features: &Features) -> Vec<Finding> {
+pub(super) fn check(features: &Features) -> Vec<Finding> {
     let on = || features.finalized.iter().filter(|(_, level)| **level > 0);
     let mut findings: Vec<Finding> =
         on().filter_map(|(name, level)| objection(name, *level)).map(Finding::Fault).collect();
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_outside_the_range_and_an_unknown_feature_are_faults_unless_it_is_off() {
+    fn an_unsupported_level_or_unknown_feature_is_a_fault_unless_the_feature_is_off() {
         for (name, level, expected) in [
             (feature::METADATA, 21, None),
             (feature::METADATA, 33, None),
@@ -63,7 +63,7 @@ mod tests {
             ("future.version", 0, None),
         ] {
             let findings =
-                look(&Features { finalized: [(name.to_owned(), level)].into(), ..Features::default() });
+                check(&Features { finalized: [(name.to_owned(), level)].into(), ..Features::default() });
             match (&findings[..], expected) {
                 ([Finding::Good(_)], None) => {}
                 ([Finding::Fault(text)], Some(fix)) if text.contains(fix) => {}

@@ -1,4 +1,4 @@
-//! Kernel, limits, processors and memory.
+//! Checks the host: kernel, resource limits, CPUs and memory.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,14 +8,14 @@ use thalweg_engine::io::{DriverChoice, KernelTls, SelectedDriver};
 use super::Finding::{self, Advice, Fault, Good};
 use super::size;
 
-/// Open files below which many partitions or clients do not fit: a segment and its indexes for each partition that is written, and
-/// one for each connection.
+/// The recommended open files limit for many partitions or clients. Each active partition needs a segment and
+/// its indexes, and each connection needs one descriptor.
 const OPEN_FILES_WANTED: u64 = 65_536;
 
-/// Memory below which caches have to be made smaller.
+/// With less memory than this, the caches have to be made smaller.
 const MEMORY_WANTED: u64 = 1 << 30;
 
-pub fn look(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {
+pub fn check(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {
     let there: Vec<&PathBuf> = dirs.iter().filter(|dir| dir.is_dir()).collect();
     let mut findings = match driver.select() {
         Err(error) => vec![Fault(error.with_alternative())],
@@ -29,7 +29,7 @@ pub fn look(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {
                 most => Good(format!("the open file limit is {most}")),
             };
             let notes = found.notes.into_iter().map(Advice);
-            [look_at_driver(&driver), files].into_iter().chain(notes).collect()
+            [check_driver(&driver), files].into_iter().chain(notes).collect()
         }
     };
     findings.push(cores());
@@ -37,7 +37,7 @@ pub fn look(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {
     findings
 }
 
-fn look_at_driver(driver: &SelectedDriver) -> Finding {
+fn check_driver(driver: &SelectedDriver) -> Finding {
     match driver.advice() {
         None => Good(format!("Linux {} with io_uring", release())),
         Some(advice) => Advice(format!(
@@ -48,8 +48,8 @@ fn look_at_driver(driver: &SelectedDriver) -> Finding {
     }
 }
 
-/// For a server that is to leave it to the kernel.
-pub fn look_at_tls() -> Finding {
+/// Checks that kernel TLS is available, for a broker with `tls.kernel.enable`.
+pub fn check_tls() -> Finding {
     if KernelTls::ask().is_absent() {
         return Advice(
             "tls.kernel.enable is set, but kernel TLS is not available, so the broker encrypts in user \
@@ -80,7 +80,7 @@ fn cores() -> Finding {
     }
 }
 
-/// Processors that the quota of CPU time comes to (control groups, version 2 and 1).
+/// The CPU quota of the cgroup (version 2 or 1), as a number of CPUs.
 fn quota() -> Option<f64> {
     let (quota, period) = match read("/sys/fs/cgroup/cpu.max") {
         Some(text) => text.split_once(' ').map(|(quota, period)| (quota.to_owned(), period.to_owned()))?,

@@ -1,4 +1,4 @@
-//! Symbolic links in log directories: those that lead nowhere, and the disks that the others lead to.
+//! Checks symbolic links in log directories: finds dangling links, and the other disks that links point to.
 
 use std::collections::HashSet;
 use std::fs;
@@ -12,7 +12,7 @@ use thalweg_engine::recovery::broken_links;
 
 use super::Finding::{self, Fault};
 
-pub fn look(dirs: &[PathBuf]) -> Vec<Finding> {
+pub fn check(dirs: &[PathBuf]) -> Vec<Finding> {
     let mut faults: Vec<String> = dirs.iter().filter_map(|dir| dangling(dir)).collect();
     match DriverChoice::Epoll.open() {
         Ok(driver) => faults.extend(broken_links(&Io::new(driver), dirs)),
@@ -50,16 +50,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_a_fault_until_its_target_is_there() {
+    fn a_link_is_a_fault_until_its_target_exists() {
         let root = tempfile::tempdir().unwrap();
         let dirs = ["data", "linked"].map(|name| root.path().join(name));
         fs::create_dir(&dirs[0]).unwrap();
         symlink("../disk/orders-0", dirs[0].join("orders-0")).unwrap();
         symlink("disk/logs", &dirs[1]).unwrap();
-        assert_eq!(look(&dirs).len(), 2);
+        assert_eq!(check(&dirs).len(), 2);
         ["orders-0", "logs"]
             .iter()
             .for_each(|name| fs::create_dir_all(root.path().join("disk").join(name)).unwrap());
-        assert!(look(&dirs).is_empty() && on_other_disks(&dirs).is_empty());
+        assert!(check(&dirs).is_empty() && on_other_disks(&dirs).is_empty());
     }
 }

@@ -1,6 +1,8 @@
-//! `thalweg doctor`: checks the machine of a broker, or whether Thalweg can replace the brokers of a cluster, and names what to change.
+//! `thalweg doctor`: checks the machine of a broker, or whether Thalweg can replace the brokers of a cluster,
+//! and names what to change.
 //!
-//! It writes a file of one page into each log directory, or where that is to be, removes it, and changes nothing else.
+//! It writes a one-page file into each log directory (or its nearest existing ancestor), removes it, and
+//! changes nothing else.
 
 mod cluster;
 mod disk;
@@ -56,15 +58,15 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
     let mut findings = Vec::new();
     if options.has("config") || options.has("log-dirs") || !options.has("bootstrap-server") {
-        findings.extend(look_at_machine(options)?);
+        findings.extend(check_machine(options)?);
     }
     if options.has("bootstrap-server") {
-        findings.extend(cluster::look(&mut session::connect(options)?)?);
+        findings.extend(cluster::check(&mut session::connect(options)?)?);
     }
     finding::report(&findings, out)
 }
 
-fn look_at_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
+fn check_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
     let config = options.value("config")?.map(|file| Config::read(Path::new(file))).transpose()?;
     let dirs = match (options.value("log-dirs")?, &config) {
         (Some(dirs), _) => split(dirs),
@@ -76,14 +78,14 @@ fn look_at_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
         }
     };
     let driver = config.as_ref().map_or(Ok(DriverChoice::Auto), Config::driver)?;
-    let mut findings = host::look(driver, &dirs);
+    let mut findings = host::check(driver, &dirs);
     if config.is_some_and(|config| config.value("tls.kernel.enable") == Some("true")) {
-        findings.push(host::look_at_tls());
+        findings.push(host::check_tls());
     }
-    findings.extend(links::look(&dirs));
+    findings.extend(links::check(&dirs));
     let other_disks = links::on_other_disks(&dirs);
     let reachable = dirs.iter().filter(|dir| links::dangling(dir).is_none());
-    findings.extend(reachable.chain(&other_disks).flat_map(|dir| disk::look(dir)));
+    findings.extend(reachable.chain(&other_disks).flat_map(|dir| disk::check(dir)));
     Ok(findings)
 }
 
@@ -104,14 +106,14 @@ fn split(dirs: &str) -> Vec<PathBuf> {
 /// The keys that the checks depend on.
 const KEYS: [&str; 4] = ["io.driver", "log.dirs", "log.dir", "tls.kernel.enable"];
 
-/// A server's configuration, as it reads it.
+/// A broker's settings, read as the broker reads them.
 struct Config(BTreeMap<String, String>);
 
 impl Config {
     fn read(file: &Path) -> Result<Config, Failure> {
         let failed = |error: &dyn std::fmt::Display| Failure::message(format!("{}: {error}", file.display()));
         let mut settings = crate::java::properties(file).map_err(|error| failed(&error))?;
-        // Whoever runs this may have no access to the server's secrets.
+        // Resolve only the keys that the checks need, since the user may not have access to the broker's secrets.
         settings.retain(|key, _| KEYS.contains(&key.as_str()) || placeholder::is_key(key));
         placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
         Ok(Config(settings))
@@ -131,7 +133,7 @@ impl Config {
     }
 }
 
-/// Bytes as people write them.
+/// Formats a byte count with a human-readable unit.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let step = (1..4).rev().find(|step| bytes >> (10 * (step + 1)) > 0).unwrap_or(0);
@@ -143,13 +145,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_have_the_unit_that_fits() {
+    fn sizes_are_formatted_with_a_suitable_unit() {
         let shown = [512, 1 << 20, 3 << 29, 5 << 40].map(size);
         assert_eq!(shown, ["0.5 KiB", "1.0 MiB", "1.5 GiB", "5.0 TiB"]);
     }
 
     #[test]
-    fn directories_are_those_that_the_server_takes() {
+    fn log_directories_are_resolved_as_in_the_broker() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("server.properties");
         for (text, expected) in [
@@ -167,10 +169,10 @@ mod tests {
     #[test]
     fn a_directory_that_works_has_no_fault_and_nothing_is_left_in_it() {
         let dir = tempfile::tempdir().unwrap();
-        let findings = disk::look(dir.path());
+        let findings = disk::check(dir.path());
         assert!(!findings.iter().any(|finding| matches!(finding, Finding::Fault(_))), "{findings:?}");
         assert!(findings.len() > 1 && std::fs::read_dir(dir.path()).unwrap().next().is_none());
-        let findings = disk::look(Path::new("/proc/none/x"));
+        let findings = disk::check(Path::new("/proc/none/x"));
         assert!(matches!(findings.last(), Some(Finding::Fault(_))), "{findings:?}");
     }
 }

@@ -1,7 +1,7 @@
-//! Validates a running broker's settings with the server's own configuration code, as a start on its file would.
+//! Validates a running broker's settings with Thalweg's configuration code, as startup would.
 //!
-//! DescribeConfigs hides passwords, login modules and the values of keys that Kafka does not define. The first two get stand-ins,
-//! and the findings name all of them as unchecked.
+//! DescribeConfigs hides passwords, login modules and the values of keys that Kafka does not define. The
+//! first two get dummy values, and the findings list all of them as unchecked.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,11 +17,11 @@ use crate::java;
 type Settings = BTreeMap<String, String>;
 
 const JAAS: &str = "sasl.jaas.config";
-/// The only protocol between brokers that Thalweg speaks with ZooKeeper.
+/// The only inter-broker protocol version that Thalweg supports in ZooKeeper mode.
 const ZOOKEEPER_PROTOCOL: &str = "3.2";
 
-/// `entries` come with their synonyms.
-pub(super) fn look(entries: &[Entry]) -> Vec<Finding> {
+/// Checks one broker's settings. `entries` must include their synonyms.
+pub(super) fn check(entries: &[Entry]) -> Vec<Finding> {
     let value =
         |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
     if value("num.shards").is_some() {
@@ -30,7 +30,7 @@ pub(super) fn look(entries: &[Entry]) -> Vec<Finding> {
     let (mut settings, hidden) = explicit(entries);
     let mut findings = Vec::new();
     if value("process.roles").is_none_or(str::is_empty) {
-        findings.push(look_at_protocol(value("inter.broker.protocol.version").unwrap_or("unknown")));
+        findings.push(check_protocol(value("inter.broker.protocol.version").unwrap_or("unknown")));
     } else if list(&settings, "process.roles").contains(&"controller") {
         findings.push(Finding::Fault(
             "the node is also a controller, which Thalweg cannot be. Split it first: see \"Split a combined node\" in docs/migrate.md".to_owned(),
@@ -49,7 +49,7 @@ pub(super) fn look(entries: &[Entry]) -> Vec<Finding> {
     findings
 }
 
-fn look_at_protocol(version: &str) -> Finding {
+fn check_protocol(version: &str) -> Finding {
     if version.split(['.', '-']).take(2).eq(ZOOKEEPER_PROTOCOL.split('.')) {
         return Finding::Good(format!(
             "Thalweg can join this ZooKeeper cluster: inter.broker.protocol.version is {version}"
@@ -61,7 +61,7 @@ fn look_at_protocol(version: &str) -> Finding {
     ))
 }
 
-/// What is set under its own name, in the file or dynamically, and the names of those whose values are hidden.
+/// The settings that are set explicitly, in the file or dynamically, and the names of those whose values are hidden.
 fn explicit(entries: &[Entry]) -> (Settings, Vec<&str>) {
     let (mut settings, mut hidden) = (Settings::new(), Vec::new());
     for entry in entries {
@@ -93,7 +93,7 @@ fn listener_name(listener: &str) -> String {
     listener.split("://").next().unwrap_or_default().to_lowercase()
 }
 
-/// Leaves the settings that the broker has after the split.
+/// Reduces the settings of a combined node to those that its broker keeps once the controller is split off.
 fn remove_controller(settings: &mut Settings) {
     let names: Vec<String> =
         list(settings, "controller.listener.names").into_iter().map(listener_name).collect();
@@ -106,7 +106,7 @@ fn remove_controller(settings: &mut Settings) {
     settings.insert("process.roles".to_owned(), "broker".to_owned());
 }
 
-/// The server looks these names up, and they may resolve only on the broker's own machine.
+/// Removes host names, which validation would look up and which may resolve only on the broker's own machine.
 fn remove_host_names(settings: &mut Settings) {
     let local = |listener: &str| {
         let (name, address) = listener.split_once("://")?;
@@ -121,7 +121,8 @@ fn remove_host_names(settings: &mut Settings) {
     settings.remove("max.connections.per.ip.overrides");
 }
 
-/// Login modules may also be in a JAAS file, which DescribeConfigs does not mention. So every listener gets them.
+/// Adds dummy passwords and login modules. Every listener gets login modules, since they may be in a JAAS
+/// file, which DescribeConfigs does not show.
 fn add_stand_ins(settings: &mut Settings, hidden: &[&str]) {
     let secrets = hidden.iter().filter(|name| is_password(name) && !name.ends_with(JAAS));
     settings.extend(secrets.map(|name| ((*name).to_owned(), "hidden".to_owned())));
@@ -147,7 +148,8 @@ fn login_module(mechanism: Mechanism) -> String {
     format!("org.apache.kafka.common.security.{class} required {options};")
 }
 
-/// The server stops at its first error. To find the others, the setting that an error names is removed.
+/// Collects all errors. Validation stops at the first one, so the setting that caused it is removed and
+/// validation is repeated.
 fn validate(mut settings: Settings) -> Vec<Finding> {
     let mut findings = Vec::new();
     loop {
@@ -186,7 +188,7 @@ mod tests {
     const BROKER: &str = "process.roles=broker node.id=1 controller.quorum.voters=9@c:1 controller.listener.names=C \
                           listeners=PLAINTEXT://b:2 listener.security.protocol.map=C:PLAINTEXT,PLAINTEXT:PLAINTEXT";
 
-    /// The faults of a broker with these settings. One without a value is hidden.
+    /// The faults of a broker with these settings. A setting without a value counts as hidden.
     fn faults(text: &str) -> Vec<String> {
         let entry = |setting: &str| {
             let (name, value) = setting
@@ -195,7 +197,7 @@ mod tests {
             let synonyms = vec![(Source(4), name.to_owned(), value.clone())];
             Entry { name: name.to_owned(), sensitive: value.is_none(), value, source: Source(4), synonyms }
         };
-        let findings = look(&text.split_whitespace().map(entry).collect::<Vec<_>>());
+        let findings = check(&text.split_whitespace().map(entry).collect::<Vec<_>>());
         findings
             .into_iter()
             .filter_map(|one| if let Finding::Fault(text) = one { Some(text) } else { None })
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn hidden_secrets_are_no_fault_but_kerberos_is() {
+    fn hidden_secrets_are_not_a_fault_but_kerberos_is() {
         let secured = |mechanism: &str| {
             faults(&format!(
                 "{BROKER} listeners=S://b:2 listener.security.protocol.map=C:SASL_SSL,S:SASL_SSL inter.broker.listener.name=S \
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_combined_node_has_one_fault_and_is_otherwise_judged_as_its_broker() {
+    fn a_combined_node_has_one_fault_and_is_otherwise_validated_as_a_broker() {
         let found = faults(&format!(
             "{BROKER} process.roles=broker,controller node.id=9 listeners=PLAINTEXT://b:2,C://c:1"
         ));

@@ -1,4 +1,4 @@
-//! Batches of a segment, one after the other, of every message format.
+//! Reads the batches of a segment in order, in any message format.
 
 use std::path::Path;
 
@@ -8,9 +8,9 @@ use super::legacy::Message;
 use super::source::Source;
 use super::{DumpError, corrupt};
 
-/// Bytes of the offset and size before every batch.
+/// The size of the offset and length fields that precede every batch.
 const OVERHEAD: u64 = 12;
-/// The least that the size field says, in any format: that of an empty message of format 0.
+/// The smallest valid length field in any format: that of an empty message of format 0.
 const SIZE_MIN: i32 = 14;
 
 /// A segment's bytes.
@@ -29,10 +29,10 @@ impl<'a> Segment<'a> {
         Segment { source, path }
     }
 
-    /// The batch that begins at `position`; none where the bytes before `end` are too few for it.
+    /// The batch that begins at `position`; `None` if it does not fit before `end`.
     ///
     /// # Errors
-    /// When what stands there is no batch.
+    /// If the bytes at `position` are not a batch.
     pub fn batch_at(&self, position: u64, end: u64) -> Result<Option<Batch>, DumpError> {
         let end = end.min(self.source.len());
         if position.saturating_add(PEEK_BYTES as u64) > end {
@@ -68,7 +68,7 @@ impl<'a> Segment<'a> {
     }
 }
 
-/// A batch by its format.
+/// A parsed batch, by message format.
 pub enum View<'a> {
     V2(BatchView<'a>),
     Legacy(Message<'a>),
@@ -76,7 +76,7 @@ pub enum View<'a> {
 
 impl Batch {
     /// # Errors
-    /// When it is too short for its format, or the format is unknown.
+    /// If the batch is too short for its format, or the format is unknown.
     pub fn view(&self) -> Result<View<'_>, DumpError> {
         let magic = self.bytes.get(MAGIC_AT).map_or(-1, |&byte| byte as i8);
         if (0..MAGIC).contains(&magic) {
@@ -103,7 +103,7 @@ impl Batch {
         })
     }
 
-    /// The last offset that the header names.
+    /// The last offset, according to the batch header.
     ///
     /// # Errors
     /// As [`Batch::view`].
@@ -144,7 +144,7 @@ fn describe(batch: &BatchView<'_>, position: u64) -> String {
     )
 }
 
-/// The sequence `delta` behind `base`, which wraps from the greatest to 0; -1 without one.
+/// The sequence number `base + delta`, which wraps from `i32::MAX` to 0; -1 if the batch has no sequence.
 pub fn sequence(base: i32, delta: i32) -> i32 {
     if base < 0 {
         return base;
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_batch_ends_the_segment_and_zeros_are_named() {
+    fn a_truncated_batch_ends_the_segment_and_zeros_are_reported() {
         let batch = BatchBuilder::new().record(4, None, Some(b"v")).build();
         assert_eq!(batches(&batch[..batch.len() - 1]), Ok(vec![]));
         let padded = [&batch[..], &[0; 64]].concat();

@@ -1,5 +1,5 @@
-//! Offset indexes, held against the log: at each entry's position a batch must begin that
-//! ends with the entry's offset.
+//! Dumps an offset index and verifies it against the log: each entry's position must be the start of a batch
+//! that ends with the entry's offset.
 
 use std::io::Write;
 use std::path::Path;
@@ -52,14 +52,14 @@ pub fn dump(
     Ok(())
 }
 
-/// All entries up to the first but one that is all zeros. A file of zeros alone shows its
-/// first, as Kafka's tool does.
+/// The entries before the index's zero padding. For a file of only zeros, one zero entry is shown, as in Kafka's tool.
 fn entries(view: &OffsetIndexView<'_>, base: i64) -> Vec<OffsetPosition> {
     let entries: Vec<OffsetPosition> = view.iter().collect();
     if entries.is_empty() { vec![OffsetPosition { offset: base, position: 0 }] } else { entries }
 }
 
-/// The check of a broker that starts: whole entries, and a last offset that is not below the first.
+/// The sanity check that a broker runs at startup: the file has whole entries, and its last offset is not
+/// below the first.
 fn sanity(path: &Path, base: i64, bytes: &[u8]) -> Result<(), DumpError> {
     if !bytes.len().is_multiple_of(ENTRY_BYTES) {
         return Err(corrupt(format!(

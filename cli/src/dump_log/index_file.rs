@@ -1,4 +1,4 @@
-//! What indexes of both kinds begin with: the bytes of the file, and the log that they are held against.
+//! Opens an offset or time index, together with the log that it is verified against.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ pub struct IndexFile {
 
 impl IndexFile {
     /// # Errors
-    /// When the name begins with no offset, or the index or its log cannot be read.
+    /// If the file name does not begin with an offset, or the index or its log cannot be read.
     pub fn open(path: &Path) -> Result<IndexFile, DumpError> {
         let base = base_offset(path)?;
         let log_path = sibling(path, "log");

@@ -2,14 +2,14 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 8 | offset: of a compressed message that of the last one inside |
+//! | 8 | offset; for a compressed message, that of its last inner message |
 //! | 4 | size of what follows |
 //! | 4 | CRC-32 of what follows |
 //! | 1 | magic |
 //! | 1 | attributes: codec in bits 0 to 2, log append time in bit 3 |
 //! | 8 | timestamp, format 1 only |
 //! | 4 + n | key, -1 for none |
-//! | 4 + n | value, -1 for none; of a compressed message the messages inside |
+//! | 4 + n | value, -1 for none; for a compressed message, the inner messages |
 
 use flate2::Crc;
 use thalweg_protocol::batch::{BatchBuilder, Codec, stamp_log_append_time};
@@ -29,7 +29,7 @@ pub struct Message<'a> {
     pub offset: i64,
     pub magic: i8,
     attributes: i8,
-    /// ms since the epoch, -1 in format 0.
+    /// Milliseconds since the epoch; -1 in format 0.
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -76,7 +76,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// The line that Kafka's tool prints for it at `position`.
+    /// The line that Kafka's tool prints for this message at `position`.
     pub fn describe(&self, position: u64) -> String {
         format!(
             "offset: {} position: {position} {}: {} size: {} magic: {} compresscodec: {} crc: {} isvalid: {}",
@@ -91,16 +91,16 @@ impl<'a> Message<'a> {
         )
     }
 
-    /// The bytes of the messages inside, if it is compressed.
+    /// The decompressed inner messages, if this message is compressed.
     ///
     /// # Errors
-    /// When they do not unpack.
+    /// If decompression fails.
     pub fn unpacked(&self) -> Result<Option<Vec<u8>>, DumpError> {
         match self.codec() {
             Some(Codec::None) => Ok(None),
             Some(Codec::Lz4) if self.magic == 0 => {
                 let mut frame = self.value.unwrap_or_default().to_vec();
-                mend_lz4_header(&mut frame);
+                fix_lz4_header(&mut frame);
                 unpack(Codec::Lz4, &frame).map(Some)
             }
             Some(codec) => unpack(codec, self.value.unwrap_or_default()).map(Some),
@@ -110,10 +110,10 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// The messages inside `unpacked`, with their offsets in the log: format 1 counts them from 0.
+    /// The inner messages in `unpacked`, with absolute offsets. Format 1 stores them relative to 0.
     ///
     /// # Errors
-    /// When they are malformed.
+    /// If an inner message is malformed.
     pub fn inside<'b>(&self, unpacked: &'b [u8]) -> Result<Vec<Message<'b>>, DumpError> {
         let mut messages = Vec::new();
         let mut rest = unpacked;
@@ -130,7 +130,7 @@ impl<'a> Message<'a> {
         Ok(messages)
     }
 
-    /// Its records as a batch of format 2.
+    /// Converts the message to a batch of format 2.
     ///
     /// # Errors
     /// When the messages inside are malformed.
@@ -162,10 +162,10 @@ pub fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     bytes.split_at_checked(size.saturating_add(12))
 }
 
-/// A stored message as a batch of format 2.
+/// Converts a stored message to a batch of format 2.
 ///
 /// # Errors
-/// When it is malformed, or with `checks_crc` damaged.
+/// If the message is malformed, or `checks_crc` is set and its CRC is wrong.
 pub fn convert(stored: &[u8], checks_crc: bool) -> Result<Vec<u8>, String> {
     let message = Message::parse(stored).map_err(|error| error.to_string())?;
     if checks_crc && !message.is_valid() {
@@ -175,7 +175,7 @@ pub fn convert(stored: &[u8], checks_crc: bool) -> Result<Vec<u8>, String> {
 }
 
 /// Clients of format 0 compute the checksum of an LZ4 frame's header over its magic number too (KAFKA-3160).
-fn mend_lz4_header(frame: &mut [u8]) {
+fn fix_lz4_header(frame: &mut [u8]) {
     const MAGIC_BYTES: usize = 4;
     const HAS_CONTENT_SIZE: u8 = 0x08;
     let Some(flags) = frame.get(MAGIC_BYTES) else { return };
@@ -185,7 +185,7 @@ fn mend_lz4_header(frame: &mut [u8]) {
     }
 }
 
-/// 32-bit lengths, unlike the protocol's strings.
+/// Reads nullable bytes with a 32-bit length, unlike the 16-bit length of protocol strings.
 fn nullable<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, thalweg_protocol::wire::WireError> {
     reader.nullable_bytes()
 }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn lz4_frames_of_format_0_are_read_for_all_their_wrong_checksum() {
+    fn lz4_frames_of_format_0_are_read_despite_their_wrong_header_checksum() {
         let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
         std::io::Write::write_all(&mut lz4, &message(5, 0, b"a")).unwrap();
         let mut frame = lz4.finish().unwrap();
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_inside_count_back_from_the_last() {
+    fn inner_offsets_are_computed_back_from_the_wrapper_offset() {
         let inner = [message(0, 0, b"a"), message(1, 0, b"b")].concat();
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         std::io::Write::write_all(&mut gzip, &inner).unwrap();

@@ -1,13 +1,13 @@
-//! `kafka-dump-log.sh`: what a segment and the files beside it hold, as text.
+//! `kafka-dump-log.sh`: prints the content of a segment and its index and snapshot files.
 //!
 //! ```text
-//! file name -> kind -> .log: batches, records, decoder    .index, .timeindex: entries, held against the .log
+//! file name -> kind -> .log: batches, records, decoder    .index, .timeindex: entries, verified against the .log
 //!                      .snapshot: producers               .txnindex: aborted transactions
 //!                      .checkpoint: a snapshot of the metadata log, read like a .log
 //! ```
-//! It reads the files of a running or stopped broker, Kafka's or Thalweg's, and writes none. Bytes are read
-//! as they are needed, at most a batch at once. What is corrupt ends the tool with an error, as it ends
-//! Kafka's; what merely does not agree is told at the end on stderr, with exit code 0.
+//! It reads the files of a running or stopped broker, Kafka's or Thalweg's, and writes none. It reads at most
+//! one batch at a time. As in Kafka's tool, corruption ends the tool with an error, whereas inconsistencies
+//! are reported on stderr at the end, with exit code 0.
 
 mod batch;
 mod decoder;
@@ -47,10 +47,10 @@ pub const TOOL: Tool = Tool {
 /// Why a dump ends early.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// What Kafka's tool dies of, in its words where a user may know them.
+    /// Corruption that makes Kafka's tool fail too. The message is Kafka's where users may recognize it.
     #[error("{0}")]
     Corrupt(String),
-    /// A file that is not there or cannot be read.
+    /// A file that is missing or cannot be read.
     #[error("cannot read {path}: {source}")]
     File { path: PathBuf, source: io::Error },
     #[error("cannot write the output: {0}")]
@@ -70,7 +70,7 @@ fn corrupt(what: impl Into<String>) -> DumpError {
     DumpError::Corrupt(what.into())
 }
 
-/// What is shown, and how.
+/// The output options of a dump.
 #[derive(Debug)]
 struct Settings {
     deep: bool,
@@ -83,7 +83,7 @@ struct Settings {
     log_bytes_max: Option<u64>,
 }
 
-/// What does not agree, by file, for the end.
+/// The inconsistencies found, by file. They are printed at the end.
 #[derive(Debug, Default)]
 struct Findings {
     index: BTreeMap<PathBuf, Vec<(i64, i64)>>,
@@ -103,7 +103,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         dump(&path, &settings, &mut findings, out)?;
     }
     out.flush()?;
-    findings.tell();
+    findings.print();
     Ok(())
 }
 
@@ -141,7 +141,7 @@ fn log_bytes_max(options: &Parsed) -> Result<Option<u64>, Failure> {
     }
 }
 
-/// A path as Java's `File` shows it: no doubled and no closing slash.
+/// Normalizes a path like Java's `File`: no doubled or trailing slash.
 fn java_path(text: &str) -> PathBuf {
     let mut path = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -189,7 +189,7 @@ fn dump(
     }
 }
 
-/// The first offset that a file may hold, which is its name.
+/// The base offset in a file's name.
 fn base_offset(path: &Path) -> Result<i64, DumpError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let number = name.split('.').next().unwrap_or_default();
@@ -198,7 +198,7 @@ fn base_offset(path: &Path) -> Result<i64, DumpError> {
     })
 }
 
-/// What the name of a snapshot of the metadata log says.
+/// The heading of a metadata log snapshot, from the offset and epoch in its file name.
 fn checkpoint_heading(name: &str) -> Result<String, DumpError> {
     let stem = name.trim_end_matches(".checkpoint");
     match stem.split_once('-').map(|(offset, epoch)| (offset.parse::<i64>(), epoch.parse::<i32>())) {
@@ -246,8 +246,8 @@ fn dump_log(
 }
 
 impl Findings {
-    /// On stderr, in the order and the words of Kafka's tool.
-    fn tell(&self) {
+    /// Prints the findings on stderr, with the order and wording of Kafka's tool.
+    fn print(&self) {
         for (file, pairs) in &self.index {
             tell!("Mismatches in :{}", file.display());
             for (index, log) in pairs.iter().rev() {
@@ -281,7 +281,7 @@ impl Findings {
     }
 }
 
-/// Reads bytes as a segment and shows all of it in every decoder's way: for fuzzing, which wants no files.
+/// Fuzzing entry point: dumps `bytes` as a segment with every decoder, without touching files.
 pub fn exercise(bytes: &[u8]) {
     drop(crate::coordinator_record::format_transaction_json(&[0; 4], Some(bytes)));
     let path = Path::new("00000000000000000000.log");

@@ -1,4 +1,4 @@
-//! The records of a batch as lines.
+//! Prints the records of a batch, one per line.
 
 use std::io::Write;
 
@@ -16,10 +16,10 @@ use super::{DumpError, Settings, corrupt};
 
 const INDENT: &str = "|";
 
-/// Offsets that do not follow each other: the one, and what came instead of the next.
+/// Non-consecutive offsets, as pairs of an offset and the offset that followed it.
 pub type Gaps = Vec<(i64, i64)>;
 
-/// Writes a line for each record, and notes gaps between offsets.
+/// Writes a line for each record, and records gaps between offsets.
 ///
 /// # Errors
 /// When the records are malformed.
@@ -63,11 +63,11 @@ pub(super) fn show(
     Ok(())
 }
 
-/// The bytes of the records, unpacked.
+/// The decompressed records of a batch.
 pub fn body(view: &BatchView<'_>) -> Result<Vec<u8>, DumpError> {
     match view.codec() {
         Some(Codec::None) => Ok(view.body().to_vec()),
-        // A compacted batch can have lost all its records, and is empty then whatever its codec.
+        // Compaction can remove all records of a batch, whose body is then empty regardless of its codec.
         Some(_) if view.count() == 0 && view.body().is_empty() => Ok(Vec::new()),
         Some(codec) => unpack(codec, view.body()),
         None => Err(corrupt("java.lang.IllegalArgumentException: Unknown compression type id")),
@@ -114,7 +114,7 @@ fn show_record(
     Ok(writeln!(out)?)
 }
 
-/// The brace at the end is Kafka's.
+/// Prints a message of format 0 or 1. The unmatched closing brace is also in Kafka's output.
 fn show_message(message: &Message<'_>, settings: &Settings, out: &mut dyn Write) -> Result<(), DumpError> {
     let mut prefix = format!("{INDENT} ");
     if settings.record_metadata {
@@ -159,7 +159,7 @@ fn size(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
 }
 
-/// What a control record says: its key is a version and a kind, its value depends on the kind.
+/// Describes a control record. Its key holds a version and a type, and its value depends on the type.
 fn control(record: &Record<'_>) -> Result<String, DumpError> {
     let malformed = |error: thalweg_protocol::wire::WireError| {
         corrupt(format!(

@@ -9,7 +9,7 @@ use super::DumpError;
 use super::source::File;
 use crate::bounds::SNAPSHOT_BYTES_MAX;
 
-/// A corrupt snapshot is told on stderr and is no failure, as with Kafka's tool.
+/// Dumps a producer snapshot. As in Kafka's tool, a corrupt one is reported on stderr and does not fail the tool.
 pub fn dump(path: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
     let bytes = File::read_all(path, SNAPSHOT_BYTES_MAX)?;
     match snapshot::decode(&bytes) {
@@ -48,13 +48,13 @@ fn line(entry: &ProducerEntry) -> String {
     line
 }
 
-/// Sequences wrap from the greatest to 0.
+/// The first sequence number of the producer's last batch. Sequence numbers wrap from `i32::MAX` to 0.
 fn first_sequence(entry: &ProducerEntry) -> i64 {
     let first = i64::from(entry.last_sequence) - i64::from(entry.offset_delta);
     if first < 0 { first + i64::from(i32::MAX) + 1 } else { first }
 }
 
-/// For fuzzing.
+/// Fuzzing entry point: dumps `bytes` as a producer snapshot.
 pub fn exercise(bytes: &[u8]) {
     for entry in snapshot::decode(bytes).unwrap_or_default() {
         line(&entry);

@@ -1,22 +1,22 @@
-//! Bytes by position: a file, or memory in tests and fuzzing.
+//! Random-access byte sources: a file, or memory in tests and fuzzing.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::DumpError;
 
-/// Something with bytes.
+/// A random-access source of bytes.
 pub trait Source {
     fn len(&self) -> u64;
 
     /// `length` bytes at `position`, which must lie within [`Source::len`].
     ///
     /// # Errors
-    /// When they cannot be read, or a file has become shorter meanwhile.
+    /// If the read fails, or the file has been truncated in the meantime.
     fn read(&self, position: u64, length: usize) -> Result<Vec<u8>, DumpError>;
 }
 
-/// A file as long as it was when it was opened.
+/// A file whose length is fixed when it is opened.
 #[derive(Debug)]
 pub struct File {
     file: std::fs::File,
@@ -26,7 +26,7 @@ pub struct File {
 
 impl File {
     /// # Errors
-    /// Names the file.
+    /// If the file cannot be opened. The error names it.
     pub fn open(path: &Path) -> Result<File, DumpError> {
         let failed = |source| DumpError::File { path: path.to_path_buf(), source };
         let file = std::fs::File::open(path).map_err(failed)?;
@@ -37,7 +37,7 @@ impl File {
     /// All bytes of a small file.
     ///
     /// # Errors
-    /// Names the file, also when it is larger than any of its kind.
+    /// If the file cannot be read, or is larger than `bytes_max`. The error names it.
     pub fn read_all(path: &Path, bytes_max: u64) -> Result<Vec<u8>, DumpError> {
         let file = File::open(path)?;
         if file.bytes > bytes_max {

@@ -1,4 +1,5 @@
-//! Time indexes, held against the log: the batch that ends with an entry's offset must hold its timestamp.
+//! Dumps a time index and verifies it against the log: the batch that ends with an entry's offset must hold
+//! its timestamp.
 
 use std::io::Write;
 use std::path::Path;
@@ -86,7 +87,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// The first batch that ends with `offset` or behind it.
+    /// The first batch whose last offset is at least `offset`.
     fn find(&self, offset: i64) -> Result<Option<(Batch, i64)>, DumpError> {
         let mut position = u64::from(self.offsets.lookup(offset).position);
         while let Some(batch) = self.segment.batch_at(position, self.log.len())? {
@@ -123,7 +124,8 @@ fn greatest_timestamp(batch: &Batch) -> Result<i64, DumpError> {
     Ok(greatest)
 }
 
-/// The check of a broker that starts: whole entries, and a last one that is below the first in nothing.
+/// The sanity check that a broker runs at startup: the file has whole entries, and neither the timestamp nor
+/// the offset of the last one is below the first.
 fn sanity(path: &Path, base: i64, bytes: &[u8]) -> Result<(), DumpError> {
     let broken = |why: String| {
         Err(corrupt(format!(

@@ -34,7 +34,7 @@ fn line(entry: &[u8]) -> Result<String, WireError> {
     ))
 }
 
-/// For fuzzing.
+/// Fuzzing entry point: dumps `bytes` as a transaction index.
 pub fn exercise(bytes: &[u8]) {
     for entry in bytes.chunks(ENTRY_BYTES) {
         drop(line(entry));

@@ -1,4 +1,4 @@
-//! Unpacking the records of one batch, to a bound: a small batch can unpack to a lot.
+//! Decompresses the records of one batch, with a size limit because a small batch can expand enormously.
 
 use std::io::Read;
 
@@ -7,13 +7,13 @@ use thalweg_protocol::batch::Codec;
 use super::{DumpError, corrupt};
 use crate::bounds::UNPACKED_BYTES_MAX;
 
-/// Magic of the block framing that the Java client puts around snappy, and the bytes of
-/// magic and two version fields.
+/// The magic number of the Xerial block framing that the Java client uses for snappy, and the size of its
+/// header (the magic and two version fields).
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
 
 /// # Errors
-/// What is wrong with the bytes; also when they unpack to more than the bound.
+/// If the data is malformed, or decompresses to more than the limit.
 pub fn unpack(codec: Codec, body: &[u8]) -> Result<Vec<u8>, DumpError> {
     match codec {
         Codec::None => Ok(body.to_vec()),
@@ -56,7 +56,7 @@ fn snappy(body: &[u8]) -> Result<Vec<u8>, DumpError> {
 
 fn snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), DumpError> {
     let length = snap::raw::decompress_len(block).map_err(|error| malformed(&error))?;
-    // Copies of 64 bytes take three, so a block claims at most about 22 times its size.
+    // A 64-byte copy is encoded in three bytes, so a valid block expands to at most about 22 times its size.
     if length > block.len().saturating_mul(32).saturating_add(64) {
         return Err(malformed(&format!("invalid snappy block length of {length} bytes")));
     }

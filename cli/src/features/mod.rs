@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistaken_update_is_refused_before_any_request() {
+    fn an_invalid_update_is_rejected_before_any_request() {
         for (line, message) in [
             ("upgrade", "You must specify at least one feature to upgrade"),
             ("upgrade --feature a", "equals sign not found"),

@@ -82,10 +82,10 @@ const FEATURE: Opt = text("feature", "FEATURE", "NAME=LEVEL, such as group.versi
 const UNSAFE: Opt = flag("unsafe", "Go ahead even if metadata may be lost.");
 const DRY_RUN: Opt = flag("dry-run", "Validate the change without making it.");
 
-/// Reads a command line.
+/// Parses the command line.
 ///
 /// # Errors
-/// In argparse4j's words.
+/// If it is invalid, with argparse4j's message.
 pub fn parse(words: &[String]) -> Result<Outcome, Failure> {
     COMMANDS.parse_with_short_names(TOOL.spec, TOOL.summary, &[], words)
 }

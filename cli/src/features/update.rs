@@ -68,7 +68,7 @@ fn wanted(command: &str, options: &Parsed, out: &mut dyn Write) -> Result<Levels
     Ok(levels)
 }
 
-/// What Kafka's admin client refuses to send.
+/// Rejects the updates that Kafka's admin client refuses to send.
 fn check(command: &str, name: &str, level: i16) -> Result<(), &'static str> {
     match level {
         0 if command == "upgrade" => Err(

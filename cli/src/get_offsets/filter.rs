@@ -1,4 +1,4 @@
-//! Which partitions are asked about: `--topic-partitions`, or `--topic` and `--partitions`.
+//! Selects the partitions to query: `--topic-partitions`, or `--topic` and `--partitions`.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use crate::java;
 use crate::options::Parsed;
 use crate::topics::pattern;
 
-/// One rule: topics by expression, partitions by set.
+/// One filter rule: a regular expression for topics, and a set of partitions.
 struct Rule {
     topics: Regex,
     partitions: Partitions,
@@ -22,12 +22,12 @@ enum Partitions {
     Of(Vec<i32>),
 }
 
-/// Any of some rules.
+/// A filter that matches if any of its rules does.
 pub struct Filter(Vec<Rule>);
 
 impl Filter {
     /// # Errors
-    /// When a rule is none.
+    /// If a rule is malformed.
     pub fn of(options: &Parsed) -> Result<Filter, Failure> {
         if let Some(rules) = options.value("topic-partitions")? {
             return java::split(rules, ',').map(rule).collect::<Result<_, _>>().map(Filter);
@@ -45,8 +45,8 @@ impl Filter {
         self.0.iter().any(|rule| rule.topics.is_match(topic))
     }
 
-    pub fn allows(&self, place: &Place) -> bool {
-        self.0.iter().any(|rule| rule.topics.is_match(&place.topic) && rule.partitions.has(place.partition))
+    pub fn allows(&self, topic_partition: &Place) -> bool {
+        self.0.iter().any(|rule| rule.topics.is_match(&topic_partition.topic) && rule.partitions.has(topic_partition.partition))
     }
 }
 
@@ -68,7 +68,7 @@ fn partition(text: &str) -> Result<i32, Failure> {
     })
 }
 
-/// `topic:3`, `topic:0-3` (3 is not in it), `topic:5-`, `topic:-3`, `topic`; without a topic any.
+/// Parses `topic:3`, `topic:0-3` (3 is excluded), `topic:5-`, `topic:-3` or `topic`. An empty topic matches all topics.
 fn rule(text: &str) -> Result<Rule, Failure> {
     let invalid = || Failure::message(format!("Invalid rule specification: {text}"));
     let (topic, indexes) = text.split_once(':').unwrap_or((text, ""));
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_a_topic_and_partitions() {
+    fn a_rule_selects_topics_and_partitions() {
         assert_eq!(allowed("t"), [0, 1, 2, 3, 4, 5]);
         assert_eq!(allowed("t:2"), [2]);
         assert_eq!(allowed("t:1-3"), [1, 2]);

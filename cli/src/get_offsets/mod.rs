@@ -62,7 +62,7 @@ const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-/// The times that have names, each with the first version of ListOffsets that knows it.
+/// The named timestamps, each with the first ListOffsets version that supports it.
 const NAMED_TIMES: [(&str, i64, i16); 6] = [
     ("latest", LATEST, 0),
     ("earliest", EARLIEST, 0),
@@ -80,7 +80,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     print(options, servers, out).or_else(|failure| match failure {
         Failure::Message(_) | Failure::Client(_) => {
             writeln!(out, "Error occurred: {}", failure.text())?;
-            Err(Failure::Said(1))
+            Err(Failure::Reported(1))
         }
         other => Err(other),
     })
@@ -101,7 +101,7 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
         settings.client_id = "GetOffsetShell".to_owned();
     }
     let mut client = Client::new(bootstrap, settings)?;
-    // An older broker would take the number for a timestamp.
+    // An older broker would treat the special value as an ordinary timestamp.
     if let Some((name, _, version)) = NAMED_TIMES.iter().find(|(_, named, _)| *named == time)
         && client.version_of::<ListOffsetsRequest>(&Target::Any)? < *version
     {
@@ -109,11 +109,11 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
             "The broker does not support --time {name}, which needs ListOffsets version {version}"
         )));
     }
-    let places = places(&mut client, &filter, options.has("exclude-internal-topics"))?;
-    if places.is_empty() {
+    let topic_partitions = topic_partitions(&mut client, &filter, options.has("exclude-internal-topics"))?;
+    if topic_partitions.is_empty() {
         return Err(Failure::message("Could not match any topic-partitions with the specified filters"));
     }
-    let asked: Vec<(Place, i64)> = places.into_iter().map(|place| (place, time)).collect();
+    let asked: Vec<(Place, i64)> = topic_partitions.into_iter().map(|topic_partition| (topic_partition, time)).collect();
     for (Place { topic, partition }, found) in offsets::at(&mut client, &asked)? {
         match found {
             Ok(-1) => {}
@@ -127,7 +127,7 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-fn places(client: &mut Client, filter: &Filter, exclude_internal: bool) -> Result<Vec<Place>, Failure> {
+fn topic_partitions(client: &mut Client, filter: &Filter, exclude_internal: bool) -> Result<Vec<Place>, Failure> {
     let names = topics::names(client)?.into_iter();
     let names: Vec<String> = names
         .filter(|(name, internal)| filter.allows_topic(name) && !(exclude_internal && *internal))
@@ -137,7 +137,7 @@ fn places(client: &mut Client, filter: &Filter, exclude_internal: bool) -> Resul
     let all = described
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|one| Place::new(&topic.name, one.index)));
-    Ok(all.filter(|place| filter.allows(place)).collect())
+    Ok(all.filter(|topic_partition| filter.allows(topic_partition)).collect())
 }
 
 fn time(text: &str) -> Result<i64, Failure> {

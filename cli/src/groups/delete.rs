@@ -10,7 +10,7 @@ use crate::admin::{Place, groups, topics};
 use crate::client::{Client, ClientError};
 use crate::options::Parsed;
 
-/// Java's wrapper, which Kafka's tool prints with what is in it.
+/// The Java wrapper exception that Kafka's tool prints in front of the cause.
 const WRAPPER: &str = "java.util.concurrent.ExecutionException";
 
 pub fn groups(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
@@ -24,13 +24,14 @@ pub fn groups(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Res
             Err(error) => failed.push((group, format!("{WRAPPER}: {}", error.described()))),
         }
     }
-    // Kafka 3.2.0 reports the deletion of no groups as that of one without a name.
+    // Kafka 3.2.0 reports an empty list of deleted groups as one group with an empty name.
     let is_quoted = failed.is_empty() || !deleted.is_empty();
     let deleted = if is_quoted { format!("'{}'", deleted.join("', '")) } else { String::new() };
     print_outcome("consumer", &deleted, &failed, out)
 }
 
-/// Reports the deletion of groups of one `kind`: the list of those that are `deleted`, and why each other one is not.
+/// Reports the deletion of groups of one `kind`: the list of those that were `deleted`, and the error of each
+/// other group.
 pub fn print_outcome(
     kind: &str,
     deleted: &str,
@@ -54,16 +55,16 @@ pub fn offsets(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Re
     let group = options.value("group")?.unwrap_or_default().to_owned();
     let asked = options.values("topic");
     let mut statuses: BTreeMap<Place, Option<ClientError>> = BTreeMap::new();
-    let places = places(client, asked, &mut statuses)?;
-    let whole = match groups::delete_offsets(client, &group, &places) {
+    let topic_partitions = topic_partitions(client, asked, &mut statuses)?;
+    let whole = match groups::delete_offsets(client, &group, &topic_partitions) {
         Ok(results) => {
-            let results = results.into_iter().map(|(place, error)| (place, error.map(ClientError::Refused)));
+            let results = results.into_iter().map(|(topic_partition, error)| (topic_partition, error.map(ClientError::Refused)));
             statuses.extend(results);
-            first_refusal(&places, &statuses)
+            first_refusal(&topic_partitions, &statuses)
         }
         Err(ClientError::Refused(refused)) => {
             let each =
-                places.iter().map(|place| (place.clone(), Some(ClientError::Refused(refused.clone()))));
+                topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), Some(ClientError::Refused(refused.clone()))));
             statuses.extend(each);
             Some(refused.code)
         }
@@ -72,39 +73,39 @@ pub fn offsets(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Re
     print_verdict(whole, &group, &asked.join(", "), out)?;
     writeln!(out, "\n{:<30} {:<15} {:<15}", "TOPIC", "PARTITION", "STATUS")?;
     let mut rows: Vec<_> = statuses.into_iter().collect();
-    rows.sort_by_key(|(place, _)| format!("{}{}", place.topic, place.partition));
-    for (place, error) in rows {
+    rows.sort_by_key(|(topic_partition, _)| format!("{}{}", topic_partition.topic, topic_partition.partition));
+    for (topic_partition, error) in rows {
         let partition =
-            if place.partition >= 0 { place.partition.to_string() } else { "Not Provided".to_owned() };
+            if topic_partition.partition >= 0 { topic_partition.partition.to_string() } else { "Not Provided".to_owned() };
         let status = error.map_or("Successful".to_owned(), |error| format!("Error: {}", error.described()));
-        writeln!(out, "{:<30} {partition:<15} {status:<15}", place.topic)?;
+        writeln!(out, "{:<30} {partition:<15} {status:<15}", topic_partition.topic)?;
     }
     Ok(())
 }
 
-/// Whole topics become their partitions; one that is not there is noted as such.
-fn places(
+/// Expands whole topics into their partitions, and records an error for a topic that does not exist.
+fn topic_partitions(
     client: &mut Client,
     asked: &[String],
     statuses: &mut BTreeMap<Place, Option<ClientError>>,
 ) -> Result<Vec<Place>, Failure> {
-    let mut places = Vec::new();
+    let mut topic_partitions = Vec::new();
     for text in asked.iter().filter(|text| text.contains(':')) {
-        places.extend(scope::partitions(text)?);
+        topic_partitions.extend(scope::partitions(text)?);
     }
     for topic in asked.iter().filter(|text| !text.contains(':')) {
         match topics::describe(client, std::slice::from_ref(topic)) {
-            Ok(described) => places.extend(scope::all_partitions(&described)),
+            Ok(described) => topic_partitions.extend(scope::all_partitions(&described)),
             Err(error) => {
                 statuses.insert(Place::new(topic, -1), Some(error));
             }
         }
     }
-    Ok(places)
+    Ok(topic_partitions)
 }
 
-fn first_refusal(places: &[Place], statuses: &BTreeMap<Place, Option<ClientError>>) -> Option<ResponseError> {
-    places.iter().find_map(|place| match statuses.get(place) {
+fn first_refusal(topic_partitions: &[Place], statuses: &BTreeMap<Place, Option<ClientError>>) -> Option<ResponseError> {
+    topic_partitions.iter().find_map(|topic_partition| match statuses.get(topic_partition) {
         Some(Some(ClientError::Refused(refused))) => Some(refused.code),
         _ => None,
     })

@@ -19,7 +19,7 @@ pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> R
     let mut ids = selected(client, options)?;
     ids.sort();
     ids.dedup();
-    // All are described before the first is printed: an error leaves no half a table.
+    // Describe all groups before printing the first, so that an error does not leave a partial table.
     let mut described = Vec::new();
     for id in &ids {
         described.push(groups::describe(client, id)?);
@@ -39,45 +39,46 @@ pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> R
 
 /// A line of the table of offsets.
 struct Row<'a> {
-    place: Place,
+    topic_partition: Place,
     committed: Option<Committed>,
     end: Option<i64>,
     member: Option<&'a Member>,
 }
 
-/// First what members have, those with most first; then what only has a committed offset.
+/// The rows of a group: first the assigned partitions, by members with the most first, then the partitions
+/// that only have a committed offset.
 fn rows<'a>(client: &mut Client, group: &'a Group) -> Result<Vec<Row<'a>>, Failure> {
     let committed = offsets::committed_with_epochs(client, &group.id)?;
     let mut members: Vec<&Member> = group.members.iter().collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
-    let mut places: Vec<(Place, Option<&Member>)> = Vec::new();
+    let mut topic_partitions: Vec<(Place, Option<&Member>)> = Vec::new();
     for member in members {
-        places.extend(sorted(group, member.assignment.clone()).map(|place| (place, Some(member))));
+        topic_partitions.extend(sorted(group, member.assignment.clone()).map(|topic_partition| (topic_partition, Some(member))));
     }
     let assigned: HashSet<&Place> = group.members.iter().flat_map(|member| &member.assignment).collect();
-    let unassigned = committed.keys().filter(|place| !assigned.contains(place)).cloned().collect();
-    places.extend(sorted(group, unassigned).map(|place| (place, None)));
+    let unassigned = committed.keys().filter(|topic_partition| !assigned.contains(topic_partition)).cloned().collect();
+    topic_partitions.extend(sorted(group, unassigned).map(|topic_partition| (topic_partition, None)));
 
-    let asked: Vec<(Place, i64)> = places.iter().map(|(place, _)| (place.clone(), offsets::LATEST)).collect();
+    let asked: Vec<(Place, i64)> = topic_partitions.iter().map(|(topic_partition, _)| (topic_partition.clone(), offsets::LATEST)).collect();
     let ends = offsets::at(client, &asked)?;
-    let row = |(place, member)| Row {
-        committed: committed.get(&place).copied(),
-        end: ends.get(&place).and_then(|end| end.as_ref().ok().copied()),
-        place,
+    let row = |(topic_partition, member)| Row {
+        committed: committed.get(&topic_partition).copied(),
+        end: ends.get(&topic_partition).and_then(|end| end.as_ref().ok().copied()),
+        topic_partition,
         member,
     };
-    Ok(places.into_iter().map(row).collect())
+    Ok(topic_partitions.into_iter().map(row).collect())
 }
 
-fn sorted(group: &Group, mut places: Vec<Place>) -> impl Iterator<Item = Place> {
-    places.sort();
+fn sorted(group: &Group, mut topic_partitions: Vec<Place>) -> impl Iterator<Item = Place> {
+    topic_partitions.sort();
     if group.is_classic() {
-        places.sort_by_key(|place| place.partition);
+        topic_partitions.sort_by_key(|topic_partition| topic_partition.partition);
     }
-    places.into_iter()
+    topic_partitions.into_iter()
 }
 
-/// Says what a state means for the reader, and whether there is anything to show.
+/// Prints a notice about the group's state if needed, and returns whether there is anything to show.
 fn is_shown(group: &Group, rows: usize, out: &mut dyn Write) -> Result<bool, Failure> {
     match group.state.as_str() {
         "Dead" => print_error(out, &format!("Consumer group '{}' does not exist.", group.id))?,
@@ -106,8 +107,8 @@ fn print_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, out: &mut dyn W
     let offset = |row: &Row<'_>| row.committed.map(|committed| committed.offset);
     let mut table = Table::new(rows);
     table.fit("GROUP", 15, &|_| group.id.clone());
-    table.fit("TOPIC", 15, &|row| row.place.topic.clone());
-    table.fixed("PARTITION", 10, &|row| row.place.partition.to_string());
+    table.fit("TOPIC", 15, &|row| row.topic_partition.topic.clone());
+    table.fixed("PARTITION", 10, &|row| row.topic_partition.partition.to_string());
     if verbose && !group.is_classic() {
         table.fixed("LEADER-EPOCH", 15, &|row| or_none(row.committed.and_then(|one| one.leader_epoch)));
     }
@@ -144,7 +145,7 @@ fn print_members(group: &Group, verbose: bool, out: &mut dyn Write) -> Result<()
 
 fn add_epochs(table: &mut Table<'_, Member>, members: &[Member], target_epoch: i32) {
     let assignment =
-        |places: &[Place]| or_none(Some(table::assignment(places)).filter(|text| !text.is_empty()));
+        |topic_partitions: &[Place]| or_none(Some(table::assignment(topic_partitions)).filter(|text| !text.is_empty()));
     table.fixed("CURRENT-EPOCH", 15, &|member| or_none(member.epoch));
     table.fit("CURRENT-ASSIGNMENT", 20, &|member| assignment(&member.assignment));
     table.fixed("TARGET-EPOCH", 15, &|_| target_epoch.to_string());
@@ -155,12 +156,12 @@ fn add_epochs(table: &mut Table<'_, Member>, members: &[Member], target_epoch: i
     }
 }
 
-/// `topic(0,1), other(2)`
-fn classic_assignment(places: &[Place]) -> String {
-    if places.is_empty() {
+/// Formats an assignment as `topic(0,1), other(2)`.
+fn classic_assignment(topic_partitions: &[Place]) -> String {
+    if topic_partitions.is_empty() {
         return NONE.to_owned();
     }
-    let topics = table::partitions_by_topic(places).into_iter();
+    let topics = table::partitions_by_topic(topic_partitions).into_iter();
     java::join(topics.map(|(topic, partitions)| format!("{topic}({partitions})")), ", ")
 }
 
@@ -205,8 +206,8 @@ mod tests {
     #[test]
     fn an_assignment_is_shown_by_topic_in_order() {
         assert_eq!(classic_assignment(&[]), "-");
-        let places = [Place::new("b", 1), Place::new("a", 2), Place::new("b", 0)];
-        assert_eq!(classic_assignment(&places), "a(2), b(0,1)");
+        let topic_partitions = [Place::new("b", 1), Place::new("a", 2), Place::new("b", 0)];
+        assert_eq!(classic_assignment(&topic_partitions), "a(2), b(0,1)");
     }
 
     fn verbose_members(upgraded: [bool; 2]) -> Vec<String> {

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::java;
 use crate::options::Parsed;
 
-/// As brokers write them, in the order in which Kafka names them.
+/// The group states as brokers spell them, in the order in which Kafka lists them.
 const STATES: &[&str] =
     &["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 const TYPES: &[&str] = &["Consumer", "Classic"];
@@ -62,7 +62,7 @@ fn types(text: Option<&str>) -> Result<Vec<&'static str>, Failure> {
     })
 }
 
-/// The names in a comma-separated list, in any case, if all are valid.
+/// Parses a comma-separated list of names, ignoring case. `None` if any name is invalid.
 fn names(text: &str, valid: &[&'static str]) -> Option<Vec<&'static str>> {
     let known = |name: &str| valid.iter().copied().find(|valid| valid.eq_ignore_ascii_case(name.trim()));
     text.split_terminator(',').map(known).collect()
@@ -73,13 +73,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_are_known_in_any_case() {
+    fn state_names_are_case_insensitive() {
         assert_eq!(states(Some("stable, Empty"), STATES).unwrap(), ["Stable", "Empty"]);
         assert!(states(Some("stable,odd"), STATES).unwrap_err().text().contains("'stable,odd'"));
     }
 
     #[test]
-    fn a_share_group_is_no_type_of_consumer_group() {
+    fn share_is_not_a_consumer_group_type() {
         assert_eq!(types(Some("CLASSIC,consumer")).unwrap(), ["Classic", "Consumer"]);
         assert!(types(Some("share")).unwrap_err().text().starts_with("Invalid types list 'share'"));
     }

@@ -42,7 +42,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let timeout = options.number("timeout").map_err(|fault| Failure::message(fault.to_string()));
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default().to_owned();
     let mut client = Client::new(&bootstrap, settings)?;
-    // From here on an error is a sentence on stdout and the exit code is 0: so it is with Kafka's tool.
+    // As in Kafka's tool, errors from here on are printed on stdout, and the exit code is 0.
     let done = timeout.and_then(|millis| {
         client.set_api_timeout(Duration::from_millis(millis.unwrap_or(5000)));
         perform(&mut client, options, out)

@@ -42,7 +42,7 @@ pub const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-/// The kinds of reset, of which one is needed.
+/// The reset scenarios, one of which is required.
 pub const SCENARIOS: [&str; 8] = [
     "to-offset",
     "shift-by",
@@ -56,10 +56,10 @@ pub const SCENARIOS: [&str; 8] = [
 
 pub const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 
-/// Refuses what makes no sense together.
+/// Rejects invalid combinations of options.
 ///
 /// # Errors
-/// The message of Kafka's tool.
+/// If the check fails, with the message of Kafka's tool.
 pub fn check(options: &Parsed) -> Result<(), Failure> {
     check_availability(options)?;
     let validates = options.has("validate-regex");
@@ -97,7 +97,7 @@ pub fn check(options: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What only makes sense beside another option.
+/// Rejects options that are only valid together with another option.
 pub fn check_availability(options: &Parsed) -> Result<(), Failure> {
     let describes = options.has("describe");
     let mut options_alone = vec!["members", "verbose", "offsets"];

@@ -1,7 +1,7 @@
 //! A reset plan as CSV: `topic,partition,offset` for one group, `group,topic,partition,offset` for several.
 //!
-//! It is written as Kafka's tool writes it, and read as a spreadsheet saves it, too: with semicolons or tabs, with a line
-//! of names above the columns, with empty cells and lines.
+//! It is written in the format of Kafka's tool. The reader also accepts what spreadsheets save: semicolons or
+//! tabs as separators, a header line, and empty cells and lines.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use super::Failure;
 use super::reset::Plans;
 use crate::admin::Place;
 
-/// What a file says of a partition.
+/// A partition's entry in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Given {
     pub offset: i64,
@@ -20,12 +20,12 @@ pub struct Given {
 /// The partitions of each group that a file names.
 pub type File = BTreeMap<String, BTreeMap<Place, Given>>;
 
-/// Where the partitions of one group go.
-pub fn offsets(places: &BTreeMap<Place, Given>) -> BTreeMap<Place, i64> {
-    places.iter().map(|(place, given)| (place.clone(), given.offset)).collect()
+/// The target offsets of one group's partitions.
+pub fn offsets(topic_partitions: &BTreeMap<Place, Given>) -> BTreeMap<Place, i64> {
+    topic_partitions.iter().map(|(topic_partition, given)| (topic_partition.clone(), given.offset)).collect()
 }
 
-/// One line per partition; Kafka's names need no quotes.
+/// Writes one line per partition. Topic names never need quotes.
 pub fn to_csv(plans: &Plans, one_group: bool) -> String {
     let mut text = String::new();
     for (group, offsets) in plans {
@@ -39,7 +39,7 @@ pub fn to_csv(plans: &Plans, one_group: bool) -> String {
     text
 }
 
-/// A group may be called anything.
+/// Quotes a group id if necessary, since it may contain any character.
 fn quoted(text: &str) -> String {
     match text.contains([',', '"', '\n', '\r']) {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
@@ -47,14 +47,14 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// Reads either form; the short one only if there is exactly one group for it.
+/// Parses either form. The short form requires exactly one selected group.
 ///
 /// # Errors
-/// Names the line that is neither, that has no clear number, or that contradicts another.
+/// Names the first line that has neither form, has an ambiguous number, or contradicts another line.
 pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()).peekable();
-    // For a spreadsheet; the next line tells the same.
+    // Skip a spreadsheet's `sep=` line. The separator is detected from the next line.
     lines.next_if(|(line, _)| line.trim_end_matches([',', ';', '\t']) == "sep=");
     let separator = lines.peek().map_or(',', |(line, _)| separator(line));
     let named = lines.peek().and_then(|(line, _)| Columns::named(&fields(line, separator)));
@@ -76,11 +76,11 @@ pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
                 "is neither topic,partition,offset (for one --group) nor group,topic,partition,offset: {text}"
             )));
         };
-        let (place, offset) = columns.read(&cells).map_err(refused)?;
-        let before = file.entry(group.clone()).or_default().insert(place.clone(), Given { offset, line });
+        let (topic_partition, offset) = columns.read(&cells).map_err(refused)?;
+        let before = file.entry(group.clone()).or_default().insert(topic_partition.clone(), Given { offset, line });
         if let Some(before) = before.filter(|before| before.offset != offset) {
             return Err(refused(format!(
-                "resets {place} to {offset}, but line {} resets it to {}: remove one of them",
+                "resets {topic_partition} to {offset}, but line {} resets it to {}: remove one of them",
                 before.line, before.offset
             )));
         }
@@ -88,8 +88,8 @@ pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
     Ok(file)
 }
 
-/// What stands between the cells of this line: a comma, or what spreadsheets write where that is for decimals. A group's
-/// name may hold any of them.
+/// Detects the separator of a line: a comma, or what spreadsheets use in locales with a decimal comma. A
+/// group id may contain any of these characters.
 fn separator(line: &str) -> char {
     let cells = |separator: &char| fields(line, *separator);
     let is_plan = |separator: &char| {
@@ -102,7 +102,7 @@ fn separator(line: &str) -> char {
     clear.or_else(|| known.into_iter().rev().max_by_key(|separator| cells(separator).len())).unwrap_or(',')
 }
 
-/// Which cell of a line is what.
+/// The column index of each field.
 #[derive(Debug, Clone, Copy)]
 struct Columns {
     group: Option<usize>,
@@ -120,7 +120,7 @@ impl Columns {
         }
     }
 
-    /// Those of a line that names them, as the tables of this tool do.
+    /// Parses a header line with the column names that this tool's tables use.
     fn named(cells: &[String]) -> Option<Columns> {
         let names: Vec<String> =
             cells.iter().map(|cell| cell.to_lowercase().replace(['-', '_', ' '], "")).collect();
@@ -141,8 +141,8 @@ impl Columns {
     }
 }
 
-/// A number without thousands separators or an exponent: 1.234 is 1234 in one country and 1 in another, and 1.23E+11 was
-/// rounded.
+/// Parses a number without thousands separators or an exponent. 1.234 means 1234 in one locale and about 1 in
+/// another, and 1.23E+11 has been rounded.
 fn number<N: FromStr>(cell: &str, what: &str) -> Result<N, String> {
     let digits = cell.strip_suffix(".0").unwrap_or(cell);
     digits.parse().map_err(|_not_whole| match cell.contains(|letter: char| letter.is_ascii_digit()) {
@@ -157,7 +157,7 @@ fn number<N: FromStr>(cell: &str, what: &str) -> Result<N, String> {
     })
 }
 
-/// The fields of a line, with quotes as in RFC 4180, without blanks around them and without empty ones at the end.
+/// Splits a line into fields with RFC 4180 quoting. Trims each field, and drops trailing empty ones.
 fn fields(line: &str, separator: char) -> Vec<String> {
     let mut fields = vec![String::new()];
     let mut characters = line.chars().peekable();
@@ -184,11 +184,11 @@ mod tests {
     use proptest::collection::btree_map;
     use proptest::prelude::*;
 
-    /// The plan of each group, or why there is none.
+    /// The plan of each group, or the error message.
     fn read(text: &str, groups: &[&str]) -> Result<Plans, String> {
         let groups: Vec<String> = groups.iter().map(|&group| group.to_owned()).collect();
         let file = from_csv(text, &groups).map_err(|failure| failure.text())?;
-        Ok(file.iter().map(|(group, places)| (group.clone(), offsets(places))).collect())
+        Ok(file.iter().map(|(group, topic_partitions)| (group.clone(), offsets(topic_partitions))).collect())
     }
 
     fn plans(group: &str) -> Plans {
@@ -204,7 +204,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_plan_survives_its_text(
+        fn a_plan_round_trips_through_csv(
             plans in btree_map("\\PC{0,9}".prop_map(|group| group.trim().to_owned()), btree_map(
                 ("[a-zA-Z0-9._-]{1,9}", 0..i32::MAX).prop_map(|(topic, partition)| Place::new(&topic, partition)),
                 0..i64::MAX,
@@ -215,7 +215,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_survived(text in "[\\PC\r\n,;\t\"0-9]{0,60}") {
+        fn arbitrary_text_causes_no_panic(text in "[\\PC\r\n,;\t\"0-9]{0,60}") {
             let _ = read(&text, &["g"]);
         }
     }
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_plan_is_named() {
+    fn an_invalid_line_is_reported() {
         let refused = |text: &str| read(text, &["g"]).unwrap_err();
         assert!(
             refused("t,0,5\nt,5\n").starts_with("Line 2 of the reset plan is neither topic,partition,offset")
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_could_be_two_is_refused() {
+    fn an_ambiguous_number_is_rejected() {
         for offset in ["1.234", "\"1,234\"", "1 234", "1.23E+11", "5,0"] {
             let refusal = read(&format!("t;0;5\nt;1;{offset}\n"), &["g"]).unwrap_err();
             let value = offset.trim_matches('"');

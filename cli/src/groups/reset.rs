@@ -29,8 +29,8 @@ pub fn reset(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Resu
             plans.insert(group, BTreeMap::new());
             continue;
         }
-        let places = scope::scope(client, options, &group)?;
-        let planned = scenario::prepare(client, options, &group, &places, given.as_ref(), out)?;
+        let topic_partitions = scope::scope(client, options, &group)?;
+        let planned = scenario::prepare(client, options, &group, &topic_partitions, given.as_ref(), out)?;
         if options.has("execute") {
             offsets::commit(client, &group, &planned)?;
         }
@@ -43,7 +43,7 @@ pub fn reset(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
-/// What `--from-file` says of these groups. All of it is checked before the first group is reset.
+/// Reads the plan of `--from-file` for these groups. The whole file is validated before the first group is reset.
 pub fn read_plan(
     client: &mut Client,
     options: &Parsed,
@@ -63,8 +63,8 @@ fn print(plans: &Plans, out: &mut dyn Write) -> Result<(), Failure> {
         writeln!(out, "\n{:<30} {:<30} {:<10} {:<15}", "GROUP", "TOPIC", "PARTITION", "NEW-OFFSET")?;
     }
     for (group, offsets) in plans {
-        for (place, offset) in offsets {
-            writeln!(out, "{group:<30} {:<30} {:<10} {offset:<15}", place.topic, place.partition)?;
+        for (topic_partition, offset) in offsets {
+            writeln!(out, "{group:<30} {:<30} {:<10} {offset:<15}", topic_partition.topic, topic_partition.partition)?;
         }
     }
     Ok(())

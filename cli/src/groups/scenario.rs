@@ -1,4 +1,5 @@
-//! To which offsets a reset goes: one function per kind, all bounded by what the log holds.
+//! Computes the target offsets of a reset, with one function per scenario. All results are clamped to the
+//! log's offset range.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,12 +16,12 @@ pub type Offsets = BTreeMap<Place, i64>;
 /// The new offsets of one group's partitions.
 ///
 /// # Errors
-/// When no kind of reset is given, its argument makes no sense, or a partition has no offset of this kind.
+/// If no scenario is given, its argument is invalid, or a partition has no matching offset.
 pub fn prepare(
     client: &mut Client,
     options: &Parsed,
     group: &str,
-    places: &[Place],
+    topic_partitions: &[Place],
     given: Option<&plan::File>,
     out: &mut dyn Write,
 ) -> Result<Offsets, Failure> {
@@ -28,25 +29,25 @@ pub fn prepare(
     match scenario {
         Some("to-offset") => {
             let offset = number(options, "to-offset")?.unwrap_or_default();
-            within_log(client, places.iter().map(|place| (place.clone(), offset)).collect())
+            within_log(client, topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), offset)).collect())
         }
-        Some("to-earliest") => ends(client, places, EARLIEST),
-        Some("to-latest") => ends(client, places, LATEST),
-        Some("shift-by") => shifted(client, options, group, places),
+        Some("to-earliest") => ends(client, topic_partitions, EARLIEST),
+        Some("to-latest") => ends(client, topic_partitions, LATEST),
+        Some("shift-by") => shifted(client, options, group, topic_partitions),
         Some("to-datetime") => {
             let time = when::datetime(options.value("to-datetime")?.unwrap_or_default())?;
-            at_time(client, places, time, out)
+            at_time(client, topic_partitions, time, out)
         }
         Some("by-duration") => {
             let time = when::before_now(options.value("by-duration")?.unwrap_or_default())?;
-            at_time(client, places, time, out)
+            at_time(client, topic_partitions, time, out)
         }
         Some("to-current") => {
             let committed = offsets::committed(client, group)?;
-            current(client, &committed, places)
+            current(client, &committed, topic_partitions)
         }
         Some(_) => match given.and_then(|file| file.get(group)) {
-            Some(places) => within_log(client, plan::offsets(places)),
+            Some(topic_partitions) => within_log(client, plan::offsets(topic_partitions)),
             None => {
                 print_error(out, &format!("No reset plan for group {group} found"))?;
                 Ok(Offsets::new())
@@ -62,56 +63,56 @@ pub fn prepare(
     }
 }
 
-fn all_at(client: &mut Client, places: &[Place], time: i64) -> Result<BTreeMap<Place, Found>, Failure> {
-    let asked: Vec<(Place, i64)> = places.iter().map(|place| (place.clone(), time)).collect();
+fn all_at(client: &mut Client, topic_partitions: &[Place], time: i64) -> Result<BTreeMap<Place, Found>, Failure> {
+    let asked: Vec<(Place, i64)> = topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect();
     Ok(offsets::at(client, &asked)?)
 }
 
-fn ends(client: &mut Client, places: &[Place], time: i64) -> Result<Offsets, Failure> {
-    let found = all_at(client, places, time)?.into_iter();
+fn ends(client: &mut Client, topic_partitions: &[Place], time: i64) -> Result<Offsets, Failure> {
+    let found = all_at(client, topic_partitions, time)?.into_iter();
     found
-        .map(|(place, found)| match found {
-            Ok(offset) => Ok((place, offset)),
+        .map(|(topic_partition, found)| match found {
+            Ok(offset) => Ok((topic_partition, offset)),
             Err(error) => Err(ClientError::Refused(error).into()),
         })
         .collect()
 }
 
-fn shifted(client: &mut Client, options: &Parsed, group: &str, places: &[Place]) -> Result<Offsets, Failure> {
+fn shifted(client: &mut Client, options: &Parsed, group: &str, topic_partitions: &[Place]) -> Result<Offsets, Failure> {
     let by: i64 = number(options, "shift-by")?.unwrap_or_default();
     let committed = offsets::committed(client, group)?;
     let mut wanted = Offsets::new();
-    for place in places {
-        let Some(offset) = committed.get(place) else {
+    for topic_partition in topic_partitions {
+        let Some(offset) = committed.get(topic_partition) else {
             return Err(Failure::usage(format!(
-                "Cannot shift offset for partition {place} since there is no current committed offset"
+                "Cannot shift offset for partition {topic_partition} since there is no current committed offset"
             )));
         };
-        wanted.insert(place.clone(), offset.saturating_add(by));
+        wanted.insert(topic_partition.clone(), offset.saturating_add(by));
     }
     within_log(client, wanted)
 }
 
-/// The first record at or after a time; the end of the log where there is none so late.
+/// The offset of the first record at or after a time, or the end of the log if all records are older.
 fn at_time(
     client: &mut Client,
-    places: &[Place],
+    topic_partitions: &[Place],
     time: i64,
     out: &mut dyn Write,
 ) -> Result<Offsets, Failure> {
     let mut planned = Offsets::new();
     let mut late = Vec::new();
-    for (place, found) in all_at(client, places, time)? {
+    for (topic_partition, found) in all_at(client, topic_partitions, time)? {
         match found {
             Ok(offset) if offset >= 0 => {
-                planned.insert(place, offset);
+                planned.insert(topic_partition, offset);
             }
-            Ok(_) => late.push(place),
+            Ok(_) => late.push(topic_partition),
             Err(error) => return Err(ClientError::Refused(error).into()),
         }
     }
-    for place in &late {
-        let Place { topic, partition } = place;
+    for topic_partition in &late {
+        let Place { topic, partition } = topic_partition;
         writeln!(
             out,
             "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
@@ -121,38 +122,39 @@ fn at_time(
     Ok(planned)
 }
 
-/// What is committed, or the end of the log where nothing is.
-pub fn current(client: &mut Client, committed: &Offsets, places: &[Place]) -> Result<Offsets, Failure> {
+/// The committed offset of each partition, or the end of the log if there is none.
+pub fn current(client: &mut Client, committed: &Offsets, topic_partitions: &[Place]) -> Result<Offsets, Failure> {
     let (with, without): (Vec<&Place>, Vec<&Place>) =
-        places.iter().partition(|place| committed.contains_key(place));
+        topic_partitions.iter().partition(|topic_partition| committed.contains_key(topic_partition));
     let without: Vec<Place> = without.into_iter().cloned().collect();
     let mut planned = ends(client, &without, LATEST)?;
-    planned.extend(with.into_iter().map(|place| (place.clone(), committed[place])));
+    planned.extend(with.into_iter().map(|topic_partition| (topic_partition.clone(), committed[topic_partition])));
     Ok(planned)
 }
 
-/// Moves offsets that are outside of the log to its nearer end, and says so.
+/// Clamps offsets to the log's offset range, with a warning.
 fn within_log(client: &mut Client, wanted: Offsets) -> Result<Offsets, Failure> {
-    let places: Vec<Place> = wanted.keys().cloned().collect();
-    let (starts, ends) = (ends(client, &places, EARLIEST)?, ends(client, &places, LATEST)?);
+    let topic_partitions: Vec<Place> = wanted.keys().cloned().collect();
+    let (starts, ends) = (ends(client, &topic_partitions, EARLIEST)?, ends(client, &topic_partitions, LATEST)?);
     Ok(wanted
         .into_iter()
-        .map(|(place, offset)| {
-            let (start, end) = (starts[&place], ends[&place]);
+        .map(|(topic_partition, offset)| {
+            let (start, end) = (starts[&topic_partition], ends[&topic_partition]);
             let bounded = offset.min(end).max(start);
             if bounded != offset {
                 let (side, which) = if offset > end { ("higher", "latest") } else { ("lower", "earliest") };
                 tell!(
-                    "WARN New offset ({offset}) is {side} than {which} offset for topic partition {place}. Value will \
+                    "WARN New offset ({offset}) is {side} than {which} offset for topic partition {topic_partition}. Value will \
                      be set to {bounded}"
                 );
             }
-            (place, bounded)
+            (topic_partition, bounded)
         })
         .collect())
 }
 
-/// Noticed late, as with Kafka: an error of the action and not of the command line.
+/// Parses a numeric option. As in Kafka, a malformed number is reported late, as an error of the action
+/// rather than of the command line.
 fn number(options: &Parsed, name: &'static str) -> Result<Option<i64>, Failure> {
     options.number(name).map_err(|fault| Failure::message(fault.to_string()))
 }

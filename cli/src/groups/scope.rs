@@ -1,5 +1,4 @@
-//! Which partitions a reset is about: `--all-topics`, or `--topic` with whole topics and `topic:0,1`, or those of a
-//! file.
+//! Selects the partitions of a reset: `--all-topics`, `--topic` with whole topics or `topic:0,1`, or those of a file.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::java;
 use crate::options::Parsed;
 
 /// # Errors
-/// When a topic is not there or no scope is given.
+/// If a topic does not exist, or no scope is given.
 pub fn scope(client: &mut Client, options: &Parsed, group: &str) -> Result<Vec<Place>, Failure> {
     if options.has("all-topics") {
         return Ok(offsets::committed(client, group)?.into_keys().collect());
@@ -34,39 +33,39 @@ pub fn named(client: &mut Client, options: &Parsed) -> Result<Vec<Place>, Failur
     }
     let (single, whole): (Vec<&String>, Vec<&String>) =
         options.values("topic").iter().partition(|text| text.contains(':'));
-    let mut places = Vec::new();
+    let mut topic_partitions = Vec::new();
     for text in single {
-        places.extend(partitions(text)?);
+        topic_partitions.extend(partitions(text)?);
     }
     let whole: Vec<String> = whole.into_iter().cloned().collect();
-    places.extend(all_partitions(&topics::describe(client, &whole)?));
-    Ok(places)
+    topic_partitions.extend(all_partitions(&topics::describe(client, &whole)?));
+    Ok(topic_partitions)
 }
 
 pub fn all_partitions(topics: &[Topic]) -> Vec<Place> {
-    let places =
+    let topic_partitions =
         topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| Place::new(&topic.name, one.index)));
-    places.collect()
+    topic_partitions.collect()
 }
 
-/// Refuses a file that names what the cluster does not have.
+/// Rejects a file that names a topic or partition that does not exist.
 ///
 /// # Errors
-/// Names the first line of that kind.
+/// Names the first such line.
 pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
-    let mut places: Vec<(&Place, usize)> =
-        file.values().flatten().map(|(place, given)| (place, given.line)).collect();
-    if places.is_empty() {
+    let mut topic_partitions: Vec<(&Place, usize)> =
+        file.values().flatten().map(|(topic_partition, given)| (topic_partition, given.line)).collect();
+    if topic_partitions.is_empty() {
         return Ok(());
     }
-    places.sort_by_key(|(_, line)| *line);
-    let mut names: Vec<String> = places.iter().map(|(place, _)| place.topic.clone()).collect();
+    topic_partitions.sort_by_key(|(_, line)| *line);
+    let mut names: Vec<String> = topic_partitions.iter().map(|(topic_partition, _)| topic_partition.topic.clone()).collect();
     names.sort();
     names.dedup();
-    let answer = client.describe_topics(Some(&names))?;
-    let found = answer.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?.as_str(), topic)));
+    let response = client.describe_topics(Some(&names))?;
+    let found = response.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?.as_str(), topic)));
     let found: BTreeMap<&str, _> = found.collect();
-    for (Place { topic, partition }, line) in places {
+    for (Place { topic, partition }, line) in topic_partitions {
         let refused = |why: String| Failure::message(format!("Line {line} of the reset plan: {why}"));
         let Some(known) = found.get(topic.as_str()) else { continue };
         match KafkaError::of(known.error_code, None) {
@@ -80,7 +79,7 @@ pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
             Some(KafkaError { code: UnknownTopicOrPartition | InvalidTopicException, .. }) => {
                 return Err(refused(format!("the topic `{topic}` does not exist")));
             }
-            // One that is being made has its partitions in a moment.
+            // A topic that is being created will have its partitions shortly.
             Some(error) if error.code.is_retriable() => {}
             Some(error) => return Err(refused(format!("{topic}: {}", error.message))),
         }
@@ -88,10 +87,10 @@ pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `topic:0,1,2`
+/// Parses `topic:0,1,2`.
 ///
 /// # Errors
-/// When a partition is no number.
+/// If a partition is not a number.
 pub fn partitions(text: &str) -> Result<Vec<Place>, Failure> {
     let parts: Vec<&str> = text.split(':').collect();
     let [topic, indexes] = parts.as_slice() else {
@@ -99,13 +98,13 @@ pub fn partitions(text: &str) -> Result<Vec<Place>, Failure> {
             "Invalid topic arg '{text}', expected topic name and partitions"
         )));
     };
-    let place = |index: &str| match index.parse() {
+    let topic_partition = |index: &str| match index.parse() {
         Ok(index) => Ok(Place::new(topic, index)),
         Err(_) => {
             Err(Failure::usage(format!("Invalid partition '{index}' specified in topic arg '{text}''")))
         }
     };
-    java::split(indexes, ',').map(place).collect()
+    java::split(indexes, ',').map(topic_partition).collect()
 }
 
 #[cfg(test)]
@@ -113,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_of_a_topic_by_commas() {
+    fn a_topic_with_comma_separated_partitions_is_parsed() {
         assert_eq!(partitions("t:0,2,").unwrap(), [Place::new("t", 0), Place::new("t", 2)]);
         assert!(partitions("t:0,x").unwrap_err().text().starts_with("Invalid partition 'x'"));
         assert!(partitions("a:b:c").unwrap_err().text().starts_with("Invalid topic arg 'a:b:c'"));

@@ -65,17 +65,17 @@ pub fn coordinator(node: &Node) -> String {
 }
 
 /// Each topic with its partitions as `0,1,2`, both in order.
-pub fn partitions_by_topic(places: &[Place]) -> BTreeMap<&str, String> {
+pub fn partitions_by_topic(topic_partitions: &[Place]) -> BTreeMap<&str, String> {
     let listed = |(topic, mut partitions): (_, Vec<i32>)| {
         partitions.sort_unstable();
         (topic, java::join(partitions, ","))
     };
-    crate::admin::by_topic(places).into_iter().map(listed).collect()
+    crate::admin::by_topic(topic_partitions).into_iter().map(listed).collect()
 }
 
 /// An assignment as Kafka 4 prints it: `other:2;topic:0,1`.
-pub fn assignment(places: &[Place]) -> String {
-    let topics = partitions_by_topic(places).into_iter();
+pub fn assignment(topic_partitions: &[Place]) -> String {
+    let topics = partitions_by_topic(topic_partitions).into_iter();
     let mut topics: Vec<String> = topics.map(|(topic, partitions)| format!("{topic}:{partitions}")).collect();
     topics.sort();
     topics.join(";")
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn an_assignment_is_sorted_as_text() {
-        let places = [Place::new("t", 10), Place::new("t-1", 2), Place::new("t", 9)];
-        assert_eq!(assignment(&places), "t-1:2;t:9,10");
+        let topic_partitions = [Place::new("t", 10), Place::new("t-1", 2), Place::new("t", 9)];
+        assert_eq!(assignment(&topic_partitions), "t-1:2;t:9,10");
     }
 }

@@ -1,13 +1,14 @@
-//! Times as `--to-datetime` and `--by-duration` take them.
+//! Parses the arguments of `--to-datetime` and `--by-duration`.
 
 use jiff::{Span, SpanRelativeTo, Timestamp, Unit, civil};
 
 use super::Failure;
 
-/// Milliseconds of `YYYY-MM-DDTHH:mm:SS.sss`, in UTC unless `Z`, `+hh`, `+hhmm` or `+hh:mm` follows.
+/// Parses `YYYY-MM-DDTHH:mm:SS.sss` to milliseconds since the epoch. The time is in UTC unless `Z`, `+hh`,
+/// `+hhmm` or `+hh:mm` follows.
 ///
 /// # Errors
-/// When it is no such time.
+/// If the text is malformed.
 pub fn datetime(text: &str) -> Result<i64, Failure> {
     let Some((_, time)) = text.split_once('T').filter(|(_, time)| !time.is_empty()) else {
         return Err(Failure::message(
@@ -24,7 +25,7 @@ pub fn datetime(text: &str) -> Result<i64, Failure> {
     Ok(utc.timestamp().as_millisecond() - minutes * 60_000)
 }
 
-/// As Java's `yyyy-MM-dd'T'HH:mm:ss.SSS` reads it: numbers of any length, the last one in milliseconds.
+/// Parses like Java's `yyyy-MM-dd'T'HH:mm:ss.SSS`: numbers may have any length, and the last one is in milliseconds.
 fn local_time(text: &str) -> Option<civil::DateTime> {
     let (date, time) = text.split_once('T')?;
     let (time, millis) = time.split_once('.')?;
@@ -64,21 +65,21 @@ fn zone_minutes(zone: &str) -> Option<i64> {
     if hours > 23 {
         return None;
     }
-    // Java reads no more than the hours where there are no such minutes.
+    // Java ignores the minutes of a zone offset if they are out of range.
     let minutes = if minutes > 59 { 0 } else { minutes };
     let total = hours * 60 + minutes;
     Some(if sign == "-" { -total } else { total })
 }
 
-/// Milliseconds of the time that is a duration `PnDTnHnMnS` ago.
+/// The timestamp in milliseconds that is a duration `PnDTnHnMnS` before now.
 ///
 /// # Errors
-/// When it is no such duration; years, months and weeks have no fixed length and are none.
+/// If the duration is malformed. Years, months and weeks are rejected, because they have no fixed length.
 pub fn before_now(text: &str) -> Result<i64, Failure> {
     Ok(Timestamp::now().as_millisecond() - duration_ms(text)?)
 }
 
-/// The length of such a duration.
+/// Parses a duration `PnDTnHnMnS` to milliseconds.
 ///
 /// # Errors
 /// As [`before_now`].
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn invalid_times_are_rejected() {
         for text in ["2020-09-13", "2020-09-13T"] {
             assert!(datetime(text).unwrap_err().text().contains("'T'"), "{text}");
         }

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::{base64_id, java};
 
-/// A time that the leader does not know.
+/// The value of a timestamp that the leader has not recorded.
 const NEVER: i64 = -1;
 
 const HEADER: [&str; 7] =
@@ -68,7 +68,7 @@ fn status(cluster_id: &str, quorum: &Quorum, out: &mut dyn Write) -> Result<(), 
     Ok(())
 }
 
-/// A JSON array, with Kafka's spacing.
+/// Formats the replicas as a JSON array, with Kafka's spacing.
 fn replicas(quorum: &Quorum, replicas: &[ReplicaState]) -> String {
     let replica = |replica: &ReplicaState| {
         let mut fields = vec![format!("\"id\": {}", replica.replica_id.0)];
@@ -88,7 +88,7 @@ fn replicas(quorum: &Quorum, replicas: &[ReplicaState]) -> String {
     format!("[{}]", java::join(replicas.iter().map(replica), ", "))
 }
 
-/// With `now_ms`, times are relative to it.
+/// Prints the replication table. If `now_ms` is given, times are relative to it.
 fn replication(quorum: &Quorum, now_ms: Option<i64>, out: &mut dyn Write) -> Result<(), Failure> {
     let leader = leader(quorum)?;
     let time = |time: i64| match now_ms {

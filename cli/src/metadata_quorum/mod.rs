@@ -81,10 +81,10 @@ const DIRECTORY_ID: Opt = text(
 const DRY_RUN: Opt = flag("dry-run", "Print what would be done, without doing it.");
 const UNREGISTER: Opt = flag("unregister", "Also remove the controller's registration.");
 
-/// Reads a command line.
+/// Parses the command line.
 ///
 /// # Errors
-/// In argparse4j's words.
+/// If it is invalid, with argparse4j's message.
 pub fn parse(words: &[String]) -> Result<Outcome, Failure> {
     COMMANDS.parse_with_short_names(TOOL.spec, TOOL.summary, &[("-i", ID), ("-d", DIRECTORY_ID)], words)
 }

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::{base64_id, java};
 
-/// `NAME://HOST:PORT`
+/// Formats an endpoint as `NAME://HOST:PORT`.
 pub(super) fn endpoint(name: &str, host: &str, port: u16) -> String {
     if host.contains(':') { format!("{name}://[{host}]:{port}") } else { format!("{name}://{host}:{port}") }
 }

@@ -17,25 +17,26 @@ use thalweg_protocol::batch::{self, BatchBuilder, BatchHeaderWalker, BatchView};
 use crate::bounds::BOOTSTRAP_BATCH_BYTES;
 use crate::controller_config::ControllerConfig;
 
-/// Where Kafka 4.4 keeps the records, in the metadata log's directory. Earlier releases have at most the voters there.
+/// The file in the metadata log's directory where Kafka 4.4 keeps the bootstrap records. Earlier releases
+/// store at most the voters there.
 const SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
-/// Where those keep them, in the controller's directory.
+/// The file in the controller's directory where releases before Kafka 4.4 keep the bootstrap records.
 const CHECKPOINT: &str = "bootstrap.checkpoint";
 
 pub(super) struct Bootstrap {
     pub path: PathBuf,
     /// The control batches before the records.
     head: Vec<u8>,
-    /// The offset after them.
+    /// The offset after the leading control batches.
     offset: i64,
     timestamp: i64,
-    /// Those that Kafka's tool has written, with their encoding.
+    /// The records that Kafka's tool has written, each with its encoded bytes.
     records: Vec<(Record, Vec<u8>)>,
     footer: Vec<u8>,
 }
 
 impl Bootstrap {
-    /// None if the directory is not formatted.
+    /// Reads the bootstrap file. None if the directory is not formatted.
     ///
     /// # Errors
     /// If it belongs to another cluster, a controller has run on it, or it cannot be read.
@@ -102,7 +103,7 @@ impl Bootstrap {
         })
     }
 
-    /// The level with which the controller was formatted.
+    /// The level of a feature with which the controller was formatted.
     pub(super) fn level(&self, name: &str) -> i16 {
         self.records.iter().rev().find_map(|(record, _)| level_in(record, name)).unwrap_or(0)
     }
@@ -121,7 +122,8 @@ impl Bootstrap {
         let mut values: Vec<Vec<u8>> = kept.map(|(_, value)| value.clone()).collect();
         for record in [&Record::from(NoOpRecord {})].into_iter().chain(migrated) {
             let mut value = Vec::new();
-            // In version 0 a partition names no directories, as after Kafka's own migration. Brokers report them (KIP-858).
+            // In version 0, a partition record names no directories, as after Kafka's own migration. Brokers
+            // report them later (KIP-858).
             record
                 .write_in(0, &mut value)
                 .map_err(|error| format!("{}: {error}", record.record_type().name))?;
@@ -157,7 +159,7 @@ pub(super) fn values<'a>(batch: &BatchView<'a>) -> Result<Vec<&'a [u8]>, String>
     values.map_err(|error| error.to_string())
 }
 
-/// Whether the metadata log's directory has more than formatting puts there.
+/// Whether a controller has run: the metadata log's directory has more files than formatting creates.
 fn has_run(log: &Path) -> io::Result<bool> {
     let entries = match fs::read_dir(log) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -167,7 +169,7 @@ fn has_run(log: &Path) -> io::Result<bool> {
 }
 
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // Kafka deletes an unfinished snapshot of this name.
+    // Use the suffix of an unfinished snapshot, which Kafka deletes if it is left behind.
     let (temporary, before) = (path.with_extension("checkpoint.part"), fs::metadata(path)?);
     let mut file = File::create(&temporary)?;
     file.set_permissions(before.permissions())?;

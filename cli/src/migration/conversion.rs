@@ -1,4 +1,4 @@
-//! Turns ZooKeeper's metadata into KRaft's records. Pure, but for the random ids of ACLs.
+//! Converts ZooKeeper's metadata to KRaft records. Does no I/O, and is deterministic except for the random ids of ACLs.
 
 use std::collections::BTreeMap;
 
@@ -31,15 +31,15 @@ const NO_BROKER: i32 = -1;
 /// Topic keys that Kafka 4 has removed. Its controllers drop them.
 const REMOVED: [&str; 2] = ["message.format.version", "message.downconversion.enable"];
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
-/// The keys that replace it (KIP-937).
+/// The keys that replace [`TIMESTAMP_DIFFERENCE`] (KIP-937).
 const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
 
-/// The records, in an order in which a controller can replay them, and what the operator must know.
+/// The records, in an order in which a controller can replay them, and the findings for the operator.
 #[derive(Default)]
 pub(super) struct Conversion {
     pub records: Vec<Record>,
     pub findings: Vec<Finding>,
-    /// The topics that lose a key, by key.
+    /// For each dropped key, the topics that had it.
     dropped: BTreeMap<String, Vec<String>>,
 }
 
@@ -126,7 +126,7 @@ impl Conversion {
         }
         match key {
             "durability" => self.setting(BROKER, "", &durability_key::of(topic.id), value),
-            // It has no effect with ZooKeeper.
+            // This setting has no effect in ZooKeeper mode, so a topic may have it unnoticed.
             "remote.storage.enable" if value.trim().eq_ignore_ascii_case("true") => self.fault(format!(
                 "topic {} has {key}=true, and would be offline under KRaft. Delete that setting with kafka-configs.sh",
                 topic.name
@@ -192,7 +192,7 @@ impl Conversion {
     }
 }
 
-/// What a record is, in the plural. None for those that a migration does not write.
+/// The plural name of a record's type. None for types that a migration does not write.
 pub(super) fn kind(record: &Record) -> Option<&'static str> {
     Some(match record {
         Record::Topic(_) => "topics",

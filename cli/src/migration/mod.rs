@@ -87,7 +87,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
 }
 
-/// Checks, and with `--execute` writes.
+/// Runs the checks, and writes the bootstrap records if `--execute` is given.
 fn prepare(
     options: &Parsed,
     broker: &BrokerConfig,
@@ -98,7 +98,7 @@ fn prepare(
     let file = options.value("controller-config")?.unwrap_or_default();
     let controller = ControllerConfig::new(java::properties(file).map_err(|error| about(file, error))?)?;
     let bootstrap = Bootstrap::read(&controller, &export.cluster_id);
-    // What is still to be done is a fault only when it is too late.
+    // An outstanding step is only advice in a dry run, and a fault with `--execute`.
     let pending = if options.has("execute") { Finding::Fault } else { Finding::Advice };
     let mut findings =
         vec![Finding::Good(format!("cluster {} has {}", export.cluster_id, conversion.summary()))];

@@ -1,4 +1,5 @@
-//! Whether the new controller will treat the cluster as its brokers have. Pure.
+//! Checks that the new controller's configuration keeps the behaviour that the cluster has with its brokers'
+//! settings. Does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ const CONTROLLERS_SETTINGS: [&str; 8] = [
     "delegation.token.expiry.time.ms",
 ];
 
-/// The complaint about brokers that are registered in ZooKeeper, if there are any.
+/// The message about brokers that are still registered in ZooKeeper, if there are any.
 pub(super) fn running_brokers(export: &Export) -> Option<String> {
     let running = &export.running_brokers;
     (!running.is_empty()).then(|| {
@@ -59,7 +60,8 @@ pub(super) fn of_settings(
     findings
 }
 
-/// The controller authorizes a forwarded request by the client's principal, and lets a super user pass whatever the ACLs say.
+/// Compares the super users. The controller authorizes a forwarded request by the client's principal, and
+/// allows a super user regardless of the ACLs.
 fn of_super_users(broker: &BrokerConfig, controller: &ControllerConfig) -> Vec<Finding> {
     let Some(authorizer) = &broker.authorizer else { return Vec::new() };
     let old: BTreeSet<&str> = authorizer.super_users.iter().map(String::as_str).collect();

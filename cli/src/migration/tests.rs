@@ -121,7 +121,7 @@ fn a_password_is_decoded_and_a_wrong_secret_is_a_fault() {
 }
 
 #[test]
-fn what_cannot_be_carried_over_is_a_fault_that_shows_no_credential() {
+fn metadata_that_cannot_be_migrated_is_a_fault_that_shows_no_credential() {
     let mut export = cluster(1, "retention.ms=soon");
     export.topics[0].is_reassigning = true;
     export.topics[0].partitions[0].isr.clear();
@@ -149,7 +149,7 @@ fn a_topic_that_would_be_offline_under_kraft_is_a_fault() {
 }
 
 #[test]
-fn a_controller_that_is_more_open_than_the_broker_is_a_fault() {
+fn a_controller_that_is_more_permissive_than_the_broker_is_a_fault() {
     let (authorizer, open) = (
         "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
         "allow.everyone.if.no.acl.found=true",
@@ -189,8 +189,8 @@ fn the_controller_needs_the_brokers_token_secret_and_lifetimes() {
     let count = |secret| faults(&findings(secret)).len();
     assert_eq!(["hunter2", "${file:/f:key}", "hunter3", ""].map(count), [0, 0, 1, 1]);
     assert_eq!(count(" delegation.token.master.key=hunter2"), 1);
-    let said = format!("{:?}", findings("hunter3"));
-    assert!(said.contains("Set delegation.token.max.lifetime.ms=5") && !said.contains("hunter"), "{said}");
+    let output_text = format!("{:?}", findings("hunter3"));
+    assert!(output_text.contains("Set delegation.token.max.lifetime.ms=5") && !output_text.contains("hunter"), "{output_text}");
 }
 
 #[test]

@@ -85,7 +85,7 @@ fn comparable(records: &[Record]) -> BTreeSet<(&'static str, String)> {
     records.iter().filter_map(|record| Some((kind(record)?, content(record)))).collect()
 }
 
-/// How many there are of each kind. Their content may be secret.
+/// Counts the records of each kind. Their content is not shown, since it may be secret.
 fn counts<'a>(records: impl Iterator<Item = &'a (&'static str, String)>) -> Option<String> {
     let mut counts = BTreeMap::<&str, usize>::new();
     records.for_each(|(kind, _)| *counts.entry(kind).or_default() += 1);

@@ -1,10 +1,9 @@
-//! Command lines of the tools that Kafka reads with argparse4j instead of joptsimple: the performance
-//! producer, the verifiable clients, and, with [commands](super::commands), the tool for transactions.
+//! Command lines of the tools that Kafka parses with argparse4j instead of joptsimple: the performance
+//! producer, the verifiable clients, and, with [commands](super::commands), the transactions tool.
 //!
-//! The options stand in the same kind of table; [`Program`] adds what argparse4j knows of them. It
-//! accepts unambiguous beginnings of names, an option with several arguments and negative numbers as
-//! arguments, refuses words that it cannot place, prints its help on stdout, and complains in words of
-//! its own.
+//! The options are in the same kind of table, and [`Program`] adds argparse4j's constraints. The parser
+//! accepts unambiguous prefixes of names, options with several arguments, and negative numbers as arguments.
+//! It rejects unexpected words, prints its help on stdout, and has its own error messages.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -12,25 +11,25 @@ use std::iter::Peekable;
 use super::{Argument, Kind, Opt, Parsed, Spec};
 use crate::failure::Failure;
 
-/// What argparse4j is told beside the options.
+/// A tool's argparse4j settings, apart from the option table.
 pub struct Program {
-    /// What the program calls itself in its messages.
+    /// The program name in messages.
     pub name: &'static str,
     pub required: &'static [&'static str],
-    /// Exactly one of these must be given.
+    /// Mutually exclusive options, exactly one of which must be given.
     pub exclusive: &'static [&'static str],
     /// Options that take one argument or more.
     pub several: &'static [&'static str],
-    /// Options that may be repeated; their arguments add up.
+    /// Options that may be repeated, whose arguments accumulate.
     pub appended: &'static [&'static str],
-    /// An option and the only arguments that it takes.
+    /// An option and its allowed arguments.
     pub choices: Option<(&'static str, &'static [&'static str])>,
 }
 
-/// A command line that was read, or what was asked for instead.
+/// A parsed command line, or a request for help or the version.
 pub enum Outcome {
     Parsed(Parsed),
-    /// The text, and the exit code that Kafka's tool has after it.
+    /// The help text, and the exit code of Kafka's tool after printing it.
     Help(String, u8),
     Version,
 }
@@ -38,18 +37,18 @@ pub enum Outcome {
 /// The options that were given, with their arguments.
 pub(super) type Given = BTreeMap<&'static str, Vec<String>>;
 
-/// `-h`, which may stand anywhere.
+/// Whether `word` requests help. That option is valid anywhere.
 pub(super) fn is_help(word: &str) -> bool {
     word == "-h" || word == "--help"
 }
 
 impl Program {
-    /// Of optional options with one argument each.
+    /// A program whose options are all optional and take one argument each.
     pub const PLAIN: Program =
         Program { name: "", required: &[], exclusive: &[], several: &[], appended: &[], choices: None };
 
     /// # Errors
-    /// In argparse4j's words, with exit code 1.
+    /// If the command line is invalid, with argparse4j's message and exit code 1.
     pub fn parse(&self, spec: &'static Spec, summary: &str, words: &[String]) -> Result<Outcome, Failure> {
         if words.is_empty() || words.iter().any(|word| is_help(word)) {
             return Ok(Outcome::Help(self.help(spec, summary), 0));
@@ -59,11 +58,11 @@ impl Program {
         self.read(spec, &mut rest, &mut given)
             .and_then(|()| nothing_left(rest))
             .and_then(|()| self.check_required(&given))
-            .map_err(|why| self.complaint(spec, &why))?;
+            .map_err(|why| self.usage_error(spec, &why))?;
         Ok(Outcome::Parsed(Parsed::of(spec, given, words.to_vec())))
     }
 
-    /// An error in a command line that was read, with exit code 1.
+    /// An error in a command line that has been parsed, with exit code 1.
     pub fn error(&self, why: &str) -> Failure {
         Failure::message(format!("{}: error: {why}", self.name))
     }
@@ -81,12 +80,12 @@ impl Program {
         Ok(options.value(options.spelling(older, "command-config").ok().ok_or_else(both)?)?)
     }
 
-    /// What the user is told of a command line that makes no sense.
-    fn complaint(&self, spec: &Spec, why: &str) -> Failure {
-        complaint(&self.usage(spec), self.name, why)
+    /// The failure for an invalid command line, including the usage.
+    fn usage_error(&self, spec: &Spec, why: &str) -> Failure {
+        usage_error(&self.usage(spec), self.name, why)
     }
 
-    /// Reads options up to the first word that is none.
+    /// Parses options up to the first word that is not an option.
     pub(super) fn read<'a>(
         &self,
         spec: &'static Spec,
@@ -113,7 +112,7 @@ impl Program {
             if self.appended.contains(&option.name) {
                 given.entry(option.name).or_default().extend(arguments);
             } else {
-                // The last one wins.
+                // If an option is repeated, the last occurrence wins.
                 given.insert(option.name, arguments);
             }
         }
@@ -128,9 +127,9 @@ impl Program {
             return Err(format!("argument --{}: not allowed with argument --{other}", option.name));
         }
         for argument in arguments {
-            // No number or choice has a `=`.
+            // Redacting does not affect valid arguments, since no number or choice contains `=`.
             let argument = redacted(argument);
-            if let Some((kind, why)) = misfit(option.kind, &argument) {
+            if let Some((kind, why)) = type_error(option.kind, &argument) {
                 return Err(format!(
                     "argument --{}: could not convert '{argument}' to {kind} ({why})",
                     option.name
@@ -187,7 +186,7 @@ impl Program {
         format!("{}\n\n{}", self.usage(spec), self.explained(spec, summary))
     }
 
-    /// The help behind the usage.
+    /// The help text that follows the usage line.
     pub(super) fn explained(&self, spec: &Spec, summary: &str) -> String {
         let mut help = format!("{summary}\n\narguments:\n  -h, --help\n");
         for option in spec.options {
@@ -202,13 +201,13 @@ impl Program {
     }
 }
 
-/// A complaint of argparse4j's: the usage, and what is wrong.
-pub(super) fn complaint(usage: &str, program: &str, why: &str) -> Failure {
+/// An error in argparse4j's format: the usage, then the message.
+pub(super) fn usage_error(usage: &str, program: &str, why: &str) -> Failure {
     Failure::message(format!("{usage}\n{program}: error: {why}"))
 }
 
-/// Why an argument is not of its kind, with Java's name of the kind and Java's words.
-fn misfit(kind: Kind, argument: &str) -> Option<(&'static str, String)> {
+/// If an argument has the wrong type, returns Java's name of the type and Java's error message.
+fn type_error(kind: Kind, argument: &str) -> Option<(&'static str, String)> {
     let (name, fits) = match kind {
         Kind::String => return None,
         Kind::Short => ("Short", argument.parse::<i16>().is_ok()),
@@ -232,18 +231,18 @@ pub(super) fn nothing_left<'a>(words: impl Iterator<Item = &'a str>) -> Result<(
     if left.is_empty() { Ok(()) } else { Err(format!("unrecognized arguments: '{}'", redacted(&left))) }
 }
 
-/// Misplaced words up to the first `=`: what follows may be a password.
+/// Truncates unexpected words at the first `=`, because what follows may be a password.
 pub(super) fn redacted(words: &str) -> String {
     words.split_once('=').map_or_else(|| words.to_owned(), |(name, _)| format!("{name}=..."))
 }
 
-/// An option by its name or by a beginning that only it has, with the argument
-/// behind `=`; none for another word.
+/// Looks up an option by its name or a unique prefix, and returns it with the argument after `=`. `None` for
+/// any other word.
 fn recognize<'a>(
     spec: &'static Spec,
     word: &'a str,
 ) -> Result<Option<(&'static Opt, Option<&'a str>)>, String> {
-    // The one option with a short name, for programs that have it.
+    // `--version` is the only option with a short name.
     let word = if word == "-v" { "--version" } else { word };
     let Some(long) = word.strip_prefix("--").filter(|long| !long.is_empty()) else { return Ok(None) };
     let (name, attached) = match long.split_once('=') {
@@ -263,7 +262,7 @@ fn recognize<'a>(
     }
 }
 
-/// What may follow an option: anything that is no option; negative numbers are none.
+/// Whether a word can be an option's argument: anything that is not an option, including negative numbers.
 fn is_argument(word: &str) -> bool {
     match word.strip_prefix('-') {
         None => true,
@@ -321,14 +320,14 @@ mod tests {
     #[test]
     fn a_misplaced_word_is_shown_without_its_value() {
         for line in ["--no-such=hunter2", "one password=a hunter2", "--throughput password=hunter2"] {
-            let complaint = parse(line).unwrap_err();
-            assert!(complaint.contains("=...'") && !complaint.contains("hunter2"), "{complaint}");
+            let usage_error = parse(line).unwrap_err();
+            assert!(usage_error.contains("=...'") && !usage_error.contains("hunter2"), "{usage_error}");
         }
     }
 
     #[test]
-    fn complaints_are_argparses() {
-        for (line, complaint) in [
+    fn error_messages_match_argparse4j() {
+        for (line, usage_error) in [
             ("--record-size 1", "argument --topic is required"),
             ("--topic t", "one of the arguments --record-size --payload-file is required"),
             (
@@ -353,7 +352,7 @@ mod tests {
                 "ambiguous option: --p could match --producer-props, --producer.config, --payload-file, --print-metrics",
             ),
         ] {
-            assert_eq!(parse(line).unwrap_err(), complaint, "{line}");
+            assert_eq!(parse(line).unwrap_err(), usage_error, "{line}");
         }
         assert!(
             parse("--topic -h").unwrap_err().starts_with("usage: program [-h] --topic TOPIC [--throughput")

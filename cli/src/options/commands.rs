@@ -1,12 +1,12 @@
-//! Command lines with a command in them, `TOOL [OPTION...] COMMAND [OPTION...]`, as argparse4j reads them: each
-//! command has options of its own, the tool's stand before its name, and a name may be shortened while it is
-//! clear which is meant.
+//! Command lines with a subcommand, `TOOL [OPTION...] COMMAND [OPTION...]`, as argparse4j parses them. Each
+//! command has its own options, the tool's options precede the command, and a name may be abbreviated to a
+//! unique prefix.
 
-use super::argparse::{Given, Outcome, Program, complaint, is_help, nothing_left};
+use super::argparse::{Given, Outcome, Program, usage_error, is_help, nothing_left};
 use super::{Argument, Opt, Parsed, Spec};
 use crate::failure::Failure;
 
-/// Kafka's tool ends so when it was asked for help.
+/// The exit code of Kafka's tool after it prints its help.
 const HELP_EXIT_CODE: u8 = 1;
 
 /// A tool with commands.
@@ -17,12 +17,12 @@ pub struct Commands {
     pub commands: &'static [Command],
 }
 
-/// One of them.
+/// One subcommand of a tool.
 pub struct Command {
     pub name: &'static str,
     /// One line for the tool's help.
     pub summary: &'static str,
-    /// Its name is the beginning of the command line, as the usage shows it.
+    /// The command's parser settings. Their name is the start of the command line, as the usage shows it.
     pub program: Program,
     pub spec: Spec,
 }
@@ -32,7 +32,7 @@ impl Commands {
     /// of the tool and of its commands.
     ///
     /// # Errors
-    /// In argparse4j's words, with exit code 1.
+    /// If the command line is invalid, with argparse4j's message and exit code 1.
     pub fn parse(
         &'static self,
         all: &'static Spec,
@@ -42,7 +42,7 @@ impl Commands {
         let wants_help = words.iter().any(|word| is_help(word));
         let own = |why: String| match wants_help {
             true => Ok(Outcome::Help(self.help(summary), HELP_EXIT_CODE)),
-            false => Err(complaint(&self.usage(), self.program.name, &why)),
+            false => Err(usage_error(&self.usage(), self.program.name, &why)),
         };
         let mut given = Given::new();
         let mut rest = words.iter().map(String::as_str).peekable();
@@ -64,7 +64,7 @@ impl Commands {
         if wants_help {
             return Ok(Outcome::Help(command.help(), HELP_EXIT_CODE));
         }
-        let of_command = |why: String| complaint(&command.usage(), self.program.name, &why);
+        let of_command = |why: String| usage_error(&command.usage(), self.program.name, &why);
         command.program.read(&command.spec, &mut rest, &mut given).map_err(of_command)?;
         nothing_left(rest).map_err(of_command)?;
         if let Err(why) = self.program.check_required(&given) {
@@ -94,7 +94,7 @@ impl Commands {
         })
     }
 
-    /// A command by its name, or by a beginning that only it has.
+    /// Looks up a command by its name or a unique prefix.
     fn find(&'static self, name: &str) -> Result<&'static Command, String> {
         if let Some(command) = self.commands.iter().find(|command| command.name == name) {
             return Ok(command);
@@ -143,7 +143,7 @@ impl Command {
     }
 }
 
-/// `-c`, `-cVALUE` or `-c=VALUE` with the option's long name.
+/// Rewrites `-c`, `-cVALUE` or `-c=VALUE` with the option's long name.
 fn spelled_out(word: &str, short_names: &[(&str, Opt)]) -> String {
     let long = short_names.iter().find_map(|(short, option)| match word.strip_prefix(short)? {
         "" => Some(format!("--{}", option.name)),
@@ -200,11 +200,11 @@ mod tests {
     }
 
     #[test]
-    fn complaints_come_in_argparse_s_order_and_with_the_usage_they_are_about() {
+    fn errors_follow_argparse4j_order_and_show_the_relevant_usage() {
         const TOOL: &str = "usage: tool [-h] --server HOST [--version] COMMAND ...\ntool: error: ";
         const SHOW: &str = "usage: tool show [-h] --topic TOPIC [--partition N]\ntool: error: ";
         const SHOW_ALL: &str = "usage: tool show-all [-h]\ntool: error: ";
-        for (line, usage, complaint) in [
+        for (line, usage, usage_error) in [
             ("", TOOL, "too few arguments"),
             ("--server a", TOOL, "too few arguments"),
             ("--topic t show", TOOL, "unrecognized arguments: '--topic'"),
@@ -221,12 +221,12 @@ mod tests {
             ("--server a show-all b c", SHOW_ALL, "unrecognized arguments: 'b c'"),
         ] {
             let Err(Failure::Message(message)) = parse(line) else { panic!("{line} was read") };
-            assert_eq!(message, format!("{usage}{complaint}"), "{line}");
+            assert_eq!(message, format!("{usage}{usage_error}"), "{line}");
         }
     }
 
     #[test]
-    fn help_and_version_need_nothing_else() {
+    fn help_and_version_need_no_other_options() {
         let help = |line| match parse(line) {
             Ok(Outcome::Help(help, 1)) => help,
             _ => panic!("{line} gave no help"),

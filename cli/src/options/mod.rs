@@ -1,9 +1,9 @@
-//! Command lines as Kafka's tools read them, which is joptsimple's way.
+//! Parses command lines as Kafka's tools do, with the rules of the joptsimple library.
 //!
-//! A table of options per tool, and no `clap`: joptsimple takes `-topic x` for `--topic x`, lets a required
-//! argument swallow whatever comes next (`--topic --list` names a topic `--list`), has options whose argument
-//! may be missing, accepts and ignores what is no option, and reports all of it in words that scripts match
-//! on. None of that can be had from clap, and a faithful copy of it is two small files.
+//! Each tool has a table of options. `clap` is not used, because it cannot reproduce joptsimple: that accepts
+//! `-topic x` for `--topic x`, lets a required argument consume whatever comes next (`--topic --list` names a
+//! topic `--list`), has options with an optional argument, ignores non-option words, and has error messages
+//! that scripts match on. A faithful copy takes two small files.
 
 pub mod argparse;
 pub mod commands;
@@ -13,16 +13,16 @@ mod usage;
 pub use parse::{Fault, Parsed};
 pub use usage::usage;
 
-/// What follows an option.
+/// Whether an option takes an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Argument {
     None,
     Required,
-    /// The next word if it does not look like an option.
+    /// The next word is the argument, unless it looks like an option.
     Optional,
 }
 
-/// What an argument must be.
+/// The type of an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     String,
@@ -42,11 +42,11 @@ pub struct Opt {
     pub name: &'static str,
     pub argument: Argument,
     pub kind: Kind,
-    /// What the argument is, in the usage.
+    /// The name of the argument in the usage.
     pub placeholder: &'static str,
     pub default: Option<&'static str>,
     pub description: &'static str,
-    /// Kafka 4 added it, so it yields to an older option with the same abbreviation.
+    /// Whether Kafka 4 added the option. An older option with the same abbreviation then takes precedence.
     is_newer: bool,
 }
 
@@ -54,7 +54,7 @@ pub struct Opt {
 #[derive(Debug)]
 pub struct Spec {
     pub options: &'static [Opt],
-    /// Whether `--boot` is `--bootstrap-server`, if nothing else begins so. Kafka's tools differ.
+    /// Whether a unique prefix such as `--boot` is accepted for `--bootstrap-server`. Kafka's tools differ in this.
     pub abbreviations: bool,
 }
 
@@ -101,17 +101,17 @@ const fn with(name: &'static str, kind: Kind, placeholder: &'static str, descrip
 }
 
 impl Opt {
-    /// What holds when the option is not given.
+    /// Sets the default value.
     pub const fn or(self, default: &'static str) -> Opt {
         Opt { default: Some(default), ..self }
     }
 
-    /// The argument may be left out.
+    /// Makes the argument optional.
     pub const fn optional(self) -> Opt {
         Opt { argument: Argument::Optional, ..self }
     }
 
-    /// It does not make the abbreviation of an older option ambiguous.
+    /// Marks the option as new in Kafka 4, so that it does not make the abbreviation of an older option ambiguous.
     pub const fn newer(self) -> Opt {
         Opt { is_newer: true, ..self }
     }

@@ -1,10 +1,10 @@
-//! From words to options: joptsimple 5's rules, and the words in which it and Kafka complain.
+//! The command-line parser, with the rules of joptsimple 5 and the error messages of joptsimple and Kafka.
 
 use std::collections::BTreeMap;
 
 use super::{Argument, Kind, Opt, Spec};
 
-/// A command line that makes no sense. The texts are joptsimple's and Kafka's: users and scripts know them.
+/// An invalid command line. The messages are those of joptsimple and Kafka, which users and scripts rely on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("{0} is not a recognized option")]
@@ -31,7 +31,7 @@ pub struct Parsed {
     spec: &'static Spec,
     given: BTreeMap<&'static str, Vec<String>>,
     order: Vec<&'static str>,
-    /// The words that are no options.
+    /// The non-option arguments.
     pub rest: Vec<String>,
     /// The command line itself, for tools that repeat it in their messages.
     pub words: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Parsed {
 
 impl Parsed {
     /// # Errors
-    /// What joptsimple would refuse: an unknown option, a missing argument, an argument of the wrong kind.
+    /// For what joptsimple rejects: an unknown option, a missing argument, or an argument of the wrong type.
     pub fn parse(spec: &'static Spec, arguments: &[String]) -> Result<Parsed, Fault> {
         let mut parsed = Parsed {
             spec,
@@ -64,7 +64,7 @@ impl Parsed {
         Ok(parsed)
     }
 
-    /// What another grammar has read.
+    /// Wraps the result of another parser.
     pub(super) fn of(
         spec: &'static Spec,
         given: BTreeMap<&'static str, Vec<String>>,
@@ -74,7 +74,7 @@ impl Parsed {
         Parsed { spec, given, order, rest: Vec::new(), words }
     }
 
-    /// The option that a word without its dashes names, and the argument behind `=`.
+    /// Looks up the option that a word without its dashes names, and returns it with the argument after `=`.
     fn recognize<'a>(&self, word: &'a str) -> Result<(&'static Opt, Option<&'a str>), Fault> {
         let (name, attached) = match word.split_once('=') {
             Some((name, attached)) => (name, Some(attached)),
@@ -97,7 +97,7 @@ impl Parsed {
         }
     }
 
-    /// `-topic x`, or a cluster of options of one letter, of which Kafka's tools have none but `-h`.
+    /// Parses `-topic x`, or a cluster of one-letter options. Kafka's tools have no such option except `-h`.
     fn accept_single_dash<'a>(
         &mut self,
         word: &str,
@@ -105,7 +105,7 @@ impl Parsed {
     ) -> Result<(), Fault> {
         match self.recognize(word) {
             Ok((option, attached)) => self.accept(option, attached, words),
-            // joptsimple then reads the letters one by one, and names the first that it does not know.
+            // joptsimple then reads the letters one by one, and reports the first unknown one.
             Err(Fault::Unrecognized(name)) => {
                 Err(Fault::Unrecognized(name.chars().next().map(String::from).unwrap_or_default()))
             }
@@ -149,12 +149,12 @@ impl Parsed {
         self.given.contains_key(self.option(name).name)
     }
 
-    /// The same for an option that not every tool has.
+    /// Like [`has`](Self::has), for an option that not every tool defines.
     pub fn has_if_known(&self, name: &str) -> bool {
         self.given.contains_key(name)
     }
 
-    /// The options in the order in which they stand, for those that belong together by it.
+    /// The option names in command-line order, for options that are paired by position.
     pub fn order(&self) -> &[&'static str] {
         &self.order
     }
@@ -164,10 +164,10 @@ impl Parsed {
         self.given.get(self.option(name).name).map_or(&[], Vec::as_slice)
     }
 
-    /// The argument of an option that makes sense once, or its default.
+    /// The argument of a single-valued option, or its default.
     ///
     /// # Errors
-    /// When it was given more than once.
+    /// If the option was given more than once.
     pub fn value(&self, name: &'static str) -> Result<Option<&str>, Fault> {
         match self.values(name) {
             [] => Ok(self.option(name).default),
@@ -176,21 +176,20 @@ impl Parsed {
         }
     }
 
-    /// As [`Parsed::value`], for a number. As with joptsimple, what is no number is
-    /// noticed when it is asked for.
+    /// Like [`Parsed::value`], for a number. As in joptsimple, a malformed number is detected only when it is read.
     ///
     /// # Errors
-    /// When it was given more than once, or is no number of this size.
+    /// If the option was given more than once, or is not a number of this size.
     pub fn number<N: std::str::FromStr>(&self, name: &'static str) -> Result<Option<N>, Fault> {
         let Some(value) = self.value(name)? else { return Ok(None) };
         let unreadable = Fault::Unreadable { option: self.option(name).name, value: value.to_owned() };
         value.parse().map(Some).or(Err(unreadable))
     }
 
-    /// The argument as it was written, which is a number if the option takes one.
+    /// The argument as it was written, after checking that it is a number if the option requires one.
     ///
     /// # Errors
-    /// When it was given more than once, or is no number of the option's size.
+    /// If the option was given more than once, or is not a number of the option's size.
     pub fn checked(&self, name: &'static str) -> Result<Option<&str>, Fault> {
         match self.option(name).kind {
             Kind::String => {}
@@ -284,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_follow_or_are_attached() {
+    fn an_argument_is_the_next_word_or_follows_an_equals_sign() {
         for line in ["--topic a --list", "--topic=a --list", "-topic a -list", "--topic= a --list=x"] {
             let parsed = parse(&STRICT, line).unwrap();
             assert_eq!(parsed.value("topic"), Ok(Some("a")), "{line}");
@@ -316,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_checked_and_defaults_stand_in() {
+    fn numbers_are_validated_and_defaults_apply() {
         assert_eq!(parse(&STRICT, "--list").unwrap().number::<i32>("partitions"), Ok(Some(7)));
         assert_eq!(
             parse(&STRICT, "--partitions x").unwrap().number::<i32>("partitions").unwrap_err().to_string(),
@@ -341,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_option_is_kept_apart() {
+    fn non_option_arguments_are_collected_separately() {
         let parsed = parse(&STRICT, "a --list - b -- --topic").unwrap();
         assert_eq!(parsed.rest, ["a", "-", "b", "--topic"]);
         assert!(!parsed.has("topic"));

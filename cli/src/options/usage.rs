@@ -1,4 +1,4 @@
-//! The options of a tool as text: two columns within eighty characters, by name, as Kafka's tools print them.
+//! Formats a tool's options as Kafka's tools do: two columns within 80 characters, sorted by name.
 
 use super::{Argument, Kind, Opt, Spec};
 
@@ -91,7 +91,7 @@ mod tests {
     };
 
     #[test]
-    fn options_stand_in_order_and_within_the_width() {
+    fn options_are_sorted_and_fit_the_line_width() {
         let usage = usage(&SPEC);
         assert!(usage.find("--list").unwrap() < usage.find("--topic <String: topic>").unwrap());
         assert!(usage.lines().all(|line| line.len() <= WIDTH), "{usage}");

@@ -1,8 +1,8 @@
-//! `kafka-producer-perf-test.sh`: writes records as fast as they go, or at a rate, and
-//! reports rates and latencies.
+//! `kafka-producer-perf-test.sh`: produces records as fast as possible or at a fixed rate, and reports
+//! throughput and latency.
 //!
-//! A latency is from handing a record over to its acknowledgement, waiting in the client included. A record
-//! that failed counts too, and its error goes to stderr, as with Kafka's tool.
+//! Latency is measured from the send call to the acknowledgement, including time queued in the client. As in
+//! Kafka's tool, a failed record counts too, and its error goes to stderr.
 
 mod options;
 mod payload;
@@ -41,7 +41,8 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
-/// Kafka 4's duration of a transaction, and Kafka 3.2.0's transactional id, if only the other one is given.
+/// The defaults if only one of the two options is given: Kafka 4's transaction duration, and Kafka 3.2.0's
+/// transactional id.
 const TRANSACTION_MS: u64 = 3000;
 const TRANSACTIONAL_ID: &str = "performance-producer-default-transactional-id";
 
@@ -90,10 +91,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     if options.has("print-metrics") {
         test.print_metrics(&config, out)?;
     }
-    test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Said(code)))
+    test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Reported(code)))
 }
 
-/// The producer's properties must come from somewhere, and from only one spelling of each option.
+/// Checks that producer properties are given, and that only one spelling of each option is used.
 fn check_sources(options: &Parsed) -> Result<(), Failure> {
     let sources =
         ["bootstrap-server", "command-property", "producer-props", "command-config", "producer.config"];
@@ -121,7 +122,7 @@ fn warmup(options: &Parsed, records: u64) -> Result<u64, Failure> {
 fn keys(options: &Parsed) -> Result<Keys, Failure> {
     let refusal = match (options.value("key-distribution")?, options.number::<i32>("record-key-range")?) {
         (_, Some(..=0)) => "--record-key-range should be greater than zero.",
-        (Some("range"), Some(bound)) => return Ok(Keys::InTurn(bound)),
+        (Some("range"), Some(bound)) => return Ok(Keys::Sequential(bound)),
         (Some("random"), Some(bound)) => return Ok(Keys::Random(bound)),
         (Some("range" | "random"), None) => {
             "--record-key-range is required when --key-distribution is 'range' or 'random'."
@@ -166,7 +167,7 @@ fn properties(options: &Parsed) -> Result<Properties, Failure> {
     Ok(properties)
 }
 
-/// One record on its way.
+/// A record in flight.
 struct Sent {
     iteration: u64,
     at: Instant,
@@ -187,7 +188,7 @@ impl Deliveries {
 
 impl ClientContext for Deliveries {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::pass_on(level, facility, message);
+        log::forward(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}
@@ -265,8 +266,8 @@ impl Test {
         self.sender.producer.poll(Duration::ZERO);
     }
 
-    /// Sleeps as long as the rate asks for; acknowledgements are taken meanwhile,
-    /// so that latencies are right.
+    /// Sleeps as long as the target rate requires. It polls for acknowledgements meanwhile, so that latencies
+    /// stay accurate.
     fn pause(&mut self, iteration: u64) {
         for step in self.throttle.pause(iteration) {
             if self.signals.exit_code().is_some() {

@@ -7,7 +7,7 @@ pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: true };
 
 pub const PROGRAM: Program = Program {
     name: "producer-performance",
-    // In the order in which argparse4j misses them.
+    // These are in the order in which argparse4j reports missing options.
     required: &["throughput", "num-records", "topic"],
     exclusive: &["record-size", "payload-file", "payload-monotonic"],
     several: &["producer-props", "command-property"],

@@ -1,4 +1,4 @@
-//! What is written: random letters, records from a file or ascending numbers, and their keys.
+//! Generates the records: random letters, entries of a file or ascending numbers, and their keys.
 
 use std::io::Write;
 use std::path::Path;
@@ -43,7 +43,7 @@ impl JavaRandom {
 #[derive(Debug, Clone, Copy)]
 pub enum Keys {
     None,
-    InTurn(i32),
+    Sequential(i32),
     Random(i32),
 }
 
@@ -51,7 +51,7 @@ impl Keys {
     pub fn next(self, iteration: u64, random: &mut JavaRandom) -> Option<Vec<u8>> {
         let key = match self {
             Keys::None => return None,
-            Keys::InTurn(bound) => (iteration % u64::from(bound.unsigned_abs())).to_string(),
+            Keys::Sequential(bound) => (iteration % u64::from(bound.unsigned_abs())).to_string(),
             Keys::Random(bound) => random.below(bound).to_string(),
         };
         Some(key.into_bytes())
@@ -69,7 +69,7 @@ pub enum Payload {
 
 impl Payload {
     /// # Errors
-    /// When the file is missing, empty or too large, or the delimiter is no regular expression.
+    /// If the file is missing, empty or too large, or the delimiter is not a valid regular expression.
     pub fn of_file(path: &str, delimiter: &str, out: &mut dyn Write) -> Result<Payload, Failure> {
         let absolute = std::path::absolute(path).unwrap_or_else(|_| Path::new(path).to_path_buf());
         writeln!(out, "Reading payloads from: {}", absolute.display())?;
@@ -83,7 +83,7 @@ impl Payload {
         let text =
             std::fs::read(path).map_err(|error| Failure::message(format!("cannot read {path}: {error}")))?;
         let text = text_file::decode(&text);
-        // A file from Windows has the same lines; Java would leave a `\r` at the end of each.
+        // Accept Windows line endings. Java would leave a `\r` at the end of each payload.
         let delimiter = if delimiter == "\\n" { "\r?\n" } else { delimiter };
         let delimiter = regex::Regex::new(delimiter)
             .map_err(|error| Failure::message(format!("java.util.regex.PatternSyntaxException: {error}")))?;
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_javas_random() {
+    fn random_numbers_match_java() {
         let mut random = JavaRandom::new(0);
         let drawn: Vec<i32> = (0..6).map(|_| random.below(26)).collect();
         assert_eq!(drawn, [18, 18, 23, 21, 13, 9]);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_cut_at_the_delimiter() {
+    fn a_file_is_split_at_the_delimiter() {
         for text in ["a\nb\n\n", "\u{feff}a\r\nb\r\n"] {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), text).unwrap();
@@ -144,7 +144,7 @@ mod tests {
             let mut random = JavaRandom::new(0);
             (0..6).filter_map(|iteration| keys.next(iteration, &mut random)).collect::<Vec<_>>().concat()
         };
-        assert_eq!(keys(Keys::InTurn(4)), b"012301");
+        assert_eq!(keys(Keys::Sequential(4)), b"012301");
         assert_eq!(keys(Keys::Random(26)), b"18182321139");
         assert_eq!(keys(Keys::None), b"");
     }

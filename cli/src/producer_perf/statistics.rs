@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::record_client::number::fixed;
 
-/// Latencies that are kept for the percentiles: every one up to so many records, a sample of them beyond.
+/// The number of latencies kept for the percentiles. With more records, they are sampled.
 const SAMPLES_MAX: u64 = 500_000;
 
 /// The statistics of a whole run, and of its steady state, which begins after `--warmup-records`.
@@ -28,14 +28,14 @@ impl Phases {
         }
     }
 
-    /// The `iteration`th record is about to be sent.
+    /// Notes that record number `iteration` is about to be sent.
     pub fn sending(&mut self, iteration: u64) {
         if self.warmup > 0 && iteration == self.warmup {
             self.steady = Some(Statistics::new(self.records - self.warmup, self.whole.interval));
         }
     }
 
-    /// It has been acknowledged, or has failed.
+    /// Counts a record that has been acknowledged, or has failed.
     pub fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
         self.whole.record(iteration, latency, bytes);
         if let Some((steady, iteration)) = self.steady.as_mut().zip(iteration.checked_sub(self.warmup)) {
@@ -54,7 +54,7 @@ impl Phases {
         reports
     }
 
-    /// The lines at the end.
+    /// The summary lines.
     pub fn totals(&mut self) -> Vec<String> {
         let steady = self.steady.as_mut().map(|steady| steady.total_report("steady state records"));
         [self.whole.total_report("records")].into_iter().chain(steady).collect()
@@ -71,7 +71,7 @@ struct Statistics {
     window: Sum,
     sampling: u64,
     latencies: Vec<u32>,
-    /// Lines that are due on stdout.
+    /// Report lines that have not been printed yet.
     reports: Vec<String>,
 }
 
@@ -120,7 +120,7 @@ impl Statistics {
         }
     }
 
-    /// The `iteration`th record has been acknowledged, or has failed.
+    /// Counts record number `iteration`, which has been acknowledged or has failed.
     fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
         let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         self.total.add(latency_ms, bytes);
@@ -147,7 +147,7 @@ impl Statistics {
         )
     }
 
-    /// The line at the end, about these `records`.
+    /// The summary line. `records` is the label of the record count.
     fn total_report(&mut self, records: &str) -> String {
         let elapsed = self.started.elapsed();
         self.latencies.sort_unstable();
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_total_has_kafkas_form() {
+    fn the_summary_line_has_kafkas_format() {
         let mut statistics = Statistics::new(100, Duration::MAX);
         for iteration in 0..100 {
             statistics.record(iteration, Duration::from_millis(iteration), 10);

@@ -20,10 +20,10 @@ const ALREADY_RUNNING: &str = "Cannot execute because there is an existing parti
     override this and create a new partition assignment in addition to the existing one. The --additional flag can also be \
     used to change the throttle by resubmitting the current reassignment.";
 
-/// Throttles are set first, so that no replica is copied at full speed.
+/// Starts the reassignments. Throttles are set first, so that no replica is copied at full speed.
 ///
 /// # Errors
-/// As the tool. If the controller rejects some partitions, it has started the others.
+/// If a check or a request fails. If the controller rejects some partitions, it has started the others.
 pub fn start(client: &mut Client, plan: &Plan, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let (rates, timeout) = (Rates::of(options)?, timeout(options)?);
     let keeps_factor = options.has("disallow-replication-factor-change");
@@ -34,11 +34,11 @@ pub fn start(client: &mut Client, plan: &Plan, options: &Parsed, out: &mut dyn W
     }
     check_cluster(client, plan, keeps_factor)?;
     let (proposed, mut current) = (plan.assignment(), existing_replicas(client, &plan.topics())?);
-    current.retain(|place, _| proposed.contains_key(place));
+    current.retain(|topic_partition, _| proposed.contains_key(topic_partition));
     let rollback = rollback_plan(client, &current)?;
     writeln!(out, "Current partition replica assignment\n\n{rollback}\n")?;
     writeln!(out, "Save this to use as the --reassignment-json-file option during rollback")?;
-    // Nothing is changed unless the plan for the rollback has been written.
+    // Flush first: nothing may change unless the rollback plan has been written.
     out.flush()
         .map_err(|error| Failure::message(format!("The current assignment cannot be written: {error}")))?;
     throttle::set(client, rates, plan, &running, &current, out)?;
@@ -47,8 +47,8 @@ pub fn start(client: &mut Client, plan: &Plan, options: &Parsed, out: &mut dyn W
         false => reassignments::alter(client, &proposed)?,
     };
     check_accepted("Error reassigning partition(s):", &rejections, out)?;
-    let places = java::join(proposed.keys(), ",");
-    writeln!(out, "Successfully started partition reassignment{} for {places}", plural(proposed.len()))?;
+    let topic_partitions = java::join(proposed.keys(), ",");
+    writeln!(out, "Successfully started partition reassignment{} for {topic_partitions}", plural(proposed.len()))?;
     start_log_dir_moves(client, plan.log_dirs.clone(), timeout, out)
 }
 
@@ -64,7 +64,7 @@ fn check_cluster(client: &mut Client, plan: &Plan, keeps_factor: bool) -> Result
 }
 
 /// # Errors
-/// As the tool.
+/// If a check, a request or the output fails.
 pub fn cancel(
     client: &mut Client,
     plan: &Plan,
@@ -99,18 +99,18 @@ pub fn cancel(
 fn cancel_reassignments(client: &mut Client, plan: &Plan, out: &mut dyn Write) -> Result<(), Failure> {
     let mut running = reassignments::list_of(client, &Vec::from_iter(plan.assignment().into_keys()))?;
     running.retain(|_, reassignment| !reassignment.adding.is_empty() || !reassignment.removing.is_empty());
-    let places: Vec<Place> = running.into_keys().collect();
-    if places.is_empty() {
+    let topic_partitions: Vec<Place> = running.into_keys().collect();
+    if topic_partitions.is_empty() {
         return Ok(writeln!(out, "None of the specified partition reassignments are active.")?);
     }
-    let rejections = reassignments::cancel(client, &places)?;
+    let rejections = reassignments::cancel(client, &topic_partitions)?;
     let heading = format!("Error cancelling partition reassignment{} for:", plural(rejections.len()));
     check_accepted(&heading, &rejections, out)?;
-    let cancelled = java::join(&places, ",");
+    let cancelled = java::join(&topic_partitions, ",");
     Ok(writeln!(
         out,
         "Successfully cancelled partition reassignment{} for: {cancelled}",
-        plural(places.len())
+        plural(topic_partitions.len())
     )?)
 }
 
@@ -169,7 +169,7 @@ fn check_accepted(heading: &str, rejections: &Rejections, out: &mut dyn Write) -
         return Ok(());
     }
     let lines =
-        java::join(rejections.iter().map(|(place, error)| format!("{place}: {}", error.message)), "\n");
+        java::join(rejections.iter().map(|(topic_partition, error)| format!("{topic_partition}: {}", error.message)), "\n");
     Err(terse(format!("{heading}\n{lines}"), out))
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use serde::Deserialize;
-use thalweg_zookeeper::tools::{Origin, place};
+use thalweg_zookeeper::tools::{Origin, topic_partition};
 use uuid::Uuid;
 
 use super::{existing_replicas, plan, rollback_plan};
@@ -32,7 +32,7 @@ struct Entry {
 type Broker<'a> = (i32, Option<&'a str>);
 
 /// # Errors
-/// As the tool.
+/// If a check, a request or the output fails.
 pub fn run(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let ids = broker_ids(options.value("broker-list")?.unwrap_or_default())?;
     let topics = topics(options.value("topics-to-move-json-file")?.unwrap_or_default())?;
@@ -74,7 +74,7 @@ fn topics(path: &str) -> Result<BTreeSet<String>, Failure> {
 fn after_running_reassignments(client: &mut Client, current: &Assignment) -> Result<Assignment, Failure> {
     let running = reassignments::list_of(client, &Vec::from_iter(current.keys().cloned()))?;
     let mut settled = current.clone();
-    settled.extend(running.into_iter().map(|(place, reassignment)| (place, reassignment.target())));
+    settled.extend(running.into_iter().map(|(topic_partition, reassignment)| (topic_partition, reassignment.target())));
     Ok(settled)
 }
 
@@ -96,16 +96,16 @@ fn brokers<'a>(live: &'a [Node], ids: &[i32], is_rack_aware: bool) -> Result<Vec
     Ok(brokers)
 }
 
-/// Where the partitions of a topic differ in their number of replicas, all get the highest.
+/// Proposes an assignment. If the partitions of a topic have different replication factors, all get the highest.
 fn propose(current: &Assignment, brokers: &[Broker<'_>]) -> Result<Assignment, Failure> {
     let mut topics: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-    for (place, replicas) in current {
-        let (partitions, factor) = topics.entry(&place.topic).or_default();
+    for (topic_partition, replicas) in current {
+        let (partitions, factor) = topics.entry(&topic_partition.topic).or_default();
         (*partitions, *factor) = (*partitions + 1, replicas.len().max(*factor));
     }
     let mut proposed = Assignment::new();
     for (topic, (partitions, factor)) in topics {
-        let placed = place(brokers, partitions, factor, random_origin(brokers.len())).ok_or_else(|| {
+        let placed = topic_partition(brokers, partitions, factor, random_origin(brokers.len())).ok_or_else(|| {
             Failure::message(format!(
                 "Replication factor: {factor} larger than available brokers: {}.",
                 brokers.len()
@@ -116,7 +116,7 @@ fn propose(current: &Assignment, brokers: &[Broker<'_>]) -> Result<Assignment, F
     Ok(proposed)
 }
 
-/// Each topic starts at another broker, or the first one would lead all topics with one partition.
+/// A random start broker for each topic. Otherwise the first broker would lead all topics with one partition.
 fn random_origin(brokers: usize) -> Origin {
     let random = || Uuid::new_v4().as_u128() as u32 as usize % brokers.max(1);
     Origin { broker: random(), shift: random(), partition: 0 }

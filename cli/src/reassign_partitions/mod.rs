@@ -82,7 +82,7 @@ fn existing_replicas(client: &mut Client, topics: &BTreeSet<String>) -> Result<A
     Err(ClientError::refused(code, Some(&format!("Topic {topic} not found."))))
 }
 
-/// The plan that leads back to `current`, with the log directories that running brokers report.
+/// The rollback plan that restores `current`, with the log directories that running brokers report.
 fn rollback_plan(client: &mut Client, current: &Assignment) -> Result<String, ClientError> {
     let (mut dirs, live) = (log_dir_moves::Targets::new(), live_brokers(client)?);
     let hosts: BTreeSet<i32> = current.values().flatten().copied().collect();
@@ -102,7 +102,7 @@ fn live_brokers(client: &mut Client) -> Result<BTreeSet<i32>, ClientError> {
     Ok(client.nodes()?.iter().map(|node| node.id).collect())
 }
 
-/// Only a replica's own broker knows its log directory.
+/// Checks that the brokers of log directory moves are running, since only a replica's own broker knows its directory.
 fn check_log_dir_brokers(client: &mut Client, plan: &Plan) -> Result<(), Failure> {
     match log_dir_moves::brokers(&plan.log_dirs).difference(&live_brokers(client)?).next() {
         Some(id) => Err(Failure::message(format!(

@@ -14,10 +14,10 @@ use crate::{java, json_file};
 /// The entry of `log_dirs` that leaves the choice to the broker.
 const ANY_LOG_DIR: &str = "any";
 
-/// Where replicas should be.
+/// A reassignment plan: the target replicas and log directories.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// As listed, with any duplicates.
+    /// The partitions as the file lists them, including any duplicates.
     pub partitions: Vec<(Place, Vec<i32>)>,
     pub log_dirs: Targets,
 }
@@ -39,7 +39,7 @@ struct Entry {
 
 impl Plan {
     /// # Errors
-    /// If the file is not a plan. It need not be an executable one.
+    /// If the file is not a well-formed plan. [`Plan::check_executable`] validates its content.
     pub fn read(path: &str) -> Result<Plan, Failure> {
         Plan::of(json_file::read(path, "reassignment plan")?)
     }
@@ -48,18 +48,18 @@ impl Plan {
         json_file::check_version(file.version)?;
         let mut plan = Plan::default();
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
-            let place = Place { topic, partition };
+            let topic_partition = Place { topic, partition };
             if let Some(dirs) = log_dirs.as_ref().filter(|dirs| dirs.len() != replicas.len()) {
                 let (replicas, dirs) = (java::join(&replicas, ", "), dirs.join(", "));
                 return Err(Failure::message(format!(
-                    "Size of replicas list [{replicas}] is different from size of log dirs list [{dirs}] for partition {place}"
+                    "Size of replicas list [{replicas}] is different from size of log dirs list [{dirs}] for partition {topic_partition}"
                 )));
             }
             let named =
                 replicas.iter().zip(log_dirs.unwrap_or_default()).filter(|(_, dir)| dir != ANY_LOG_DIR);
             plan.log_dirs
-                .extend(named.map(|(&broker, dir)| (ReplicaId { broker, place: place.clone() }, dir)));
-            plan.partitions.push((place, replicas));
+                .extend(named.map(|(&broker, dir)| (ReplicaId { broker, topic_partition: topic_partition.clone() }, dir)));
+            plan.partitions.push((topic_partition, replicas));
         }
         Ok(plan)
     }
@@ -70,7 +70,7 @@ impl Plan {
     }
 
     pub fn topics(&self) -> BTreeSet<String> {
-        self.partitions.iter().map(|(place, _)| place.topic.clone()).collect()
+        self.partitions.iter().map(|(topic_partition, _)| topic_partition.topic.clone()).collect()
     }
 
     pub fn brokers(&self) -> BTreeSet<i32> {
@@ -80,10 +80,10 @@ impl Plan {
     /// # Errors
     /// If a list is empty or has duplicates.
     pub fn check_executable(&self) -> Result<(), Failure> {
-        let partitions = json_file::duplicates(self.partitions.iter().map(|(place, _)| place));
-        let replicas = self.partitions.iter().filter_map(|(place, replicas)| {
+        let partitions = json_file::duplicates(self.partitions.iter().map(|(topic_partition, _)| topic_partition));
+        let replicas = self.partitions.iter().filter_map(|(topic_partition, replicas)| {
             let ids = Some(json_file::duplicates(replicas)).filter(|ids| !ids.is_empty())?;
-            Some(format!("{place} contains multiple entries for {}", java::join(ids, ",")))
+            Some(format!("{topic_partition} contains multiple entries for {}", java::join(ids, ",")))
         });
         let replicas = java::join(replicas, ". ");
         let refusal = if self.partitions.is_empty() {
@@ -106,12 +106,12 @@ impl Plan {
 
 /// An assignment as a plan on one line, with the fields in Kafka's order. A replica that `dirs` lacks may be in any directory.
 pub fn to_json(assignment: &Assignment, dirs: &Targets) -> String {
-    let entries = assignment.iter().map(|(place, replicas)| {
+    let entries = assignment.iter().map(|(topic_partition, replicas)| {
         let dir = |&broker| {
-            dirs.get(&ReplicaId { broker, place: place.clone() }).map_or(ANY_LOG_DIR, String::as_str)
+            dirs.get(&ReplicaId { broker, topic_partition: topic_partition.clone() }).map_or(ANY_LOG_DIR, String::as_str)
         };
         let log_dirs = Value::from_iter(replicas.iter().map(dir));
-        let (topic, partition) = (Value::from(place.topic.as_str()), place.partition);
+        let (topic, partition) = (Value::from(topic_partition.topic.as_str()), topic_partition.partition);
         let replicas = java::join(replicas, ",");
         format!(
             r#"{{"topic":{topic},"partition":{partition},"replicas":[{replicas}],"log_dirs":{log_dirs}}}"#
@@ -137,13 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_read_as_windows_saves_it() {
+    fn a_plan_file_saved_on_windows_is_read() {
         let marked = format!("\u{feff}{PLAN}");
         let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [PLAN.as_bytes(), marked.as_bytes(), &utf16] {
-            let (plan, place) = (read(bytes).unwrap(), Place::new("t", 0));
-            assert_eq!(plan.partitions, [(place.clone(), vec![2, 1])]);
-            assert_eq!(plan.log_dirs, Targets::from([(ReplicaId { broker: 1, place }, "/b".to_owned())]));
+            let (plan, topic_partition) = (read(bytes).unwrap(), Place::new("t", 0));
+            assert_eq!(plan.partitions, [(topic_partition.clone(), vec![2, 1])]);
+            assert_eq!(plan.log_dirs, Targets::from([(ReplicaId { broker: 1, topic_partition }, "/b".to_owned())]));
         }
     }
 
@@ -166,8 +166,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_printed_plan_reads_back(partitions in btree_map((".{0,8}", any::<i32>()), vec(any::<i32>(), 0..4), 0..4)) {
-            let place = |((topic, partition), replicas)| (Place { topic, partition }, replicas);
-            let assignment: Assignment = partitions.into_iter().map(place).collect();
+            let topic_partition = |((topic, partition), replicas)| (Place { topic, partition }, replicas);
+            let assignment: Assignment = partitions.into_iter().map(topic_partition).collect();
             let plan = Plan::of(serde_json::from_str(&to_json(&assignment, &Targets::new())).unwrap()).unwrap();
             prop_assert!(plan.log_dirs.is_empty());
             prop_assert_eq!(plan.assignment(), assignment);

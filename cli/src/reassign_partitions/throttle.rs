@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::java;
 use crate::options::Parsed;
 
-/// In bytes per second. None leaves a throttle as it is.
+/// The throttle rates in bytes per second. None leaves a throttle unchanged.
 #[derive(Debug, Clone, Copy)]
 pub struct Rates {
     between_brokers: Option<i64>,
@@ -35,7 +35,7 @@ impl Rates {
 /// Throttles the plan's moves, and those that are `running`.
 ///
 /// # Errors
-/// A broker's refusal.
+/// The error that a broker returns.
 pub fn set(
     client: &mut Client,
     rates: Rates,
@@ -51,9 +51,9 @@ pub fn set(
         )?;
     }
     if let Some(rate) = rates.between_brokers {
-        if let Some((place, _)) = plan.partitions.iter().find(|(place, _)| !current.contains_key(place)) {
+        if let Some((topic_partition, _)) = plan.partitions.iter().find(|(topic_partition, _)| !current.contains_key(topic_partition)) {
             return Err(Failure::message(format!(
-                "Trying to reassign a topic partition {place} with 0 replicas"
+                "Trying to reassign a topic partition {topic_partition} with 0 replicas"
             )));
         }
         set_between_brokers(client, &Moves::new(running, &plan.assignment(), current), rate)?;
@@ -76,10 +76,11 @@ fn set_between_brokers(client: &mut Client, moves: &Moves, rate: i64) -> Result<
     Ok(throttles::set_rates(client, &(&involved & &live), rate)?)
 }
 
-/// Removes the rates from all brokers, since a plan does not name the sources of its moves, and the lists from its topics.
+/// Removes the rates from all brokers, since a plan does not name the sources of its moves, and the lists
+/// from its topics.
 ///
 /// # Errors
-/// A broker's refusal, or that one of the plan's brokers is down and keeps its rates.
+/// If a broker returns an error, or one of the plan's brokers is down and keeps its rates.
 pub fn clear(client: &mut Client, plan: &Plan, out: &mut dyn Write) -> Result<(), Failure> {
     let (live, topics) = (live_brokers(client)?, plan.topics());
     let brokers: BTreeSet<i32> = &live | &plan.brokers();

@@ -11,10 +11,11 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::java;
 
-/// The throttles stay while any reassignment is running, including those of other plans, because rates are per broker.
+/// Reports the plan's progress, and removes the throttles. They stay while any reassignment is running,
+/// including those of other plans, because rates are per broker.
 ///
 /// # Errors
-/// As the tool. A plan that is unfinished or was never executed is no error.
+/// If a request or the output fails. A plan that is unfinished or was never executed is not an error.
 pub fn run(
     client: &mut Client,
     plan: &Plan,
@@ -24,9 +25,9 @@ pub fn run(
     let running = reassignments::list(client)?;
     let (current, _missing) = current_replicas(client, &plan.topics())?;
     writeln!(out, "Status of partition reassignment:")?;
-    for (place, target) in plan.assignment() {
-        let replicas = current.get(&place).map_or(&[][..], Vec::as_slice);
-        writeln!(out, "{}", partition_status(&place, running.contains_key(&place), replicas, &target))?;
+    for (topic_partition, target) in plan.assignment() {
+        let replicas = current.get(&topic_partition).map_or(&[][..], Vec::as_slice);
+        writeln!(out, "{}", partition_status(&topic_partition, running.contains_key(&topic_partition), replicas, &target))?;
     }
     check_log_dir_brokers(client, plan)?;
     let located = log_dir_moves::locate(client, &plan.log_dirs)?;
@@ -40,15 +41,15 @@ pub fn run(
 }
 
 /// # Errors
-/// The controller's refusal.
+/// The error that the controller returns.
 pub fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
     let running = reassignments::list(client)?;
     if running.is_empty() {
         return Ok(writeln!(out, "No partition reassignments found.")?);
     }
     writeln!(out, "Current partition reassignments:")?;
-    for (place, reassignment) in running {
-        write!(out, "{place}: replicas: {}.", java::join(&reassignment.replicas, ","))?;
+    for (topic_partition, reassignment) in running {
+        write!(out, "{topic_partition}: replicas: {}.", java::join(&reassignment.replicas, ","))?;
         for (label, ids) in [("adding", &reassignment.adding), ("removing", &reassignment.removing)] {
             if !ids.is_empty() {
                 write!(out, " {label}: {}.", java::join(ids, ","))?;
@@ -59,24 +60,24 @@ pub fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
     Ok(())
 }
 
-fn partition_status(place: &Place, is_running: bool, current: &[i32], target: &[i32]) -> String {
+fn partition_status(topic_partition: &Place, is_running: bool, current: &[i32], target: &[i32]) -> String {
     if is_running {
-        format!("Reassignment of partition {place} is still in progress.")
+        format!("Reassignment of partition {topic_partition} is still in progress.")
     } else if current == target {
-        format!("Reassignment of partition {place} is complete.")
+        format!("Reassignment of partition {topic_partition} is complete.")
     } else {
         let (current, target) = (java::join(current, ","), java::join(target, ","));
         format!(
-            "There is no active reassignment of partition {place}, but replica set is {current} rather than {target}."
+            "There is no active reassignment of partition {topic_partition}, but replica set is {current} rather than {target}."
         )
     }
 }
 
 fn replica_status(replica: &ReplicaId, location: &Location, target: &str) -> String {
-    let ReplicaId { broker, place } = replica;
+    let ReplicaId { broker, topic_partition } = replica;
     match (location.current.as_deref(), location.future.as_deref()) {
         (None, _) => format!(
-            "Partition {place} is not found in any live log dir on broker {broker}. There is likely an offline log directory \
+            "Partition {topic_partition} is not found in any live log dir on broker {broker}. There is likely an offline log directory \
              on the broker."
         ),
         (Some(current), None) if current == target => {
@@ -84,14 +85,14 @@ fn replica_status(replica: &ReplicaId, location: &Location, target: &str) -> Str
         }
         (Some(current), None) => {
             format!(
-                "Partition {place} on broker {broker} is not being moved from log dir {current} to {target}."
+                "Partition {topic_partition} on broker {broker} is not being moved from log dir {current} to {target}."
             )
         }
         (_, Some(future)) if future == target => {
             format!("Reassignment of replica {replica} is still in progress.")
         }
         (_, Some(future)) => format!(
-            "Partition {place} on broker {broker} is being moved to log dir {future} instead of {target}."
+            "Partition {topic_partition} on broker {broker} is being moved to log dir {future} instead of {target}."
         ),
     }
 }
@@ -106,14 +107,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_replicas_counts() {
+    fn verification_compares_the_order_of_replicas() {
         let status = partition_status(&Place::new("t", 0), false, &[1, 2], &[2, 1]);
         assert!(status.ends_with("but replica set is 1,2 rather than 2,1."), "{status}");
     }
 
     #[test]
-    fn only_a_completed_or_cancelled_log_dir_move_is_settled() {
-        let replica = ReplicaId { broker: 1, place: Place::new("t", 0) };
+    fn a_log_dir_move_is_finished_only_if_completed_or_cancelled() {
+        let replica = ReplicaId { broker: 1, topic_partition: Place::new("t", 0) };
         for (current, future, settled, status) in [
             (Some("/b"), None, true, "replica t-0-1 completed successfully"),
             (Some("/a"), None, true, "is not being moved from log dir /a to /b"),

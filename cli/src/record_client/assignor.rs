@@ -21,7 +21,7 @@ pub(super) fn apply(config: &mut Translated) -> Result<(), Failure> {
     let first = offered.first().copied().unwrap_or("range");
     offered.retain(|name| *name != first && first != COOPERATIVE && *name != COOPERATIVE);
     offered.insert(0, first);
-    // Java's default also comes to range.
+    // No warning for Java's default list, which also results in `range`.
     if listed.iter().any(|name| !offered.contains(name)) && listed != ["range", COOPERATIVE] {
         config.warnings.push(format!(
             "Of the configuration '{KEY}', this tool offers only {}. The other members of the group must support that.",

@@ -1,10 +1,10 @@
-//! Where a group begins that has committed nothing yet.
+//! Determines and commits the start position of a group that has no committed offset.
 //!
-//! The Java consumer commits positions: a partition of which it has read no record counts as read up to where
-//! it began, and the group goes on from there the next time. librdkafka commits only what follows a record,
-//! so that a group that began at the end and saw nothing would begin at the end again, and miss what was
-//! written in between. So the beginning is looked up here when a partition is assigned, taken as the
-//! position, and stored for the next commit. The same lookup implements `by_duration`, which librdkafka lacks.
+//! The Java consumer commits its positions, even in a partition from which it has read no record, and the
+//! group resumes there. librdkafka only commits offsets after a consumed record. A group that started at the
+//! end and received nothing would start at the end again, and miss the records written in between. So the
+//! start position is looked up here when a partition is assigned, and stored for the next commit. The same
+//! lookup implements `by_duration`, which librdkafka lacks.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::property::{Translated, invalid};
 use crate::failure::Failure;
 use crate::groups::when;
 
-/// For each lookup. When it is over, librdkafka finds the beginning itself, and does not commit it.
+/// The timeout of each lookup. After a timeout, librdkafka finds the start position itself, and does not commit it.
 const LOOKUP_WAIT: Duration = Duration::from_secs(5);
 
 /// `auto.offset.reset`
@@ -37,7 +37,7 @@ pub enum Reset {
 
 impl Reset {
     /// # Errors
-    /// The Java client's.
+    /// For an invalid policy, with the Java client's message.
     pub fn of(config: &Translated) -> Result<Reset, Failure> {
         let value = config.text("auto.offset.reset");
         let why = match (value, value.strip_prefix("by_duration:").map(when::duration_ms)) {
@@ -53,7 +53,8 @@ impl Reset {
         Err(config.failure(&invalid("auto.offset.reset", value, why)))
     }
 
-    /// It knows no durations. If retention overtakes a running consumer, the earliest offset skips nothing.
+    /// The closest policy in librdkafka, which has no `by_duration`. If retention overtakes a running
+    /// consumer, `earliest` skips nothing.
     pub fn for_librdkafka(self) -> &'static str {
         match self {
             Reset::Earliest | Reset::ByDuration(_) => "earliest",
@@ -63,7 +64,7 @@ impl Reset {
     }
 }
 
-/// The context of a consumer that relays the log, and commits where its group began.
+/// A consumer context that forwards librdkafka's log, and commits the group's start positions.
 pub struct Beginning {
     reset: Reset,
     commits: bool,
@@ -74,7 +75,7 @@ impl Beginning {
         Beginning { commits: config.is("enable.auto.commit"), ..Beginning::uncommitted(config) }
     }
 
-    /// For a consumer that does not store offsets itself.
+    /// Creates a context that commits no start positions, for a consumer that does not store offsets itself.
     pub fn uncommitted(config: &Translated) -> Beginning {
         Beginning { reset: Reset::of(config).unwrap_or(Reset::None), commits: false }
     }
@@ -96,7 +97,8 @@ impl Beginning {
         }
     }
 
-    /// Takes the partitions over, those without a valid committed offset from where the policy says.
+    /// Assigns the partitions. Those without a valid committed offset start at the position that the reset
+    /// policy selects.
     fn begin<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
@@ -109,7 +111,7 @@ impl Beginning {
             found =
                 self.or_left_to_librdkafka(committed.and_then(|committed| self.find(consumer, &committed)));
         }
-        place(assigned, &found)?;
+        copy_offsets(assigned, &found)?;
         match consumer.rebalance_protocol() {
             RebalanceProtocol::Cooperative => consumer.incremental_assign(assigned)?,
             _ => consumer.assign(assigned)?,
@@ -117,10 +119,10 @@ impl Beginning {
         if self.commits { consumer.store_offsets(&found) } else { Ok(()) }
     }
 
-    /// Assigns partitions without a group, each at its offset, or where the policy says if that is out of range.
+    /// Assigns partitions without a group, each at its offset, or by the reset policy if that is out of range.
     ///
     /// # Errors
-    /// librdkafka's.
+    /// The error from librdkafka.
     pub fn assign<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
@@ -128,7 +130,7 @@ impl Beginning {
     ) -> KafkaResult<()> {
         if matches!(self.reset, Reset::ByDuration(_)) {
             let found = self.or_left_to_librdkafka(self.find(consumer, &positions));
-            place(&mut positions, &found)?;
+            copy_offsets(&mut positions, &found)?;
         }
         consumer.assign(&positions)
     }
@@ -160,7 +162,8 @@ impl Beginning {
     }
 }
 
-/// Also for positions that are out of range. It fails unless every lookup succeeds, which might otherwise skip records.
+/// Finds the `by_duration` positions, also for offsets that are out of range. Fails unless every lookup
+/// succeeds, because records might otherwise be skipped.
 fn find_by_duration<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     positions: &TopicPartitionList,
@@ -175,7 +178,8 @@ fn find_by_duration<C: ConsumerContext>(
     check(positions)?;
     let positions =
         select(positions, |position| position.offset() == Offset::Invalid || has_number(position))?;
-    // The ends come first: a partition without a recent record starts there, and misses none that arrives meanwhile.
+    // Look up the end offsets before the time: a partition without a recent record starts at its end, and
+    // must not miss one that arrives meanwhile.
     let (starts, ends) = (look_up(&positions, Offset::Beginning)?, look_up(&positions, Offset::End)?);
     let mut found =
         select(&ends, |end| match (offset_in(&positions, end), offset_in(&starts, end), end.offset()) {
@@ -186,7 +190,7 @@ fn find_by_duration<C: ConsumerContext>(
         })?;
     let time = Timestamp::now().as_millisecond().saturating_sub(millis).max(0);
     let recent = look_up(&found, Offset::Offset(time))?;
-    place(&mut found, &recent)?;
+    copy_offsets(&mut found, &recent)?;
     Ok(found)
 }
 
@@ -226,7 +230,7 @@ fn offset_in(list: &TopicPartitionList, partition: &TopicPartitionListElem<'_>) 
 }
 
 /// Copies the offsets of `found` into `list`.
-fn place(list: &mut TopicPartitionList, found: &TopicPartitionList) -> KafkaResult<()> {
+fn copy_offsets(list: &mut TopicPartitionList, found: &TopicPartitionList) -> KafkaResult<()> {
     found
         .elements()
         .iter()
@@ -235,7 +239,7 @@ fn place(list: &mut TopicPartitionList, found: &TopicPartitionList) -> KafkaResu
 
 impl ClientContext for Beginning {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::pass_on(level, facility, message);
+        log::forward(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}

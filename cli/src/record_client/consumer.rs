@@ -1,4 +1,4 @@
-//! The Java consumer's configuration on librdkafka, and what its errors mean to a tool that reads.
+//! Maps the Java consumer's configuration to librdkafka, and classifies consumer errors for the tools.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::beginning::Reset;
 use super::exception::{self, Exception};
 use super::key::{COMMON, Key, Kind, Meaning, Table, key};
 use super::log::{self, Level};
-use super::property::{Properties, Translated, unconstructed};
+use super::property::{Properties, Translated, construction_failure};
 use super::{assignor, group_protocol, relay};
 use crate::client::unused::{self, Unused};
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ pub const TABLE: Table = Table {
     unused: &[unused::COMMON, UNUSED, SHARE],
 };
 
-/// Also in the share consumer.
+/// The consumer keys without effect. The share consumer uses this list too.
 pub const UNUSED: Unused = &[
     ("default.api.timeout.ms", &["60000"]),
     ("internal.throw.on.fetch.stable.offset.unsupported", &["false"]),
@@ -95,16 +95,16 @@ const OWN: &[Key] = &[
     key("value.deserializer", Kind::Text, Meaning::Tool),
 ];
 
-/// The least that librdkafka takes for message.max.bytes, and so for fetch.max.bytes.
+/// librdkafka's minimum for message.max.bytes, and therefore for fetch.max.bytes.
 const MESSAGE_BYTES_MIN: i64 = 1000;
 
-/// What librdkafka allows for the rest of a fetch response.
+/// The overhead that librdkafka allows for in a fetch response, on top of fetch.max.bytes.
 const RESPONSE_OVERHEAD: i64 = 512;
 
 /// The consumer's configuration, checked as the Java client does.
 ///
 /// # Errors
-/// In its words.
+/// If it is invalid, with the Java client's message.
 pub fn configure(properties: Properties) -> Result<Translated, Failure> {
     let translated = translate(properties).inspect(Translated::warn)?;
     group_protocol::check_cluster(&translated)?;
@@ -118,16 +118,16 @@ pub(super) fn translate(properties: Properties) -> Result<Translated, Failure> {
     group_protocol::apply(&mut translated)?;
     if translated.number("heartbeat.interval.ms") >= translated.number("session.timeout.ms") {
         let why = "Heartbeat must be set lower than the session timeout";
-        return Err(unconstructed("consumer", &format!("java.lang.IllegalArgumentException: {why}")));
+        return Err(construction_failure("consumer", &format!("java.lang.IllegalArgumentException: {why}")));
     }
     fit_limits(&mut translated);
     translated.cap_intervals();
     translated
         .client
         .set("auto.offset.reset", reset.for_librdkafka())
-        // What a tool has handed on is stored by hand: what was only fetched must not be committed.
+        // The tool stores offsets manually after output, because records that were only fetched must not be committed.
         .set("enable.auto.offset.store", "false")
-        // A full queue is looked at again after 10 ms and not after a second.
+        // Check a full fetch queue again after 10 ms instead of the default of one second.
         .set("fetch.queue.backoff.ms", "10")
         .set("enable.metrics.push", "false");
     translated.check_servers("consumer")?;
@@ -135,10 +135,10 @@ pub(super) fn translate(properties: Properties) -> Result<Translated, Failure> {
     Ok(translated)
 }
 
-/// Meets the conditions that librdkafka has between its keys, and the Java client has not.
+/// Adjusts settings to satisfy librdkafka's constraints between keys, which the Java client does not have.
 fn fit_limits(config: &mut Translated) {
     let bytes = config.applied("fetch.max.bytes").unwrap_or(MESSAGE_BYTES_MIN);
-    // Its condition message.max.bytes <= fetch.max.bytes is about producing.
+    // librdkafka requires message.max.bytes <= fetch.max.bytes, although the former is about producing.
     config.client.set("message.max.bytes", bytes.min(1_000_000).to_string());
     config.client.set("receive.message.max.bytes", (bytes + RESPONSE_OVERHEAD).max(100_000_000).to_string());
     let name = "max.poll.interval.ms";
@@ -152,18 +152,19 @@ fn fit_limits(config: &mut Translated) {
     }
 }
 
-/// Takes records in the portions of the Java consumer's `poll`: waits for the first, and adds what is there.
+/// Polls records in batches like the Java consumer's `poll`: waits for the first record, then adds those
+/// already available.
 #[derive(Debug, Clone, Copy)]
-pub struct Portion {
+pub struct PollBatch {
     records_max: i64,
 }
 
-impl Portion {
-    pub fn of(config: &Translated) -> Portion {
-        Portion { records_max: config.number("max.poll.records") }
+impl PollBatch {
+    pub fn of(config: &Translated) -> PollBatch {
+        PollBatch { records_max: config.number("max.poll.records") }
     }
 
-    /// Hands each record to `visit`; an error ends the portion.
+    /// Passes each record to `visit`. An error ends the batch.
     pub fn take<C: ConsumerContext>(
         self,
         consumer: &BaseConsumer<C>,
@@ -182,28 +183,28 @@ impl Portion {
     }
 }
 
-/// Bytes of key and value.
+/// The size of a record's key and value.
 pub fn payload_bytes(message: &BorrowedMessage<'_>) -> u64 {
     (message.key_len() + message.payload_len()) as u64
 }
 
-/// What an error of `poll` means to a tool.
+/// How a tool must react to an error from `poll`.
 #[derive(Debug)]
-pub enum Trouble {
-    /// It passes, or waits for somebody to mend the broker; it has been told.
-    Passing,
-    /// The Java client throws.
-    Ends(Exception),
+pub enum PollError {
+    /// The error is transient, or needs a fix on the broker. It has been logged, and the tool continues.
+    Transient,
+    /// The error is fatal: the Java client would throw this exception.
+    Fatal(Exception),
 }
 
-/// Judges an error of `poll`; what passes is told as a warning.
-pub fn judge(error: &KafkaError, client_id: &str, topic: &str) -> Trouble {
+/// Classifies an error from `poll`, and logs a transient one as a warning.
+pub fn classify(error: &KafkaError, client_id: &str, topic: &str) -> PollError {
     if let Some(exception) = relay::refusal() {
-        return Trouble::Ends(exception);
+        return PollError::Fatal(exception);
     }
-    let Some(code) = error.rdkafka_error_code() else { return Trouble::Ends(exception::of(error)) };
+    let Some(code) = error.rdkafka_error_code() else { return PollError::Fatal(exception::of(error)) };
     if matches!(error, KafkaError::MessageConsumptionFatal(_)) {
-        return Trouble::Ends(exception::of_code(code));
+        return PollError::Fatal(exception::of_code(code));
     }
     match code {
         RDKafkaErrorCode::UnknownTopicOrPartition
@@ -212,10 +213,10 @@ pub fn judge(error: &KafkaError, client_id: &str, topic: &str) -> Trouble {
         | RDKafkaErrorCode::LeaderNotAvailable => {
             let name = exception::code_name(code);
             warn(client_id, &format!("Error while fetching metadata : {{{topic}={name}}}"));
-            Trouble::Passing
+            PollError::Transient
         }
-        RDKafkaErrorCode::InvalidTopic => Trouble::Ends(invalid_topic(topic)),
-        RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::NoOffset => Trouble::Ends(Exception::new(
+        RDKafkaErrorCode::InvalidTopic => PollError::Fatal(invalid_topic(topic)),
+        RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::NoOffset => PollError::Fatal(Exception::new(
             "org.apache.kafka.clients.consumer.NoOffsetForPartitionException",
             format!("Undefined offset with no reset policy for partitions of {topic}"),
         )),
@@ -227,18 +228,18 @@ pub fn judge(error: &KafkaError, client_id: &str, topic: &str) -> Trouble {
         | RDKafkaErrorCode::GroupMaxSizeReached
         | RDKafkaErrorCode::FencedInstanceId
         | RDKafkaErrorCode::UnsupportedVersion
-        | RDKafkaErrorCode::Fatal => Trouble::Ends(exception::of_code(code)),
+        | RDKafkaErrorCode::Fatal => PollError::Fatal(exception::of_code(code)),
         RDKafkaErrorCode::AllBrokersDown
         | RDKafkaErrorCode::BrokerTransportFailure
-        | RDKafkaErrorCode::Resolve => Trouble::Passing,
+        | RDKafkaErrorCode::Resolve => PollError::Transient,
         other => {
             warn(client_id, &exception::of_code(other).to_string());
-            Trouble::Passing
+            PollError::Transient
         }
     }
 }
 
-/// What the Java client throws for a topic that cannot be.
+/// The exception that the Java client throws for an invalid topic name.
 pub fn invalid_topic(topic: &str) -> Exception {
     let class = "org.apache.kafka.common.errors.InvalidTopicException";
     Exception::new(class, format!("Invalid topics: [{topic}]"))
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_java_defaults_hold_where_librdkafkas_differ() {
+    fn java_defaults_apply_where_librdkafka_differs() {
         let config = configured("client.id=x").unwrap().client;
         for (key, value) in [
             ("isolation.level", "read_uncommitted"),

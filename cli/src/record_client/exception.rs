@@ -1,4 +1,4 @@
-//! What went wrong in the words of the Java client: the class of the exception and its message.
+//! Errors as the Java client reports them: an exception class and a message.
 //!
 //! Users grep for both, and scripts that drive Kafka's tools match on the class names.
 
@@ -30,7 +30,7 @@ impl fmt::Display for Exception {
 
 macro_rules! exceptions {
     ($($code:ident $name:ident $class:literal $message:literal)*) => {
-        /// The exception for what a broker or librdkafka answered.
+        /// The exception for an error code from a broker or from librdkafka.
         pub fn of_code(code: RDKafkaErrorCode) -> Exception {
             match code {
                 $(RDKafkaErrorCode::$code => Exception::new(concat!("org.apache.kafka.common.errors.", $class), $message),)*
@@ -165,7 +165,7 @@ pub fn record_too_large(bytes: usize, max: usize) -> Exception {
     )
 }
 
-/// `poll` ran out of time without a record.
+/// The exception for a `poll` that timed out without a record.
 pub fn timeout() -> Exception {
     Exception::new("org.apache.kafka.common.errors.TimeoutException", "")
 }

@@ -23,7 +23,7 @@ pub fn is_consumer(protocol: &str) -> bool {
 /// Selects the protocol, and removes the defaults of the other one, which librdkafka would reject.
 ///
 /// # Errors
-/// The Java client's, for an unknown protocol or a key of the other protocol.
+/// For an unknown protocol or a key of the other protocol, with the Java client's message.
 pub fn apply(config: &mut Translated) -> Result<(), Failure> {
     let protocol = config.text("group.protocol").to_owned();
     let foreign = match protocol.to_ascii_lowercase().as_str() {
@@ -49,11 +49,11 @@ pub fn apply(config: &mut Translated) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails if the consumer protocol is selected and the cluster lacks it, where librdkafka would wait forever in
-/// silence. A cluster that does not respond passes: the consumer reports that itself.
+/// Fails if the consumer protocol is selected and the cluster lacks it, since librdkafka would silently wait
+/// forever. A cluster that does not respond passes this check, because the consumer reports that itself.
 ///
 /// # Errors
-/// The Java client's.
+/// The Java client's message for an unsupported protocol.
 pub fn check_cluster(config: &Translated) -> Result<(), Failure> {
     let servers = config.given.get("bootstrap.servers");
     let Some(servers) = servers.filter(|_| is_consumer(config.text("group.protocol"))) else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! Every client key of Kafka 4.4.0 with its default and its boundary values, which `ClientKeys.java` has recorded, against
-//! each kind of client here. No client gets a broker to connect to.
+//! Tests each kind of client with every client key of Kafka 4.4.0, using the defaults and boundary values
+//! that `ClientKeys.java` has recorded. No client connects to a broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -17,7 +17,7 @@ use crate::share_consumer;
 const RECORDED: &str = include_str!("../../tests/fixtures/client-keys.tsv");
 const PAGE: &str = include_str!("../../../docs/tools.md");
 
-/// Keys that name something which the recorder's JVM lacked, but a user's may have.
+/// Keys that name a plug-in, which the recording JVM lacked but a user's JVM may have.
 const PLUGGABLE: [&str; 11] = [
     ".class",
     ".classes",
@@ -41,7 +41,7 @@ struct Row {
     others: Vec<&'static str>,
 }
 
-/// What a client makes of its properties.
+/// The result of configuring a client with some properties.
 #[derive(Debug)]
 struct Applied {
     state: String,
@@ -106,7 +106,7 @@ impl Row {
             "share" => Some(&share_consumer::TABLE),
             _ => None,
         };
-        // The state lacks what a tool on librdkafka applies itself.
+        // The recorded state does not include the keys that a librdkafka-based tool applies itself.
         let is_applied_later = self.client != "share"
             && table
                 .and_then(|table| table.find(self.key))
@@ -138,7 +138,7 @@ fn share(mut properties: Properties) -> Result<Applied, Failure> {
     Ok(Applied { state: format!("{config:?}"), warnings: config.settings.warnings })
 }
 
-/// librdkafka checks its keys against each other only when it makes a client.
+/// Creates the client, because librdkafka validates its keys against each other only then.
 fn native<T: rdkafka::config::FromClientConfig>(config: Translated) -> Result<Applied, Failure> {
     static ACCEPTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let state = format!("{:?}", BTreeMap::from_iter(config.client.config_map()));
@@ -204,7 +204,7 @@ fn every_value_of_kafka_is_applied_or_named_in_a_warning_or_a_documented_refusal
                 Ok(applied) if applied.warnings.iter().any(|warning| warning.contains("isn't a known")) => {
                     "unknown".to_owned()
                 }
-                // The security crate's tests show what its keys do.
+                // The effect of security keys is tested in the security crate.
                 Ok(_)
                     if row.context.iter().any(|pair| pair.starts_with("security."))
                         && *value != "com.example.Custom" =>

@@ -1,4 +1,4 @@
-//! The keys of the Java clients: what a value must be, and what becomes of it.
+//! The configuration keys of the Java clients: their types, and how each is applied.
 
 use rdkafka::config::ClientConfig;
 
@@ -14,7 +14,7 @@ pub struct Table {
     pub unused: &'static [Unused],
 }
 
-/// What a value must be.
+/// The type and range of a value.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     Text,
@@ -25,18 +25,18 @@ pub enum Kind {
     AnyCaseOf(&'static [&'static str]),
 }
 
-/// What becomes of a key.
+/// How a key is applied.
 #[derive(Debug, Clone, Copy)]
 pub enum Meaning {
-    /// librdkafka has it under these names.
+    /// The value is passed to librdkafka under these names.
     As(&'static [&'static str]),
-    /// The same as a number that is first brought into librdkafka's range, with a warning.
+    /// Like `As`, for a number that is first clamped to librdkafka's range, with a warning.
     Clamped(&'static [(&'static str, i64, i64)]),
-    /// It has to be put differently.
+    /// This function translates the value into librdkafka's settings.
     Rewritten(fn(&str, &mut ClientConfig) -> Result<(), String>),
-    /// The tool sees to it.
+    /// The tool applies the key itself.
     Tool,
-    /// It cannot be had here: why. A value that asks for nothing passes.
+    /// The key is unsupported, for this reason. A value that enables nothing is accepted.
     Refused(&'static str),
 }
 
@@ -45,7 +45,7 @@ pub enum Meaning {
 pub struct Key {
     pub name: &'static str,
     pub kind: Kind,
-    /// What holds without it, where the Java client's default is not librdkafka's.
+    /// The Java client's default, if it differs from librdkafka's.
     pub default: Option<&'static str>,
     pub meaning: Meaning,
 }
@@ -101,7 +101,7 @@ fn check_number(name: &str, value: &str, kind: &str, number: Option<i64>, min: i
 }
 
 impl Key {
-    /// Returns a warning if the value is not applied as it is.
+    /// Applies a value. Returns a warning if it had to be adjusted.
     pub(super) fn apply(&self, value: &str, config: &mut ClientConfig) -> Result<Option<String>, String> {
         match self.meaning {
             Meaning::As(names) => {
@@ -115,7 +115,7 @@ impl Key {
                     config.set(*name, number.clamp(*min, *max).to_string());
                 }
                 let applied = targets.iter().fold(number, |number, (_, min, max)| number.clamp(*min, *max));
-                // librdkafka has 0 for Java's -1, which turns something off, and 1 for its 0.
+                // No warning for equivalent values: librdkafka uses 0 for Java's -1 (disabled), and 1 for Java's 0.
                 let is_same = applied == number || number <= 0 && applied <= 1;
                 return Ok((!is_same).then(|| unused::adjusted(self.name, number, applied)));
             }

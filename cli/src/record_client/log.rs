@@ -9,42 +9,42 @@ use rdkafka::config::RDKafkaLogLevel;
 use super::relay;
 use crate::calendar::LocalTime;
 
-/// How bad it is. Kafka's tools show nothing below a warning.
+/// The log level. Kafka's tools show nothing below a warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Level {
     Warn,
     Error,
 }
 
-/// `[2022-05-03 10:11:12,345] WARN message (logger)`
+/// Writes a log line such as `[2022-05-03 10:11:12,345] WARN message (logger)`.
 pub fn write(level: Level, logger: &str, message: impl Display) {
     let level = match level {
         Level::Warn => "WARN",
         Level::Error => "ERROR",
     };
     let line = format!("[{}] {level} {message} ({logger})\n", stamp());
-    // stderr may be closed, and then there is nobody left to tell.
+    // Ignore a write error: if stderr is closed, there is nowhere to report it.
     let _ = std::io::stderr().lock().write_all(line.as_bytes());
 }
 
-/// The same with what was caught on the next line.
+/// Like [`write`](fn@write), with the caught exception on the next line.
 pub fn write_caught(level: Level, logger: &str, message: impl Display, caught: impl Display) {
     write(level, logger, message);
     let _ = writeln!(std::io::stderr().lock(), "{caught}");
 }
 
-/// librdkafka's log on stderr: its errors, and what a listener does that wants another `security.protocol`. The rest is not for users of
-/// the tools.
-pub fn pass_on(level: RDKafkaLogLevel, facility: &str, message: &str) {
-    // The relay knows it better, and tells it.
-    let is_shut_out = is_shut_out(message) && !relay::is_in_use();
+/// Forwards librdkafka's log to stderr: its errors, and disconnects that suggest a wrong `security.protocol`.
+/// Other messages are dropped.
+pub fn forward(level: RDKafkaLogLevel, facility: &str, message: &str) {
+    // With TLS or SASL, the relay detects and reports this more precisely.
+    let is_early_disconnect = is_early_disconnect(message) && !relay::is_in_use();
     let level = match level {
         RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical => Level::Error,
         RDKafkaLogLevel::Error => Level::Warn,
-        _ if is_shut_out => Level::Warn,
+        _ if is_early_disconnect => Level::Warn,
         _ => return,
     };
-    let advice = if is_shut_out {
+    let advice = if is_early_disconnect {
         "; if its listener uses TLS or SASL, set security.protocol to match it"
     } else {
         ""
@@ -52,8 +52,9 @@ pub fn pass_on(level: RDKafkaLogLevel, facility: &str, message: &str) {
     write(level, "librdkafka", format!("{message} [{facility}]{advice}"));
 }
 
-/// Whether a broker has closed a connection at the first requests. Its listener says nothing about it.
-fn is_shut_out(message: &str) -> bool {
+/// Whether a broker closed the connection during the first requests, as a listener does without explanation
+/// if the security protocol is wrong.
+fn is_early_disconnect(message: &str) -> bool {
     let end = message.rsplit_once("(after ").and_then(|(_, end)| end.split_once("ms in state "));
     end.is_some_and(|(millis, state)| {
         let is_early = millis.parse::<u32>().is_ok_and(|millis| millis < 1000);
@@ -70,11 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_was_closed_at_once_is_told_from_one_that_was_used() {
-        assert!(is_shut_out("a:1/bootstrap: Disconnected (after 3ms in state APIVERSION_QUERY)"));
-        assert!(is_shut_out("a:1/bootstrap: Send failed: Broken pipe (after 0ms in state UP)"));
-        assert!(!is_shut_out("a:1/0: Disconnected (after 60000ms in state UP)"));
-        assert!(!is_shut_out(
+    fn an_immediate_disconnect_is_distinguished_from_a_later_one() {
+        assert!(is_early_disconnect("a:1/bootstrap: Disconnected (after 3ms in state APIVERSION_QUERY)"));
+        assert!(is_early_disconnect("a:1/bootstrap: Send failed: Broken pipe (after 0ms in state UP)"));
+        assert!(!is_early_disconnect("a:1/0: Disconnected (after 60000ms in state UP)"));
+        assert!(!is_early_disconnect(
             "a:1/bootstrap: Connect to a:1 failed: Connection refused (after 0ms in state CONNECT)"
         ));
     }

@@ -1,7 +1,7 @@
-//! `--print-metrics`: what the client has counted, in the layout of Kafka's tools.
+//! `--print-metrics`: the client's metrics, in the layout of Kafka's tools.
 //!
-//! The Java client has over a hundred metrics; shown are those that librdkafka counts too,
-//! under the Java client's names.
+//! The Java client has over a hundred metrics. This module prints those that librdkafka also has, under the
+//! Java client's names.
 
 use std::io::{self, Write};
 use std::sync::Mutex;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::Statistics;
 
-/// How often librdkafka tells.
+/// The interval at which librdkafka emits statistics.
 pub const INTERVAL_MS: &str = "100";
 const RENEWAL_WAIT: Duration = Duration::from_secs(2);
 
@@ -17,7 +17,7 @@ const RENEWAL_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub struct Metrics(Mutex<Option<Statistics>>);
 
-/// Which client they are of.
+/// Whether the metrics are those of a producer or a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Producer,
@@ -31,8 +31,8 @@ impl Metrics {
         }
     }
 
-    /// Waits for statistics that count everything so far. They come by themselves while the client is served,
-    /// which `serve` does for the time it is given.
+    /// Waits for statistics that include everything so far. librdkafka emits them while the client is polled,
+    /// which `serve` does for the given duration.
     pub fn renew(&self, serve: impl Fn(Duration)) {
         if let Ok(mut latest) = self.0.lock() {
             *latest = None;
@@ -44,7 +44,7 @@ impl Metrics {
     }
 
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn print(&self, side: Side, client_id: &str, out: &mut dyn Write) -> io::Result<()> {
         let Ok(latest) = self.0.lock() else { return Ok(()) };
         let Some(statistics) = latest.as_ref() else { return Ok(()) };
@@ -61,7 +61,7 @@ impl Metrics {
     }
 }
 
-/// Sorted by name.
+/// The metric names and values, sorted by name.
 fn rows(side: Side, statistics: &Statistics) -> Vec<(String, String)> {
     let count = |value: i64| format!("{value}.000");
     let brokers = || statistics.brokers.values();

@@ -1,11 +1,10 @@
-//! What the tools on the data path share: librdkafka under the names, defaults and
-//! words of Kafka's Java clients.
+//! Shared code of the tools that produce and consume: librdkafka with the configuration keys, defaults and
+//! error messages of Kafka's Java clients.
 //!
-//! A user's properties are the Java client's; [`property`] holds each against what librdkafka can do
-//! for it, and nothing is passed over in silence: a key is translated, honoured by the tool itself,
-//! named in a warning, or refused. What goes wrong is told in the words of the Java client ([`exception`]) and
-//! in its log format ([`log`]).
-//! TLS and SASL are not librdkafka's but ours ([`relay`]).
+//! Users write the Java client's properties, and [`property`] maps each to librdkafka. No key is silently
+//! ignored: it is translated, applied by the tool itself, named in a warning, or rejected. Errors have the
+//! Java client's messages ([`exception`]) and log format ([`log`]). TLS and SASL are implemented by
+//! [`relay`], not by librdkafka.
 
 mod assignor;
 pub mod beginning;

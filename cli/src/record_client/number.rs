@@ -1,6 +1,6 @@
 //! Numbers as Java's `String.format` writes them.
 
-/// `%.Nf`: half up as Java does it, and its words for what is no number.
+/// Formats like Java's `%.Nf`: rounds half up, and uses Java's names for NaN and infinity.
 pub fn fixed(value: f64, decimals: usize) -> String {
     if value.is_nan() {
         "NaN".to_owned()
@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_number_has_javas_name() {
+    fn nan_and_infinity_are_printed_as_in_java() {
         assert_eq!(fixed(f64::NAN, 2), "NaN");
         assert_eq!(fixed(f64::INFINITY, 2), "Infinity");
         assert_eq!(fixed(1234.5678, 2), "1234.57");

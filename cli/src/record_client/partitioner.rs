@@ -24,7 +24,7 @@ pub(super) fn ignore_keys(value: &str, config: &mut ClientConfig) -> Result<(), 
     Ok(())
 }
 
-/// Gives each record to the next partition, whatever its key.
+/// Sends each record to the next partition, regardless of its key.
 #[derive(Debug, Default)]
 pub(super) struct RoundRobin {
     partitions: Vec<i32>,
@@ -32,7 +32,7 @@ pub(super) struct RoundRobin {
 }
 
 impl RoundRobin {
-    /// `None` for another partitioner.
+    /// Returns `None` if another partitioner is configured.
     pub(super) fn of(config: &Translated) -> Option<RoundRobin> {
         (config.given.get("partitioner.class")?.trim() == ROUND_ROBIN).then(RoundRobin::default)
     }

@@ -28,7 +28,8 @@ const UNUSED: Unused = &[
 /// The highest `compression.level` of librdkafka.
 const COMPRESSION_LEVEL_MAX: i64 = 12;
 
-/// Records in librdkafka's queue at most: beside `buffer.memory`, since each costs memory of its own.
+/// The maximum number of records in librdkafka's queue. It applies in addition to `buffer.memory`, since each
+/// record has a memory overhead.
 const QUEUED_RECORDS_MAX: &str = "500000";
 
 /// The default of `transaction.timeout.ms`, in either client.
@@ -45,7 +46,7 @@ const OWN: &[Key] = &[
     key("compression.gzip.level", Kind::Int { min: -1 }, Meaning::Tool),
     key("compression.lz4.level", Kind::Int { min: 1 }, Meaning::Tool),
     key("compression.zstd.level", Kind::Int { min: -131_072 }, Meaning::Tool),
-    // Zero is forever to librdkafka.
+    // librdkafka treats 0 as no timeout, so the minimum is 1.
     key(
         "delivery.timeout.ms",
         Kind::Int { min: 0 },
@@ -59,7 +60,7 @@ const OWN: &[Key] = &[
     )
     .or("30000"),
     key("max.block.ms", Kind::Long { min: 0 }, Meaning::Tool).or("60000"),
-    // The exact size is checked before a record is handed over; librdkafka takes no less than 1000.
+    // The tool checks the exact size before it sends a record. librdkafka's minimum is 1000.
     key(
         "max.request.size",
         Kind::Int { min: 0 },
@@ -77,7 +78,7 @@ const OWN: &[Key] = &[
     key(
         "transaction.timeout.ms",
         Kind::Int { min: i32::MIN as i64 },
-        // librdkafka adds 100 to it, in 32 bits.
+        // librdkafka adds 100 to this value in 32-bit arithmetic.
         Meaning::Clamped(&[("transaction.timeout.ms", 1000, i32::MAX as i64 - 100)]),
     ),
     key("partitioner.ignore.keys", Kind::Boolean, Meaning::Rewritten(partitioner::ignore_keys)).or("false"),
@@ -96,7 +97,7 @@ fn buffer_memory(value: &str, config: &mut ClientConfig) -> Result<(), String> {
 /// The producer's configuration, checked as the Java client does.
 ///
 /// # Errors
-/// In its words.
+/// If it is invalid, with the Java client's message.
 pub fn configure(properties: Properties) -> Result<Translated, Failure> {
     translate(properties).inspect(Translated::warn)
 }
@@ -126,7 +127,7 @@ fn apply_compression(config: &mut Translated) -> Result<(), Failure> {
         "zstd" => ("compression.zstd.level", 3, COMPRESSION_LEVEL_MAX),
         codec => {
             let cause = format!("java.lang.IllegalArgumentException: Unknown compression name: {codec}");
-            return Err(property::unconstructed("producer", &cause));
+            return Err(property::construction_failure("producer", &cause));
         }
     };
     let Some(level) =
@@ -140,10 +141,10 @@ fn apply_compression(config: &mut Translated) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The same for a tool that begins no transactions.
+/// Like [`configure`], for a tool that does not use transactions.
 ///
 /// # Errors
-/// Also when there is a transactional id: with one nothing can be written outside of a transaction.
+/// As [`configure`], and if a transactional id is set, since such a producer cannot write outside of a transaction.
 pub fn configure_plain(properties: Properties) -> Result<Translated, Failure> {
     translate(properties).and_then(without_transactions).inspect(Translated::warn)
 }
@@ -180,8 +181,8 @@ fn fit_timeouts(config: &mut Translated) {
     }
 }
 
-/// On by default, off where something else that was asked for rules it out, and an error
-/// if it was asked for as well.
+/// Whether idempotence is enabled. It is on by default, and off if another setting conflicts with it. A
+/// conflict is an error if it was enabled explicitly.
 fn idempotence(config: &Translated) -> Result<bool, String> {
     if !config.is("enable.idempotence") {
         return match config.given.get("transactional.id") {
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn idempotence_gives_way_unless_it_was_asked_for() {
+    fn conflicting_settings_disable_idempotence_unless_it_is_explicit() {
         let idempotent = |pairs: &[&str]| {
             configured(pairs).map(|config| config.client.get("enable.idempotence").map(str::to_owned))
         };
@@ -229,9 +230,10 @@ mod tests {
         }
     }
 
-    /// librdkafka checks its timeouts against each other when it makes a client, and the defaults failed.
+    /// librdkafka validates its timeouts against each other when it creates a client, and would reject the
+    /// defaults with some transaction timeouts.
     #[test]
-    fn a_transactional_producer_can_be_made_with_any_timeout_of_its_transactions() {
+    fn a_transactional_producer_can_be_created_with_any_transaction_timeout() {
         for more in [&[][..], &["transaction.timeout.ms=1"], &["transaction.timeout.ms=900000"]] {
             let pairs = [&["bootstrap.servers=localhost:1", "transactional.id=t"], more].concat();
             let pairs: Vec<String> = pairs.into_iter().map(str::to_owned).collect();
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transactional_id_is_refused_where_no_transaction_is_begun() {
+    fn a_transactional_id_is_rejected_by_tools_without_transactions() {
         let plain = |pairs: &[&str]| {
             let pairs: Vec<String> = pairs.iter().map(|&pair| pair.to_owned()).collect();
             configure_plain(Properties::of_arguments(&pairs)).map_err(|failure| failure.text())

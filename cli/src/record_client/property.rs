@@ -1,9 +1,9 @@
-//! A user's properties against a table of the Java client's configuration keys: type and range as the Java
-//! client checks them, and then what becomes of each.
+//! Validates a user's properties against a table of the Java client's keys, with the Java client's types and
+//! ranges, and translates them for librdkafka.
 //!
 //! ```text
 //! file, options -> Properties -> translate(table) -> rdkafka's ClientConfig,
-//!                                                    and the values that the tool honours itself
+//!                                                    and the values that the tool applies itself
 //! ```
 
 use std::collections::BTreeMap;
@@ -36,12 +36,12 @@ const CONNECT_MS_MIN: i64 = 1000;
 #[derive(Debug, Clone, Default)]
 pub struct Properties(BTreeMap<String, String>);
 
-/// A client's configuration: what goes to librdkafka, and what was asked for.
+/// A client's configuration: librdkafka's settings, and the properties that the user gave.
 #[derive(Debug)]
 pub struct Translated {
     pub client: ClientConfig,
     pub given: Properties,
-    /// About keys that are not applied as they were given.
+    /// Warnings about keys that are not applied as they were given.
     pub warnings: Vec<String>,
     resolved: Resolved,
     security: Security,
@@ -71,7 +71,7 @@ impl Properties {
         path.map_or_else(|| Ok(Properties::new()), Properties::load)
     }
 
-    /// `key=value` as it stands after `--property` and its like; a missing value is an empty one.
+    /// Parses the `key=value` arguments of `--property` and similar options. A missing value is empty.
     pub fn of_arguments(arguments: &[String]) -> Properties {
         let pair = |argument: &String| match argument.split_once('=') {
             Some((key, value)) => (key.to_owned(), value.to_owned()),
@@ -88,7 +88,7 @@ impl Properties {
         self.0.insert(key.to_owned(), value.into());
     }
 
-    /// Sets it where nothing else has.
+    /// Sets a property unless it is already set.
     pub fn set_default(&mut self, key: &str, value: impl Into<String>) {
         self.0.entry(key.to_owned()).or_insert_with(|| value.into());
     }
@@ -101,16 +101,16 @@ impl Properties {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Holds the properties against `table`.
+    /// Validates the properties against `table`, and translates them for librdkafka.
     ///
     /// # Errors
-    /// In the words of the Java client where it would refuse too.
+    /// For an invalid property. The message is the Java client's if that would reject it too.
     pub fn translate(mut self, table: &'static Table) -> Result<Translated, Failure> {
         let resolved =
             placeholder::resolve(&mut self.0).map_err(|error| config_exception(&error.to_string()))?;
         let failed = |message: String| Failure::message(resolved.redact(&message));
         let (mut client, mut warnings) = (ClientConfig::new(), self.unapplied(table));
-        // Below its errors there is one thing to tell: see [`log::pass_on`].
+        // One message below the error level is needed: see [`log::forward`].
         client.set_log_level(RDKafkaLogLevel::Info);
         for key in table.keys.iter().copied().flatten() {
             let Some(value) = self.get(key.name).map(str::trim).or(key.default) else { continue };
@@ -152,14 +152,14 @@ pub(super) fn invalid(name: &str, value: &str, why: &str) -> String {
     )
 }
 
-/// What the Java client throws when it cannot come into being: `side` is producer or consumer.
-pub fn unconstructed(side: &str, cause: &str) -> Failure {
+/// The exception that the Java client throws when its constructor fails. `side` is `producer` or `consumer`.
+pub fn construction_failure(side: &str, cause: &str) -> Failure {
     Failure::message(format!(
         "org.apache.kafka.common.KafkaException: Failed to construct kafka {side}\nCaused by: {cause}"
     ))
 }
 
-/// librdkafka's refusal of a configuration, worded for the one who wrote it.
+/// Rewords a configuration error from librdkafka for the user.
 pub fn refused(error: &KafkaError) -> Failure {
     match error {
         KafkaError::ClientConfig(_, why, key, value) => Failure::message(refusal(key, value, why)),
@@ -170,19 +170,19 @@ pub fn refused(error: &KafkaError) -> Failure {
 }
 
 impl Translated {
-    /// Reads what secures the client. `side` is producer or consumer.
+    /// Reads the TLS and SASL settings. `side` is `producer` or `consumer`.
     ///
     /// # Errors
-    /// What cannot be had, as the Java client would tell it.
+    /// If they cannot be applied, with the Java client's message.
     pub fn secure(&mut self, side: &str) -> Result<(), Failure> {
         let security = Security::of(&self.given.0);
         self.security = security.map_err(|error| {
             let error = self.resolved.redact(&error.to_string());
-            unconstructed(side, &format!("org.apache.kafka.common.config.ConfigException: {error}"))
+            construction_failure(side, &format!("org.apache.kafka.common.config.ConfigException: {error}"))
         })?;
         self.warnings.extend(unused::security_warning(&self.given.0, self.security.protocol()));
         if self.is_relayed() {
-            // It gets them later, with another way to connect, whose sockets have no such option.
+            // The relay adds the bootstrap servers later. Its Unix sockets do not support TCP_NODELAY.
             self.client.remove("bootstrap.servers").set("socket.nagle.disable", "false");
         }
         Ok(())
@@ -201,27 +201,27 @@ impl Translated {
         self.security.protocol() != Protocol::Plaintext
     }
 
-    /// The consumer that is configured so.
+    /// Creates a consumer with this configuration.
     ///
     /// # Errors
-    /// When librdkafka refuses the configuration.
+    /// If librdkafka rejects the configuration.
     pub fn consumer<C: ConsumerContext>(&self, context: C) -> Result<BaseConsumer<C>, Failure> {
         let consumer: BaseConsumer<C> = self.create(context)?;
-        self.lead(consumer.client())?;
+        self.attach(consumer.client())?;
         Ok(consumer)
     }
 
-    /// The producer that is configured so.
+    /// Creates a producer with this configuration.
     ///
     /// # Errors
-    /// When librdkafka refuses the configuration.
+    /// If librdkafka rejects the configuration.
     pub fn producer<C: ProducerContext>(&self, context: C) -> Result<BaseProducer<C>, Failure> {
         let producer: BaseProducer<C> = self.create(context)?;
-        self.lead(producer.client())?;
+        self.attach(producer.client())?;
         Ok(producer)
     }
 
-    fn lead<C: ClientContext>(&self, client: &Client<C>) -> Result<(), Failure> {
+    fn attach<C: ClientContext>(&self, client: &Client<C>) -> Result<(), Failure> {
         if !self.is_relayed() {
             return Ok(());
         }
@@ -229,26 +229,25 @@ impl Translated {
         let timeout = Duration::from_millis(timeout.unwrap_or(CONNECT_MS_MAX));
         let client_id = self.given.get("client.id").unwrap_or("rdkafka").to_owned();
         let servers = self.given.get("bootstrap.servers").unwrap_or_default();
-        relay::lead(client, servers, Route::new(self.security.clone(), client_id, timeout))
+        relay::attach(client, servers, Route::new(self.security.clone(), client_id, timeout))
     }
 
     fn create<C: ClientContext, T: FromClientConfigAndContext<C>>(&self, context: C) -> Result<T, Failure> {
         self.client.create_with_context(context).map_err(|error| refused(&error))
     }
 
-    /// Refuses brokers of which none can be resolved, as the Java client does: librdkafka
-    /// would look for them for ever.
+    /// Fails if no bootstrap server resolves, as the Java client does. librdkafka would retry forever.
     ///
     /// # Errors
-    /// In the words of the Java client of this `side`, producer or consumer.
+    /// The message of the Java client for this `side`, `producer` or `consumer`.
     pub fn check_servers(&mut self, side: &str) -> Result<(), Failure> {
         let Some(servers) = self.given.get("bootstrap.servers") else { return Ok(()) };
         let timeout = Duration::from_millis(self.number("bootstrap.resolve.timeout.ms").unsigned_abs());
         let servers = resolvable_bootstrap(servers, timeout).map_err(|why| {
             let why = self.resolved.redact(&why);
-            unconstructed(side, &format!("org.apache.kafka.common.config.ConfigException: {why}"))
+            construction_failure(side, &format!("org.apache.kafka.common.config.ConfigException: {why}"))
         })?;
-        // librdkafka reads a protocol in front of an address as its security.protocol.
+        // Strip protocol prefixes, which librdkafka would interpret as its security.protocol.
         self.client.set("bootstrap.servers", java::join(servers, ","));
         Ok(())
     }
@@ -291,12 +290,12 @@ impl Translated {
         self.warnings.iter().for_each(|warning| log::write(Level::Warn, self.table.class, warning));
     }
 
-    /// An error that shows placeholders instead of what they stand for.
+    /// An error whose message shows config provider placeholders instead of their resolved values.
     pub fn failure(&self, message: &str) -> Failure {
         Failure::message(self.resolved.redact(message))
     }
 
-    /// The value of a key that the tool honours, or its default.
+    /// The value of a key that the tool applies itself, or its default.
     ///
     /// # Panics
     /// When the table has no such key or no default for it, which is a bug of the tool.
@@ -308,12 +307,12 @@ impl Translated {
         }
     }
 
-    /// The same for a number, which [`Properties::translate`] has checked.
+    /// Like [`text`](Self::text), for a number that [`Properties::translate`] has validated.
     pub fn number(&self, name: &str) -> i64 {
         self.text(name).parse().unwrap_or(0)
     }
 
-    /// The same for a boolean.
+    /// Like [`text`](Self::text), for a boolean.
     pub fn is(&self, name: &str) -> bool {
         self.text(name).eq_ignore_ascii_case("true")
     }
@@ -342,9 +341,9 @@ mod tests {
         assert!(low.contains("Value must be at least -1"), "{low}");
     }
 
-    /// librdkafka would have looked for a broker for ever.
+    /// librdkafka would retry these servers forever.
     #[test]
-    fn servers_that_cannot_be_asked_are_refused() {
+    fn invalid_or_unresolvable_bootstrap_servers_are_rejected() {
         let checked = |servers: &str| {
             let mut translated = translate(&[&format!("bootstrap.servers={servers}")]).unwrap();
             translated.check_servers("producer").map_err(|failure| failure.text())
@@ -359,14 +358,14 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_ranges_are_brought_into_librdkafkas() {
+    fn boundary_values_are_clamped_to_librdkafkas_ranges() {
         let translated = translate(&["retry.backoff.ms=0", "send.buffer.bytes=-1"]).unwrap();
         assert_eq!(translated.client.get("retry.backoff.ms"), Some("1"));
         assert_eq!(translated.client.get("socket.send.buffer.bytes"), Some("0"));
     }
 
     #[test]
-    fn nothing_is_ignored_in_silence() {
+    fn no_key_is_silently_ignored() {
         assert!(translate(&["interceptor.classes=a.B"]).unwrap_err().contains("interceptor.classes"));
         let mut secured = translate(&["security.protocol=SSL", "ssl.truststore.location=/no/where"]).unwrap();
         assert!(secured.secure("producer").unwrap_err().text().contains("/no/where"));
@@ -403,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_known_once() {
+    fn keys_are_unique() {
         for table in [&producer::TABLE, &consumer::TABLE] {
             let unused = table.unused.iter().copied().flatten().map(|(name, _)| *name);
             let names: Vec<_> =

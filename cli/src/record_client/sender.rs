@@ -24,12 +24,12 @@ pub struct Outgoing {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<RecordHeader>,
-    /// ms since the epoch; now if not set.
+    /// Milliseconds since the epoch; the current time if not set.
     pub timestamp: Option<i64>,
 }
 
 impl Outgoing {
-    /// An upper bound of what the record takes in a batch, as the Java client estimates it.
+    /// An upper bound of the record's size in a batch, as the Java client estimates it.
     fn size(&self) -> usize {
         const BATCH_OVERHEAD: usize = 61;
         const RECORD_OVERHEAD: usize = 21;
@@ -50,7 +50,7 @@ fn length(bytes: &Option<Vec<u8>>) -> usize {
     bytes.as_ref().map_or(0, Vec::len)
 }
 
-/// Bytes of a zigzag varint.
+/// The encoded size of a zigzag varint.
 fn varint_bytes(value: usize) -> usize {
     let bits = usize::BITS - (value << 1).leading_zeros();
     bits.max(1).div_ceil(7) as usize
@@ -71,7 +71,7 @@ pub struct Sender<C: ProducerContext + 'static> {
 
 impl<C: ProducerContext + 'static> Sender<C> {
     /// # Errors
-    /// When librdkafka refuses the configuration.
+    /// If librdkafka rejects the configuration.
     pub fn new(config: &Translated, topic: &str, context: C) -> Result<Sender<C>, Failure> {
         let producer = config.producer(context)?;
         Ok(Sender {
@@ -87,10 +87,11 @@ impl<C: ProducerContext + 'static> Sender<C> {
         })
     }
 
-    /// Hands the record over; its delivery is told to the context later.
+    /// Queues the record. Its delivery is reported to the context later.
     ///
     /// # Errors
-    /// What the Java client would throw or pass to the callback at once. The opaque comes back with it.
+    /// The exception that the Java client would throw or pass to the callback immediately, together with the
+    /// opaque value.
     pub fn send(
         &mut self,
         record: &Outgoing,
@@ -125,7 +126,7 @@ impl<C: ProducerContext + 'static> Sender<C> {
         }
     }
 
-    /// The first record waits until the topic is known, which may be created by the asking.
+    /// Blocks the first record until the topic's metadata is available. The Metadata request may auto-create the topic.
     fn await_metadata(&mut self, stop: &mut dyn FnMut() -> bool) -> Result<(), Exception> {
         if let Some(since) = self.known {
             self.refresh_partitions(since);
@@ -133,14 +134,14 @@ impl<C: ProducerContext + 'static> Sender<C> {
         }
         let deadline = Instant::now() + self.block;
         loop {
-            // In short rounds, so that Ctrl-C is heeded while no broker answers.
+            // Wait in short rounds, so that Ctrl-C works while no broker responds.
             let round = deadline.saturating_duration_since(Instant::now()).min(METADATA_ROUND);
             if let Some(exception) = relay::refusal() {
                 return Err(exception);
             }
-            let answer =
+            let response =
                 self.producer.client().fetch_metadata(Some(&self.topic), round.max(Duration::from_millis(1)));
-            let topic = answer.as_ref().ok().and_then(|metadata| metadata.topics().first());
+            let topic = response.as_ref().ok().and_then(|metadata| metadata.topics().first());
             let error = topic.and_then(|topic| topic.error()).map(RDKafkaErrorCode::from);
             match (topic, error) {
                 (Some(topic), None) if !topic.partitions().is_empty() => {
@@ -167,7 +168,7 @@ impl<C: ProducerContext + 'static> Sender<C> {
         }
     }
 
-    /// If the lookup fails, the partitions of the last one stay in use.
+    /// Refreshes the topic's partitions. If the lookup fails, the previous ones stay in use.
     fn refresh_partitions(&mut self, since: Instant) {
         let Some(round_robin) = self.round_robin.as_mut().filter(|_| since.elapsed() >= self.metadata_age)
         else {
@@ -191,8 +192,7 @@ impl<C: ProducerContext + 'static> Sender<C> {
         log::write(Level::Warn, "org.apache.kafka.clients.NetworkClient", message);
     }
 
-    /// Waits until everything sent has been acknowledged or has failed; each record
-    /// does one or the other in time.
+    /// Waits until every record has been acknowledged or has failed. The delivery timeout bounds the wait.
     pub fn flush(&self, stop: &mut dyn FnMut() -> bool) {
         while self.producer.in_flight_count() > 0 {
             if self.producer.flush(Duration::from_millis(100)).is_ok() || stop() {
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_count_as_in_java() {
+    fn record_size_estimates_match_java() {
         assert_eq!([0, 63, 64, 8191, 8192].map(varint_bytes), [1, 1, 2, 2, 3]);
     }
 }

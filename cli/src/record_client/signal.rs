@@ -1,8 +1,8 @@
-//! Ctrl-C and its kin as something that a loop can look at, instead of something that ends it anywhere.
+//! Termination signals as events that a loop polls, so that they do not kill the tool at an arbitrary point.
 //!
-//! The signals are blocked for the whole process before librdkafka starts its threads, and read
-//! from a descriptor. A JVM that is ended by a signal leaves with 128 + its number after the
-//! shutdown hooks, and so do the tools.
+//! The signals are blocked for the whole process before librdkafka starts its threads, and read from a
+//! signalfd. Like a JVM after its shutdown hooks, a tool that a signal ends exits with 128 plus the signal
+//! number.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -11,7 +11,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::failure::Failure;
 
-/// The signals that ask a tool to come to an end.
+/// The termination signals of a tool.
 pub struct Signals {
     descriptor: SignalFd,
     seen: Option<u8>,
@@ -21,7 +21,7 @@ impl Signals {
     /// Takes over SIGINT, SIGTERM and SIGHUP; to be called before any thread is started.
     ///
     /// # Errors
-    /// When the kernel gives no descriptor.
+    /// If the signalfd cannot be created.
     pub fn watch() -> Result<Signals, Failure> {
         let mut signals = SigSet::empty();
         for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
@@ -34,7 +34,7 @@ impl Signals {
         Ok(Signals { descriptor, seen: None })
     }
 
-    /// The exit code of the signal that has come, if one has.
+    /// The exit code for the signal that was received, if any.
     pub fn exit_code(&mut self) -> Option<u8> {
         if self.seen.is_none()
             && let Ok(Some(signal)) = self.descriptor.read_signal()
@@ -44,12 +44,12 @@ impl Signals {
         self.seen
     }
 
-    /// Waits for another signal: the one that has come is being heeded.
+    /// Clears the received signal, which is being handled, so that a second one can be detected.
     pub fn forget(&mut self) {
         self.seen = None;
     }
 
-    /// Readable when a signal has come.
+    /// A descriptor that becomes readable when a signal arrives.
     pub fn as_fd(&self) -> BorrowedFd<'_> {
         self.descriptor.as_fd()
     }

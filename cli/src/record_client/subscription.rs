@@ -1,8 +1,8 @@
-//! What is subscribed to: one topic, or all that match a pattern, looked up anew from time to time.
+//! A consumer's subscription: one topic, or all topics that match a pattern, refreshed periodically.
 //!
-//! Patterns are matched here and not by librdkafka, whose regular expressions are POSIX's and match anywhere
-//! in a name; Java's match the whole name. Deliberately absent: look-around and back references, which Java
-//! has and the `regex` crate has not.
+//! Patterns are matched here because librdkafka uses POSIX regular expressions that match anywhere in a name,
+//! whereas Java's match the whole name. Look-around and backreferences are unsupported, because the `regex`
+//! crate lacks them.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::record_client::property::Translated;
 /// The topics that only brokers write.
 const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// How long the list of topics may take to come; in the meantime nothing is read.
+/// The timeout for listing the topics. No records are consumed during that time.
 const LIST_WAIT: Duration = Duration::from_millis(1000);
 
 /// A subscription of one consumer.
@@ -34,7 +34,7 @@ struct Pattern {
 }
 
 impl Subscription {
-    /// One topic, which has been subscribed to already.
+    /// A subscription to one topic, to which the consumer has already subscribed.
     pub fn fixed(topic: &str) -> Subscription {
         Subscription { name: topic.to_owned(), pattern: None }
     }
@@ -42,7 +42,7 @@ impl Subscription {
     /// Every topic whose whole name matches, found by the first [`Subscription::refresh`].
     ///
     /// # Errors
-    /// When it is no regular expression.
+    /// If the pattern is not a valid regular expression.
     pub fn matching(pattern: &str, config: &Translated) -> Result<Subscription, Failure> {
         let regex = Regex::new(&format!("^(?:{pattern})$"))
             .map_err(|error| Failure::message(format!("java.util.regex.PatternSyntaxException: {error}")))?;
@@ -59,25 +59,24 @@ impl Subscription {
         })
     }
 
-    /// For messages.
+    /// The topic name or pattern, for messages.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The topic is not there: has the broker create it, if that and the consumer are configured
-    /// so, as the Java consumer does by asking for its name. librdkafka asks in that way only for
-    /// topics that it has seen before.
+    /// Requests the metadata of a missing topic, as the Java consumer does, so that the broker auto-creates
+    /// it if broker and consumer allow that. librdkafka does this only for topics that it has seen before.
     pub fn create<C: ConsumerContext>(&self, consumer: &BaseConsumer<C>) {
         if self.pattern.is_none() {
-            // What comes of it shows in the subscription.
+            // Ignore the result, which shows up in the subscription.
             drop(consumer.fetch_metadata(Some(&self.name), LIST_WAIT));
         }
     }
 
-    /// Looks the topics up if it is time to, and subscribes anew if they have changed.
+    /// Lists the topics if a refresh is due, and subscribes again if the matching ones have changed.
     ///
     /// # Errors
-    /// When librdkafka refuses the subscription. A list that does not come is asked for again.
+    /// If librdkafka rejects the subscription. A failed listing is retried later.
     pub fn refresh<C: ConsumerContext>(&mut self, consumer: &BaseConsumer<C>) -> Result<(), KafkaError> {
         let Some(pattern) = &mut self.pattern else { return Ok(()) };
         if Instant::now() < pattern.due {

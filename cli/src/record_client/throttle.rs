@@ -1,14 +1,15 @@
-//! Keeping a rate of messages as Kafka's `ThroughputThrottler` does: whoever is ahead
-//! sleeps, in steps worth sleeping.
+//! Limits the message rate like Kafka's `ThroughputThrottler`: a sender that is ahead accumulates a delay,
+//! and sleeps once that is long enough.
 
 use std::time::{Duration, Instant};
 
-/// The least that is worth a sleep.
+/// The shortest sleep.
 const SLEEP_MIN: Duration = Duration::from_millis(2);
-/// The most to sleep at once: deliveries and signals are looked after in between.
+/// The longest single sleep. Delivery reports and signals are handled between sleeps.
 const STEP_MAX: Duration = Duration::from_millis(50);
 
-/// A rate in messages a second: below zero is unbounded, zero sends one and then waits for a signal.
+/// A rate limit in messages per second. A negative rate is unlimited, and zero sends one message and then
+/// waits for a signal.
 #[derive(Debug)]
 pub struct Throttle {
     target: f64,
@@ -38,9 +39,9 @@ impl Throttle {
     }
 }
 
-/// Goes by the clock, so that a step may take longer or shorter than it should.
+/// Splits a pause into steps. It follows the clock, so a step may take more or less time than requested.
 fn steps(pause: Duration) -> impl Iterator<Item = Duration> {
-    // None is for ever.
+    // None (overflow) means that the pause never ends.
     let end = Instant::now().checked_add(pause);
     std::iter::from_fn(move || {
         let left = end.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()));
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_pause_leaves_room_for_signals() {
+    fn a_long_pause_is_split_so_that_signals_are_handled() {
         let begun = Instant::now();
         for step in steps(Duration::from_millis(120)) {
             assert!(step <= STEP_MAX);

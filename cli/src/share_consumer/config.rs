@@ -77,7 +77,7 @@ pub struct Config {
     pub(super) bootstrap: String,
     pub(crate) settings: Settings,
     pub(super) group: StrBytes,
-    /// The client chooses it, and keeps it for its lifetime.
+    /// The member id. The client generates it, and keeps it for its lifetime.
     pub(crate) member: StrBytes,
     pub(super) rack: Option<StrBytes>,
     pub(super) metadata_age: Duration,
@@ -93,7 +93,7 @@ pub struct Config {
 
 impl Config {
     /// # Errors
-    /// The Java client's, for a value or a key that it rejects.
+    /// For a key or value that the Java client rejects, with its message.
     pub fn of(properties: Properties) -> Result<Config, Failure> {
         let config = Config::validate(properties)?;
         config.settings.warnings.iter().for_each(|warning| log::write(Level::Warn, TABLE.class, warning));

@@ -1,4 +1,4 @@
-//! The records that one fetch acquired in one partition, and what the consumer makes of each.
+//! The records that one fetch acquired in one partition, and the consumer's acknowledgement of each.
 //!
 //! A response has whole batches, and ranges that say which offsets this member holds. Records outside the
 //! ranges are skipped. Offsets inside them without a record, as after compaction, are acknowledged as gaps.
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::Partition;
 use crate::client::Address;
-use crate::console_consumer::formatter::{Incoming, Stamp};
+use crate::console_consumer::formatter::{Incoming, RecordTimestamp};
 use crate::dump_log::legacy;
 use crate::dump_log::record::{body, timestamp};
 
@@ -117,8 +117,8 @@ impl Delivery {
                 offset,
                 delivery_count: Some(delivery_count),
                 timestamp: match view.timestamp_type() {
-                    TimestampType::CreateTime => Stamp::Create(timestamp(view, &record)),
-                    TimestampType::LogAppendTime => Stamp::LogAppend(timestamp(view, &record)),
+                    TimestampType::CreateTime => RecordTimestamp::Create(timestamp(view, &record)),
+                    TimestampType::LogAppendTime => RecordTimestamp::LogAppend(timestamp(view, &record)),
                 },
                 key: record.key,
                 value: record.value,
@@ -130,7 +130,7 @@ impl Delivery {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// `None` for an offset that this member does not hold, or has already handled.
+    /// The delivery count of an offset; `None` if this member has not acquired it, or has already handled it.
     fn delivery_count(&self, offset: i64) -> Option<i16> {
         let acquired = &self.data.acquired_records;
         let range = acquired.get(acquired.partition_point(|range| range.last_offset < offset))?;
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(outcome.acknowledged, [(0, 1, Accept)]);
     }
 
-    /// A message of an old format. With `inside`, it is a compressed one of the messages at those offsets.
+    /// A message of an old format. If `inside` is not empty, it is a compressed wrapper of messages at those offsets.
     fn message(format: i8, offset: i64, inside: &[i64]) -> Vec<u8> {
         let set: Vec<u8> = inside.iter().flat_map(|offset| message(format, *offset, &[])).collect();
         let value = snap::raw::Encoder::new().compress_vec(&set).unwrap();

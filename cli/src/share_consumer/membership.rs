@@ -7,15 +7,16 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::{Config, Partition};
-use crate::admin::{settled, topic_name};
+use crate::admin::{check_error, topic_name};
 use crate::client::{Client, ClientError, Target};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 
-/// The heartbeat interval of a new member until it has partitions, which the response to its join never has.
+/// The heartbeat interval of a new member until it has partitions. The response to the first heartbeat never
+/// assigns any.
 const JOINING_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a new member uses that interval. In a topic that does not exist, it never gets partitions.
+/// How long a new member uses [`JOINING_INTERVAL`] at most. If the topic does not exist, it never gets partitions.
 const JOINING_MAX: Duration = Duration::from_secs(5);
 
 const UNSUPPORTED: &str = "The cluster does not support the share group protocol. To use share groups, the cluster \
@@ -95,7 +96,7 @@ impl Membership {
     }
 }
 
-/// Whether the coordinator no longer has this member, or its group.
+/// Whether the error means that this member or its group is unknown to the coordinator, or fenced.
 fn is_fencing(code: ResponseError) -> bool {
     matches!(
         code,
@@ -118,6 +119,6 @@ fn call(
     client.call_checked(
         &Target::Group(config.group.to_string()),
         |_| request.clone(),
-        |response| settled(response.error_code, response.error_message.as_deref()),
+        |response| check_error(response.error_code, response.error_message.as_deref()),
     )
 }

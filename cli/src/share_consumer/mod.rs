@@ -32,7 +32,7 @@ use crate::record_client::log::{self, Level};
 
 const LOGGER: &str = "org.apache.kafka.clients.consumer.KafkaShareConsumer";
 
-/// The shortest wait before a failed request is retried, whatever `retry.backoff.ms` is.
+/// The minimum backoff before a failed request is retried, regardless of `retry.backoff.ms`.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 
 /// How often a failure that repeats is logged.
@@ -45,7 +45,7 @@ type Partition = (Uuid, i32);
 pub struct ShareConsumer {
     config: Config,
     topic: String,
-    /// For the coordinator and for metadata. Each of its calls is one attempt.
+    /// The client for coordinator and metadata requests. It does not retry.
     client: Client,
     membership: Membership,
     /// The assigned partitions of each leader.
@@ -80,7 +80,7 @@ impl ShareConsumer {
     /// [`ShareConsumer::acknowledge`] before the next call.
     ///
     /// # Errors
-    /// What no retry can fix, such as a missing permission or a broker without share groups.
+    /// An error that a retry cannot fix, such as a missing permission or a broker without share groups.
     pub fn poll(&mut self, wait: Duration) -> Result<Vec<Delivery>, ClientError> {
         let maintained = self.heartbeat();
         self.tolerate(maintained)?;
@@ -198,7 +198,7 @@ impl ShareConsumer {
         self.tolerate(outcome)
     }
 
-    /// Logs an error that a later attempt may not get, and returns any other.
+    /// Logs and ignores a retriable error, and returns any other.
     fn tolerate(&mut self, outcome: Result<(), ClientError>) -> Result<(), ClientError> {
         let Err(error) = outcome else { return Ok(()) };
         let is_transient = match &error {

@@ -16,7 +16,7 @@ use thalweg_messages::{
 
 use super::delivery::{Delivery, Range};
 use super::{Config, Partition, warn};
-use crate::admin::settled;
+use crate::admin::check_error;
 use crate::client::{Address, ClientError, Connection, KafkaError};
 
 const OPEN_EPOCH: i32 = 0;
@@ -122,7 +122,7 @@ impl Session {
     /// Reads the response to the fetch in flight, and adds its records to `deliveries`.
     ///
     /// # Errors
-    /// The session's, or that of a partition. The other partitions' records are delivered nevertheless.
+    /// The error of the session or of a partition. The records of the other partitions are still delivered.
     pub fn receive(&mut self, config: &Config, deliveries: &mut Vec<Delivery>) -> Result<(), ClientError> {
         let response = self.read_response().inspect_err(|_| self.reset(config))?;
         let mut outcome = Ok(());
@@ -130,7 +130,7 @@ impl Session {
             for data in topic.partitions {
                 let index = data.partition_index;
                 report(config, index, data.acknowledge_error_code, data.acknowledge_error_message.as_deref());
-                if let Err(error) = settled(data.error_code, data.error_message.as_deref()) {
+                if let Err(error) = check_error(data.error_code, data.error_message.as_deref()) {
                     self.retry_at = Instant::now() + config.backoff();
                     outcome = Err(error);
                 } else if !data.acquired_records.is_empty() {
@@ -154,7 +154,7 @@ impl Session {
             return Err(ClientError::broken(&self.broker, io::ErrorKind::TimedOut.into()));
         }
         let response = connection.receive::<ShareFetchRequest>(fetch.version, fetch.correlation_id)?;
-        settled(response.error_code, response.error_message.as_deref())?;
+        check_error(response.error_code, response.error_message.as_deref())?;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         Ok(response)
     }
@@ -163,7 +163,7 @@ impl Session {
     /// The broker releases the records that were not acknowledged.
     pub fn close(&mut self, config: &Config) -> Result<(), ClientError> {
         if self.is_fetching() {
-            // A partition's error leaves the session open, and no longer matters.
+            // A partition error leaves the session open, and is irrelevant when closing.
             let received = self.receive(config, &mut Vec::new());
             if self.connection.is_none() {
                 return received;
@@ -176,7 +176,7 @@ impl Session {
         for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
             report(config, data.partition_index, data.error_code, data.error_message.as_deref());
         }
-        settled(response.error_code, response.error_message.as_deref())
+        check_error(response.error_code, response.error_message.as_deref())
     }
 
     fn reset(&mut self, config: &Config) {
@@ -197,7 +197,7 @@ fn report(config: &Config, partition: i32, code: i16, message: Option<&str>) {
     }
 }
 
-/// Groups what belongs to partitions by topic id.
+/// Groups per-partition values by topic id.
 fn by_topic<T>(
     partitions: impl Iterator<Item = (uuid::Uuid, T)>,
 ) -> impl Iterator<Item = (uuid::Uuid, Vec<T>)> {

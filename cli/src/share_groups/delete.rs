@@ -77,7 +77,7 @@ fn print_refusal(error: &KafkaError, out: &mut dyn Write) -> Result<(), Failure>
         E::InvalidGroupId | E::GroupIdNotFound | E::GroupAuthorizationFailed | E::NonEmptyGroup => {
             print_error(out, &error.message)
         }
-        // The table has these.
+        // These errors appear in the per-topic table instead.
         E::TopicAuthorizationFailed | E::UnknownTopicOrPartition => Ok(()),
         _ => print_unknown(&error.described(), out),
     }

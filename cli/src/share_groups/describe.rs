@@ -42,8 +42,8 @@ fn print_offsets(
     }
     let mut table = Table::new(&rows);
     table.fit("GROUP", 15, &|_| group.to_owned());
-    table.fit("TOPIC", 15, &|(place, _)| place.topic.clone());
-    table.fixed("PARTITION", 10, &|(place, _)| place.partition.to_string());
+    table.fit("TOPIC", 15, &|(topic_partition, _)| topic_partition.topic.clone());
+    table.fixed("PARTITION", 10, &|(topic_partition, _)| topic_partition.partition.to_string());
     if verbose {
         table.fixed("LEADER-EPOCH", 13, &|(_, start)| or_none(start.and_then(|start| start.leader_epoch)));
     }

@@ -31,7 +31,7 @@ const STATES: &[&str] = &["Stable", "Dead", "Empty"];
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options::check(options)?;
-    // As in Kafka's tool, an error from here on is a sentence on stdout, and the exit code is 0.
+    // As in Kafka's tool, errors from here on are printed on stdout, and the exit code is 0.
     perform(options, out).or_else(|failure| match failure {
         Failure::Message(_) | Failure::Client(_) => {
             print_error(out, &format!("Executing share group command failed due to {}", failure.text()))
@@ -68,7 +68,7 @@ fn list(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, Failure> {
     Ok(listed)
 }
 
-/// The groups that `--group` names, or all: sorted, and each once.
+/// The groups that `--group` names, or all groups, sorted and without duplicates.
 fn selected(client: &mut Client, options: &Parsed) -> Result<Vec<String>, Failure> {
     let mut ids = match options.has("all-groups") {
         true => list(client, &[])?.into_iter().map(|group| group.id).collect(),

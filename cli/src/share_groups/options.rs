@@ -44,10 +44,10 @@ const SCOPES: [&str; 3] = ["all-topics", "from-file", "topic"];
 const SCENARIOS: [&str; 6] =
     ["from-file", "to-current", "to-datetime", "to-earliest", "to-latest", "to-offset"];
 
-/// Rejects options that make no sense together.
+/// Rejects invalid combinations of options.
 ///
 /// # Errors
-/// The message of Kafka's tool.
+/// If the check fails, with the message of Kafka's tool.
 pub fn check(options: &Parsed) -> Result<(), Failure> {
     check_availability(options)?;
     options.require(&["bootstrap-server"])?;

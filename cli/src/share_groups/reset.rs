@@ -30,13 +30,13 @@ pub fn reset(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Resu
     let rows: Vec<(Place, i64)> = planned.into_iter().collect();
     let mut table = Table::new(&rows);
     table.fit("GROUP", 15, &|_| group.clone());
-    table.fit("TOPIC", 15, &|(place, _)| place.topic.clone());
-    table.fixed("PARTITION", 10, &|(place, _)| place.partition.to_string());
+    table.fit("TOPIC", 15, &|(topic_partition, _)| topic_partition.topic.clone());
+    table.fixed("PARTITION", 10, &|(topic_partition, _)| topic_partition.partition.to_string());
     table.last("NEW-OFFSET", &|(_, offset)| offset.to_string());
     Ok(table.print(out)?)
 }
 
-/// A group that does not exist passes: the reset creates it.
+/// Fails if the group is active. A group that does not exist is accepted, since the reset creates it.
 fn check_inactive(client: &mut Client, group: &str) -> Result<(), Failure> {
     match share_groups::describe(client, group) {
         Ok(described) if ["Empty", "Dead"].contains(&described.state.as_str()) => return Ok(()),
@@ -44,7 +44,7 @@ fn check_inactive(client: &mut Client, group: &str) -> Result<(), Failure> {
         Ok(_) => tell!("Share group '{group}' is not empty."),
         Err(error) => tell!("{error}"),
     }
-    Err(Failure::Said(1))
+    Err(Failure::Reported(1))
 }
 
 fn prepare(
@@ -58,22 +58,22 @@ fn prepare(
         print_error(out, &format!("No reset plan for group {group} found."))?;
         return Ok(Offsets::new());
     }
-    let places = match options.has("all-topics") {
+    let topic_partitions = match options.has("all-topics") {
         true => share_groups::starts(client, group)?.into_keys().collect(),
         false => scope::named(client, options)?,
     };
-    check_existence(client, &places)?;
+    check_existence(client, &topic_partitions)?;
     if options.has("to-current") {
-        return current(client, group, &places);
+        return current(client, group, &topic_partitions);
     }
-    scenario::prepare(client, options, group, &places, given.as_ref(), out)
+    scenario::prepare(client, options, group, &topic_partitions, given.as_ref(), out)
 }
 
-fn check_existence(client: &mut Client, places: &[Place]) -> Result<(), Failure> {
-    let names: Vec<String> = crate::admin::by_topic(places).into_keys().map(str::to_owned).collect();
+fn check_existence(client: &mut Client, topic_partitions: &[Place]) -> Result<(), Failure> {
+    let names: Vec<String> = crate::admin::by_topic(topic_partitions).into_keys().map(str::to_owned).collect();
     let mut existing = scope::all_partitions(&topics::describe(client, &names)?);
     existing.sort();
-    let missing = java::join(places.iter().filter(|place| existing.binary_search(place).is_err()), ",");
+    let missing = java::join(topic_partitions.iter().filter(|topic_partition| existing.binary_search(topic_partition).is_err()), ",");
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Failure::message(format!("The partitions \"{missing}\" do not exist"))),
@@ -81,14 +81,15 @@ fn check_existence(client: &mut Client, places: &[Place]) -> Result<(), Failure>
 }
 
 /// The start offsets, or the end of the log where the group has no state.
-fn current(client: &mut Client, group: &str, places: &[Place]) -> Result<Offsets, Failure> {
+fn current(client: &mut Client, group: &str, topic_partitions: &[Place]) -> Result<Offsets, Failure> {
     let starts = share_groups::starts(client, group)?;
-    // Such a partition may have unacknowledged records, which a reset to the end of the log would skip.
-    if let Some(place) = places.iter().find(|place| starts.get(place) == Some(&None)) {
+    // A partition with state but no start offset may have unacknowledged records, which a reset to the end of
+    // the log would skip.
+    if let Some(topic_partition) = topic_partitions.iter().find(|topic_partition| starts.get(topic_partition) == Some(&None)) {
         return Err(Failure::message(format!(
-            "Share group '{group}' has no start offset for {place} yet. Select the other partitions with --topic."
+            "Share group '{group}' has no start offset for {topic_partition} yet. Select the other partitions with --topic."
         )));
     }
-    let known = starts.into_iter().filter_map(|(place, start)| Some((place, start?.offset))).collect();
-    scenario::current(client, &known, places)
+    let known = starts.into_iter().filter_map(|(topic_partition, start)| Some((topic_partition, start?.offset))).collect();
+    scenario::current(client, &known, topic_partitions)
 }

@@ -10,7 +10,7 @@ use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties};
 /// The directory's `meta.properties`; None if it has none.
 ///
 /// # Errors
-/// A sentence, if the file cannot be read or is malformed.
+/// If the file cannot be read or is malformed.
 pub(super) fn read(dir: &Path) -> Result<Option<MetaProperties>, String> {
     let path = dir.join(FILE_NAME);
     let decoded = match fs::read(&path) {
@@ -37,18 +37,19 @@ pub(super) fn create(dir: &Path) -> io::Result<()> {
 /// Creates a file with the permissions `mode`, durably. After a crash it is complete or missing.
 ///
 /// # Errors
-/// Also if there is such a file.
+/// If the file already exists, or on an I/O error.
 pub(super) fn write_new(dir: &Path, name: &str, content: &[u8], mode: u32) -> io::Result<()> {
     let (path, beside) = (dir.join(name), dir.join(format!("{name}.{}.tmp", uuid::Uuid::new_v4().simple())));
     let mut file = File::options().write(true).create_new(true).mode(mode).open(&beside)?;
-    let placed = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| place(&beside, &path));
-    // It is gone if it was renamed, and harmless if it stays.
+    let placed = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| move_into_place(&beside, &path));
+    // Ignore errors: the temporary file is gone if it was renamed, and harmless otherwise.
     let _removed = fs::remove_file(&beside);
     placed.and_then(|()| File::open(dir)?.sync_all())
 }
 
-/// A link, unlike a rename, never replaces a file. Some file systems have no links.
-fn place(from: &Path, to: &Path) -> io::Result<()> {
+/// Moves the file into place with a hard link, which unlike a rename never replaces a file. Falls back on
+/// file systems without hard links.
+fn move_into_place(from: &Path, to: &Path) -> io::Result<()> {
     match fs::hard_link(from, to) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists && !to.exists() => fs::rename(from, to),
         linked => linked,

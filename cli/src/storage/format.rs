@@ -15,9 +15,9 @@ use super::{directory, random_id, scram, version};
 use crate::failure::Failure;
 use crate::options::Parsed;
 
-/// What a command line asks for.
+/// The validated arguments of `format`.
 struct Plan {
-    /// Without a directory id.
+    /// The `meta.properties` to write, still without a directory id.
     identity: MetaProperties,
     metadata_directory: MetadataDirectory,
     /// The content of [`initial_users::FILE_NAME`]; empty without users.
@@ -29,7 +29,7 @@ pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) 
     let (mut plan, dirs) = (Plan::of(options, config)?, node::directories(config));
     let empty = unformatted(&dirs, &plan.identity, options.has("ignore-formatted"))?;
     empty.iter().try_for_each(|dir| check_no_users(dir))?;
-    // A broker that has run may have revoked these users since.
+    // Do not add users if some directories are already formatted: a broker that has run may have revoked them since.
     if !plan.users.is_empty() && empty.len() < dirs.len() {
         plan.users.clear();
         writeln!(
@@ -52,7 +52,7 @@ pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) 
     Ok(())
 }
 
-/// Kafka accepts them for a broker too, so scripts pass the same options to all nodes.
+/// Warns about controller options. Kafka accepts them for a broker too, so scripts pass the same options to all nodes.
 fn warn_of_options_without_effect(options: &Parsed, config: &BrokerConfig) {
     for name in ["release-version", "feature", "add-scram"].into_iter().filter(|name| options.has(name)) {
         match Node::of(config) {
@@ -85,7 +85,8 @@ impl Plan {
         Ok(Plan { metadata_directory: MetadataDirectory::of(options, config)?, identity, users })
     }
 
-    /// `meta.properties` comes last, so that a directory never counts as formatted without its users.
+    /// Formats one directory. `meta.properties` is written last, so that a directory never counts as
+    /// formatted without its users.
     fn write(&self, dir: &Path, is_first: bool) -> std::io::Result<()> {
         directory::create(dir)?;
         if is_first && !self.users.is_empty() {
@@ -102,7 +103,8 @@ impl Plan {
     }
 }
 
-/// An interrupted run may have left its users in a directory that is not formatted. They need not be the ones that are wanted now.
+/// Rejects an unformatted directory with the users file of an interrupted run, since those may not be the
+/// users that are wanted now.
 fn check_no_users(dir: &Path) -> Result<(), Failure> {
     let path = dir.join(initial_users::FILE_NAME);
     if path.symlink_metadata().is_ok() {
@@ -114,7 +116,8 @@ fn check_no_users(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Without `process.roles`, it is what the broker would write itself, which Kafka with ZooKeeper can read too.
+/// The `meta.properties` to write. Without `process.roles`, it is what the broker would write itself, which
+/// Kafka in ZooKeeper mode can read too.
 fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, Failure> {
     check_format(CONTROL_PLANES, config, FormatItem::ClusterId).map_err(Failure::message)?;
     let id = cluster_id.trim();
@@ -139,7 +142,8 @@ fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, F
 /// The directories to format, sorted.
 ///
 /// # Errors
-/// If one cannot be read or belongs to another broker, or is formatted and that is not to be ignored.
+/// If a directory cannot be read or belongs to another broker, or is already formatted and
+/// `--ignore-formatted` is not given.
 fn unformatted(
     dirs: &[PathBuf],
     wanted: &MetaProperties,

@@ -27,7 +27,7 @@ pub(super) fn run(config: &BrokerConfig, out: &mut dyn Write) -> Result<(), Fail
         writeln!(out, "Found metadata: {{{}}}\n", described(properties))?;
     }
     list(out, ("problem", "problems"), &problems)?;
-    if problems.is_empty() { Ok(()) } else { Err(Failure::Said(1)) }
+    if problems.is_empty() { Ok(()) } else { Err(Failure::Reported(1)) }
 }
 
 /// The directory's `meta.properties`, or its problem.
@@ -45,7 +45,7 @@ fn mismatch(one: &MetaProperties, other: &MetaProperties) -> Option<String> {
     Some(format!("Mismatched {kind} IDs between storage directories."))
 }
 
-/// Sorted by key.
+/// Formats the properties, sorted by key.
 fn described(properties: &MetaProperties) -> String {
     let (node_key, version) = match properties.version {
         MetaVersion::ZooKeeper => ("broker.id", 0),

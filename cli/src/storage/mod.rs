@@ -47,7 +47,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
 }
 
-/// Its text never begins with a dash, which a command line would take for an option.
+/// A random id whose text never begins with a dash, which a command line would treat as an option.
 fn random_id() -> Uuid {
     loop {
         if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {

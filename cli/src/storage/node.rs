@@ -6,7 +6,7 @@ use thalweg_config::BrokerConfig;
 
 const ROLES: &str = "process.roles";
 
-/// A node that is only a controller is refused with the configuration.
+/// The kind of node. There is no controller-only variant, because such a configuration is rejected when it is loaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
     /// Standalone, or a member of a ZooKeeper cluster.

@@ -6,7 +6,7 @@ use crate::options::argparse::{Outcome, Program};
 use crate::options::commands::{Command, Commands};
 use crate::options::{Opt, Spec, flag, text};
 
-/// `format` has the options of all commands.
+/// The options of all commands, which are the same as those of `format`.
 pub const SPEC: Spec = spec(&[
     CONFIG,
     CLUSTER_ID,
@@ -92,10 +92,10 @@ const SHORT_NAMES: &[(&str, Opt)] = &[
     ("-I", INITIAL_CONTROLLERS),
 ];
 
-/// Reads a command line.
+/// Parses the command line.
 ///
 /// # Errors
-/// In argparse4j's words.
+/// If it is invalid, with argparse4j's message.
 pub fn parse(words: &[String]) -> Result<Outcome, Failure> {
     COMMANDS.parse_with_short_names(TOOL.spec, TOOL.summary, SHORT_NAMES, words)
 }

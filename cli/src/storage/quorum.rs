@@ -1,4 +1,5 @@
-//! The options of `format` about the controller quorum. They decide what the metadata directory is called, and a voter's directory id.
+//! The controller quorum options of `format`. They determine how the metadata directory is described, and a
+//! voter's directory id.
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine::format::topic_id;
@@ -15,9 +16,9 @@ const VOTERS: &str = "controller.quorum.voters";
 #[derive(Clone, Copy)]
 pub(super) enum MetadataDirectory {
     Static,
-    /// Of a node that is not among the initial controllers.
+    /// The directory of a node that is not among the initial controllers.
     Dynamic,
-    /// With its directory id.
+    /// The directory of an initial voter, with its directory id.
     Voter(Uuid),
 }
 
@@ -53,7 +54,7 @@ impl MetadataDirectory {
     }
 }
 
-/// `controllers`: a list of `ID@HOST:PORT:DIRECTORY_ID`. Only a broker may name other nodes.
+/// Looks this node up in `controllers`, a list of `ID@HOST:PORT:DIRECTORY_ID`. Only a broker may name other nodes.
 fn among(controllers: &str, config: &BrokerConfig) -> Result<MetadataDirectory, Failure> {
     let voter = |text: &str| {
         let (id, address) = text.trim().split_once('@')?;

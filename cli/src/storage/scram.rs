@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::failure::Failure;
 
-/// Kafka's limits for both mechanisms. The least is the default.
+/// Kafka's range of iteration counts for both mechanisms. The minimum is the default.
 const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 const KEYS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
 
@@ -47,7 +47,7 @@ pub(super) fn parse(argument: &str) -> Result<InitialUser, Failure> {
     Ok(InitialUser { name: (*name).to_owned(), mechanism, credential })
 }
 
-/// No password matches a salted one of another length.
+/// Checks that a salted password has the length of the mechanism's digest. Otherwise no password could match it.
 fn with_digest_length(salted: Vec<u8>, mechanism: Mechanism) -> Result<Vec<u8>, Failure> {
     let bytes = if mechanism == Mechanism::ScramSha512 { 64 } else { 32 };
     (salted.len() == bytes).then_some(salted).ok_or_else(|| {
@@ -67,7 +67,7 @@ fn parts(list: &str) -> Result<Parts<'_>, Failure> {
     })
 }
 
-/// `KEY=VALUE` or `KEY="VALUE"`.
+/// Parses `KEY=VALUE` or `KEY="VALUE"`.
 fn part(text: &str) -> Option<(&str, &str)> {
     let (key, value) = text.split_once('=').filter(|(key, _)| KEYS.contains(key))?;
     Some((key, value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value)))

@@ -42,7 +42,7 @@ impl Node {
 }
 
 #[test]
-fn a_random_uuid_is_22_characters_and_no_option() {
+fn a_random_uuid_has_22_characters_and_no_leading_dash() {
     let mut out = Vec::new();
     (0..500).for_each(|_| crate::tool::start(&TOOL, &["random-uuid".to_owned()], &mut out).unwrap());
     let ids: std::collections::BTreeSet<&str> = str::from_utf8(&out).unwrap().lines().collect();
@@ -103,8 +103,8 @@ fn another_brokers_or_a_damaged_directory_is_left_untouched() {
         let node = Node::new();
         fs::create_dir(node.path("b")).unwrap();
         fs::write(node.path("b/meta.properties"), stored).unwrap();
-        let said = node.run(KRAFT, "~/a,~/b", "format -s -g -t mine");
-        assert!(said.starts_with(refusal), "{said}");
+        let output_text = node.run(KRAFT, "~/a,~/b", "format -s -g -t mine");
+        assert!(output_text.starts_with(refusal), "{output_text}");
         assert!(directory::write_new(&node.path("b"), "meta.properties", b"new", 0o666).is_err());
         assert_eq!(fs::read_to_string(node.path("b/meta.properties")).unwrap(), stored);
         assert!(!node.path("a").exists() && fs::read_dir(node.path("b")).unwrap().count() == 1);
@@ -117,13 +117,13 @@ fn info_names_every_problem() {
     node.run(KRAFT, "~/a", "format -s -t one");
     node.run(KRAFT, "~/b", "format -s -t other");
     fs::create_dir(node.path("c")).unwrap();
-    let said = node.run(KRAFT, "~/a,~/b,~/c,~/config", "info");
+    let output_text = node.run(KRAFT, "~/a,~/b,~/c,~/config", "info");
     let problems = "Found problems:\n  Mismatched cluster IDs between storage directories.\n  ~/c is not formatted.\n  ~/config is not a directory";
-    assert!(said.ends_with(&format!("{problems}\n\n! exit code 1")), "{said}");
+    assert!(output_text.ends_with(&format!("{problems}\n\n! exit code 1")), "{output_text}");
 }
 
 #[test]
-fn what_cannot_be_obeyed_is_refused_before_anything_is_written() {
+fn unsupported_arguments_are_rejected_before_anything_is_written() {
     let two = format!("-I 1@a:1:{DIRECTORY_ID},2@b:1:{DIRECTORY_ID}");
     for (settings, options, refusal) in [
         (KRAFT, "-g", "you must specify one of the following: --standalone"),
@@ -153,10 +153,10 @@ fn what_cannot_be_obeyed_is_refused_before_anything_is_written() {
         (KRAFT, "-s -S SCRAM-SHA-256=[name=a,password=hunter2,iterations=1]", "from 4096 to 16384"),
     ] {
         let node = Node::new();
-        let said = node.run(settings, "~/a", &format!("format -t {ID} {options}"));
+        let output_text = node.run(settings, "~/a", &format!("format -t {ID} {options}"));
         assert!(
-            said.contains(refusal) && !said.contains("hunter2") && !node.path("a").exists(),
-            "{options}: {said}"
+            output_text.contains(refusal) && !output_text.contains("hunter2") && !node.path("a").exists(),
+            "{options}: {output_text}"
         );
     }
 }
@@ -184,10 +184,10 @@ fn a_new_directory_beside_a_formatted_one_gets_no_users() {
     for dirs in ["~/new,~/a", "~/a,~/new"] {
         let node = Node::new();
         node.run(KRAFT, "~/a", "format -s -t mine");
-        let said = node.run(KRAFT, dirs, &format!("format -s -g -t mine {ADD_USER}"));
+        let output_text = node.run(KRAFT, dirs, &format!("format -s -g -t mine {ADD_USER}"));
         assert!(
-            said.starts_with("Skipping --add-scram") && node.path("new/meta.properties").exists(),
-            "{said}"
+            output_text.starts_with("Skipping --add-scram") && node.path("new/meta.properties").exists(),
+            "{output_text}"
         );
         assert!(["a", "new"].iter().all(|dir| !node.path(dir).join(initial_users::FILE_NAME).exists()));
     }
@@ -199,8 +199,8 @@ fn the_users_of_an_interrupted_format_are_neither_kept_nor_replaced() {
     node.run(KRAFT, "~/b", &format!("format -s -t mine {ADD_USER}"));
     fs::remove_file(node.path("b/meta.properties")).unwrap();
     for options in [ADD_USER, "-g"] {
-        let said = node.run(KRAFT, "~/b,~/a", &format!("format -s -t mine {options}"));
-        assert!(said.starts_with("! ~/b/thalweg.users holds") && !node.path("a").exists(), "{said}");
+        let output_text = node.run(KRAFT, "~/b,~/a", &format!("format -s -t mine {options}"));
+        assert!(output_text.starts_with("! ~/b/thalweg.users holds") && !node.path("a").exists(), "{output_text}");
     }
 }
 
@@ -244,8 +244,8 @@ fn a_replaced_disk_of_a_broker_is_formatted_beside_the_others() {
 fn users_are_refused_for_a_broker_with_zookeeper() {
     let (node, settings) =
         (Node::new(), format!("{KRAFT}cluster.mode=zookeeper\nzookeeper.connect=localhost:2181\n"));
-    let said = node.run(&settings, "~/a", &format!("format -s -t mine {ADD_USER}"));
-    assert!(said.contains("kafka-configs.sh --zookeeper") && !node.path("a").exists(), "{said}");
+    let output_text = node.run(&settings, "~/a", &format!("format -s -t mine {ADD_USER}"));
+    assert!(output_text.contains("kafka-configs.sh --zookeeper") && !node.path("a").exists(), "{output_text}");
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn a_salted_password_has_the_length_of_its_mechanisms_digest() {
 
 proptest! {
     #[test]
-    fn any_scram_argument_is_survived(list in r#"\[?((name|salt|saltedpassword|iterations|é)=?["=Aé0-9]{0,5},?){0,4}\]?"#) {
+    fn arbitrary_scram_arguments_cause_no_panic(list in r#"\[?((name|salt|saltedpassword|iterations|é)=?["=Aé0-9]{0,5},?){0,4}\]?"#) {
         let _either = scram::parse(&format!("SCRAM-SHA-256={list}"));
     }
 }

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::metadata_version::{self, FEATURE, FEATURES, STABLE};
 
-/// The name of the metadata version that the options ask for; the newest if they do not.
+/// The name of the metadata version that the options select, or else the newest.
 pub(super) fn find(release: Option<&str>, features: &[String]) -> Result<&'static str, Failure> {
     let mut level = release.map(|release| metadata_version::level(release, false)).transpose()?;
     for (name, wanted) in features.iter().map(|feature| parse(feature)).collect::<Result<Vec<_>, _>>()? {

@@ -1,4 +1,4 @@
-//! What `kafka-topics.sh` does: one function per action.
+//! The actions of `kafka-topics.sh`, one function each.
 
 use std::io::Write;
 
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 
 /// # Errors
-/// Whose text Kafka's tool prints behind "Error while executing topic command".
+/// The failure, whose text Kafka's tool prints after "Error while executing topic command".
 pub fn perform(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     if options.has("create") {
         create(client, options, out)
@@ -32,7 +32,7 @@ fn create(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<
         return Err(Failure::message("The given topic name '' cannot be represented in a request."));
     }
     let created = check_counts(options).map(|()| topics::create(client, &topic));
-    // Kafka's tool looks at the settings itself, before anything else: of wrong ones it warns of nothing.
+    // Kafka's tool validates the configs first, so it prints no warnings if they are invalid.
     if !matches!(&created, Ok(Err(ClientError::Refused(refused))) if refused.is_invalid_config()) {
         warn(&topic, out)?;
     }
@@ -77,7 +77,7 @@ fn check_counts(options: &Parsed) -> Result<(), Failure> {
 fn configs(options: &Parsed) -> Result<Vec<(String, String)>, Failure> {
     let mut configs = Vec::new();
     for text in options.values("config") {
-        // Exactly one `=`, with something on both sides.
+        // Require exactly one `=`, with text on both sides.
         let pair = text.split_once('=').filter(|(_, value)| !value.is_empty() && !value.contains('='));
         let Some((name, value)) = pair else {
             return Err(Failure::message(
@@ -99,7 +99,7 @@ fn warn(topic: &NewTopic, out: &mut dyn Write) -> Result<(), Failure> {
              in Apache Kafka 4.0."
         )?;
     }
-    // Metrics of Kafka's brokers write both as one.
+    // Kafka's metric names do not distinguish `.` from `_`, so such topics can collide.
     if topic.name.contains(['.', '_']) {
         writeln!(
             out,
@@ -142,10 +142,10 @@ fn delete(client: &mut Client, options: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The topics that `--topic` and `--exclude-internal` leave, by name.
+/// The topics that match `--topic` and `--exclude-internal`, sorted by name.
 ///
 /// # Errors
-/// When the expression is none, or nobody answers.
+/// If the expression is invalid, or the request times out.
 pub fn selected(client: &mut Client, options: &Parsed) -> Result<Vec<String>, Failure> {
     let exclude_internal = options.has("exclude-internal");
     let pattern = options.value("topic")?.map(pattern).transpose()?;
@@ -157,11 +157,11 @@ pub fn selected(client: &mut Client, options: &Parsed) -> Result<Vec<String>, Fa
         .collect())
 }
 
-/// A topic expression of Kafka's tools: commas separate alternatives, blanks and
-/// quotes around it do not count.
+/// Parses a topic expression of Kafka's tools: commas separate alternatives, and surrounding spaces and
+/// quotes are ignored.
 ///
 /// # Errors
-/// When it is no regular expression.
+/// If it is not a valid regular expression.
 pub fn pattern(text: &str) -> Result<Regex, Failure> {
     let bare = text.trim().replace(',', "|").replace(' ', "");
     let bare = bare.trim_matches(|c| c == '"' || c == '\'');

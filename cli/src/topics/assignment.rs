@@ -1,10 +1,9 @@
-//! `--replica-assignment 1:2,2:1`: the brokers of each partition, replicas by colons, partitions by commas.
+//! Parses `--replica-assignment 1:2,2:1`, where commas separate partitions and colons separate replicas.
 
 use crate::failure::Failure;
 
 /// # Errors
-/// When a broker is no number, stands twice in a partition, or the partitions have
-/// unequal numbers of replicas.
+/// If a broker id is not a number or is repeated in a partition, or the partitions have different replication factors.
 pub fn parse(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
     for (index, replicas) in text.split(',').enumerate() {
@@ -47,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_by_colons_and_partitions_by_commas() {
+    fn colons_separate_replicas_and_commas_separate_partitions() {
         assert_eq!(parse("0:1, 1:2").unwrap(), [[0, 1], [1, 2]]);
     }
 
     #[test]
-    fn what_is_no_assignment_is_named() {
+    fn invalid_assignments_are_reported() {
         let refused = |text: &str| parse(text).unwrap_err().text();
         assert!(refused("0:0").ends_with("duplicate entries: 0"));
         assert!(refused("0,0:1").starts_with("Partition 1 has different replication factor"));

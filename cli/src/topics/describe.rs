@@ -1,4 +1,5 @@
-//! `--describe`: a line per topic and a line per partition, or only those that a report asks for.
+//! `--describe`: one line per topic and per partition, or only those that a filter such as
+//! `--under-replicated-partitions` selects.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,10 +18,10 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::{base64_id, java};
 
-/// What is shown.
+/// The options and cluster state that determine the output.
 struct Shown<'a> {
     options: &'a Parsed,
-    /// The brokers that live.
+    /// The live brokers.
     live: Vec<i32>,
     reassignments: BTreeMap<Place, Reassignment>,
     /// Empty unless the cluster has eligible leader replicas.
@@ -28,7 +29,7 @@ struct Shown<'a> {
 }
 
 /// # Errors
-/// As the tool.
+/// If a check, a request or the output fails.
 pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let page = options.number::<i32>("partition-size-limit-per-response")?.unwrap_or_default().max(1);
     let described = asked_for(client, options)?;
@@ -75,7 +76,7 @@ fn by_id(client: &mut Client, options: &Parsed, id: Uuid) -> Result<Vec<Topic>, 
     }
 }
 
-/// Without the feature, the output stays that of Kafka 3.2.0.
+/// The eligible leader replicas, if the feature is enabled. Otherwise the output stays that of Kafka 3.2.0.
 fn eligible_leaders(
     client: &mut Client,
     described: &[Topic],
@@ -88,7 +89,7 @@ fn eligible_leaders(
     topics::eligible_leaders(client, &names, page)
 }
 
-/// A broker that cannot tell still has topics to describe.
+/// The reassignments in progress. Errors are ignored, since a broker that cannot list them can still describe topics.
 fn reassignments(client: &mut Client) -> BTreeMap<Place, Reassignment> {
     reassignments::list(client).unwrap_or_else(|error| {
         if !matches!(error, ClientError::Unsupported { .. }) {
@@ -163,7 +164,7 @@ impl Shown<'_> {
         self.reassignments.get(&Place::new(&topic.name, partition.index))
     }
 
-    /// Replicas that are only being added do not count yet.
+    /// The replication factor, without the replicas that a reassignment is still adding.
     fn replication_factor(&self, topic: &Topic, partition: &Partition) -> usize {
         match self.reassignment(topic, partition) {
             Some(change) => partition.replicas.iter().filter(|id| !change.adding.contains(id)).count(),

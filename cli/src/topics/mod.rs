@@ -1,7 +1,7 @@
 //! `kafka-topics.sh`: creates, lists, describes, alters and deletes topics.
 //!
-//! [`options`] is the command line and what it must not combine, [`action`] does what is asked, [`describe`]
-//! prints descriptions, [`assignment`] reads `--replica-assignment`.
+//! [`options`] defines the command line and its invalid combinations, [`action`] runs the action,
+//! [`describe`] prints descriptions, and [`assignment`] parses `--replica-assignment`.
 
 mod action;
 mod assignment;
@@ -28,14 +28,14 @@ pub const TOOL: Tool = Tool {
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options::check(options)?;
     let mut client = session::connect(options)?;
-    // From here on an error is a sentence on stdout, as scripts expect it.
+    // From here on, errors are printed on stdout, as scripts expect.
     action::perform(&mut client, options, out).or_else(|failure| match failure {
-        Failure::Output(_) | Failure::Said(_) => Err(failure),
+        Failure::Output(_) | Failure::Reported(_) => Err(failure),
         failure => {
             writeln!(out, "Error while executing topic command : {}", failure.text())?;
             out.flush()?;
             tell!("ERROR {}", failure.described());
-            Err(Failure::Said(1))
+            Err(Failure::Reported(1))
         }
     })
 }

@@ -81,10 +81,10 @@ const REPORTS: [&str; 4] = [
     "unavailable-partitions",
 ];
 
-/// Refuses what makes no sense together.
+/// Rejects invalid combinations of options.
 ///
 /// # Errors
-/// The message of Kafka's tool.
+/// If the check fails, with the message of Kafka's tool.
 pub fn check(options: &Parsed) -> Result<(), Failure> {
     if ["create", "list", "alter", "describe", "delete"].iter().filter(|action| options.has(action)).count()
         != 1
@@ -100,7 +100,7 @@ pub fn check(options: &Parsed) -> Result<(), Failure> {
     if options.has("alter") {
         check_alter(options)?;
     }
-    // Which actions an option belongs to; with every other one it is refused.
+    // Each of these options is valid only with the listed actions.
     only_with(options, "config", &["alter", "create"])?;
     only_with(options, "delete-config", &["alter"])?;
     options.exclude("delete-config", &["bootstrap-server"])?;

@@ -1,9 +1,9 @@
-//! The commands that only look: `list`, `describe` and `describe-producers`.
+//! The read-only commands: `list`, `describe` and `describe-producers`.
 
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{broker, check, failed, place, table};
+use super::{broker, check, failed, topic_partition, table};
 use crate::admin::{Place, transactions};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -67,12 +67,12 @@ pub fn transaction(client: &mut Client, options: &Parsed, out: &mut dyn Write) -
 
 pub fn producers(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let broker = broker(client, options)?;
-    let Some(place) = place(options)? else { return Ok(()) };
-    let found = check(client, &place)
-        .and_then(|()| transactions::producers(client, std::slice::from_ref(&place), broker))
+    let Some(topic_partition) = topic_partition(options)? else { return Ok(()) };
+    let found = check(client, &topic_partition)
+        .and_then(|()| transactions::producers(client, std::slice::from_ref(&topic_partition), broker))
         .map_err(|error| {
             let whom = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
-            failed(format!("Failed to describe producers for partition {place} on {whom}"), error)
+            failed(format!("Failed to describe producers for partition {topic_partition} on {whom}"), error)
         })?;
     let rows: Vec<_> = found
         .values()
@@ -106,7 +106,7 @@ pub fn now_ms() -> i64 {
 }
 
 /// `TopicPartition.hashCode`
-pub fn hash(place: &Place) -> u32 {
-    let partition = 31u32.wrapping_add(place.partition as u32);
-    partition.wrapping_mul(31).wrapping_add(java::string_hash(&place.topic))
+pub fn hash(topic_partition: &Place) -> u32 {
+    let partition = 31u32.wrapping_add(topic_partition.partition as u32);
+    partition.wrapping_mul(31).wrapping_add(java::string_hash(&topic_partition.topic))
 }

@@ -1,11 +1,11 @@
-//! `find-hanging`: transactions that are open in a partition, and that no coordinator will ever end. Consumers
-//! that read only what is committed wait behind them for ever.
+//! `find-hanging`: finds transactions that are open in a partition and that no coordinator will ever end.
+//! They block `read_committed` consumers forever.
 
 use std::collections::{HashMap, HashSet};
 use std::io::Write;
 
 use super::describe::{hash, now_ms};
-use super::{broker, check, failed, place, table};
+use super::{broker, check, failed, topic_partition, table};
 use crate::admin::transactions::{self, Description, Producer};
 use crate::admin::{Place, topics};
 use crate::client::{Client, ClientError};
@@ -13,12 +13,12 @@ use crate::failure::Failure;
 use crate::java;
 use crate::options::Parsed;
 
-/// Topics or partitions in one request.
-const ASKED_AT_ONCE: usize = 500;
+/// The maximum number of topics or partitions in one request.
+const REQUEST_ITEMS_MAX: usize = 500;
 
-/// A transaction that a partition has held open for long.
+/// A transaction that has been open in a partition for a long time.
 struct Open {
-    place: Place,
+    topic_partition: Place,
     producer: Producer,
 }
 
@@ -33,10 +33,10 @@ pub fn run(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result
     }
     let broker = broker(client, options)?;
     let timeout_ms = options.number::<i32>("max-transaction-timeout")?.map_or(0, i64::from) * 60_000;
-    let places = searched(client, options, broker)?;
+    let topic_partitions = searched(client, options, broker)?;
     let mut open = Vec::new();
-    for places in places.chunks(ASKED_AT_ONCE) {
-        open.extend(long_open(client, places, broker, timeout_ms)?);
+    for topic_partitions in topic_partitions.chunks(REQUEST_ITEMS_MAX) {
+        open.extend(long_open(client, topic_partitions, broker, timeout_ms)?);
     }
     let hanging = without_coordinator(client, open)?;
     let now = now_ms();
@@ -55,10 +55,10 @@ pub fn run(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-fn row(Open { place, producer }: &Open, now: i64) -> [String; 8] {
+fn row(Open { topic_partition, producer }: &Open, now: i64) -> [String; 8] {
     [
-        place.topic.clone(),
-        place.partition.to_string(),
+        topic_partition.topic.clone(),
+        topic_partition.partition.to_string(),
         producer.id.to_string(),
         producer.epoch.to_string(),
         producer.coordinator_epoch.to_string(),
@@ -68,12 +68,12 @@ fn row(Open { place, producer }: &Open, now: i64) -> [String; 8] {
     ]
 }
 
-/// The partitions that the options name; without a topic those of all topics, also of internal ones: offsets are
-/// committed in transactions, too.
+/// The partitions that the options name. Without a topic, those of all topics, including internal ones,
+/// because offset commits can be transactional too.
 fn searched(client: &mut Client, options: &Parsed, broker: Option<i32>) -> Result<Vec<Place>, Failure> {
-    if let Some(place) = place(options)? {
-        check(client, &place).map_err(|error| failed(format!("Failed to describe {place}"), error))?;
-        return Ok(vec![place]);
+    if let Some(topic_partition) = topic_partition(options)? {
+        check(client, &topic_partition).map_err(|error| failed(format!("Failed to describe {topic_partition}"), error))?;
+        return Ok(vec![topic_partition]);
     }
     let names = match options.value("topic")? {
         Some(topic) => vec![topic.to_owned()],
@@ -82,36 +82,36 @@ fn searched(client: &mut Client, options: &Parsed, broker: Option<i32>) -> Resul
             all.into_iter().map(|(name, _)| name).collect()
         }
     };
-    let mut places = Vec::new();
-    for names in names.chunks(ASKED_AT_ONCE) {
+    let mut topic_partitions = Vec::new();
+    for names in names.chunks(REQUEST_ITEMS_MAX) {
         let described = topics::describe(client, names)
             .map_err(|error| failed(format!("Failed to describe {} topics", names.len()), error))?;
         for topic in &described {
             let there =
                 topic.partitions.iter().filter(|one| broker.is_none_or(|id| one.replicas.contains(&id)));
-            places.extend(there.map(|one| Place::new(&topic.name, one.index)));
+            topic_partitions.extend(there.map(|one| Place::new(&topic.name, one.index)));
         }
     }
-    Ok(places)
+    Ok(topic_partitions)
 }
 
-/// Transactions whose last record is older than the timeout that any of them may have.
+/// The open transactions whose last record is older than the maximum transaction timeout.
 fn long_open(
     client: &mut Client,
-    places: &[Place],
+    topic_partitions: &[Place],
     broker: Option<i32>,
     timeout_ms: i64,
 ) -> Result<Vec<Open>, Failure> {
-    let found = transactions::producers(client, places, broker).map_err(|error| {
+    let found = transactions::producers(client, topic_partitions, broker).map_err(|error| {
         let whom = broker.map_or_else(|| "their leaders".to_owned(), |id| format!("broker {id}"));
-        failed(format!("Failed to describe producers for {} partitions on {whom}", places.len()), error)
+        failed(format!("Failed to describe producers for {} partitions on {whom}", topic_partitions.len()), error)
     })?;
     let now = now_ms();
     let mut found: Vec<(Place, Vec<Producer>)> = found.into_iter().collect();
     let capacity = found.len().next_power_of_two();
-    java::hash_order(&mut found, capacity, |(place, _)| hash(place));
-    let open = found.into_iter().flat_map(|(place, producers)| {
-        producers.into_iter().map(move |producer| Open { place: place.clone(), producer })
+    java::hash_order(&mut found, capacity, |(topic_partition, _)| hash(topic_partition));
+    let open = found.into_iter().flat_map(|(topic_partition, producers)| {
+        producers.into_iter().map(move |producer| Open { topic_partition: topic_partition.clone(), producer })
     });
     let old = open.filter(|Open { producer, .. }| {
         producer.transaction_start.is_some() && now - producer.last_timestamp > timeout_ms
@@ -119,7 +119,8 @@ fn long_open(
     Ok(old.collect())
 }
 
-/// Those of which their coordinator does not know, or no longer in this partition.
+/// Keeps the transactions that are unknown to their coordinator, or whose coordinator state does not include
+/// this partition.
 fn without_coordinator(client: &mut Client, mut open: Vec<Open>) -> Result<Vec<Open>, Failure> {
     if open.is_empty() {
         return Ok(open);
@@ -128,18 +129,18 @@ fn without_coordinator(client: &mut Client, mut open: Vec<Open>) -> Result<Vec<O
     let mut seen = HashSet::new();
     producers.retain(|id| seen.insert(*id));
     let descriptions = descriptions(client, &producers)?;
-    // Kafka's tool keeps them in a map by producer.
+    // Match the output order of Kafka's tool, which keeps them in a hash map by producer id.
     java::hash_order(&mut producers, 16, |id| java::long_hash(*id));
     let ranks: HashMap<i64, usize> = producers.iter().enumerate().map(|(rank, id)| (*id, rank)).collect();
     open.sort_by_key(|one| ranks.get(&one.producer.id).copied());
     open.retain(|one| match descriptions.get(&one.producer.id) {
-        Some(description) => !description.partitions.contains(&one.place),
+        Some(description) => !description.partitions.contains(&one.topic_partition),
         None => true,
     });
     Ok(open)
 }
 
-/// What the coordinators know of these producers, by producer id.
+/// The coordinators' descriptions of these producers' transactions, by producer id.
 fn descriptions(client: &mut Client, producers: &[i64]) -> Result<HashMap<i64, Description>, Failure> {
     let brokers: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();
     let mut listings = Vec::new();
@@ -157,7 +158,7 @@ fn descriptions(client: &mut Client, producers: &[i64]) -> Result<HashMap<i64, D
             Ok(description) => {
                 known.insert(listing.producer, description);
             }
-            // Gone since it was listed.
+            // The transactional id has been removed since it was listed.
             Err(error) if transactions::is_unknown(&error) => {}
             Err(error) => return Err(undescribed(&listing.id, error)),
         }

@@ -1,5 +1,4 @@
-//! `kafka-transactions.sh`: transactions as their coordinators and as partitions see them, and the end of those
-//! that hang.
+//! `kafka-transactions.sh`: describes transactions at their coordinators and in partitions, and aborts hanging ones.
 
 mod abort;
 mod describe;
@@ -41,30 +40,30 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
 }
 
-/// What could not be done, and why.
+/// A failure that names the operation and its cause.
 fn failed(what: impl Display, why: impl Display) -> Failure {
     Failure::message(format!("{what}: {}.", why.to_string().trim_end_matches('.')))
 }
 
 /// `--topic` and `--partition`, if both were given.
-fn place(options: &Parsed) -> Result<Option<Place>, Failure> {
+fn topic_partition(options: &Parsed) -> Result<Option<Place>, Failure> {
     let (topic, partition) = (options.value("topic")?, options.number("partition")?);
     Ok(topic.zip(partition).map(|(topic, partition)| Place::new(topic, partition)))
 }
 
-/// Refuses a partition that the cluster does not have: Kafka's clients would wait for it to come.
-fn check(client: &mut Client, place: &Place) -> Result<(), ClientError> {
-    let described = topics::describe(client, std::slice::from_ref(&place.topic))?;
+/// Rejects a partition that does not exist. Kafka's clients would wait for it to appear.
+fn check(client: &mut Client, topic_partition: &Place) -> Result<(), ClientError> {
+    let described = topics::describe(client, std::slice::from_ref(&topic_partition.topic))?;
     let Some(topic) = described.first() else { return Ok(()) };
-    if topic.partitions.iter().any(|partition| partition.index == place.partition) {
+    if topic.partitions.iter().any(|partition| partition.index == topic_partition.partition) {
         return Ok(());
     }
     let last = topic.partitions.len().saturating_sub(1);
-    let why = format!("The topic `{}` has no partition {}, only 0 to {last}", place.topic, place.partition);
+    let why = format!("The topic `{}` has no partition {}, only 0 to {last}", topic_partition.topic, topic_partition.partition);
     Err(ClientError::Unusable(why))
 }
 
-/// `--broker-id`, which must be the id of a broker that lives.
+/// `--broker-id`, which must be the id of a live broker.
 fn broker(client: &mut Client, options: &Parsed) -> Result<Option<i32>, Failure> {
     let Some(id) = options.number::<i32>("broker-id")? else { return Ok(None) };
     let live: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();

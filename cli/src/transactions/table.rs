@@ -1,10 +1,9 @@
-//! Rows in columns as `kafka-transactions.sh` prints them: each cell as wide as the widest of its column, and a
-//! tab behind it.
+//! Prints tables like `kafka-transactions.sh`: each cell is padded to the widest in its column, and followed by a tab.
 
 use std::io::{self, Write};
 
 /// # Errors
-/// When the output is gone.
+/// If writing to the output fails.
 pub fn print<const N: usize>(out: &mut dyn Write, header: [&str; N], rows: &[[String; N]]) -> io::Result<()> {
     let mut widths = header.map(width);
     for row in rows {
@@ -22,7 +21,7 @@ pub fn print<const N: usize>(out: &mut dyn Write, header: [&str; N], rows: &[[St
     rows.iter().try_for_each(|row| line(row.each_ref().map(String::as_str)))
 }
 
-/// `String.length`
+/// The length in UTF-16 code units, like Java's `String.length`.
 fn width(text: &str) -> usize {
     text.encode_utf16().count()
 }

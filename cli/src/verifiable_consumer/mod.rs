@@ -1,5 +1,5 @@
-//! `kafka-verifiable-consumer.sh`: reads in a group, and writes a line of JSON for every
-//! rebalance, portion and commit.
+//! `kafka-verifiable-consumer.sh`: consumes in a group, and prints a line of JSON for every rebalance, batch
+//! of records and commit.
 
 mod options;
 
@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::beginning::Beginning;
-use crate::record_client::consumer::{self, Portion, Trouble};
+use crate::record_client::consumer::{self, PollBatch, PollError};
 use crate::record_client::exception::{self, Exception};
 use crate::record_client::log::{self, Level};
 use crate::record_client::signal::Signals;
@@ -62,11 +62,11 @@ struct Record {
 #[derive(Serialize)]
 struct Consumed {
     count: usize,
-    partitions: Vec<Portions>,
+    partitions: Vec<PartitionSummary>,
 }
 
 #[derive(Serialize)]
-struct Portions {
+struct PartitionSummary {
     topic: String,
     partition: i32,
     count: usize,
@@ -100,7 +100,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let consumer = config
         .consumer(Rebalances { lines: Mutex::default(), beginning: Beginning::uncommitted(&config) })?;
     let verifiable = Verifiable {
-        portion: Portion::of(&config),
+        poll_batch: PollBatch::of(&config),
         client_id: config.given.get("client.id").unwrap_or_default().to_owned(),
         consumer,
         signals,
@@ -115,7 +115,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     verifiable.run(out)
 }
 
-/// The file first: options win.
+/// The consumer's properties. Options override the file.
 fn properties(options: &Parsed) -> Result<Properties, Failure> {
     let mut properties = Properties::of_file(PROGRAM.config_file(options, "consumer.config")?)?;
     let servers = match options.value("bootstrap-server")? {
@@ -156,14 +156,14 @@ fn set_protocol_properties(options: &Parsed, properties: &mut Properties) -> Res
 }
 
 struct Rebalances {
-    /// Lines of rebalances, until the main loop writes them.
+    /// The JSON lines of rebalance events, queued until the main loop prints them.
     lines: Mutex<Vec<String>>,
     beginning: Beginning,
 }
 
 impl ClientContext for Rebalances {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::pass_on(level, facility, message);
+        log::forward(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}
@@ -193,11 +193,11 @@ impl Rebalances {
 
 struct Verifiable {
     consumer: BaseConsumer<Rebalances>,
-    portion: Portion,
+    poll_batch: PollBatch,
     signals: Signals,
     client_id: String,
     topic: String,
-    /// Records to read yet; any number if not set.
+    /// The number of records left to consume; None for no limit.
     left: Option<usize>,
     close_timeout: Duration,
     verbose: bool,
@@ -220,7 +220,7 @@ impl Verifiable {
                 exception,
             );
         }
-        // Leaving the group takes the partitions away, which is told first.
+        // Leaving the group revokes the partitions, and that event is printed first.
         self.consumer.unsubscribe();
         let began = Instant::now();
         while began.elapsed() < self.close_timeout
@@ -228,21 +228,21 @@ impl Verifiable {
         {
             drop(self.consumer.poll(Duration::from_millis(10)));
         }
-        self.tell(out)?;
+        self.print_events(out)?;
         let Verifiable { consumer, mut signals, close_timeout, .. } = self;
         // librdkafka's own close has no timeout. The channel disconnects when the consumer is gone.
         let (closing, closed) = mpsc::channel::<()>();
         std::thread::spawn(move || drop((consumer, closing)));
         let _closed_or_late = closed.recv_timeout(close_timeout.saturating_sub(began.elapsed()));
         writeln!(out, "{}", bare_line("shutdown_complete"))?;
-        signals.exit_code().map_or(Ok(()), |code| Err(Failure::Said(code)))
+        signals.exit_code().map_or(Ok(()), |code| Err(Failure::Reported(code)))
     }
 
     fn consume(&mut self, out: &mut dyn Write) -> Result<Option<Exception>, Failure> {
         while self.left != Some(0) && self.signals.exit_code().is_none() {
             let mut records = Vec::new();
             let text = |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-            let fault = self.portion.take(&self.consumer, Duration::from_millis(50), |message| {
+            let fault = self.poll_batch.take(&self.consumer, Duration::from_millis(50), |message| {
                 records.push(Record {
                     key: text(message.key()),
                     value: text(message.payload()),
@@ -251,12 +251,12 @@ impl Verifiable {
                     offset: message.offset(),
                 });
             });
-            self.tell(out)?;
+            self.print_events(out)?;
             if !records.is_empty() {
                 self.receive(records, out)?;
             }
             if let Some(error) = fault
-                && let Trouble::Ends(exception) = consumer::judge(&error, &self.client_id, &self.topic)
+                && let PollError::Fatal(exception) = consumer::classify(&error, &self.client_id, &self.topic)
             {
                 return Ok(Some(exception));
             }
@@ -264,10 +264,10 @@ impl Verifiable {
         Ok(None)
     }
 
-    /// Tells of one portion, and commits it.
+    /// Reports one batch of records, and commits it.
     fn receive(&mut self, records: Vec<Record>, out: &mut dyn Write) -> Result<(), Failure> {
         let count = records.len();
-        let mut partitions: Vec<Portions> = Vec::new();
+        let mut partitions: Vec<PartitionSummary> = Vec::new();
         for record in records {
             if self.left == Some(0) {
                 break;
@@ -276,7 +276,7 @@ impl Verifiable {
             let known = partitions.iter_mut().find(|known| known.partition == record.partition);
             match known {
                 Some(known) => (known.count, known.max_offset) = (known.count + 1, record.offset),
-                None => partitions.push(Portions {
+                None => partitions.push(PartitionSummary {
                     topic: record.topic.clone(),
                     partition: record.partition,
                     count: 1,
@@ -290,10 +290,10 @@ impl Verifiable {
         }
         let offsets: Vec<CommittedOffset> = partitions
             .iter()
-            .map(|portion| CommittedOffset {
-                topic: portion.topic.clone(),
-                partition: portion.partition,
-                offset: portion.max_offset + 1,
+            .map(|summary| CommittedOffset {
+                topic: summary.topic.clone(),
+                partition: summary.partition,
+                offset: summary.max_offset + 1,
             })
             .collect();
         writeln!(out, "{}", line("records_consumed", Consumed { count, partitions }))?;
@@ -317,7 +317,7 @@ impl Verifiable {
         self.consumer.commit(&list, CommitMode::Sync)
     }
 
-    fn tell(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
+    fn print_events(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
         let lines = std::mem::take(
             &mut *self.consumer.context().lines.lock().unwrap_or_else(PoisonError::into_inner),
         );

@@ -7,7 +7,7 @@ pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: true };
 
 pub const PROGRAM: Program = Program {
     name: "verifiable-consumer",
-    // In the order in which argparse4j misses them.
+    // These are in the order in which argparse4j reports missing options.
     required: &["group-id", "topic"],
     exclusive: &["bootstrap-server", "broker-list"],
     several: &[],

@@ -1,5 +1,4 @@
-//! `kafka-verifiable-producer.sh`: writes ascending numbers, and a line of JSON for
-//! everything that happens to them.
+//! `kafka-verifiable-producer.sh`: produces ascending numbers, and prints a line of JSON for every event.
 
 mod options;
 
@@ -36,7 +35,7 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
-/// One line of JSON; fields stand as Kafka's tool writes them.
+/// One line of JSON, with the fields in the order of Kafka's tool.
 #[derive(Serialize)]
 struct Line<T: Serialize> {
     timestamp: u128,
@@ -74,13 +73,13 @@ struct Summary {
     avg_throughput: f64,
 }
 
-/// The line of an event that happens now.
+/// The JSON line of an event, with the current time.
 pub fn line(name: &'static str, event: impl Serialize) -> String {
     serde_json::to_string(&Line { timestamp: now_ms(), name, event })
         .unwrap_or_else(|error| format!("Bad data can't be written as json: {error}"))
 }
 
-/// Of an event without fields of its own.
+/// The JSON line of an event that has no fields of its own.
 pub fn bare_line(name: &'static str) -> String {
     line(name, Nothing {})
 }
@@ -111,7 +110,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     verifiable.run(out)
 }
 
-/// Options win over nothing: the file has the last word, as with Kafka's tool.
+/// The producer's properties. As in Kafka's tool, the file overrides the options.
 fn properties(options: &Parsed) -> Result<Properties, Failure> {
     let mut properties = Properties::new();
     let servers = match options.value("bootstrap-server")? {
@@ -126,25 +125,25 @@ fn properties(options: &Parsed) -> Result<Properties, Failure> {
     Ok(properties)
 }
 
-/// Lines of deliveries, until the main loop writes them.
+/// The JSON lines of delivery reports, queued until the main loop prints them.
 #[derive(Default)]
-struct Deliveries(Mutex<Told>);
+struct Deliveries(Mutex<DeliveryLog>);
 
 #[derive(Default)]
-struct Told {
+struct DeliveryLog {
     lines: Vec<String>,
     acked: u64,
 }
 
 impl Deliveries {
-    fn told(&self) -> std::sync::MutexGuard<'_, Told> {
+    fn delivery_log(&self) -> std::sync::MutexGuard<'_, DeliveryLog> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ClientContext for Deliveries {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::pass_on(level, facility, message);
+        log::forward(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}
@@ -155,10 +154,10 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         let text = |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        let mut told = self.told();
+        let mut delivery_log = self.delivery_log();
         let line = match result {
             Ok(message) => {
-                told.acked += 1;
+                delivery_log.acked += 1;
                 let (key, value) = (text(message.key()), text(message.payload()).unwrap_or_default());
                 let (offset, topic, partition) = (message.offset(), message.topic(), message.partition());
                 let event = Success { key: key.as_deref(), value: &value, offset, topic, partition };
@@ -169,7 +168,7 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
                 failed_line(key.as_deref(), &value, message.topic(), &exception::of(error))
             }
         };
-        told.lines.push(line);
+        delivery_log.lines.push(line);
     }
 }
 
@@ -193,27 +192,27 @@ impl Verifiable<'_> {
         let mut throttle = Throttle::new(self.throughput as f64);
         while self.records_max.is_none_or(|max| self.sent < max) && self.signals.exit_code().is_none() {
             self.send(out)?;
-            self.tell(out)?;
+            self.print_events(out)?;
             for step in throttle.pause(self.sent - 1) {
                 if self.signals.exit_code().is_some() {
                     break;
                 }
                 self.sender.producer.poll(step);
-                self.tell(out)?;
+                self.print_events(out)?;
             }
         }
         let code = self.signals.exit_code();
         self.signals.forget();
         let signals = &mut self.signals;
         self.sender.flush(&mut || signals.exit_code().is_some());
-        self.tell(out)?;
+        self.print_events(out)?;
         writeln!(out, "{}", bare_line("shutdown_complete"))?;
-        let acked = self.sender.producer.context().told().acked;
+        let acked = self.sender.producer.context().delivery_log().acked;
         let elapsed_ms = self.started.elapsed().as_millis().max(1);
         let avg_throughput = 1000.0 * acked as f64 / elapsed_ms as f64;
         let summary = Summary { sent: self.sent, acked, target_throughput: self.throughput, avg_throughput };
         writeln!(out, "{}", line("tool_data", summary))?;
-        code.map_or(Ok(()), |code| Err(Failure::Said(code)))
+        code.map_or(Ok(()), |code| Err(Failure::Reported(code)))
     }
 
     fn send(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
@@ -241,7 +240,7 @@ impl Verifiable<'_> {
 
     fn key(&self) -> Option<String> {
         let keys = self.repeating_keys?;
-        // Below one the Java tool's counter never meets it, and goes on.
+        // With a limit below one, the Java tool's key counter never wraps around.
         let number = match u64::try_from(keys) {
             Ok(keys) if keys > 0 => self.sent % keys,
             _ => self.sent,
@@ -249,10 +248,10 @@ impl Verifiable<'_> {
         Some(number.to_string())
     }
 
-    /// Writes the lines of what was delivered, and flushes if there are any.
-    fn tell(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
+    /// Prints the queued delivery lines, and flushes if there are any.
+    fn print_events(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
         self.sender.producer.poll(Duration::ZERO);
-        let lines = std::mem::take(&mut self.sender.producer.context().told().lines);
+        let lines = std::mem::take(&mut self.sender.producer.context().delivery_log().lines);
         if lines.is_empty() {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! A broker that answers what a test wants, on a thread per connection, and keeps what it was asked.
+//! A fake broker that sends the responses that a test specifies, on one thread per connection, and records
+//! the requests.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -27,9 +28,9 @@ pub fn encoded<R: Encodable>(response: &R, version: i16) -> Bytes {
 }
 
 impl FakeBroker {
-    /// `answer` gets this broker's port, the API, and how often it was asked before. What it speaks beside
-    /// ApiVersions, and in which version, is in [`SPOKEN`].
-    pub fn start(answer: impl Fn(u16, ApiKey, usize) -> Bytes + Send + Sync + Clone + 'static) -> FakeBroker {
+    /// Starts the broker. The callback gets the broker's port, the API, and the number of earlier requests of
+    /// that API. [`SUPPORTED_APIS`] lists the supported APIs and versions, besides ApiVersions.
+    pub fn start(respond: impl Fn(u16, ApiKey, usize) -> Bytes + Send + Sync + Clone + 'static) -> FakeBroker {
         let requests = Requests::default();
         let seen = requests.clone();
         let port = listen(move |port, mut stream| {
@@ -43,7 +44,7 @@ impl FakeBroker {
                 let api = ApiKey::try_from(key).unwrap();
                 let (flexible, body) = match api {
                     ApiKey::ApiVersions => (false, encoded(&versions(), 3)),
-                    other => (true, answer(port, other, count)),
+                    other => (true, respond(port, other, count)),
                 };
                 let mut frame = BytesMut::new();
                 frame.put_i32((4 + usize::from(flexible) + body.len()) as i32);
@@ -58,7 +59,7 @@ impl FakeBroker {
         FakeBroker { port, requests }
     }
 
-    /// Answers anything with these bytes.
+    /// Starts a broker that responds to every request with these bytes.
     pub fn raw(bytes: &'static [u8]) -> FakeBroker {
         let port = listen(move |_, mut stream| {
             request(&mut stream);
@@ -71,7 +72,7 @@ impl FakeBroker {
         format!("127.0.0.1:{}", self.port)
     }
 
-    pub fn asked(&self, api: ApiKey) -> usize {
+    pub fn request_count(&self, api: ApiKey) -> usize {
         self.requests.lock().unwrap().get(&(api as i16)).map_or(0, Vec::len)
     }
 
@@ -112,8 +113,8 @@ fn request(stream: &mut TcpStream) -> Option<(i16, i32, Bytes)> {
     Some((key, i32::from_be_bytes([frame[4], frame[5], frame[6], frame[7]]), frame.into()))
 }
 
-/// All but ApiVersions with flexible headers.
-const SPOKEN: [(ApiKey, i16); 10] = [
+/// The supported APIs and their versions. All except ApiVersions use flexible headers.
+const SUPPORTED_APIS: [(ApiKey, i16); 10] = [
     (ApiKey::ApiVersions, 3),
     (ApiKey::Metadata, 12),
     (ApiKey::CreateTopics, 7),
@@ -127,7 +128,7 @@ const SPOKEN: [(ApiKey, i16); 10] = [
 ];
 
 fn versions() -> ApiVersionsResponse {
-    let keys = SPOKEN.map(|(api, version)| {
+    let keys = SUPPORTED_APIS.map(|(api, version)| {
         ApiVersion::default().with_api_key(api as i16).with_min_version(version).with_max_version(version)
     });
     ApiVersionsResponse::default().with_api_keys(keys.to_vec())

@@ -1,4 +1,5 @@
-//! Which open transactions hang, told by a broker that has both kinds: one of ours lets none hang.
+//! Tests `find-hanging` against a fake broker with hanging and healthy transactions, since Thalweg never
+//! leaves one hanging.
 
 use bytes::Bytes;
 use kafka_protocol::messages::describe_producers_response::{
@@ -19,9 +20,9 @@ use super::metadata;
 
 const LONG_AGO_MS: i64 = 1_600_000_000_000;
 
-/// Open in t-0 and t-1; its coordinator only has t-0.
+/// A producer with an open transaction in t-0 and t-1, whose coordinator state has only t-0.
 const KNOWN: i64 = 7;
-/// Open in t-1, and no coordinator has it.
+/// A producer with an open transaction in t-1 that is unknown to every coordinator.
 const UNKNOWN: i64 = 8;
 
 fn topic() -> TopicName {
@@ -40,7 +41,7 @@ fn open(producer: i64, start: i64) -> ProducerState {
         .with_current_txn_start_offset(start)
 }
 
-fn answer(port: u16, api: ApiKey, _: usize) -> Bytes {
+fn respond(port: u16, api: ApiKey, _: usize) -> Bytes {
     match api {
         ApiKey::Metadata => {
             let partition = |index| {
@@ -86,7 +87,7 @@ fn answer(port: u16, api: ApiKey, _: usize) -> Bytes {
     }
 }
 
-/// The places and producers that `find-hanging` names.
+/// The partitions and producers that `find-hanging` reports.
 fn found(broker: &FakeBroker, more: &str) -> Vec<(String, i64)> {
     let line = format!("--bootstrap-server {} find-hanging --topic t{more}", broker.address());
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
@@ -101,9 +102,9 @@ fn found(broker: &FakeBroker, more: &str) -> Vec<(String, i64)> {
 }
 
 #[test]
-fn a_transaction_hangs_where_its_coordinator_has_not_got_it() {
-    let broker = FakeBroker::start(answer);
+fn a_transaction_hangs_in_partitions_that_its_coordinator_does_not_list() {
+    let broker = FakeBroker::start(respond);
     assert_eq!(found(&broker, ""), [("t-1".to_owned(), KNOWN), ("t-1".to_owned(), UNKNOWN)]);
-    // More minutes than have gone by since.
+    // With a timeout longer than the age of the transactions, none counts as hanging.
     assert_eq!(found(&broker, " --max-transaction-timeout 200000000"), []);
 }

@@ -1,4 +1,4 @@
-//! The client against brokers that misbehave, which no real one does on demand.
+//! Tests the client against fake brokers that misbehave, which real brokers do not do on demand.
 
 #![allow(clippy::unwrap_used)]
 
@@ -54,8 +54,8 @@ fn a_controller_that_moved_is_looked_up_again() {
     });
     let mut client = Client::new(&broker.address(), settings()).unwrap();
     topics::create(&mut client, &NewTopic { name: "t".to_owned(), ..NewTopic::default() }).unwrap();
-    assert_eq!(broker.asked(ApiKey::CreateTopics), 2);
-    assert_eq!(broker.asked(ApiKey::Metadata), 2, "the cluster was not learnt again");
+    assert_eq!(broker.request_count(ApiKey::CreateTopics), 2);
+    assert_eq!(broker.request_count(ApiKey::Metadata), 2, "the cluster was not learnt again");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn the_empty_metadata_of_a_starting_broker_is_not_a_cluster_without_topics() {
 }
 
 #[test]
-fn what_is_refused_for_good_is_not_tried_again() {
+fn a_non_retriable_error_is_not_retried() {
     let broker = FakeBroker::start(|port, api, _| match api {
         ApiKey::Metadata => fake_broker::encoded(&metadata(port), 12),
         _ => fake_broker::encoded(&created(36), 7),
@@ -83,11 +83,11 @@ fn what_is_refused_for_good_is_not_tried_again() {
         refused.described(),
         "org.apache.kafka.common.errors.TopicExistsException: Topic with this name already exists."
     );
-    assert_eq!(broker.asked(ApiKey::CreateTopics), 1);
+    assert_eq!(broker.request_count(ApiKey::CreateTopics), 1);
 }
 
 #[test]
-fn the_second_bootstrap_server_stands_in_for_a_dead_one() {
+fn the_second_bootstrap_server_is_used_if_the_first_is_down() {
     let broker = FakeBroker::start(|port, _, _| fake_broker::encoded(&metadata(port), 12));
     // A port that was free a moment ago.
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -96,25 +96,25 @@ fn the_second_bootstrap_server_stands_in_for_a_dead_one() {
 }
 
 #[test]
-fn an_answer_longer_than_any_broker_s_is_refused_before_it_is_read() {
+fn an_oversized_response_is_rejected_before_it_is_read() {
     let broker = FakeBroker::raw(&[0x7f, 0xff, 0xff, 0xff]);
     let mut client = Client::new(&broker.address(), settings()).unwrap();
     let error = client.nodes().unwrap_err();
-    assert!(matches!(error, ClientError::Nonsense { .. }), "{error}");
+    assert!(matches!(error, ClientError::Malformed { .. }), "{error}");
     assert!(error.to_string().contains("TLS"), "{error}");
 }
 
 #[test]
-fn nobody_there_is_a_timeout_and_not_for_ever() {
+fn an_unreachable_broker_causes_a_timeout() {
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let impatient = Settings { api_timeout: Duration::from_millis(50), ..settings() };
     let error = Client::new(&dead.to_string(), impatient).unwrap().nodes().unwrap_err();
     assert!(matches!(error, ClientError::TimedOut(_)), "{error}");
 }
 
-/// Kafka's tool says of either that this server does not host it, and of which line nothing.
+/// For a missing topic or partition, Kafka's tool only says that the server does not host it, and names no line.
 #[test]
-fn a_reset_plan_is_refused_at_the_line_that_names_what_is_not_there() {
+fn a_reset_plan_error_names_the_line_with_the_missing_topic_or_partition() {
     let topic = |name, code, partitions: i32| {
         let partition = |index| MetadataResponsePartition::default().with_partition_index(index);
         MetadataResponseTopic::default()

@@ -1,4 +1,4 @@
-//! Output that nobody takes.
+//! Tests what happens when a tool's output cannot be written.
 
 use std::fs::File;
 use std::process::{Command, Output, Stdio};
@@ -11,7 +11,7 @@ fn into_full_disk(arguments: &[&str], also_errors: bool) -> Output {
 }
 
 #[test]
-fn a_full_disk_is_an_error_with_a_sentence() {
+fn a_full_disk_gives_an_error_message() {
     for arguments in [&["help"][..], &["version"], &["completion", "bash"], &["topics", "--version"]] {
         let ended = into_full_disk(arguments, false);
         let said = String::from_utf8(ended.stderr).unwrap();

@@ -157,6 +157,6 @@ fn records_that_did_not_reach_stdout_are_not_acknowledged() {
         _ => coordinate(port, port, api, count),
     });
     consume(&broker, &mut FullDisk(false)).unwrap();
-    assert_eq!(broker.asked(ApiKey::ShareFetch), 1);
+    assert_eq!(broker.request_count(ApiKey::ShareFetch), 1);
     assert_eq!(acknowledged_at_close(&broker), []);
 }

@@ -1,4 +1,5 @@
-//! Removes replaced topics from Thalweg's checkpoints. A start and `thalweg verify` would take their partitions for missing.
+//! Removes replaced topics from Thalweg's checkpoints. Otherwise startup and `thalweg verify` would report
+//! their partitions as missing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +17,8 @@ pub(super) fn forget(dir: &Path, topics: &BTreeSet<String>) -> Result<()> {
     };
     for path in files::list(dir)?.iter().filter(is_checkpoint).map(|name| dir.join(name)) {
         let content = files::read(&path)?.unwrap_or_default();
-        // A damaged one stays as it is. So does one before version 8, which would otherwise claim files that its release did not write.
+        // Skip a damaged checkpoint. Also skip one older than version 8: rewritten, it would claim files that
+        // its release did not write.
         let Ok((stored, Some(identities))) = checkpoint::decode_with_identities(&content) else { continue };
         if stored.partitions.iter().any(|partition| topics.contains(&partition.name.topic)) {
             let mut encoder = Encoder::new(&stored);

@@ -1,7 +1,8 @@
 //! `thalweg restore`: puts a backup, or some of its topics, into the log directories of a stopped standalone broker.
 //!
-//! Everything is copied into a staging directory in each log directory first. Then the data that it replaces is moved aside, and the
-//! copies are renamed into place. No broker starts while a staging directory exists, and the same command completes the restore.
+//! Everything is first copied into a staging directory in each log directory. Then the data that it replaces
+//! is moved aside, and the copies are renamed into place. No broker starts while a staging directory exists.
+//! Running the same command again completes an interrupted restore.
 
 mod checkpoints;
 mod offsets;
@@ -120,7 +121,7 @@ fn read_backup(from: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<(Source,
     Ok((source, manifest.taken))
 }
 
-/// `identity_access`: that of the backup's `meta.properties`.
+/// Restores the whole backup. `identity_access` has the permissions of the backup's `meta.properties`.
 fn restore_all(
     mut source: Source,
     target: &mut Target,

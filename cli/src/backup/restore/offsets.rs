@@ -1,4 +1,5 @@
-//! The committed offsets of restored topics: those of the backup replace the broker's, which may lie beyond the restored logs.
+//! The committed offsets of restored topics. The backup's offsets replace the broker's, which may be beyond
+//! the end of the restored logs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -20,11 +21,11 @@ type OffsetKey = (String, String, i32);
 /// A record's offset in `__consumer_offsets`, and the committed offset with its leader epoch and metadata. None is a tombstone.
 type Commit = (i64, Option<(i64, i32, String)>);
 
-/// The offsets of some topics.
+/// The committed offsets of the selected topics.
 #[derive(Default)]
 pub(super) struct Offsets {
     committed: BTreeMap<OffsetKey, Commit>,
-    /// Those of open transactions, by producer id.
+    /// The offset commits of open transactions, by producer id.
     pending: HashMap<i64, Vec<(OffsetKey, Commit)>>,
 }
 
@@ -71,7 +72,8 @@ impl Offsets {
         })
     }
 
-    /// As in the coordinator, the later record wins, and not the later marker.
+    /// Commits or aborts a producer's pending offsets. As in the coordinator, the later record wins, not the
+    /// later marker.
     fn end_transaction(&mut self, producer_id: i64, commits: bool) {
         for (key, commit) in self.pending.remove(&producer_id).filter(|_| commits).unwrap_or_default() {
             if self.committed.get(&key).is_none_or(|(position, _)| *position < commit.0) {
@@ -80,7 +82,8 @@ impl Offsets {
         }
     }
 
-    /// Lowers each offset to the end of its partition in `restored`, and drops those of other partitions. A member's replica may lag.
+    /// Clamps each offset to the log end offset of its partition in `restored`, and drops those of other
+    /// partitions. A cluster member's replica may lag behind the committed offsets.
     pub fn limit_to(&mut self, restored: &[Partition]) {
         let ends: HashMap<_, _> =
             restored.iter().map(|it| ((it.cut.topic.as_str(), it.cut.partition), it.cut.log_end)).collect();
@@ -108,7 +111,7 @@ impl Offsets {
         {
             let mut key = Vec::new();
             Key::Offset { group, topic, partition: *partition }.encode(&mut key);
-            // Committed now, so that it does not expire before its consumers return.
+            // Use the current time as the commit time, so that the offset does not expire before its consumers return.
             let value = committed.as_ref().map(|&(offset, leader_epoch, ref metadata)| {
                 let mut value = Vec::new();
                 OffsetValue { offset, leader_epoch, metadata, commit_ms: now_ms, expire_ms: None }
@@ -139,7 +142,7 @@ mod tests {
         stored
     }
 
-    /// With the value of version 1, as Kafka 0.10 wrote it. None is a tombstone.
+    /// An offset commit message with a version 1 value, as Kafka 0.10 wrote it. None gives a tombstone.
     fn commit(format: i8, offset: i64, partition: i32, committed: Option<i64>) -> Vec<u8> {
         let mut key = Vec::new();
         Key::Offset { group: "g", topic: "t", partition }.encode(&mut key);

@@ -19,23 +19,23 @@ use crate::backup::partition::Plan;
 use crate::backup::source::Partition;
 use crate::failure::Failure;
 
-/// In a staging directory: what the restore was asked for.
+/// The file in a staging directory that records the arguments of the restore.
 const REQUEST_NAME: &str = "request";
 
-/// The start of the name of a directory with replaced data, if it has to be inside the log directory.
+/// The name prefix of a directory with replaced data, if it has to be inside the log directory.
 const REPLACED_PREFIX: &str = "thalweg.replaced.";
 
-/// See the module.
+/// The log directories that a restore writes to.
 pub(super) struct Target {
     pub dirs: Vec<PathBuf>,
-    /// That of a new log directory. Its owner gets all files.
+    /// The permissions of a new log directory. Its owner also owns all restored files.
     pub access: Access,
-    /// The same restore has passed its checks before, and was interrupted.
+    /// Whether this resumes an interrupted run of the same restore that had passed its checks.
     pub is_resumed: bool,
     request: String,
     overwrites: bool,
     /// Where the replaced data of each log directory is.
-    asides: BTreeMap<PathBuf, PathBuf>,
+    replaced_dirs: BTreeMap<PathBuf, PathBuf>,
     locks: BTreeMap<PathBuf, Lock>,
 }
 
@@ -83,16 +83,18 @@ impl Target {
                  standalone broker, and copy the records into the cluster from there.",
             ));
         }
-        // The broker's user may have another id on this machine. Root may have made a directory only for the restore.
+        // Take the owner from the existing directories, since the broker's user may have a different id on
+        // this machine. Ignore an unused directory of root's, which may have been created just for the
+        // restore.
         let owners =
             dirs.iter().filter_map(|dir| Some((Access::at(dir).ok()?, dir.join(LOCK_NAME).exists())));
         if let Some((owner, _)) = owners.into_iter().find(|(owner, is_used)| owner.uid != 0 || *is_used) {
             access = access.owned_like(Access::at(&dirs[0].join(LOCK_NAME)).unwrap_or(owner));
         }
-        Ok(Target { dirs, access, is_resumed, request, overwrites, asides: BTreeMap::new(), locks })
+        Ok(Target { dirs, access, is_resumed, request, overwrites, replaced_dirs: BTreeMap::new(), locks })
     }
 
-    /// Refuses to replace `existing` unless the user has asked for it.
+    /// Refuses to replace `existing` unless the user has requested an overwrite.
     pub fn check_may_replace(&self, existing: Option<impl Display>) -> Result<()> {
         match existing.filter(|_| !self.overwrites && !self.is_resumed) {
             None => Ok(()),
@@ -119,10 +121,11 @@ impl Target {
                 plans.push(((*dir).clone(), Plan::new(partition, staged, None)?));
             }
             copier.begin(plans.iter().map(|(_, plan)| plan.bytes_to_copy()).sum());
-            plans.into_iter().map(|(dir, plan)| Ok(Staged { dir, cut: plan.carry_out(copier)? })).collect()
+            plans.into_iter().map(|(dir, plan)| Ok(Staged { dir, cut: plan.execute(copier)? })).collect()
         };
         let staged: Result<Vec<Staged>> = copy();
-        // Unless an earlier attempt has come further, the broker may start again on what it had. Empty directories stay marked.
+        // After a failure, remove the staging directories so that the broker can start on its old data,
+        // unless an earlier attempt got further. Empty log directories stay marked as incomplete.
         let has_data = || self.dirs.iter().any(|dir| entries(dir).is_ok_and(|entries| !entries.is_empty()));
         if staged.is_err() && !was_incomplete && has_data() {
             self.remove_staging()?;
@@ -153,13 +156,13 @@ impl Target {
         Ok(())
     }
 
-    /// Moves entries of the log directories to a new directory beside each. If that is not possible, as for a mount point, it is
-    /// created inside.
+    /// Moves entries of the log directories into a new sibling directory of each. If that is not possible, as
+    /// for a mount point, the new directory is created inside the log directory.
     pub fn move_aside(&mut self, paths: &[PathBuf]) -> Result<()> {
         let stamp = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ").to_string();
         for path in paths {
             let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { continue };
-            if let Some(aside) = self.asides.get(dir) {
+            if let Some(aside) = self.replaced_dirs.get(dir) {
                 files::rename(path, &aside.join(name))?;
                 continue;
             }
@@ -169,7 +172,7 @@ impl Target {
             };
             let beside = dir.with_added_extension(format!("replaced.{stamp}"));
             let aside = move_to(beside.clone()).or_else(|_cannot| {
-                // It may not have been created.
+                // Ignore errors: the sibling directory may not have been created.
                 let _removed = std::fs::remove_dir(&beside);
                 tell!(
                     "The replaced data has to stay inside {}. Kafka does not start until you move it out.",
@@ -177,9 +180,9 @@ impl Target {
                 );
                 move_to(dir.join(format!("{REPLACED_PREFIX}{stamp}")))
             })?;
-            self.asides.insert(dir.to_owned(), aside);
+            self.replaced_dirs.insert(dir.to_owned(), aside);
         }
-        for (dir, aside) in &self.asides {
+        for (dir, aside) in &self.replaced_dirs {
             [aside, aside.parent().unwrap_or(aside), dir].into_iter().try_for_each(files::sync_dir)?;
         }
         Ok(())
@@ -198,11 +201,11 @@ impl Target {
         Ok(())
     }
 
-    /// Lets brokers start. Returns the directories with replaced data.
+    /// Completes the restore, so that a broker can start. Returns the directories with replaced data.
     pub fn finish(self) -> Result<Vec<PathBuf>> {
         self.dirs.iter().try_for_each(|dir| files::sync_dir(dir))?;
         self.remove_staging()?;
-        Ok(self.asides.into_values().collect())
+        Ok(self.replaced_dirs.into_values().collect())
     }
 
     fn remove_staging(&self) -> Result<()> {
@@ -214,7 +217,7 @@ impl Target {
     }
 }
 
-/// Refuses a directory with content that no broker has written, and one that contains a log directory.
+/// Rejects a directory with content that no broker has written, and one that contains a log directory.
 fn check_is_log_dir(dir: &Path) -> Result<()> {
     let entries = entries(dir)?;
     if let Some(inner) = entries.iter().find(|path| path.join(meta_properties::FILE_NAME).exists()) {
@@ -224,7 +227,7 @@ fn check_is_log_dir(dir: &Path) -> Result<()> {
             inner.display()
         )));
     }
-    // A name such as `postgresql-16` is not enough.
+    // A partition-like name such as `postgresql-16` is not enough: the directory must contain a segment file.
     let has_segment = |name: &str| {
         files::list(&dir.join(name))
             .is_ok_and(|names| names.iter().any(|name| SegmentFile::parse(name).is_some()))
@@ -257,7 +260,7 @@ fn is_kafka_member(dirs: &[PathBuf]) -> Result<bool> {
     Ok(false)
 }
 
-/// What a restore of everything has to move out of a log directory.
+/// The entries that a full restore has to move out of a log directory.
 pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     let stays = |name: &str| {
         [LOCK_NAME, INCOMPLETE_NAME, "lost+found"].contains(&name)

@@ -1,7 +1,8 @@
-//! Restores chosen topics beside the others of a broker.
+//! Restores selected topics, and keeps the broker's other topics.
 //!
-//! A restored topic gets a new id, so clients and share groups take it for a recreated one, and no journal entry or checkpoint of the
-//! replaced topic applies to it. The broker's metadata log and `__consumer_offsets` each get a new segment, as if Kafka had run.
+//! A restored topic gets a new id, so clients and share groups treat it as recreated, and no journal entry or
+//! checkpoint of the replaced topic applies to it. The broker's metadata log and `__consumer_offsets` each
+//! get a new segment, as if Kafka had run.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -38,7 +39,7 @@ pub(super) fn check_present(source: &Source, topics: &BTreeSet<String>) -> Resul
     }
 }
 
-/// Returns what it has restored, for the summary.
+/// Restores the topics, and returns a description for the summary.
 pub(super) fn restore(
     source: Source,
     topics: &BTreeSet<String>,
@@ -82,7 +83,7 @@ pub(super) fn restore(
     let (mut logs, places): (Vec<_>, Vec<_>) = std::mem::take(&mut broker.offsets).into_iter().unzip();
     offsets.replace(&current, &mut logs, now_ms);
 
-    // The metadata comes last, so that a repeated restore finds a topic there only with all its logs.
+    // The metadata is written last, so that a repeated restore finds a topic in it only if all its logs are in place.
     let mut existing = Vec::new();
     for (log, place) in logs.into_iter().zip(places).chain([broker.metadata]) {
         match place {
@@ -105,7 +106,7 @@ pub(super) fn restore(
 /// A log of the broker, and its directory unless it is new.
 type BrokerLog = (Partition, Option<PathBuf>);
 
-/// What the stopped broker has.
+/// The current state of the stopped broker.
 struct Broker {
     partitions: BTreeMap<(String, i32), PathBuf>,
     image: MetadataImage,
@@ -152,7 +153,7 @@ impl Broker {
         Ok(Broker { partitions, image, metadata, offsets, now_ms })
     }
 
-    /// Adds the records that replace a topic to the metadata log's appendix, and returns the new id.
+    /// Queues the metadata records that replace a topic, and returns the new topic id.
     fn create_topic(
         &mut self,
         name: &str,
@@ -196,7 +197,7 @@ fn empty_log(topic: &str, partition: i32, id: Uuid, access: Access) -> Partition
     Partition { cut, stored_id: Some(id), access, segments: Vec::new(), appendix: Vec::new() }
 }
 
-/// Adds the appendix to a log of the broker as a new segment. Naming that is the only step that changes the log.
+/// Appends the queued batches to a log of the broker as a new segment. Only the segment's final rename changes the log.
 fn write_appendix(log: &Partition, dir: &Path, owner: Access) -> Result<()> {
     let Ok(first) = BatchView::parse(&log.appendix) else { return Ok(()) };
     let access = log.file_access().owned_like(owner);

@@ -1,5 +1,5 @@
-//! Ends the transactions that were open when the backup was taken. Their producers have moved on, and must not commit what the backup
-//! has of them.
+//! Ends the transactions that were open when the backup was taken. Their producers have continued since, and
+//! must not commit the part that is in the backup.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -33,8 +33,8 @@ fn replay(partition: &Partition) -> Result<BTreeMap<String, (Transaction, bool)>
     Ok(ids)
 }
 
-/// For a restore of everything: stores the decision to abort each ongoing transaction, as after a timeout. That fences its
-/// producer, and the coordinator writes the markers at its start.
+/// For a full restore: stores the decision to abort each ongoing transaction, as after a timeout. That fences
+/// its producer, and the coordinator writes the markers when it starts.
 pub(super) fn abort_open(partitions: &mut [Partition]) -> Result<()> {
     let now_ms = jiff::Timestamp::now().as_millisecond();
     for partition in partitions.iter_mut().filter(|partition| partition.cut.topic == TRANSACTIONS_TOPIC) {
@@ -53,7 +53,7 @@ pub(super) fn abort_open(partitions: &mut [Partition]) -> Result<()> {
     Ok(())
 }
 
-/// The producers whose open transaction has been decided to commit. Only the backup of a stopped broker can have any.
+/// The producers whose open transaction has a stored commit decision. Only the backup of a stopped broker can have any.
 pub(super) fn committing(partitions: &[Partition]) -> Result<HashSet<i64>> {
     let mut producers = HashSet::new();
     for partition in partitions.iter().filter(|partition| partition.cut.topic == TRANSACTIONS_TOPIC) {
@@ -65,15 +65,15 @@ pub(super) fn committing(partitions: &[Partition]) -> Result<HashSet<i64>> {
     Ok(producers)
 }
 
-/// For a topic that is restored without its coordinator: appends the markers of its open transactions. The partition then forgets
-/// its producers, whose sequence numbers have moved on.
+/// For a topic that is restored without its coordinator: appends the markers of its open transactions. It
+/// then clears the producer state, because the producers' sequence numbers have advanced since.
 pub(super) fn end_open(partition: &mut Partition, committing: &HashSet<i64>, now_ms: i64) -> Result<()> {
     let producers = snapshot::decode(&partition.cut.producer_snapshot);
     let mut open =
         producers.map_err(|fault| Failure::message(format!("{}: {fault}", partition.cut.name())))?;
     open.retain(|producer| producer.current_txn_first_offset >= 0);
     open.sort_by_key(|producer| producer.current_txn_first_offset);
-    for (place, producer) in open.iter().enumerate() {
+    for (index, producer) in open.iter().enumerate() {
         let (producer_id, marker_offset) = (producer.producer_id, partition.cut.log_end);
         let (epoch, coordinator_epoch) = (producer.producer_epoch, producer.coordinator_epoch.max(0));
         let marker = TransactionMarker {
@@ -85,7 +85,7 @@ pub(super) fn end_open(partition: &mut Partition, committing: &HashSet<i64>, now
         batches::append(partition, marker.batch(now_ms));
         if !marker.commits {
             let last_stable =
-                open.get(place + 1).map_or(marker_offset + 1, |next| next.current_txn_first_offset);
+                open.get(index + 1).map_or(marker_offset + 1, |next| next.current_txn_first_offset);
             partition.cut.aborted.push([
                 producer_id,
                 producer.current_txn_first_offset,

@@ -15,22 +15,23 @@ struct Swap {
     heavy: usize,
     light: usize,
     large: usize,
-    /// `None` if the heavy broker has an item to spare.
+    /// The item that moves back to the heavy broker. `None` if that broker can give up an item without
+    /// getting one back.
     small: Option<usize>,
 }
 
-/// What to look for.
+/// The parameters of a search for a swap.
 #[derive(Clone, Copy)]
 struct Search<'a> {
     rule: Rule<'a>,
-    /// Brokers that differ by no more than this are left alone.
+    /// Brokers whose bytes differ by no more than this count as balanced.
     gap_bytes: u64,
     /// How many copies a swap may add to the plan. One that exchanges a planned move for another adds none.
     copies_max: i64,
 }
 
-/// Adds copies only if two brokers differ by more than the tolerance, and then aims for half of it, so that the next records
-/// do not call for another rebalance.
+/// Balances the bytes. Adds copies only if two brokers differ by more than the tolerance, and then aims for
+/// half of it, so that new records do not immediately require another rebalance.
 pub fn even(placement: &mut Placement, rule: Rule, tolerance_bytes: u64) {
     let search = Search { rule, gap_bytes: tolerance_bytes / 2, copies_max: 2 };
     swap_all(placement, Search { copies_max: 0, ..search });
@@ -49,7 +50,7 @@ fn swap_all(placement: &mut Placement, search: Search) {
     }
 }
 
-/// A swap between the most unequal brokers that have one.
+/// Finds a swap, trying the most unequal pairs of brokers first.
 fn find(placement: &Placement, search: Search, exhausted: &mut BTreeSet<(usize, usize)>) -> Option<Swap> {
     let ranked = placement.ranked(|broker| placement.bytes[broker]);
     for heavy in ranked.iter().copied().rev() {
@@ -94,7 +95,8 @@ fn returning(placement: &Placement, search: Search, from: usize, to: usize, byte
     if search.copies_max > 0 { Vec::new() } else { placement.nearest(rule, from, to, bytes, SAMPLE) }
 }
 
-/// Lower is better: swaps that add no copy, then the gain per copy, then the spread of topics. `None` if it is not worth it.
+/// Scores a swap; lower is better. Ranks swaps that add no copy first, then by gain per copy, then by the
+/// spread of topics. `None` if the swap is not worthwhile.
 fn rating(placement: &Placement, swap: &Swap, copies_max: i64) -> Option<(bool, Reverse<u64>, i64)> {
     let &Swap { heavy, light, large, small } = swap;
     let large_bytes = placement.items[large].bytes;

@@ -33,7 +33,8 @@ fn build(placement: &Placement, rule: Rule) -> Graph {
 }
 
 fn add_shifts(placement: &Placement, rule: Rule, from: usize, edges: &mut [Option<i64>]) {
-    // The destinations that no item has reached yet: among those that `from` has received, and among its original ones.
+    // The destinations that have no edge from `from` yet: one list for the items that it has received, and
+    // one for its original items.
     let mut unreached = [placement.members.to_vec(), placement.members.to_vec()];
     for item in placement.items_of(from) {
         let mut reach = |to: usize| {

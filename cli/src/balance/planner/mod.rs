@@ -27,22 +27,23 @@ pub struct Broker {
     pub id: i32,
     /// A broker without a rack counts as a rack of its own.
     pub rack: Option<String>,
-    /// It is being decommissioned.
+    /// Whether the broker is being decommissioned.
     pub leaving: bool,
 }
 
 #[derive(Debug, Clone)]
 pub struct Partition {
-    pub place: Place,
-    /// The preferred leader comes first.
+    pub topic_partition: Place,
+    /// The replicas, with the preferred leader first.
     pub replicas: Vec<i32>,
     /// The size of one replica.
     pub bytes: u64,
-    /// It counts towards its brokers' load, but cannot be moved.
+    /// A pinned partition counts towards its brokers' load, but cannot be moved.
     pub pinned: bool,
 }
 
-/// `brokers` includes every broker that has a replica, and at least as many of them stay as any partition has replicas.
+/// The planner's input. `brokers` includes every broker that has a replica, and the number of brokers that
+/// stay is at least the highest replication factor.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
     pub brokers: Vec<Broker>,
@@ -52,7 +53,7 @@ pub struct Cluster {
 /// A new replica list for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    pub place: Place,
+    pub topic_partition: Place,
     pub from: Vec<i32>,
     pub to: Vec<i32>,
     /// The size of one replica.
@@ -80,7 +81,8 @@ impl Move {
 pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
     let model = Model::of(cluster, tolerance_percent);
     let mut replicas = model.place_replicas(&model.replicas);
-    // A partition that now spans more racks has other candidates. Repeating makes the plan for the result empty.
+    // A partition that now spans more racks has new candidate brokers. Iterate to a fixed point, so that
+    // planning again gives an empty plan.
     let mut previous = model.replicas.clone();
     while !model.is_draining && replicas != previous {
         previous = replicas;
@@ -88,7 +90,7 @@ pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
     }
     model.choose_leaders(&mut replicas);
     let moves = cluster.partitions.iter().zip(replicas).map(|(partition, replicas)| Move {
-        place: partition.place.clone(),
+        topic_partition: partition.topic_partition.clone(),
         from: partition.replicas.clone(),
         to: replicas.iter().map(|broker| cluster.brokers[*broker].id).collect(),
         bytes: partition.bytes,
@@ -98,13 +100,13 @@ pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
 
 /// The cluster with brokers, racks and topics as indexes.
 struct Model {
-    /// By broker.
+    /// The rack of each broker.
     racks: Vec<usize>,
     /// The brokers that stay.
     members: Vec<usize>,
     is_draining: bool,
     items: Vec<Item>,
-    /// By partition.
+    /// The replicas of each partition.
     replicas: Vec<Vec<usize>>,
     tolerance_bytes: u64,
 }
@@ -180,7 +182,8 @@ impl Model {
         }
     }
 
-    /// Puts each partition's preferred leader first. That is a placement too: of one item on one of the replicas.
+    /// Puts each partition's preferred leader first. This is also a placement problem: one item, the
+    /// leadership, goes on one of the replicas.
     fn choose_leaders(&self, replicas: &mut [Vec<usize>]) {
         let items: Vec<Item> = self.items.iter().map(|item| Item { bytes: 0, ..*item }).collect();
         let leaders: Vec<Vec<usize>> =
@@ -207,13 +210,13 @@ fn items(partitions: &[Partition]) -> Vec<Item> {
     let mut items = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let next = topics.len();
-        let topic = *topics.entry(&partition.place.topic).or_insert(next);
+        let topic = *topics.entry(&partition.topic_partition.topic).or_insert(next);
         items.push(Item { topic, bytes: partition.bytes, pinned: partition.pinned });
     }
     items
 }
 
-/// `new`, with each broker that `old` has too at its old position.
+/// Reorders `new` so that each broker that is also in `old` keeps its old position.
 fn in_original_order(old: &[usize], new: &[usize]) -> Vec<usize> {
     let mut added = new.iter().filter(|broker| !old.contains(broker));
     old.iter()

@@ -23,13 +23,13 @@ pub struct Placement<'a> {
     pub original: &'a [Vec<usize>],
     /// By item: the brokers that hold it now.
     pub holders: Vec<Vec<usize>>,
-    /// By broker.
+    /// The number of items on each broker.
     pub counts: Vec<usize>,
-    /// By broker.
+    /// The bytes on each broker.
     pub bytes: Vec<u64>,
-    /// By broker, without the pinned items.
+    /// The items on each broker that are not pinned.
     movable: Vec<BTreeSet<Key>>,
-    /// By topic and broker.
+    /// The number of items, by topic and broker.
     topic_counts: HashMap<(usize, usize), i64>,
 }
 
@@ -101,21 +101,22 @@ impl<'a> Placement<'a> {
         self.topic_counts.get(&(self.items[item].topic, broker)).copied().unwrap_or(0)
     }
 
-    /// The lower it is, the better a shift spreads the item's topic.
+    /// A score for how a shift affects the spread of the item's topic. Lower is better.
     pub fn crowding(&self, item: usize, from: usize, to: usize) -> i64 {
         self.siblings(item, to) - self.siblings(item, from)
     }
 
     /// Items that may shift and are closest to `bytes` in size: up to `count` below it, and as many from it upwards.
     pub fn nearest(&self, rule: Rule, from: usize, to: usize, bytes: u64, count: usize) -> Vec<usize> {
-        // Among items of one size the sample starts elsewhere after each shift, or rejected items would fill it.
+        // Among items of equal size, the sample starts at a different one after each shift. Otherwise
+        // rejected items would fill it.
         let pivot = (bytes, shuffled(self.counts[from] + self.counts[to] * self.items.len()), 0);
         let allowed = |key: &Key| self.allows(rule, key.2, from, to).then_some(key.2);
         let below = self.movable[from].range(..pivot).rev().filter_map(allowed).take(count);
         below.chain(self.movable[from].range(pivot..).filter_map(allowed).take(count)).collect()
     }
 
-    /// The members, in ascending order of `load`.
+    /// The brokers that may receive items, in ascending order of `load`.
     pub fn ranked<K: Ord>(&self, load: impl Fn(usize) -> K) -> Vec<usize> {
         let mut brokers = self.members.to_vec();
         brokers.sort_by_key(|broker| load(*broker));

@@ -5,7 +5,7 @@ use super::*;
 const GIB: u64 = 1 << 30;
 const TOLERANCE: u32 = 10;
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 struct Random(u64);
 
 impl Random {
@@ -17,7 +17,7 @@ impl Random {
     }
 }
 
-/// Brokers from id 0, with one letter for each one's rack, or `-` for none.
+/// Brokers with ids from 0. Each letter of `racks` is one broker's rack, and `-` means no rack.
 fn brokers(racks: &str) -> Vec<Broker> {
     let broker =
         |(id, rack): (i32, char)| Broker { id, rack: (rack != '-').then(|| rack.into()), leaving: false };
@@ -25,7 +25,7 @@ fn brokers(racks: &str) -> Vec<Broker> {
 }
 
 fn partition(topic: usize, index: usize, replicas: Vec<i32>, bytes: u64) -> Partition {
-    Partition { place: Place::new(&format!("t{topic}"), index as i32), replicas, bytes, pinned: false }
+    Partition { topic_partition: Place::new(&format!("t{topic}"), index as i32), replicas, bytes, pinned: false }
 }
 
 /// Equal topics, assigned round-robin to the first `used` brokers.
@@ -37,7 +37,8 @@ fn round_robin(racks: &str, used: usize, topics: usize, partitions: usize, facto
     Cluster { brokers: brokers(racks), partitions: (0..topics * partitions).map(one).collect() }
 }
 
-/// Unequal racks or none, mixed replication factors, and more replicas on the brokers with low ids.
+/// A random cluster with unequal racks or none, mixed replication factors, and more replicas on the brokers
+/// with low ids.
 fn random_cluster(random: &mut Random, brokers_max: usize, partitions_max: usize, sized: bool) -> Cluster {
     let (count, racks) = (random.within(2..brokers_max + 1), random.within(0..4));
     let rack = |_| if racks == 0 { '-' } else { char::from(b'a' + random.within(0..racks + 1) as u8) };
@@ -56,10 +57,10 @@ fn random_cluster(random: &mut Random, brokers_max: usize, partitions_max: usize
 }
 
 fn executed(cluster: &Cluster, moves: &[Move]) -> Cluster {
-    let targets: BTreeMap<&Place, &Vec<i32>> = moves.iter().map(|one| (&one.place, &one.to)).collect();
+    let targets: BTreeMap<&Place, &Vec<i32>> = moves.iter().map(|one| (&one.topic_partition, &one.to)).collect();
     let mut after = cluster.clone();
     for partition in &mut after.partitions {
-        if let Some(target) = targets.get(&partition.place) {
+        if let Some(target) = targets.get(&partition.topic_partition) {
             partition.replicas.clone_from(target);
         }
     }
@@ -106,7 +107,7 @@ fn staying(cluster: &Cluster) -> Vec<i32> {
     cluster.brokers.iter().filter(|broker| !broker.leaving).map(|broker| broker.id).collect()
 }
 
-/// The least (sum of squared counts, cost) over every way to take one of each partition's choices.
+/// The minimum of (sum of squared counts, cost) over all combinations of one choice per partition.
 fn exhaustive(brokers: usize, choices: impl Iterator<Item = Vec<(Vec<i32>, usize)>>) -> (u64, usize) {
     let mut cheapest = BTreeMap::from([(vec![0; brokers], 0)]);
     for choices in choices {
@@ -140,7 +141,7 @@ fn replica_sets(cluster: &Cluster, partition: &Partition) -> Vec<(Vec<i32>, usiz
 }
 
 #[test]
-fn every_plan_is_safe_deterministic_and_final() {
+fn every_plan_is_safe_deterministic_and_leaves_nothing_to_move() {
     for seed in 0..300 {
         let mut random = Random(seed);
         let mut cluster = random_cluster(&mut random, 9, 40, true);
@@ -216,7 +217,7 @@ fn a_new_broker_gets_its_share_of_every_topic_and_nothing_else_moves() {
         (90, vec![90; 4], vec![30; 4])
     );
     for topic in 0..10 {
-        let counts = load(&after, |partition, _| u64::from(partition.place.topic == format!("t{topic}")));
+        let counts = load(&after, |partition, _| u64::from(partition.topic_partition.topic == format!("t{topic}")));
         assert!(gap(&counts) <= 2, "t{topic}: {counts:?}");
     }
 }

@@ -1,6 +1,6 @@
-//! Records of `__cluster_metadata` as the JSON that Kafka's tool makes of them.
+//! Formats the records of `__cluster_metadata` as the JSON that Kafka's tool prints.
 //!
-//! A record that cannot be read is told in the place of its JSON, and the dump goes on.
+//! For a record that cannot be decoded, an error is printed instead of its JSON, and the dump continues.
 
 use thalweg_messages::metadata::{ReadError, Record};
 use thalweg_protocol::wire::{Reader, WireError};
@@ -41,7 +41,7 @@ const OLD_RECORDS: [OldRecord; 3] = [
     OldRecord { key: 16, name: "REMOVE_FEATURE_LEVEL_RECORD", fields: &[("name", TEXT)] },
 ];
 
-/// The JSON of the record in `value`, which stands at `offset` of its log.
+/// The JSON of the record in `value`, which is at `offset` in its log.
 pub fn text(offset: i64, value: &[u8]) -> String {
     match Record::read_versioned(value) {
         Ok((record, version)) => framed(record.record_type().name, version, &record.to_json(version)),
@@ -54,7 +54,7 @@ fn framed(name: &str, version: i16, data: &str) -> String {
     format!("{{\"type\":\"{name}\",\"version\":{version},\"data\":{data}}}")
 }
 
-/// The record's type, and a reader at its version.
+/// Reads the frame up to the record type. Returns the type, and a reader positioned at the version.
 fn frame(value: &[u8]) -> Result<(u32, Reader<'_>), WireError> {
     let mut reader = Reader::new(value, true);
     reader.unsigned_varint()?;
@@ -72,7 +72,7 @@ fn old_json(value: &[u8]) -> Option<String> {
     (reader.left() == 0).then(|| framed(record.name, 0, &format!("{{{fields}}}")))
 }
 
-/// In the words of Kafka's tool.
+/// The message of Kafka's tool for a record that cannot be decoded.
 fn failure(value: &[u8], error: ReadError) -> String {
     match (error, frame(value).map(|(key, _)| key)) {
         (ReadError::FrameVersion(version), _) => format!(
@@ -94,8 +94,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_read_as_kafka_shows_them() {
-        // What a Kafka 3.2.0 controller wrote: a topic, and its partition on broker 1.
+    fn records_are_printed_as_in_kafka() {
+        // Records that a Kafka 3.2.0 controller wrote: a topic, and its partition on broker 1.
         let topic = [&[1, 2, 0, 4][..], b"foo", &[0; 15], &[7, 0]].concat();
         assert_eq!(
             text(5, &topic),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_logs_of_real_controllers_read_as_their_own_tool_prints_them() {
+    fn logs_of_real_controllers_are_printed_as_by_kafkas_tool() {
         for version in ["3.9.1", "4.4.0"] {
             let folder =
                 format!("{}/../broker/kraft/tests/fixtures/kafka-{version}", env!("CARGO_MANIFEST_DIR"));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn tagged_fields_stand_in_their_place_unless_they_are_the_default() {
+    fn tagged_fields_are_printed_in_schema_order_unless_they_have_the_default() {
         let mut change = vec![1, 5, 0];
         change.extend(3i32.to_be_bytes());
         change.extend([0; 16]);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layout_that_changed_without_a_version_is_told_by_its_length() {
+    fn a_layout_that_changed_without_a_version_is_detected_by_its_length() {
         let new = [&[1, 12, 0, 2][..], b"f", &[0, 3, 0]].concat();
         assert!(text(0, &new).ends_with("{\"name\":\"f\",\"featureLevel\":3}}"));
         let old = [&[1, 12, 0, 2][..], b"f", &[0, 1, 0, 3, 0]].concat();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_told_with_its_offset() {
+    fn an_undecodable_record_is_reported_with_its_offset() {
         assert!(text(8, &[1, 99, 0]).starts_with("Error at 8, skipping. "));
         assert!(text(8, &[2]).contains("unknown frame version 2"));
         assert!(text(8, &[]).contains("Error at 8"));

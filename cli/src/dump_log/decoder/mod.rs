@@ -1,4 +1,4 @@
-//! What keys and values say, by the decoder that was asked for.
+//! Decodes keys and values to text with the selected decoder.
 
 mod metadata;
 
@@ -9,7 +9,7 @@ use crate::coordinator_record::{self, is_newer_type, json};
 use crate::failure::Failure;
 use crate::options::Parsed;
 
-/// How keys and values are read.
+/// The decoder for keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decoder {
     Plain { key: Scalar, value: Scalar },
@@ -50,14 +50,14 @@ impl Decoder {
         Ok(Decoder::Plain { value: scalar("value-decoder-class")?, key: scalar("key-decoder-class")? })
     }
 
-    /// One of each kind, for fuzzing.
+    /// One decoder of each kind, for fuzzing.
     pub fn all() -> [Decoder; 5] {
         let plain = Decoder::Plain { key: Scalar::Text, value: Scalar::Long };
         [plain, Decoder::Offsets, Decoder::Transactions, Decoder::Metadata, Decoder::ShareState]
     }
 
     /// # Errors
-    /// When the bytes are not what the decoder reads; those of cluster metadata tell it in the text instead.
+    /// If the bytes are invalid for this decoder. The cluster metadata decoder reports errors in its output instead.
     pub fn decode(self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Decoded, DumpError> {
         let both = |(key, value)| (Some(key), Some(value));
         let as_json = |topic| {
@@ -92,7 +92,7 @@ impl Scalar {
     fn of(class: &str) -> Result<Scalar, Failure> {
         let packages = ["kafka.serializer.", "org.apache.kafka.tools.api."];
         match packages.into_iter().find_map(|package| class.strip_prefix(package)) {
-            // The default decoder's bytes would show as an address in Java; as text they say more.
+            // In Java, `DefaultDecoder` prints an object address. Printing the bytes as text is more useful.
             Some("StringDecoder" | "DefaultDecoder") => Ok(Scalar::Text),
             Some("LongDecoder") => Ok(Scalar::Long),
             Some("IntegerDecoder") => Ok(Scalar::Integer),

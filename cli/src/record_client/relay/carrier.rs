@@ -1,5 +1,5 @@
-//! One connection: what librdkafka says goes to the broker, and back, and between two requests the client authenticates anew when
-//! the broker wants that (KIP-368).
+//! Relays one connection between librdkafka and a broker, and re-authenticates between two requests when the
+//! SASL session is about to expire (KIP-368).
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -16,11 +16,11 @@ use thalweg_security::records;
 use super::Route;
 use crate::client::{Address, connect};
 
-/// Bytes that are read at once, and that may wait for the other side before no more is read.
+/// The size of one read, and the amount that may be buffered for the other side before reading pauses.
 const READ_BYTES: usize = 256 << 10;
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// Kafka's clients authenticate anew after 85 % of the time that they have.
+/// Like Kafka's clients, re-authenticate after 85 % of the session lifetime.
 const fn due_after(lifetime: Duration) -> Duration {
     Duration::from_millis(lifetime.as_millis() as u64 / 100 * 85)
 }
@@ -31,31 +31,31 @@ pub struct Carrier {
     session: Option<ClientConnection>,
     client_id: String,
     credentials: Option<Credentials>,
-    /// When to authenticate anew.
+    /// When to re-authenticate.
     due: Option<Instant>,
     login: Option<Login>,
     requests: Frames,
-    answers: Frames,
-    /// What waits to be written, to the broker as it travels.
+    responses: Frames,
+    /// The bytes waiting to be written to the broker, in their wire form.
     to_broker: BytesMut,
     to_local: BytesMut,
 }
 
-/// A stream of frames, each behind its length.
+/// A stream of length-prefixed frames.
 #[derive(Default)]
 struct Frames {
     held: BytesMut,
-    /// Bytes of the frame under way that have not gone on.
+    /// The bytes of the current frame that have not been forwarded yet.
     left: usize,
 }
 
 impl Frames {
-    /// The first bytes of the next frame, if the last one has gone on.
+    /// The first bytes of the next frame, once the previous frame has been forwarded completely.
     fn head<const N: usize>(&self) -> Option<[u8; N]> {
         self.held.first_chunk().copied().filter(|_| self.left == 0)
     }
 
-    /// Lets the frame under way go on, as far as it is there.
+    /// Forwards as much of the current frame as has arrived.
     fn pass(&mut self, out: &mut BytesMut) {
         let count = self.left.min(self.held.len());
         out.extend_from_slice(&self.held.split_to(count));
@@ -63,13 +63,13 @@ impl Frames {
     }
 }
 
-/// With the four bytes of the length itself.
+/// The size of a frame, including its four-byte length prefix.
 fn frame_bytes(length: [u8; 4]) -> usize {
     4 + u32::from_be_bytes(length) as usize
 }
 
 impl Carrier {
-    /// Connects to the broker, shakes hands and logs in. Blocks.
+    /// Connects to the broker, and performs the TLS handshake and SASL authentication. Blocks.
     pub fn open(route: &Route, address: &Address, local: UnixStream) -> io::Result<Carrier> {
         let broker = connect(address, route.connect_timeout)?;
         broker.set_nodelay(true)?;
@@ -105,17 +105,17 @@ impl Carrier {
             due: lifetime.map(|lifetime| Instant::now() + due_after(lifetime)),
             login: None,
             requests: Frames::default(),
-            answers: Frames::default(),
+            responses: Frames::default(),
             to_broker: BytesMut::new(),
             to_local: BytesMut::new(),
         })
     }
 
-    /// Until either side closes.
+    /// Relays data until either side closes the connection.
     pub fn run(&mut self) -> io::Result<()> {
         let mut buffer = vec![0; READ_BYTES];
         loop {
-            self.pass_requests()?;
+            self.forward_requests()?;
             let (local, broker) = self.wait()?;
             if local.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
                 match read(&mut self.local, &mut buffer)? {
@@ -127,7 +127,7 @@ impl Carrier {
             if broker.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
                 let count = read(&mut self.broker, &mut buffer)?;
                 let is_over = self.take(&buffer[..count.unwrap_or(0)])? || count == Some(0);
-                self.pass_answers()?;
+                self.forward_responses()?;
                 if is_over {
                     return self.end();
                 }
@@ -150,7 +150,7 @@ impl Carrier {
         let mut both = [PollFd::new(self.local.as_fd(), local), PollFd::new(self.broker.as_fd(), broker)];
         let left = self.due.map(|due| due.saturating_duration_since(Instant::now()));
         let left = left.map_or(PollTimeout::NONE, |left| {
-            // A moment later, so that it is due then.
+            // Add a millisecond, so that the deadline has passed when `poll` returns.
             PollTimeout::try_from(left + Duration::from_millis(1)).unwrap_or(PollTimeout::MAX)
         });
         match poll(&mut both, left) {
@@ -161,8 +161,8 @@ impl Carrier {
         Ok((seen(&both[0]), seen(&both[1])))
     }
 
-    /// Hands requests on, but none while the client authenticates.
-    fn pass_requests(&mut self) -> io::Result<()> {
+    /// Forwards requests to the broker, except during re-authentication.
+    fn forward_requests(&mut self) -> io::Result<()> {
         let mut plain = BytesMut::new();
         self.requests.pass(&mut plain);
         while self.requests.left == 0 && self.login.is_none() {
@@ -181,33 +181,33 @@ impl Carrier {
         self.send(&plain)
     }
 
-    /// Hands answers on, but those to the login.
-    fn pass_answers(&mut self) -> io::Result<()> {
-        self.answers.pass(&mut self.to_local);
-        while let Some(head) = self.answers.head::<8>() {
+    /// Forwards responses to librdkafka, except those of the re-authentication.
+    fn forward_responses(&mut self) -> io::Result<()> {
+        self.responses.pass(&mut self.to_local);
+        while let Some(head) = self.responses.head::<8>() {
             let [a, b, c, d, correlation @ ..] = head;
             let length = frame_bytes([a, b, c, d]);
             let is_own = Login::CORRELATIONS.contains(&i32::from_be_bytes(correlation));
             match self.login.take() {
                 Some(login) if is_own => {
-                    if self.answers.held.len() < length {
+                    if self.responses.held.len() < length {
                         self.login = Some(login);
                         return Ok(());
                     }
-                    let frame = self.answers.held.split_to(length);
-                    self.go_on(login, &frame[4..])?;
+                    let frame = self.responses.held.split_to(length);
+                    self.continue_login(login, &frame[4..])?;
                 }
                 other => {
                     self.login = other;
-                    self.answers.left = length;
-                    self.answers.pass(&mut self.to_local);
+                    self.responses.left = length;
+                    self.responses.pass(&mut self.to_local);
                 }
             }
         }
         Ok(())
     }
 
-    fn go_on(&mut self, mut login: Login, answer: &[u8]) -> io::Result<()> {
+    fn continue_login(&mut self, mut login: Login, answer: &[u8]) -> io::Result<()> {
         match login.answer(answer)? {
             Step::Send(frame) => {
                 self.login = Some(login);
@@ -231,47 +231,47 @@ impl Carrier {
         Ok(())
     }
 
-    /// Takes what the broker has sent. Whether that was its last word.
+    /// Processes bytes from the broker. Returns whether the broker has closed the session.
     fn take(&mut self, raw: &[u8]) -> io::Result<bool> {
         let Some(session) = &mut self.session else {
-            self.answers.held.extend_from_slice(raw);
+            self.responses.held.extend_from_slice(raw);
             return Ok(false);
         };
-        let held = &mut self.answers.held;
+        let held = &mut self.responses.held;
         records::decrypt(session, raw, |some| held.extend_from_slice(some)).map_err(Refusal::explained)
     }
 
-    /// The broker has closed: librdkafka still gets what was said before.
+    /// Handles a close by the broker. librdkafka still gets the data that arrived before it.
     fn end(&mut self) -> io::Result<()> {
         self.local.set_nonblocking(false)?;
         write(&mut self.local, &mut self.to_local)?;
-        // It may have closed as well.
+        // Ignore errors: librdkafka may have closed its end too.
         let _already_closed = self.local.shutdown(Shutdown::Both);
         Ok(())
     }
 }
 
-/// None if there is nothing now.
+/// Reads without blocking. None if no data is available.
 fn read(from: &mut impl Read, buffer: &mut [u8]) -> io::Result<Option<usize>> {
     match from.read(buffer) {
         Ok(count) => Ok(Some(count)),
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
             Ok(None)
         }
-        // As good as closed.
+        // Treat a reset as end of stream.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(Some(0)),
         Err(error) => Err(error),
     }
 }
 
-/// As much as goes now.
+/// Writes as much as possible without blocking.
 fn write(to: &mut impl Write, waiting: &mut BytesMut) -> io::Result<()> {
     while !waiting.is_empty() {
         match to.write(waiting) {
             Ok(count) => waiting.advance(count),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // Reading tells of the end, behind what was said before.
+            // Drop the data. The next reads report the close, after any data that arrived before it.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
             {
@@ -303,16 +303,17 @@ mod tests {
         body
     }
 
-    /// Answers a login and whatever else comes, and returns the other requests. `logins`: how many are expected.
+    /// A fake broker that responds to logins and other requests, and returns the latter. `logins` is the
+    /// expected number of logins.
     fn broker(mut socket: TcpStream, logins: usize, requests: usize) -> Vec<Vec<u8>> {
         let (mut seen, mut done) = (Vec::new(), 0);
         while seen.len() < requests || done < logins {
             let request = receive(&mut socket);
             let correlation = &request[4..8];
             let answer = match request[..2] {
-                // No error, no mechanisms.
+                // A SaslHandshake response: no error, no mechanisms.
                 [0, 17] => [correlation, &[0; 6]].concat(),
-                // No error, no message, no token, a lifetime of 100 ms.
+                // A SaslAuthenticate response: no error, no message, no token, and a session lifetime of 100 ms.
                 [0, 36] => {
                     done += 1;
                     [correlation, &[0, 0, 0xff, 0xff, 0, 0, 0, 0], &100_u64.to_be_bytes()].concat()
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_authenticates_anew_between_two_requests_and_nobody_notices() {
+    fn reauthentication_between_two_requests_is_transparent() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let accepted = listener.accept().unwrap().0;
@@ -348,7 +349,7 @@ mod tests {
         let request = |number: u8| [&[0, 3, 0, 1, 0, 0, 0, number], &b"request"[..]].concat();
         local.write_all(&frame(&request(1))).unwrap();
         assert_eq!(receive(&mut local), b"\0\0\0\x01answer");
-        // Half a request holds up a login that is due.
+        // A partly sent request delays a re-authentication that is due.
         let second = frame(&request(2));
         local.write_all(&second[..9]).unwrap();
         std::thread::sleep(Duration::from_millis(150));

@@ -1,13 +1,14 @@
-//! librdkafka's way to brokers with TLS or SASL.
+//! A relay that adds TLS and SASL to librdkafka's connections.
 //!
 //! ```text
 //! librdkafka <- plain text, a pair of sockets -> Carrier <- TLS, SASL -> broker
 //! ```
-//! librdkafka has no TLS here: OpenSSL takes minutes to compile, and the rest of Thalweg has another library. So it is given one end of
-//! a pair of sockets in place of each connection, and a thread carries on what it says there. The pair has no address: no other
-//! process can get at it.
+//! librdkafka is built without TLS, because OpenSSL takes minutes to compile and the rest of Thalweg uses
+//! another library. Instead of each connection, it gets one end of a socket pair, and a thread relays between
+//! the other end and the broker. The pair has no address, so no other process can connect to it.
 //!
-//! A tool has one client, and so one [`Route`]. What no other attempt would mend is kept there, for the tool to end with.
+//! A tool has one client, and so one [`Route`]. It stores any authentication failure that a retry cannot fix,
+//! so that the tool can exit with it.
 
 mod carrier;
 
@@ -33,7 +34,7 @@ const LOGGER: &str = "org.apache.kafka.clients.NetworkClient";
 
 static ROUTE: OnceLock<Route> = OnceLock::new();
 
-/// How connections are made from now on.
+/// The settings and state of all relayed connections.
 #[derive(Debug)]
 pub struct Route {
     pub security: Security,
@@ -44,7 +45,7 @@ pub struct Route {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Our ends of pairs that librdkafka has not connected yet, by its end.
+    /// The relay's end of each socket pair that librdkafka has not connected yet, keyed by librdkafka's end.
     begun: HashMap<RawFd, UnixStream>,
     refusal: Option<Refusal>,
 }
@@ -58,13 +59,13 @@ impl Route {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Carries one connection to its end.
+    /// Relays one connection until it closes.
     fn carry(&self, address: &Address, local: UnixStream) {
         let carrier = Carrier::open(self, address, local);
         let error = match carrier {
             Ok(mut carrier) => {
                 self.state().refusal = None;
-                // librdkafka tells of an end that it did not want.
+                // librdkafka itself logs an unexpected disconnect.
                 match carrier.run() {
                     Ok(()) => return,
                     Err(error) => error,
@@ -75,7 +76,7 @@ impl Route {
         let client = &self.client_id;
         match ClientError::broken(address, error) {
             ClientError::Unauthenticated(refusal) => {
-                // As often as it is tried, it is told once.
+                // Log the failure only once, however often librdkafka reconnects.
                 if self.state().refusal.replace(refusal.clone()).is_none() {
                     let what = format!(
                         "[clientId={client}] Connection to {address} failed authentication due to: {refusal}"
@@ -93,17 +94,18 @@ pub fn is_in_use() -> bool {
     ROUTE.get().is_some()
 }
 
-/// Why brokers and this client do not come together, in the words of the Java client; None as long as they may.
+/// The authentication failure as the Java client would report it; None if there has been none.
 pub fn refusal() -> Option<Exception> {
     let refusal = ROUTE.get()?.state().refusal.clone()?;
     Some(Exception::new(refusal.exception(), refusal.message))
 }
 
-/// Gives a client its first brokers, which it must not have yet, and has it reach all of them by `route`.
+/// Gives a client its bootstrap servers, which it must not have yet, and makes it connect to all brokers
+/// through `route`.
 ///
 /// # Errors
-/// If this process has such a client already, or librdkafka takes none of the servers.
-pub fn lead<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -> Result<(), Failure> {
+/// If this process already has such a client, or librdkafka accepts none of the servers.
+pub fn attach<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -> Result<(), Failure> {
     let servers = parse_bootstrap(servers).map_err(Failure::message)?;
     let list = servers.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
     let list = CString::new(list).map_err(|error| Failure::message(error.to_string()))?;
@@ -111,9 +113,10 @@ pub fn lead<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -
         return Err(Failure::message("thalweg: only one client per process can use TLS or SASL"));
     }
     let native = client.native_ptr();
-    // SAFETY: `native` is a live client for as long as `client` is borrowed, and its configuration is a field of it. librdkafka reads
-    // the two callbacks when it connects to a broker, and does not before `rd_kafka_brokers_add` has given it one; that starts the
-    // broker's thread, which so sees what was written here. The callbacks are functions and live for ever.
+    // SAFETY: `native` is a live client for as long as `client` is borrowed, and its configuration is a field
+    // of it. librdkafka reads the two callbacks when it connects to a broker, which cannot happen before
+    // `rd_kafka_brokers_add` has given it one; that starts the broker's thread, which therefore sees what was
+    // written here. The callbacks are plain functions with a static lifetime.
     let added = unsafe {
         let configuration = bindings::rd_kafka_conf(native).cast_mut();
         bindings::rd_kafka_conf_set_socket_cb(configuration, Some(make_socket));
@@ -127,7 +130,7 @@ pub fn lead<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -
     }
 }
 
-/// In place of `socket(2)`: one end of a pair, or -1.
+/// librdkafka's `socket(2)` callback. Returns one end of a socket pair, or -1.
 extern "C" fn make_socket(_: c_int, _: c_int, _: c_int, _: *mut c_void) -> c_int {
     let (Some(route), Ok((theirs, ours))) = (ROUTE.get(), UnixStream::pair()) else { return -1 };
     let theirs = theirs.into_raw_fd();
@@ -135,10 +138,10 @@ extern "C" fn make_socket(_: c_int, _: c_int, _: c_int, _: *mut c_void) -> c_int
     theirs
 }
 
-/// In place of `connect(2)`: 0, or an error number. `node` is the broker's `HOST:PORT`.
+/// librdkafka's `connect(2)` callback. Returns 0 or an errno. `node` is the broker's `HOST:PORT`.
 ///
 /// # Safety
-/// As librdkafka calls it: `node` is a string that ends with a zero byte.
+/// `node` must be a NUL-terminated string, as librdkafka guarantees.
 unsafe extern "C" fn connect(
     socket: c_int,
     _: *const sockaddr,
@@ -146,7 +149,7 @@ unsafe extern "C" fn connect(
     node: *const c_char,
     _: *mut c_void,
 ) -> c_int {
-    // SAFETY: librdkafka passes the name that it keeps of the broker, under that broker's lock.
+    // SAFETY: librdkafka passes its own copy of the broker's name, and holds that broker's lock during the call.
     let node = unsafe { CStr::from_ptr(node) }.to_string_lossy().into_owned();
     let address = parse_bootstrap(&node).ok().and_then(|found| found.into_iter().next());
     let (Some(route), Some(address)) = (ROUTE.get(), address) else { return nix::libc::EINVAL };
