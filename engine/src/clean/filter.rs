@@ -25,7 +25,7 @@ pub(super) struct Rules<'a> {
 }
 
 /// Finds the records of a batch that are retained. It works in steps, so that the caller can yield to other tasks.
-pub(super) struct Sieve<'a> {
+pub(super) struct RecordFilter<'a> {
     view: BatchView<'a>,
     body: &'a [u8],
     records: Records<'a>,
@@ -39,7 +39,7 @@ pub(super) struct Sieve<'a> {
 
 /// The result of filtering a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kept {
+pub(super) enum Retained {
     /// The batch is retained unchanged.
     Whole,
     Nothing,
@@ -54,10 +54,10 @@ pub(super) struct Part {
     pub body: Vec<u8>,
 }
 
-impl<'a> Sieve<'a> {
+impl<'a> RecordFilter<'a> {
     /// `body` is the batch's decompressed records.
-    pub fn new(view: BatchView<'a>, body: &'a [u8]) -> Sieve<'a> {
-        Sieve {
+    pub fn new(view: BatchView<'a>, body: &'a [u8]) -> RecordFilter<'a> {
+        RecordFilter {
             view,
             body,
             records: Records::new(body, view.count()),
@@ -76,14 +76,14 @@ impl<'a> Sieve<'a> {
             let start = self.records.position();
             let Some(record) = self.records.next().transpose()? else { return Ok(false) };
             self.count += 1;
-            if self.stays(&record, rules) {
+            if self.is_retained(&record, rules) {
                 self.keep(start..self.records.position(), &record);
             }
         }
         Ok(true)
     }
 
-    fn stays(&self, record: &Record<'_>, rules: &Rules<'_>) -> bool {
+    fn is_retained(&self, record: &Record<'_>, rules: &Rules<'_>) -> bool {
         let offset = self.view.base_offset() + i64::from(record.offset_delta);
         if offset > rules.map.latest() {
             return true;
@@ -105,13 +105,13 @@ impl<'a> Sieve<'a> {
     }
 
     /// Returns the result, after the last step.
-    pub fn finish(self, rules: &Rules<'_>) -> Kept {
+    pub fn finish(self, rules: &Rules<'_>) -> Retained {
         let sets_horizon = self.has_tombstone && horizon(&self.view).is_none();
         if self.kept_count == 0 {
-            return Kept::Nothing;
+            return Retained::Nothing;
         }
         if self.kept_count == self.count && !sets_horizon {
-            return Kept::Whole;
+            return Retained::Whole;
         }
         let retention_ms = i64::try_from(rules.delete_retention_ms).unwrap_or(i64::MAX);
         let new_base = sets_horizon.then(|| rules.now_ms.saturating_add(retention_ms));
@@ -130,7 +130,7 @@ impl<'a> Sieve<'a> {
             header.put(MAX_TIMESTAMP_AT, &greatest.to_be_bytes());
         }
         header.put(COUNT_AT, &self.kept_count.to_be_bytes());
-        Kept::Part(Part { header, body })
+        Retained::Part(Part { header, body })
     }
 
     /// Encodes the retained records with timestamp deltas relative to a new base timestamp.
@@ -177,9 +177,9 @@ pub(super) fn emptied(view: &BatchView<'_>) -> Vec<u8> {
 
 /// Sets the delete horizon of a transaction marker that is no longer needed.
 pub(super) fn with_horizon(view: BatchView<'_>, at_ms: i64) -> Vec<u8> {
-    let mut sieve = Sieve::new(view, view.body());
-    sieve.kept.push(0..view.body().len());
-    let body = sieve.rebased(at_ms);
+    let mut filter = RecordFilter::new(view, view.body());
+    filter.kept.push(0..view.body().len());
+    let body = filter.rebased(at_ms);
     let mut header = BatchHeaderBytes::of(&view);
     header.put(BASE_TIMESTAMP_AT, &at_ms.to_be_bytes());
     header.put(ATTRIBUTES_AT, &(view.attributes() | ATTRIBUTE_DELETE_HORIZON).to_be_bytes());
@@ -223,16 +223,16 @@ mod tests {
         batch
     }
 
-    fn sift(batch: &[u8], map: &OffsetMap, now_ms: i64) -> Kept {
+    fn filter_batch(batch: &[u8], map: &OffsetMap, now_ms: i64) -> Retained {
         let view = BatchView::parse(batch).unwrap();
         let rules = Rules { map, now_ms, delete_retention_ms: 1_000 };
-        let mut sieve = Sieve::new(view, view.body());
-        while sieve.step(&rules, 1).unwrap() {}
-        sieve.finish(&rules)
+        let mut filter = RecordFilter::new(view, view.body());
+        while filter.step(&rules, 1).unwrap() {}
+        filter.finish(&rules)
     }
 
-    fn sealed(kept: Kept) -> Vec<u8> {
-        let Kept::Part(part) = kept else { panic!("{kept:?}") };
+    fn sealed(kept: Retained) -> Vec<u8> {
+        let Retained::Part(part) = kept else { panic!("{kept:?}") };
         let body = part.body.clone();
         part.seal(&body)
     }
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn superseded_and_keyless_records_are_removed_and_offsets_are_preserved() {
         let batch = batch();
-        let left = sealed(sift(&batch, &map(&[(b"a", 500), (b"b", 101), (b"c", 102)]), NOW));
+        let left = sealed(filter_batch(&batch, &map(&[(b"a", 500), (b"b", 101), (b"c", 102)]), NOW));
         let view = BatchView::parse(&left).unwrap();
         assert_eq!((view.base_offset(), view.last_offset(), view.count()), (100, 103, 2));
         assert_eq!((view.producer_id(), view.base_sequence(), view.leader_epoch()), (9, 40, 7));
@@ -265,12 +265,12 @@ mod tests {
     #[test]
     fn a_tombstone_gets_one_delete_horizon_and_is_removed_after_it() {
         let map = map(&[(b"a", 500), (b"b", 101), (b"c", 102)]);
-        let first = sealed(sift(&batch(), &map, NOW));
+        let first = sealed(filter_batch(&batch(), &map, NOW));
         let view = BatchView::parse(&first).unwrap();
         assert!(view.has_delete_horizon());
         assert_eq!(view.base_timestamp(), NOW + 1_000);
-        assert_eq!(sift(&first, &map, NOW + 999), Kept::Whole, "the horizon is not moved");
-        let later = sealed(sift(&first, &map, NOW + 1_000));
+        assert_eq!(filter_batch(&first, &map, NOW + 999), Retained::Whole, "the horizon is not moved");
+        let later = sealed(filter_batch(&first, &map, NOW + 1_000));
         assert_eq!(records(&later), [(102, NOW + 20, Some(b"c".to_vec()))]);
         assert!(BatchView::parse(&later).unwrap().has_delete_horizon());
     }
@@ -278,8 +278,8 @@ mod tests {
     #[test]
     fn records_beyond_the_offset_map_are_retained() {
         let one = BatchBuilder::new().base_offset(100).record(5, None, Some(b"v")).build();
-        assert_eq!(sift(&one, &map(&[(b"x", 99)]), NOW), Kept::Whole);
-        assert_eq!(sift(&one, &map(&[(b"x", 100)]), NOW), Kept::Nothing);
+        assert_eq!(filter_batch(&one, &map(&[(b"x", 99)]), NOW), Retained::Whole);
+        assert_eq!(filter_batch(&one, &map(&[(b"x", 100)]), NOW), Retained::Nothing);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Log compaction, which retains only the last record of each key (`cleanup.policy=compact`).
 //!
 //! ```text
-//! Range::of (what may be cleaned, is it time?) -> OffsetMap of its keys (offset_map, survey)
-//!   -> segment by segment: SegmentReader -> Sieve (filter) -> CleanedWriter -> Log::replace_segments
+//! Range::of (cleanable range, if due) -> OffsetMap of its keys (offset_map, pass)
+//!   -> segment by segment: SegmentReader -> RecordFilter (filter) -> CleanedWriter -> Log::replace_segments
 //! ```
 //!
 //! It follows Kafka's rules and file names; docs/decisions.md says why. A shard compacts one log at a time,

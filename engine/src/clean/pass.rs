@@ -10,7 +10,7 @@ use thalweg_protocol::batch::{BatchView, Codec, Records};
 use thalweg_protocol::message_set::Messages;
 
 use super::CleanerOptions;
-use super::filter::{Kept, Rules, Sieve, cleanable_codec, emptied, horizon, with_horizon};
+use super::filter::{Retained, Rules, RecordFilter, cleanable_codec, emptied, horizon, with_horizon};
 use super::offset_map::OffsetMap;
 use super::pace::Pace;
 use super::range::Range;
@@ -18,7 +18,7 @@ use super::segment::{CleanedWriter, SegmentReader};
 use super::transactions::CleanedTransactions;
 use crate::bounds::{BATCH_BYTES_MAX, CLEAN_ROOM_PAUSE, CLEAN_ROOM_WAIT, CLEAN_SLICE_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
-use crate::log::{Log, Replacement, SegmentInfo, first_batch, is_old, pack, packed_batch, unpack};
+use crate::log::{Log, Replacement, SegmentInfo, first_batch, is_old, compress, packed_batch, unpack};
 use crate::reactor::sync::Latch;
 
 /// Why a pass did not complete.
@@ -65,7 +65,7 @@ pub(crate) async fn clean(
     let pace = Pace::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
     let transactions = CleanedTransactions::new(&log.aborted());
     let mut pass = Pass { log, pace, over, cleaned: Cleaned::default(), transactions };
-    pass.survey(range, &mut map).await?;
+    pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
     let end = (map.latest() + 1).min(range.end);
     let rules = Rules {
@@ -104,7 +104,7 @@ impl Pass<'_> {
     }
 
     /// Puts the keys of the dirty records into the map, until it is full.
-    async fn survey(&mut self, range: &Range, map: &mut OffsetMap) -> Result<(), CleanError> {
+    async fn build_offset_map(&mut self, range: &Range, map: &mut OffsetMap) -> Result<(), CleanError> {
         for segment in range.segments.iter().filter(|segment| segment.next_offset > range.first_dirty) {
             let mut reader = SegmentReader::open(self.log, *segment).await?;
             while let Some(stored) = reader.next(&mut self.pace).await? {
@@ -114,7 +114,7 @@ impl Pass<'_> {
                     continue;
                 }
                 let body = self.unpacked(&reader, &view).await?;
-                if !self.survey_batch(&reader, &view, body.as_deref(), range.first_dirty, map).await? {
+                if !self.add_to_offset_map(&reader, &view, body.as_deref(), range.first_dirty, map).await? {
                     return Ok(());
                 }
                 map.note(view.last_offset());
@@ -125,7 +125,7 @@ impl Pass<'_> {
     }
 
     /// Puts a batch's keys into the map. Returns false if the map is full.
-    async fn survey_batch(
+    async fn add_to_offset_map(
         &mut self,
         reader: &SegmentReader,
         view: &BatchView<'_>,
@@ -185,7 +185,7 @@ impl Pass<'_> {
     async fn clean_group(&mut self, group: &[SegmentInfo], rules: &Rules<'_>) -> Result<(), CleanError> {
         let Some(first) = group.first() else { return Ok(()) };
         let before: u64 = group.iter().map(|segment| segment.bytes).sum();
-        if !self.finds_room(before).await? {
+        if !self.wait_for_disk_space(before).await? {
             return Err(CleanError::NoRoom { bytes: before });
         }
         let Some(mut writer) = CleanedWriter::create(self.log, first.base_offset).await? else {
@@ -208,7 +208,7 @@ impl Pass<'_> {
 
     /// Whether the disk has `bytes` of free space. It waits a few seconds for the space of segments that this
     /// pass has replaced.
-    async fn finds_room(&self, bytes: u64) -> Result<bool, CleanError> {
+    async fn wait_for_disk_space(&self, bytes: u64) -> Result<bool, CleanError> {
         let io = self.log.io();
         let has_room = || self.log.room().has_beside_reserve(bytes);
         let until =
@@ -236,7 +236,7 @@ impl Pass<'_> {
         self.check()?;
         if let (Some(first), Some(last)) = (group.first(), group.last()) {
             let offsets = first.base_offset..last.next_offset;
-            self.log.gather_aborted(offsets, &self.transactions.gone).await?;
+            self.log.merge_transaction_indexes(offsets, &self.transactions.gone).await?;
         }
         match self.log.replace_segments(&bases, cleaned).await? {
             Replacement::Done => {
@@ -263,7 +263,7 @@ impl Pass<'_> {
                 let current = self.current(&reader, &batch).await?;
                 let Ok(view) = BatchView::parse(&current) else { panic!("a batch that was just checked") };
                 let keeps_sequence = last_of_producer.get(&view.producer_id()) == Some(&view.last_offset());
-                let left = self.sift(&reader, &batch, &view, rules, keeps_sequence).await?;
+                let left = self.filter_batch(&reader, &batch, &view, rules, keeps_sequence).await?;
                 changed |= left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());
                 if let Some(left) = left {
                     writer.push(&left).await?;
@@ -276,7 +276,7 @@ impl Pass<'_> {
 
     /// Filters a batch, and returns None if nothing is retained. `batch` is the stored form and `view` the
     /// same in format 2, in which it is rewritten if any record is removed.
-    async fn sift(
+    async fn filter_batch(
         &mut self,
         reader: &SegmentReader,
         batch: &Bytes,
@@ -285,9 +285,9 @@ impl Pass<'_> {
         keeps_sequence: bool,
     ) -> Result<Option<Bytes>, CleanError> {
         if view.is_control() {
-            return Ok(self.sift_marker(batch, view, rules, keeps_sequence));
+            return Ok(self.filter_marker(batch, view, rules, keeps_sequence));
         }
-        self.transactions.meet(view);
+        self.transactions.note_batch(view);
         if view.base_offset() > rules.map.latest() {
             return Ok(Some(batch.clone()));
         }
@@ -297,19 +297,19 @@ impl Pass<'_> {
             return Ok(keeps_sequence.then_some(left));
         }
         let body = self.unpacked(reader, view).await?;
-        let mut sieve = Sieve::new(*view, body.as_deref().unwrap_or(view.body()));
-        while sieve.step(rules, CLEAN_SLICE_BYTES).map_err(|error| reader.damage(error.to_string()))? {
+        let mut filter = RecordFilter::new(*view, body.as_deref().unwrap_or(view.body()));
+        while filter.step(rules, CLEAN_SLICE_BYTES).map_err(|error| reader.damage(error.to_string()))? {
             self.turn(CLEAN_SLICE_BYTES).await?;
         }
-        let part = match sieve.finish(rules) {
-            Kept::Whole => return Ok(Some(batch.clone())),
-            Kept::Nothing if keeps_sequence && view.count() == 0 => return Ok(Some(batch.clone())),
-            Kept::Nothing if keeps_sequence => return Ok(Some(emptied(view).into())),
-            Kept::Nothing => return Ok(None),
-            Kept::Part(part) => part,
+        let part = match filter.finish(rules) {
+            Retained::Whole => return Ok(Some(batch.clone())),
+            Retained::Nothing if keeps_sequence && view.count() == 0 => return Ok(Some(batch.clone())),
+            Retained::Nothing if keeps_sequence => return Ok(Some(emptied(view).into())),
+            Retained::Nothing => return Ok(None),
+            Retained::Part(part) => part,
         };
         let codec = view.codec().unwrap_or(Codec::None);
-        let body = pack(self.log.io(), codec, &part.body).await.map_err(|what| reader.damage(what))?;
+        let body = compress(self.log.io(), codec, &part.body).await.map_err(|what| reader.damage(what))?;
         let mut left = part.seal(&body);
         if let Some(codec) = codec_of_old(batch) {
             left = packed_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
@@ -322,7 +322,7 @@ impl Pass<'_> {
 
 impl Pass<'_> {
     /// Filters a control batch, and returns None if it is removed.
-    fn sift_marker(
+    fn filter_marker(
         &mut self,
         batch: &Bytes,
         view: &BatchView<'_>,

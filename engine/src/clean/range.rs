@@ -36,7 +36,7 @@ impl Range {
         let (mut segments, cleaned) = log.cleanable_segments();
         let log_start = log.log_start();
         let first_dirty = if cleaned < log_start { log_start } else { cleaned };
-        let end = first_young(log, &segments, first_dirty, now_ms).await?;
+        let end = first_uncleanable(log, &segments, first_dirty, now_ms).await?;
         // Stop at the last stable offset, because the outcome of open transactions is unknown.
         let stable = log.last_stable();
         segments.retain(|segment| segment.base_offset < end && segment.next_offset <= stable);
@@ -84,7 +84,7 @@ impl Range {
 }
 
 /// Offset of the first dirty segment that holds a record younger than `min.compaction.lag.ms`.
-async fn first_young(
+async fn first_uncleanable(
     log: &Rc<Log>,
     segments: &[SegmentInfo],
     first_dirty: i64,

@@ -63,7 +63,7 @@ impl SegmentReader {
         if total > LARGE_BATCH_BYTES {
             check_memory(self.log.io(), total.saturating_mul(CLEAN_COPIES))?;
         }
-        self.check_place(&header)?;
+        self.check_offsets_and_epoch(&header)?;
         self.end = header.last_offset + 1;
         let batch = self.at_position(total).await?;
         self.check_crc(&header, &batch, pace).await?;
@@ -73,7 +73,7 @@ impl SegmentReader {
 
     /// Checks the base offset and leader epoch, which no CRC covers. One flipped bit in them could make a
     /// key's newest record look like an old one.
-    fn check_place(&self, header: &BatchHeader) -> Result<(), CleanError> {
+    fn check_offsets_and_epoch(&self, header: &BatchHeader) -> Result<(), CleanError> {
         let BatchHeader { base_offset, last_offset, leader_epoch, .. } = *header;
         let places = self.end..self.segment.next_offset;
         if !places.contains(&base_offset) || !places.contains(&last_offset) {

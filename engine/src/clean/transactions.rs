@@ -15,7 +15,7 @@ pub(super) struct CleanedTransactions {
     /// The first and last offsets of each producer's aborted transactions, in order. They never overlap.
     aborted: HashMap<i64, Vec<(i64, i64)>>,
     /// The producers that have had transactional batches since their last marker.
-    met: HashSet<i64>,
+    seen: HashSet<i64>,
     /// The marker offsets of the aborted transactions that this pass removes completely, in order.
     pub gone: Vec<i64>,
 }
@@ -26,7 +26,7 @@ impl CleanedTransactions {
         for one in all {
             aborted.entry(one.producer_id).or_default().push((one.first_offset, one.last_offset));
         }
-        CleanedTransactions { aborted, met: HashSet::new(), gone: Vec::new() }
+        CleanedTransactions { aborted, seen: HashSet::new(), gone: Vec::new() }
     }
 
     /// Whether the batch belongs to an aborted transaction.
@@ -40,15 +40,15 @@ impl CleanedTransactions {
     }
 
     /// Records that the pass has read a data batch, whether or not it is retained.
-    pub fn meet(&mut self, view: &BatchView<'_>) {
+    pub fn note_batch(&mut self, view: &BatchView<'_>) {
         if view.is_transactional() {
-            self.met.insert(view.producer_id());
+            self.seen.insert(view.producer_id());
         }
     }
 
     /// Whether the pass has read any batch of the transaction that this marker ends.
     pub fn is_needed(&mut self, marker: &BatchView<'_>) -> bool {
-        self.met.remove(&marker.producer_id())
+        self.seen.remove(&marker.producer_id())
     }
 
     /// Records that a marker is removed.

@@ -9,9 +9,9 @@ use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_lo
 
 use super::intake;
 use super::lane::effective;
-use super::produced::{Place, Produced, TransactionMarker};
+use super::produced::{BatchOffsets, Produced, TransactionMarker};
 use super::producer::{ProducedBatch, Verdict};
-use super::tail::{Chunk, Mark, Wanted};
+use super::tail::{Chunk, Mark, ChunkRequest};
 use super::{AppendOptions, Durability, FileKind, Log, LogState, TimestampType, gap_between};
 use crate::batch::BatchHeader;
 use crate::bounds::{BATCH_BYTES_MAX, MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};
@@ -65,9 +65,9 @@ pub enum Origin {
 }
 
 /// A batch to append, with its offsets, leader epoch and producer data.
-pub(super) struct Addition<'a> {
+pub(super) struct NewBatch<'a> {
     pub batch: &'a [u8],
-    pub place: Place,
+    pub place: BatchOffsets,
     pub epoch: i32,
     pub produced: Option<Produced>,
 }
@@ -164,15 +164,15 @@ impl Log {
         let is_marker = matches!(origin, Origin::Transaction);
         let claim = if is_marker { self.claim().max(Claim::Reserve) } else { self.claim() };
         self.check_room(claim, batch.len())?;
-        let turn = match self.placing.try_acquire(1) {
-            Some(turn) => turn,
-            None => Box::pin(self.with_retries(claim, self.placing.acquire(1))).await?,
+        let permit = match self.append_lock.try_acquire(1) {
+            Some(permit) => permit,
+            None => Box::pin(self.wait_unless_full(claim, self.append_lock.acquire(1))).await?,
         };
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
         if !is_marker && intake::is_needed(&self.io, &self.options(), append_options, &batch) {
-            batch = Box::pin(self.taken_in(batch, append_options)).await?;
+            batch = Box::pin(self.validate_and_convert(batch, append_options)).await?;
         }
         if append_options.must_fit_segment {
             self.check_fits_segment(batch.len())?;
@@ -186,7 +186,7 @@ impl Log {
         let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
         let admitted = match self.volume().admission.try_acquire(room) {
             Some(admitted) => admitted,
-            None => Box::pin(self.with_retries(claim, self.volume().admission.acquire(room))).await?,
+            None => Box::pin(self.wait_unless_full(claim, self.volume().admission.acquire(room))).await?,
         };
         if !self.is_tail_ready() {
             Box::pin(self.prepare_tail()).await?;
@@ -199,8 +199,8 @@ impl Log {
         if let Some(marker) = raising {
             self.state.borrow().check_raises_epoch(marker).map_err(AppendError::Rejected)?;
         }
-        let placed = self.place(origin, &batch, admitted)?;
-        drop(turn);
+        let placed = self.assign_and_add(origin, &batch, admitted)?;
+        drop(permit);
         if let Placed::New { appended, .. } = &placed {
             self.count_appended(appended, batch.len());
         }
@@ -247,15 +247,15 @@ impl Log {
         }
     }
 
-    /// Waits for `turn`, but fails if the disk becomes full meanwhile.
-    pub(super) async fn with_retries<T>(
+    /// Waits for `permit`, but fails if the disk becomes full meanwhile.
+    pub(super) async fn wait_unless_full<T>(
         &self,
         claim: Claim,
-        turn: impl Future<Output = T>,
+        permit: impl Future<Output = T>,
     ) -> Result<T, AppendError> {
         match claim {
-            Claim::All => Ok(turn.await),
-            claim => self.volume().unless_refused(claim, turn).await,
+            Claim::All => Ok(permit.await),
+            claim => self.volume().unless_refused(claim, permit).await,
         }
     }
 
@@ -292,7 +292,7 @@ impl Log {
     pub(super) async fn wait_committed(&self, last_offset: i64) -> Result<(), AppendError> {
         loop {
             let progress = self.progress.notified();
-            if self.state.borrow().reach.committed() > last_offset {
+            if self.state.borrow().offsets.committed() > last_offset {
                 return Ok(());
             }
             self.check_appendable()?;
@@ -301,7 +301,7 @@ impl Log {
         }
     }
 
-    fn place(
+    fn assign_and_add(
         self: &Rc<Self>,
         origin: Origin,
         batch: &Bytes,
@@ -318,11 +318,11 @@ impl Log {
         let state = &mut *guard;
         let produced = Produced::of(&view);
         if let Some(Verdict::Duplicate(batch)) =
-            produced.map(|produced| state.judge(&produced, origin)).transpose()?
+            produced.map(|produced| state.validate(&produced, origin)).transpose()?
         {
             return Ok(Placed::Duplicate { appended: duplicate(state, &batch) });
         }
-        let base_offset = state.reach.end();
+        let base_offset = state.offsets.end();
         let Some(last_offset) =
             base_offset.checked_add(i64::from(view.last_offset_delta())).filter(|o| *o < i64::MAX)
         else {
@@ -336,7 +336,7 @@ impl Log {
             base_offset,
             last_offset,
             log_append_time_ms,
-            log_start: state.reach.log_start(),
+            log_start: state.offsets.log_start(),
             duplicate: false,
         };
         drop(guard);
@@ -347,30 +347,30 @@ impl Log {
                 stamp_log_append_time(bytes, now_ms);
             }
         };
-        let place = Place { base_offset, last_offset, timestamp_ms };
-        let ticket = self.add(Addition { batch, place, epoch, produced }, patch, admitted);
+        let place = BatchOffsets { base_offset, last_offset, timestamp_ms };
+        let ticket = self.add(NewBatch { batch, place, epoch, produced }, patch, admitted);
         Ok(Placed::New { ticket, appended })
     }
 
     /// Copies a batch into the tail and submits it to the journal. Returns None if it is acknowledged from memory.
     pub(super) fn add(
         self: &Rc<Self>,
-        Addition { batch, place, epoch, produced }: Addition<'_>,
+        NewBatch { batch, place, epoch, produced }: NewBatch<'_>,
         patch: impl FnOnce(&mut [u8]),
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
-        let Place { base_offset, last_offset, timestamp_ms } = place;
+        let BatchOffsets { base_offset, last_offset, timestamp_ms } = place;
         let journal = self.choose_journal(state);
         let sealed = self.make_room(state, batch.len(), last_offset, timestamp_ms);
         // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
-        let follows = state.reach.end();
+        let follows = state.offsets.end();
         let mark = Mark { base_offset: follows, start: 0, sequence: 0 };
         let now = self.io.recent();
         let stored = state.tail.append(batch, mark, last_offset + 1, patch, now);
         state.active_mut().note(batch.len(), last_offset, timestamp_ms, now);
-        state.reach.append(last_offset + 1);
+        state.offsets.append(last_offset + 1);
         state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
         if let Some(produced) = produced {
             let now_ms = self.io.wall_clock_ms();
@@ -412,10 +412,10 @@ impl Log {
             }
             Err(admitted) => admitted,
         };
-        let submitted = journal.submit(entry, state.reach.end(), Rc::clone(self) as Rc<_>, admitted);
+        let submitted = journal.submit(entry, state.offsets.end(), Rc::clone(self) as Rc<_>, admitted);
         state.tail.set_last_sequence(submitted.sequence);
         if effective(&state.options) == Durability::Memory {
-            state.reach.show_all();
+            state.offsets.expose_all();
             state.settle_transactions();
             self.progress.notify_all();
             return None;
@@ -445,9 +445,9 @@ impl Log {
         }
         let carry = state.carry.take().filter(|(at, _)| at.segment == segment && at.position == position);
         let sealed = state.tail.chunks().back().map(Chunk::first_offset);
-        let bytes = Wanted { bytes, chunk_bytes_max: self.tails.chunk_bytes_max() };
+        let bytes = ChunkRequest { bytes, chunk_bytes_max: self.tails.chunk_bytes_max() };
         let carry = carry.as_ref().map(|(_, bytes)| bytes.as_slice());
-        state.tail.open(segment, position, bytes, carry, now, state.reach.end());
+        state.tail.open(segment, position, bytes, carry, now, state.offsets.end());
         let opened = state.tail.chunks().back().map_or(0, Chunk::capacity);
         let is_first = state.tail.chunks().len() == 1;
         self.tails.opened(&self.volume().tails, opened, is_first);
@@ -527,7 +527,7 @@ impl LogState {
     }
 
     /// Validates a batch against its producer's epoch, sequence numbers and transaction state.
-    fn judge(&self, produced: &Produced, origin: Origin) -> Result<Verdict, Rejection> {
+    fn validate(&self, produced: &Produced, origin: Origin) -> Result<Verdict, Rejection> {
         let (claim, is_transactional) = match produced {
             Produced::Marker(marker) => {
                 let TransactionMarker { producer_id, epoch, coordinator_epoch, .. } = *marker;
@@ -569,7 +569,7 @@ fn duplicate(state: &LogState, batch: &ProducedBatch) -> Appended {
             TimestampType::LogAppendTime => batch.timestamp_ms,
             TimestampType::CreateTime => -1,
         },
-        log_start: state.reach.log_start(),
+        log_start: state.offsets.log_start(),
         duplicate: true,
     }
 }

@@ -62,7 +62,7 @@ impl Log {
         let (key, now) = ((self.content.get(), chunk.segment), self.io.recent());
         if is_cached {
             // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
-            let to = if chunk.sealed && to >= chunk.responsibility() { chunk.filled() } else { to };
+            let to = if chunk.sealed && to >= chunk.flush_end() { chunk.filled() } else { to };
             let batches = chunk.batches_starting_in(from..to);
             self.cold.trusted.add(
                 key,

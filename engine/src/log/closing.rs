@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::index_writer::Occasion;
+use super::index_writer::WriteReason;
 use super::segment::Phase;
 use super::{Log, LogPosition, LogState, Segment};
 use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
@@ -18,7 +18,7 @@ use crate::reactor::sync::OwnedPermit;
 
 impl Log {
     /// Truncates rolled, fully written segments to their data length. The caller holds `flushing`.
-    pub(super) async fn cut_to_size(&self) -> Result<(), IoFailure> {
+    pub(super) async fn trim_rolled_segments(&self) -> Result<(), IoFailure> {
         loop {
             let next = self.state.borrow().rolled(Phase::Closing);
             let Some((base_offset, _)) = next else { return Ok(()) };
@@ -41,9 +41,9 @@ impl Log {
         if self.state.borrow().rolled(Phase::Whole).is_none() {
             return Ok(());
         }
-        let _one = self.indexing.acquire(1).await;
+        let _lock = self.indexing.acquire(1).await;
         // Fix the target now, or continuous appends could keep the loop running forever.
-        let written = self.state.borrow().reach.written().offset;
+        let written = self.state.borrow().offsets.written().offset;
         while !self.is_removed() {
             let mut group = self.state.borrow().ready_to_close(written);
             if group.is_empty() {
@@ -57,18 +57,18 @@ impl Log {
     }
 
     /// Closes segments in a background task, until none is left.
-    pub(super) fn close_beside(self: &Rc<Self>) {
-        if self.state.borrow().rolled(Phase::Whole).is_none() || self.closes_beside.replace(true) {
+    pub(super) fn close_in_background(self: &Rc<Self>) {
+        if self.state.borrow().rolled(Phase::Whole).is_none() || self.is_closing_segments.replace(true) {
             return;
         }
         let log = Rc::clone(self);
         let closing = async move {
             loop {
                 let volume = log.volume();
-                let turn = volume.closings.acquire(1).await;
+                let permit = volume.closings.acquire(1).await;
                 let closed = log.close_segments().await;
                 // Release the permit, so that other logs go first.
-                drop(turn);
+                drop(permit);
                 let Err(failure) = closed else {
                     if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
                         break;
@@ -84,7 +84,7 @@ impl Log {
                 }
                 log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
             }
-            log.closes_beside.set(false);
+            log.is_closing_segments.set(false);
         };
         self.io.spawn("segment closing", closing).detach();
     }
@@ -93,7 +93,7 @@ impl Log {
     /// not be durable, but recovery takes it as proof that the preceding index is.
     async fn close_group(self: &Rc<Self>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
         self.concurrently(group.clone(), async |log, segment| {
-            log.write_index(segment.start, Occasion::Closing).await
+            log.write_index(segment.start, WriteReason::Closing).await
         })
         .await?;
         // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
@@ -108,7 +108,7 @@ impl Log {
             if let Some(segment) = self.state.borrow_mut().segment_mut(closed.start) {
                 segment.phase = Phase::Closed;
             }
-            self.complete_index_beside(closed.start);
+            self.rebuild_index_in_background(closed.start);
         }
         self.count_open_index_entries();
         Ok(())
@@ -148,7 +148,7 @@ impl LogState {
 
     /// The base offset and end offset of the first rolled, fully written segment in this phase.
     fn rolled(&self, phase: Phase) -> Option<(i64, i64)> {
-        let written = self.reach.written().offset;
+        let written = self.offsets.written().offset;
         let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base_offset;
         self.open_segments().windows(2).find(is_ready).map(|pair| (pair[0].base_offset, pair[1].base_offset))
     }
@@ -162,7 +162,7 @@ impl LogState {
 
     /// The written position, capped at the start of the first segment that still has to be closed.
     pub(super) fn closed_end(&self) -> LogPosition {
-        let written = self.reach.written();
+        let written = self.offsets.written();
         let first = self.rolled(Phase::Closing).into_iter().chain(self.rolled(Phase::Whole)).min();
         first.map_or(written, |(segment, _)| written.min(LogPosition::start_of(segment)))
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use super::cold_chunk::ColdChunk;
-use super::cold_pace::ColdPace;
+use super::cold_throttle::ColdThrottle;
 use super::cold_size::ColdSize;
 use super::index_cache::IndexCache;
 use super::large::LargeBatches;
@@ -81,7 +81,7 @@ pub struct ColdCache {
     clock: Cell<u64>,
     next_key: Cell<u64>,
     reads_max: usize,
-    pub(super) pace: ColdPace,
+    pub(super) pace: ColdThrottle,
     /// Cache hits and misses, in chunks.
     wanted: Cell<(u64, u64)>,
     totals: RefCell<ColdTotals>,
@@ -99,7 +99,7 @@ pub(super) struct ColdSource<'a> {
     /// The number of written bytes in the segment.
     pub valid: u64,
     /// The longest time for which a read may be throttled in favour of appends.
-    pub patience: Duration,
+    pub max_delay: Duration,
 }
 
 impl ColdSource<'_> {
@@ -126,7 +126,7 @@ impl ColdCache {
             clock: Cell::new(0),
             next_key: Cell::new(0),
             reads_max,
-            pace: ColdPace::new(paced_rate),
+            pace: ColdThrottle::new(paced_rate),
             wanted: Cell::default(),
             totals: RefCell::default(),
             large: LargeBatches::default(),
@@ -146,28 +146,28 @@ impl ColdCache {
     }
 
     /// Waits for a permit to read from a segment file.
-    pub(super) async fn read_turn(&self, volume: &Volume) -> OwnedPermit {
+    pub(super) async fn read_permit(&self, volume: &Volume) -> OwnedPermit {
         self.reads(volume).acquire(|| volume.producers().is_active(self.io.recent())).await
     }
 
-    /// As [`read_turn`](Self::read_turn), but throttled if producers are active or become active during the wait.
-    async fn paced_turn(&self, source: ColdSource<'_>, bytes: usize) -> OwnedPermit {
+    /// As [`read_permit`](Self::read_permit), but throttled if producers are active or become active during the wait.
+    async fn throttled_permit(&self, source: ColdSource<'_>, bytes: usize) -> OwnedPermit {
         if !self.pace.is_active(self.io.now()) {
-            let turn = self.read_turn(source.volume).await;
-            if source.patience.is_zero() || !self.pace.is_active(self.io.recent()) {
-                return turn;
+            let permit = self.read_permit(source.volume).await;
+            if source.max_delay.is_zero() || !self.pace.is_active(self.io.recent()) {
+                return permit;
             }
         }
-        let wait = self.pace.take_turn(bytes, source.patience, self.io.now());
+        let wait = self.pace.reserve_slot(bytes, source.max_delay, self.io.now());
         if !wait.is_zero() {
             self.io.sleep(wait).await;
         }
-        self.read_turn(source.volume).await
+        self.read_permit(source.volume).await
     }
 
     /// Throttles a send of `bytes` from the page cache while producers are active.
-    pub(super) async fn pace_cached(&self, bytes: usize, patience: Duration) {
-        let wait = self.pace.take_turn(bytes / CACHED_READ_COST_SHARE, patience, self.io.now());
+    pub(super) async fn pace_cached(&self, bytes: usize, max_delay: Duration) {
+        let wait = self.pace.reserve_slot(bytes / CACHED_READ_COST_SHARE, max_delay, self.io.now());
         if !wait.is_zero() {
             self.io.sleep(wait).await;
         }
@@ -267,8 +267,8 @@ impl ColdCache {
         let range = offset..offset + wanted as u64;
         let is_cached = !self.trusted.is_missing(source.key(), offset)
             && source.volume.files.is_cached(source.path, range.clone());
-        let _turn =
-            self.paced_turn(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted }).await;
+        let _permit =
+            self.throttled_permit(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted }).await;
         let file = source.volume.files.open_buffered(source.path).await?;
         let began = self.io.recent();
         let origin = self.trusted.before_read(source.key(), &file, range, source.valid, began);
@@ -337,14 +337,14 @@ impl ColdCache {
 
     /// Reads the chunks after `index` in the background, for a reader that moves forward.
     pub(super) fn read_ahead(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
-        if !source.patience.is_zero() && self.pace.is_crowded(self.io.recent()) {
+        if !source.max_delay.is_zero() && self.pace.is_backlogged(self.io.recent()) {
             return;
         }
         for ahead in source.existing(index + 1..index + 1 + READ_AHEAD_CHUNKS) {
             if self.reads(source.volume).is_mostly_free() {
                 // A chunk further ahead is needed later, so it may be throttled for longer.
-                let patience = source.patience.mul_f64((ahead - index) as f64);
-                self.prefetch(ColdSource { patience, ..source }, ahead);
+                let max_delay = source.max_delay.mul_f64((ahead - index) as f64);
+                self.prefetch(ColdSource { max_delay, ..source }, ahead);
             }
         }
     }
@@ -357,9 +357,9 @@ impl ColdCache {
             return;
         }
         let (cache, volume, path) = (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
-        let ColdSource { log, segment, valid, patience, .. } = source;
+        let ColdSource { log, segment, valid, max_delay, .. } = source;
         let load = async move {
-            let source = ColdSource { volume: &volume, path: &path, log, segment, valid, patience };
+            let source = ColdSource { volume: &volume, path: &path, log, segment, valid, max_delay };
             // Ignore an error: the reader that needs the chunk will retry the read and report it.
             let _ = cache.load(source, key, wanted).await;
         };
@@ -367,7 +367,7 @@ impl ColdCache {
     }
 
     /// Evicts chunks that their reader has finished with.
-    pub(super) fn let_go(&self, source: ColdSource<'_>, indexes: Range<u64>) {
+    pub(super) fn evict(&self, source: ColdSource<'_>, indexes: Range<u64>) {
         let mut contents = self.contents.borrow_mut();
         indexes.for_each(|index| contents.remove((source.log, source.segment, index)));
     }

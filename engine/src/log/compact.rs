@@ -31,8 +31,8 @@ impl Log {
         // Records above the high watermark may still be truncated.
         let closed = pairs.take_while(|(segment, next)| {
             segment.phase == Phase::Closed
-                && segment.base_offset < state.reach.checkpointed().segment
-                && next.base_offset <= state.reach.high_watermark()
+                && segment.base_offset < state.offsets.checkpointed().segment
+                && next.base_offset <= state.offsets.high_watermark()
         });
         let info = closed.map(|(segment, next)| SegmentInfo {
             base_offset: segment.base_offset,
@@ -89,7 +89,7 @@ impl Log {
     ///
     /// # Errors
     /// If the transaction index cannot be written.
-    pub(crate) async fn gather_aborted(&self, group: Range<i64>, gone: &[i64]) -> Result<(), IoFailure> {
+    pub(crate) async fn merge_transaction_indexes(&self, group: Range<i64>, gone: &[i64]) -> Result<(), IoFailure> {
         if self.state.borrow().transactions.markers_in(group.clone()).is_empty() {
             return Ok(());
         }

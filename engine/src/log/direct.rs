@@ -16,7 +16,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::flush::Goal;
-use super::gathering::{Ended, Gathering};
+use super::linger::{Ended, Linger};
 use super::load::Load;
 use super::{Log, LogState, gap_between};
 use crate::batch::{BatchHeader, StoredBatch};
@@ -33,14 +33,14 @@ pub(super) struct Direct {
     /// The offset after the last directly written batch.
     end: i64,
     /// None while the log uses the journal.
-    on: Option<Box<Writing>>,
+    on: Option<Box<DirectWriter>>,
 }
 
 /// The state of a log that bypasses the journal.
-struct Writing {
+struct DirectWriter {
     waiting: Option<Waiting>,
     is_running: bool,
-    gathering: Gathering,
+    linger: Linger,
 }
 
 /// Batches that the next write makes durable.
@@ -103,7 +103,7 @@ impl Log {
         state.direct.is_wanted() && state.direct.on.is_none() && state.leads
     }
 
-    /// Switches to direct appends. The caller holds the append lock (`placing`).
+    /// Switches to direct appends. The caller holds `append_lock`.
     pub(super) async fn leave_journal(self: &Rc<Self>) {
         // First flush and sync all of the log's data that is in the journal.
         if self.wait_committed(self.end() - 1).await.is_err() {
@@ -115,18 +115,18 @@ impl Log {
         };
         self.note_synced(reached);
         let mut state = self.state.borrow_mut();
-        if reached.offset != state.reach.end() || !state.leads || !state.direct.is_wanted() {
+        if reached.offset != state.offsets.end() || !state.leads || !state.direct.is_wanted() {
             return;
         }
-        state.direct.on = Some(Box::new(Writing {
+        state.direct.on = Some(Box::new(DirectWriter {
             waiting: None,
             is_running: false,
-            gathering: Gathering::new(self.io.now()),
+            linger: Linger::new(self.io.now()),
         }));
         tracing::debug!(
             "Writing large appends to {} directly to its segments from offset {}",
             self.name,
-            state.reach.end()
+            state.offsets.end()
         );
     }
 
@@ -138,13 +138,13 @@ impl Log {
         bytes: usize,
         admitted: OwnedPermit,
     ) -> Result<CommitTicket, OwnedPermit> {
-        let end = state.reach.end();
+        let end = state.offsets.end();
         let Some(on) = &mut state.direct.on else { return Err(admitted) };
         let waiting = on.waiting.get_or_insert_with(Waiting::default);
         waiting.end = end;
         waiting.bytes += bytes;
         waiting.batches.push((self.io.recent(), admitted));
-        if on.gathering.is_complete(waiting.batches.len()) {
+        if on.linger.is_complete(waiting.batches.len()) {
             waiting.complete.notify_all();
         }
         let ticket = waiting.ticket.clone();
@@ -156,7 +156,7 @@ impl Log {
 
     async fn write_direct(self: Rc<Self>) {
         loop {
-            self.gather().await;
+            self.wait_for_more_batches().await;
             let Some(waiting) = self.take_waiting() else { break };
             let (room, began) = (Rc::clone(&self.volume().room), self.io.now());
             if let Err(failure) = room.awaited(self.write_durably(waiting.end)).await {
@@ -178,15 +178,15 @@ impl Log {
     }
 
     /// Lingers briefly for more batches, if that has improved throughput and latency.
-    async fn gather(&self) {
-        let (complete, patience) = {
+    async fn wait_for_more_batches(&self) {
+        let (complete, delay) = {
             let state = self.state.borrow();
             let Some(on) = &state.direct.on else { return };
             let Some(waiting) = &on.waiting else { return };
-            (waiting.complete.notified(), on.gathering.patience(waiting.batches.len(), self.io.now()))
+            (waiting.complete.notified(), on.linger.delay(waiting.batches.len(), self.io.now()))
         };
-        if !patience.is_zero() {
-            let _ = self.io.timeout(patience, complete).await;
+        if !delay.is_zero() {
+            let _ = self.io.timeout(delay, complete).await;
         }
     }
 
@@ -205,7 +205,7 @@ impl Log {
         let direct = &mut self.state.borrow_mut().direct;
         direct.end = written.end;
         let Some(on) = &mut direct.on else { return };
-        on.gathering.note(&Ended {
+        on.linger.note(&Ended {
             began,
             now,
             batches: written.batches.len(),
@@ -221,7 +221,7 @@ impl Log {
         let next = state.direct.on.take().and_then(|on| on.waiting);
         let groups: Vec<Waiting> = [Some(failed), next].into_iter().flatten().collect();
         state.direct.stop();
-        let (from, end) = (state.reach.committed(), state.reach.end());
+        let (from, end) = (state.offsets.committed(), state.offsets.end());
         let slices = state.tail.read(from, end, usize::MAX, true).unwrap_or_default();
         drop(state);
         let mut last = None;
@@ -237,14 +237,14 @@ impl Log {
             follows = offsets.end;
             last = Some(journal.submit(entry, follows, Rc::clone(self) as Rc<_>, admitted).ticket);
         }
-        let told = async move {
+        let completion = async move {
             let outcome = match last {
                 Some(last) => last.done().await,
                 None => Ok(()),
             };
             tickets.iter().for_each(|ticket| ticket.finish(outcome.clone()));
         };
-        self.io.spawn("direct append", told).detach();
+        self.io.spawn("direct append", completion).detach();
     }
 
     /// Waits until no direct write is queued or in flight.
@@ -275,9 +275,9 @@ impl LogState {
     /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
     pub(crate) fn may_lead(&self) -> bool {
         let direct = &self.direct;
-        let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.reach.synced().offset;
+        let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets.synced().offset;
         // During a truncation, the segments may still hold truncated batches, which recovery must not pick up.
-        !self.is_being_cut && (self.lane == Lane::Cached || is_direct)
+        !self.is_truncating && (self.lane == Lane::Cached || is_direct)
     }
 
     /// Whether a rolled segment is not closed yet.
@@ -288,6 +288,6 @@ impl LogState {
     /// The offset up to which a flush with this goal may write.
     pub(super) fn writable_end(&self, goal: Goal) -> i64 {
         debug_assert!(goal != Goal::Appended || self.direct.on.is_some(), "a write before its commit");
-        if goal == Goal::Appended { self.reach.end() } else { self.reach.committed() }
+        if goal == Goal::Appended { self.offsets.end() } else { self.offsets.committed() }
     }
 }

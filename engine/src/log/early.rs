@@ -21,14 +21,14 @@ impl Log {
     /// advances to it as they are committed here. A lower offset replaces a higher one, since a replica may
     /// have joined the ISR.
     pub fn set_replicated(&self, offset: i64) {
-        self.state.borrow_mut().reach.set_replicated(offset);
+        self.state.borrow_mut().offsets.set_replicated(offset);
         self.tell_high_watermark(offset);
     }
 
     /// Waits until everything that followers can fetch now is committed. False if the log closes or its directory fails first.
     pub async fn wait_for_early_batches(&self) -> bool {
-        let fetchable = self.state.borrow().reach.fetchable();
-        let is_committed = |state: &LogState| state.reach.committed() >= fetchable.min(state.reach.end());
+        let fetchable = self.state.borrow().offsets.fetchable();
+        let is_committed = |state: &LogState| state.offsets.committed() >= fetchable.min(state.offsets.end());
         self.wait_until(|state| is_committed(state) || self.volume().failure().is_some()).await;
         self.with_state(is_committed)
     }
@@ -40,7 +40,7 @@ impl Log {
 
     /// Whether retention must keep the segment at `base_offset`: the log has no role yet, and no later segment has a batch.
     pub(super) fn keeps_for_epoch(&self, state: &LogState, base_offset: i64) -> bool {
-        let later = base_offset + 1..state.reach.end();
+        let later = base_offset + 1..state.offsets.end();
         self.awaits_role.get() && !state.segments.iter().rev().any(|next| later.contains(&next.base_offset))
     }
 
@@ -51,8 +51,8 @@ impl Log {
         }
         // If an earlier batch is uncommitted, its commit wakes the followers. Waking every waiter for each
         // append would cost more.
-        let is_first = state.reach.fetchable() == state.reach.committed();
-        state.reach.make_fetchable();
+        let is_first = state.offsets.fetchable() == state.offsets.committed();
+        state.offsets.make_fetchable();
         if is_first {
             self.progress.notify_all();
         }
@@ -62,15 +62,15 @@ impl Log {
 impl LogState {
     fn has_committed_in(&self, epoch: i32) -> bool {
         let last = self.epochs.starts().last();
-        last.is_some_and(|last| last.epoch == epoch && last.start_offset < self.reach.committed())
+        last.is_some_and(|last| last.epoch == epoch && last.start_offset < self.offsets.committed())
             || Canary::FirstBatchReplicatedEarly.is_active()
     }
 
     /// Whether raising the log start offset to `offset` would break the module's invariant.
     pub(super) fn must_keep_below(&self, offset: i64) -> bool {
-        offset == self.reach.committed()
-            && offset > self.reach.log_start()
-            && offset < self.reach.fetchable()
+        offset == self.offsets.committed()
+            && offset > self.offsets.log_start()
+            && offset < self.offsets.fetchable()
             && !Canary::DeletionErasesEpoch.is_active()
     }
 }

@@ -45,12 +45,12 @@ impl Log {
         if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
             return Ok((slice, None));
         }
-        let range = Box::pin(self.leave_to_file(&mut slice, request.offset, content)).await;
+        let range = Box::pin(self.move_to_file_range(&mut slice, request.offset, content)).await;
         Ok((slice, range))
     }
 
     /// Replaces the batches that a read has just validated with a file range, which saves copying them into the socket.
-    async fn leave_to_file(&self, slice: &mut LogSlice, offset: i64, content: u64) -> Option<FileRange> {
+    async fn move_to_file_range(&self, slice: &mut LogSlice, offset: i64, content: u64) -> Option<FileRange> {
         let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
         let limit = Limit {
             bytes_max: LARGE_BATCH_BYTES,
@@ -69,7 +69,7 @@ impl Log {
         // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
         // still in the CPU cache.
         let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
-        self.cold.let_go(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
+        self.cold.evict(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
         let mut left = kept_bytes;
         slice.bytes.retain_mut(|piece| {
             piece.truncate(left);
@@ -81,7 +81,7 @@ impl Log {
 
     fn candidate(&self, request: &ReadRequest, isolation: Isolation) -> Option<Candidate> {
         if request.max_bytes < SEND_FILE_BYTES_MIN
-            || request.offset >= self.state.borrow().reach.written().offset
+            || request.offset >= self.state.borrow().offsets.written().offset
         {
             return None;
         }
@@ -111,7 +111,7 @@ impl Log {
         let Candidate { segment, prefix_end, span, .. } = &candidate;
         let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
         if !self.is_in_tail(request.offset) {
-            self.cold.pace_cached(span.bytes as usize, self.patience(&request, isolation)).await;
+            self.cold.pace_cached(span.bytes as usize, self.max_delay(&request, isolation)).await;
         }
         let mut slice = self.read_below(request, isolation, *prefix_end).await?;
         // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.

@@ -35,9 +35,9 @@ pub(crate) enum Goal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub(crate) enum Written {
-    AsWanted,
+    Complete,
     /// The flush yielded to a task that waits for the flush lock. Sealed chunks may be left.
-    GaveWay,
+    Yielded,
 }
 
 /// Whether a write used direct I/O or the page cache.
@@ -106,7 +106,7 @@ impl Log {
     pub(crate) async fn write_out(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
         let written = self.write_chunks(goal).await?;
         self.tails.reclaim(&self.volume().tails);
-        self.close_beside();
+        self.close_in_background();
         Ok(written)
     }
 
@@ -117,7 +117,7 @@ impl Log {
     /// The first failed write.
     pub(crate) async fn write_backlog(self: &Rc<Self>) -> Result<Written, IoFailure> {
         let written = self.write_out(Goal::Sealed).await?;
-        if written == Written::GaveWay || !self.tails.is_full() {
+        if written == Written::Yielded || !self.tails.is_full() {
             return Ok(written);
         }
         let before = self.tails.memory_bytes();
@@ -131,16 +131,16 @@ impl Log {
     /// Writes chunks up to `goal`. A flush of sealed chunks yields to any task that waits for the flush lock:
     /// it is throttled and may never catch up, whereas a checkpoint must finish.
     async fn write_chunks(&self, goal: Goal) -> Result<Written, IoFailure> {
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         if goal == Goal::Sealed {
             self.queued.set(false);
         }
         if self.is_removed() {
-            return Ok(Written::AsWanted);
+            return Ok(Written::Complete);
         }
         self.count_open_index_entries();
         // Retry any trimming that failed during the last flush.
-        self.cut_to_size().await.inspect_err(|_| self.failing.set(true))?;
+        self.trim_rolled_segments().await.inspect_err(|_| self.failing.set(true))?;
         let until = match goal {
             Goal::Sealed => i64::MAX,
             // Fix the target now, or continuous appends could keep the loop running forever.
@@ -148,13 +148,13 @@ impl Log {
         };
         loop {
             let next = self.next_write(goal, until);
-            let Some(write) = next else { return Ok(Written::AsWanted) };
+            let Some(write) = next else { return Ok(Written::Complete) };
             let outcome = self.write(&write, goal).await;
             self.note_disk(&outcome);
             self.note_written(&write, outcome?);
-            self.cut_to_size().await.inspect_err(|_| self.failing.set(true))?;
+            self.trim_rolled_segments().await.inspect_err(|_| self.failing.set(true))?;
             if goal == Goal::Sealed && self.flushing.is_awaited() {
-                return Ok(Written::GaveWay);
+                return Ok(Written::Yielded);
             }
         }
     }
@@ -164,19 +164,19 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(super) async fn write_durably(self: &Rc<Self>, end: i64) -> Result<(), IoFailure> {
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         let volume = self.volume();
-        let mut company = if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
+        let mut shared_sync = if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
         while !self.is_removed()
             && let Some(mut write) = self.next_write(Goal::Appended, end)
         {
-            write.is_durable = company.is_none();
+            write.is_durable = shared_sync.is_none();
             let outcome = self.write(&write, Goal::Appended).await;
             self.note_disk(&outcome);
             self.note_written(&write, outcome?);
         }
-        if let Some(company) = &mut company {
-            company.wait_written().await;
+        if let Some(shared_sync) = &mut shared_sync {
+            shared_sync.wait_written().await;
             if !self.is_removed() {
                 self.sync_segments().await?;
             }
@@ -187,7 +187,7 @@ impl Log {
         let state = self.state.borrow();
         // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
         let is_synced = state.unsynced.is_empty() && !state.has_closing();
-        let written = state.reach.written();
+        let written = state.offsets.written();
         drop(state);
         if is_synced {
             self.note_synced(written);
@@ -210,9 +210,9 @@ impl Log {
 
     async fn write(&self, write: &Write, goal: Goal) -> Result<Route, IoFailure> {
         // Acquire this first, because it may take long, and logs with `durability=disk` also need the other permits.
-        let room = if goal == Goal::Appended { None } else { self.room_behind(write).await };
+        let room = if goal == Goal::Appended { None } else { self.reserve_write_behind(write).await };
         let is_paced = goal == Goal::Sealed && room.is_none();
-        let _turn = if is_paced { self.volume().pace().await } else { None };
+        let _permit = if is_paced { self.volume().pace().await } else { None };
         let bytes = write.pages.len() + write.last_page.len();
         let end = write.file_start + (write.from + bytes) as u64;
         if !self.has_room_for(write.segment, end) {
@@ -227,7 +227,7 @@ impl Log {
             self.state.borrow_mut().unsynced.note(write.segment);
         }
         if let Some(room) = room {
-            if self.state.borrow().true_sized == Some(write.segment) {
+            if self.state.borrow().trimmed_segment == Some(write.segment) {
                 // Sync now, before so many pages are dirty that the sync takes long.
                 self.sync_growth().await?;
             }
@@ -259,7 +259,7 @@ impl Log {
 
     /// Reserves write-behind capacity for a log in the cached lane, if the disk lags or readers need the data
     /// cached. The capacity is bounded per log directory, and is held until the pages are written back.
-    async fn room_behind(&self, write: &Write) -> Option<OwnedPermit> {
+    async fn reserve_write_behind(&self, write: &Write) -> Option<OwnedPermit> {
         let volume = self.volume();
         if self.state.borrow().lane == Lane::Durable || !volume.disk_lags() && !self.should_cache_write(false)
         {
@@ -300,7 +300,7 @@ impl Log {
         if created {
             return self.open_to_write(segment, path).await;
         }
-        self.sync_what_names_follow().await?;
+        self.sync_before_creating_segment().await?;
         let file = self.volume().files.create(path).await?;
         let mut state = self.state.borrow_mut();
         state.unsynced.note_name();
@@ -320,8 +320,8 @@ impl Log {
         let (byte, offset) = chunk.boundary_at(chunk.written);
         let position =
             LogPosition { segment: chunk.segment, position: chunk.file_start + byte as u64, offset };
-        state.identity.note_flush(chunk, state.reach.synced().offset);
-        state.reach.write(position);
+        state.identity.note_flush(chunk, state.offsets.synced().offset);
+        state.offsets.write(position);
     }
 
     /// Evicts chunks that have been idle for long, including the open one, so that an idle log holds no memory.
@@ -329,7 +329,7 @@ impl Log {
         let now = self.io.now();
         let mut state = self.state.borrow_mut();
         loop {
-            let (synced, end) = (state.reach.synced().offset, state.reach.end());
+            let (synced, end) = (state.offsets.synced().offset, state.offsets.end());
             let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
             let droppable =
                 |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
@@ -341,7 +341,7 @@ impl Log {
 
     /// Reads the active segment's last partial page, with which the next chunk must start.
     pub(super) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         self.check_appendable()?;
         let (at, segment) = {
             let state = self.state.borrow();
@@ -350,7 +350,7 @@ impl Log {
                 LogPosition {
                     segment: active.base_offset,
                     position: active.bytes,
-                    offset: state.reach.end(),
+                    offset: state.offsets.end(),
                 },
                 active.base_offset,
             )
@@ -378,7 +378,7 @@ fn plan(chunk: &Chunk, committed: i64, goal: Goal) -> Option<Write> {
     let commits = chunk.end_below(committed);
     let whole = chunk.sealed && commits == chunk.filled();
     let to = match (goal, whole) {
-        (_, true) => chunk.responsibility(),
+        (_, true) => chunk.flush_end(),
         (Goal::Committed | Goal::Appended, false) => commits,
         (Goal::Sealed, false) if chunk.sealed => commits / PAGE_BYTES * PAGE_BYTES,
         (Goal::Sealed, false) => return None,

@@ -9,7 +9,7 @@
 use std::rc::Rc;
 
 use super::index_reader::{IndexFile, StoredIndex};
-use super::index_writer::{Occasion, entries_after};
+use super::index_writer::{WriteReason, entries_after};
 use super::read::ColdSegment;
 use super::segment::{Index, Phase, limits};
 use super::walk::{Step, Walk};
@@ -66,7 +66,7 @@ impl Log {
         if let Some(stored) = stored {
             match self.stored_offsets_before(&segment, &stored, timestamp_ms).await? {
                 Some(offsets) => hints = offsets,
-                None => self.mend_index(&segment).await,
+                None => self.rebuild_index(&segment).await,
             }
         }
         if let Some(Index::Memory { bytes, .. }) =
@@ -98,7 +98,7 @@ impl Log {
         let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(None) };
         let mut stored = self.stored_or_rebuilt(&segment).await?;
         if let Some(found) = stored.filter(|stored| !stored.is_verified) {
-            if !self.is_greatest(&segment, &found).await? {
+            if !self.is_max_timestamp(&segment, &found).await? {
                 self.distrust_index(base_offset, found.times);
             } else if let Some(now) = self.state.borrow_mut().stored_indexes.get_mut(&base_offset) {
                 now.is_verified |= now.max_timestamp == found.max_timestamp;
@@ -118,7 +118,7 @@ impl Log {
     /// Checks the last entry of a time index against the batch that it points to, some batches after it, and
     /// those at the segment's end. An index that has lost its last entries makes the segment look older than
     /// it is. Corrupt batches are skipped.
-    async fn is_greatest(
+    async fn is_max_timestamp(
         self: &Rc<Self>,
         segment: &ColdSegment,
         stored: &StoredIndex,
@@ -136,26 +136,26 @@ impl Log {
         let (timestamp, mut reached) = (entry.map_or(-1, |entry| entry.timestamp), 0);
         let end = self.state.borrow_mut().stored_bytes(segment);
         let last = self.stored_position(segment, stored, i64::MAX).await?;
-        let mut is_greatest = true;
+        let mut is_max_timestamp = true;
         for start in start.into_iter().chain([last]) {
             let mut walk = Walk::new(self, segment, start.max(reached));
             let (first, end) = (walk.chunk(), end.min(walk.position + TIME_INDEX_VERIFIED_BYTES));
-            while is_greatest && walk.position < end {
+            while is_max_timestamp && walk.position < end {
                 match walk.next().await? {
-                    Some(Step::Batch(found)) => is_greatest = found.max_timestamp <= timestamp,
+                    Some(Step::Batch(found)) => is_max_timestamp = found.max_timestamp <= timestamp,
                     Some(Step::Damage { .. }) => (),
                     None => break,
                 }
             }
             reached = walk.position;
-            self.cold.let_go(segment.source(), first.saturating_sub(1)..walk.chunk() + 2);
+            self.cold.evict(segment.source(), first.saturating_sub(1)..walk.chunk() + 2);
         }
         // Evict the index blocks: retention runs this check once on every log, and must not fill the cache of
         // an idle broker.
         for file in [stored.offsets, stored.times] {
             self.cold.indexes.forget(file.version, file.bytes);
         }
-        Ok(is_greatest)
+        Ok(is_max_timestamp)
     }
 
     fn cold_segment_at(&self, base_offset: i64) -> Option<ColdSegment> {
@@ -189,7 +189,7 @@ impl Log {
         let view = || {
             let mut state = self.state.borrow_mut();
             let is_closed = state.segment_mut(base_offset).is_some_and(|s| matches!(s.index, Index::Files));
-            let may_open = (is_closed || self.indexed.get()) && !state.wrong_indexes.contains(&base_offset);
+            let may_open = (is_closed || self.indexed.get()) && !state.corrupt_indexes.contains(&base_offset);
             (state.stored_indexes.get(&base_offset).copied(), may_open, state.stored_bytes(segment))
         };
         let before @ (known, may_open, covered) = view();
@@ -210,12 +210,12 @@ impl Log {
         {
             tracing::warn!("Found a corrupted index of {}, segment {base_offset}", self.name);
             state.stored_indexes.remove(&base_offset);
-            state.wrong_indexes.insert(base_offset);
+            state.corrupt_indexes.insert(base_offset);
         }
     }
 
     /// Rebuilds an index that has returned a wrong result.
-    pub(super) async fn mend_index(self: &Rc<Self>, segment: &ColdSegment) {
+    pub(super) async fn rebuild_index(self: &Rc<Self>, segment: &ColdSegment) {
         let stored = self.state.borrow().stored_indexes.get(&segment.base_offset).copied();
         let Some(stored) = stored.filter(|_| segment.content == self.content.get()) else { return };
         self.distrust_index(segment.base_offset, stored.offsets);
@@ -230,7 +230,7 @@ impl Log {
 
     /// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
     /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
-    pub(super) fn complete_index_beside(self: &Rc<Self>, base_offset: i64) {
+    pub(super) fn rebuild_index_in_background(self: &Rc<Self>, base_offset: i64) {
         let is_stored = self.state.borrow().stored_indexes.contains_key(&base_offset);
         if is_stored || self.is_closing() || self.volume().journals().next().is_none() {
             return;
@@ -262,7 +262,7 @@ impl Log {
         if self.stored_index(segment).await?.is_some() || missing() == 0 {
             return Ok(());
         }
-        let _one = self.rebuilding.acquire(1).await;
+        let _lock = self.rebuilding.acquire(1).await;
         // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
         while let bytes @ 1.. = missing() {
             let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
@@ -306,11 +306,11 @@ impl Log {
                 let _ = indexer.append(span, &mut bytes);
             }
             if walk.chunk() > chunk {
-                self.pass_on(segment, chunk..walk.chunk());
+                self.evict_and_read_ahead(segment, chunk..walk.chunk());
                 chunk = walk.chunk();
             }
         }
-        self.cold.let_go(segment.source(), chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
+        self.cold.evict(segment.source(), chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
         let _ = indexer.finish(&mut bytes);
         Ok(Some(bytes))
     }
@@ -320,7 +320,7 @@ impl Log {
     async fn install_index(self: &Rc<Self>, base_offset: i64, mut front: IndexBytes) {
         let is_closed = {
             let (options, mut state) = (self.options(), self.state.borrow_mut());
-            state.wrong_indexes.remove(&base_offset);
+            state.corrupt_indexes.remove(&base_offset);
             let Some(segment) = state.segment_mut(base_offset) else { return };
             let mut known = None;
             if let Index::Memory { bytes, indexer, .. } = &segment.index {
@@ -336,7 +336,7 @@ impl Log {
             }
             segment.phase == Phase::Closed
         };
-        if is_closed && let Err(failure) = self.write_index(base_offset, Occasion::Closed).await {
+        if is_closed && let Err(failure) = self.write_index(base_offset, WriteReason::Closed).await {
             tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", self.name);
         }
         self.count_all_index_entries();
@@ -355,7 +355,7 @@ impl LogState {
     /// Discards the index state of segments that were deleted or rewritten.
     pub(super) fn forget_indexes(&mut self, is_gone: impl Fn(i64) -> bool) {
         self.stored_indexes.retain(|base_offset, _| !is_gone(*base_offset));
-        self.wrong_indexes.retain(|base_offset| !is_gone(*base_offset));
+        self.corrupt_indexes.retain(|base_offset| !is_gone(*base_offset));
     }
 }
 

@@ -199,9 +199,9 @@ impl<'a> Reader<'a> {
 
     async fn file(&mut self) -> Result<Option<File>, IoFailure> {
         if self.opened.is_none() {
-            let turn = self.log.cold.read_turn(&self.log.volume()).await;
+            let permit = self.log.cold.read_permit(&self.log.volume()).await;
             match self.log.io.open(self.path(), OpenMode::Buffered).await {
-                Ok(file) => self.opened = Some((file, turn)),
+                Ok(file) => self.opened = Some((file, permit)),
                 Err(error) if error.kind() == ErrorKind::NotFound => (),
                 Err(error) => return Err(IoFailure::new("open", self.path(), error)),
             }

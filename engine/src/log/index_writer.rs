@@ -26,7 +26,7 @@ const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
 /// The reason for writing index entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Occasion {
+pub(super) enum WriteReason {
     /// To free memory. Nothing is synced.
     Spill,
     /// The segment is being closed. The files are synced, and the caller syncs the directory.
@@ -37,9 +37,9 @@ pub(super) enum Occasion {
     Shutdown,
 }
 
-impl Occasion {
+impl WriteReason {
     fn is_final(self) -> bool {
-        matches!(self, Occasion::Closing | Occasion::Closed)
+        matches!(self, WriteReason::Closing | WriteReason::Closed)
     }
 }
 
@@ -68,7 +68,7 @@ impl Log {
     /// # Errors
     /// The first failed write. Its entries stay in memory.
     pub(crate) async fn spill_indexes(self: &Rc<Self>) -> Result<(), IoFailure> {
-        let Some(_turns) = self.rebuilding.try_acquire(1).zip(self.indexing.try_acquire(1)) else {
+        let Some(_permits) = self.rebuilding.try_acquire(1).zip(self.indexing.try_acquire(1)) else {
             return Ok(());
         };
         let held: Vec<(i64, Phase)> = self.with_state(|state| {
@@ -76,8 +76,8 @@ impl Log {
             held.map(|segment| (segment.base_offset, segment.phase)).collect()
         });
         for (base_offset, phase) in held {
-            let occasion = if phase == Phase::Closed { Occasion::Closed } else { Occasion::Spill };
-            self.write_index(base_offset, occasion).await?;
+            let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
+            self.write_index(base_offset, reason).await?;
         }
         self.count_all_index_entries();
         Ok(())
@@ -88,7 +88,7 @@ impl Log {
     pub(super) async fn write_index(
         self: &Rc<Self>,
         base_offset: i64,
-        occasion: Occasion,
+        reason: WriteReason,
     ) -> Result<(), IoFailure> {
         let Some(segment) = self.cold_segment(base_offset).filter(|_| !self.is_removed()) else {
             return Ok(());
@@ -107,19 +107,19 @@ impl Log {
             (bytes.clone(), *complete_from, *reached)
         };
         let stored = match before {
-            _ if complete_from == 0 => Some(self.create_index(base_offset, &entries, occasion).await?),
-            Some(before) => self.extend_index(base_offset, before, &entries, occasion).await?,
+            _ if complete_from == 0 => Some(self.create_index(base_offset, &entries, reason).await?),
+            Some(before) => self.extend_index(base_offset, before, &entries, reason).await?,
             None => None,
         };
-        if occasion == Occasion::Spill {
+        if reason == WriteReason::Spill {
             self.indexed.set(false);
         }
         if stored.is_none() {
-            self.remove_index(base_offset, occasion).await?;
+            self.remove_index(base_offset, reason).await?;
         }
         let state = &mut *self.state.borrow_mut();
         let Some(segment) = state.segment_mut(base_offset) else { return Ok(()) };
-        if occasion.is_final() {
+        if reason.is_final() {
             // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
             let verified = stored.filter(|stored| stored.is_verified);
             (segment.index, segment.max_timestamp) = (Index::Files, verified.and_then(|s| s.max_timestamp));
@@ -128,7 +128,7 @@ impl Log {
             bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
             *complete_from = reached;
         }
-        state.wrong_indexes.remove(&base_offset);
+        state.corrupt_indexes.remove(&base_offset);
         match stored {
             Some(stored) => state.stored_indexes.insert(base_offset, stored),
             None => state.stored_indexes.remove(&base_offset),
@@ -140,22 +140,22 @@ impl Log {
         &self,
         base_offset: i64,
         entries: &IndexBytes,
-        occasion: Occasion,
+        reason: WriteReason,
     ) -> Result<StoredIndex, IoFailure> {
         for (kind, content) in KINDS.into_iter().zip([&entries.offset_index, &entries.time_index]) {
             let (path, bytes) = (kind.path(&self.directory(), base_offset), Bytes::copy_from_slice(content));
-            if occasion.is_final() {
+            if reason.is_final() {
                 rename_into_place(&self.io, &path, bytes).await?;
                 continue;
             }
             // Unlink the old file instead of truncating it, because a backup may have a hard link to it.
             unlink(&self.io, &path).await?;
             let file = create_with(&self.io, &path, bytes).await?;
-            if occasion == Occasion::Shutdown && !content.is_empty() {
+            if reason == WriteReason::Shutdown && !content.is_empty() {
                 file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
             }
         }
-        self.settle_index_names(occasion).await?;
+        self.settle_index_names(reason).await?;
         Ok(StoredIndex {
             offsets: self.index_file_of(entries.offset_index.len()),
             times: self.index_file_of(entries.time_index.len()),
@@ -171,7 +171,7 @@ impl Log {
         base_offset: i64,
         before: StoredIndex,
         entries: &IndexBytes,
-        occasion: Occasion,
+        reason: WriteReason,
     ) -> Result<Option<StoredIndex>, IoFailure> {
         let bytes_max = limits(&self.options()).index_bytes_max;
         let room = |file: IndexFile, entry: usize| bytes_max.saturating_sub(file.bytes) / entry * entry;
@@ -186,7 +186,7 @@ impl Log {
             }
             room => (&times[times.len().saturating_sub(room)..], before.times.bytes),
         };
-        let is_synced = occasion != Occasion::Spill;
+        let is_synced = reason != WriteReason::Spill;
         // There is nothing to write. An index found at startup is durable, but one that this process has
         // created may need a sync.
         if offsets.is_empty()
@@ -204,7 +204,7 @@ impl Log {
                 return Ok(None);
             }
         }
-        self.settle_index_names(occasion).await?;
+        self.settle_index_names(reason).await?;
         Ok(Some(StoredIndex {
             offsets: self.index_file_of(before.offsets.bytes + offsets.len()),
             times: self.index_file_of(times_at + times.len()),
@@ -243,18 +243,18 @@ impl Log {
     }
 
     /// Deletes the index files, because stale ones from an earlier shutdown would be mistaken for the segment's index.
-    async fn remove_index(&self, base_offset: i64, occasion: Occasion) -> Result<(), IoFailure> {
+    async fn remove_index(&self, base_offset: i64, reason: WriteReason) -> Result<(), IoFailure> {
         for kind in KINDS {
             unlink(&self.io, &kind.path(&self.directory(), base_offset)).await?;
         }
-        self.settle_index_names(occasion).await
+        self.settle_index_names(reason).await
     }
 
-    async fn settle_index_names(&self, occasion: Occasion) -> Result<(), IoFailure> {
-        match occasion {
-            Occasion::Spill | Occasion::Closing => Ok(()),
-            Occasion::Closed => self.sync_directory().await,
-            Occasion::Shutdown => {
+    async fn settle_index_names(&self, reason: WriteReason) -> Result<(), IoFailure> {
+        match reason {
+            WriteReason::Spill | WriteReason::Closing => Ok(()),
+            WriteReason::Closed => self.sync_directory().await,
+            WriteReason::Shutdown => {
                 self.state.borrow_mut().unsynced.note_name();
                 Ok(())
             }

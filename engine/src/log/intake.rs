@@ -9,9 +9,9 @@
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, NO_TIMESTAMP, Records};
 
-use super::pack::pack_at;
+use super::compress::compress_at;
 use super::record_check::{RecordCheck, TimestampLimits};
-use super::reseal::repacked;
+use super::reseal::with_new_body;
 use super::unpack::unpack;
 use super::{AppendOptions, Log, LogOptions, TimestampType};
 use crate::bounds::{LOOKUP_RECORDS_PER_TURN, UNPACK_SLICE_BYTES};
@@ -76,7 +76,7 @@ impl Log {
     ///
     /// # Errors
     /// If a record is malformed or violates the topic's settings.
-    pub(super) async fn taken_in(
+    pub(super) async fn validate_and_convert(
         &self,
         batch: Bytes,
         append_options: &AppendOptions,
@@ -103,11 +103,11 @@ impl Log {
         let latest = self.check_records(&view, body, bytes_max, check).await?;
         let max_timestamp = if corrects_max { latest } else { view.max_timestamp() };
         let Some(target) = target else {
-            let corrected = || Bytes::from(repacked(&view, codec, max_timestamp, view.body()));
+            let corrected = || Bytes::from(with_new_body(&view, codec, max_timestamp, view.body()));
             return Ok(if max_timestamp == view.max_timestamp() { batch } else { corrected() });
         };
-        let packed = pack_at(io, target, append_options.levels, body).await.map_err(unreadable)?;
-        let stored = Bytes::from(repacked(&view, target, max_timestamp, &packed));
+        let packed = compress_at(io, target, append_options.levels, body).await.map_err(unreadable)?;
+        let stored = Bytes::from(with_new_body(&view, target, max_timestamp, &packed));
         self.check_size(&stored)?;
         Ok(stored)
     }

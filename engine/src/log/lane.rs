@@ -68,7 +68,7 @@ impl Log {
         if self.state.borrow().lane == wanted {
             return Ok(());
         }
-        let _turn = self.placing.acquire(1).await;
+        let _permit = self.append_lock.acquire(1).await;
         match self.change_lane().await {
             Err(error) if wanted == Lane::Cached => {
                 tracing::info!(
@@ -81,7 +81,7 @@ impl Log {
         }
     }
 
-    /// Waits until the log may switch lanes. The caller holds the append lock (`placing`).
+    /// Waits until the log may switch lanes. The caller holds `append_lock`.
     pub(super) async fn change_lane(self: &Rc<Self>) -> Result<(), AppendError> {
         loop {
             self.check_appendable()?;
@@ -90,7 +90,7 @@ impl Log {
                 if state.is_drained() || state.lane == state.options.lane() {
                     break;
                 }
-                state.reach.end()
+                state.offsets.end()
             };
             self.wait_committed(end - 1).await?;
             self.volume().try_checkpointed().await?;
@@ -121,7 +121,7 @@ impl Log {
 impl LogState {
     /// Whether a durable checkpoint covers all appended data, so that no journal is needed to recover it.
     fn is_drained(&self) -> bool {
-        self.reach.checkpointed().offset >= self.reach.end()
+        self.offsets.checkpointed().offset >= self.offsets.end()
     }
 }
 

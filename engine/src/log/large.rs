@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 
 use super::read::ColdSegment;
-use super::stretch::{Found, Stretch};
+use super::window::{BatchLocation, SegmentWindow};
 use super::{Log, LogSlice, ReadRequest};
 use crate::bounds::{
     LARGE_BATCH_PATIENCE, LARGE_BATCH_PAUSE, LARGE_BATCH_SPARES_SHARE, LARGE_BATCHES_BYTES_MAX,
@@ -85,14 +85,14 @@ impl Log {
     pub(super) async fn collect_large(
         self: &Rc<Self>,
         segment: &ColdSegment,
-        found: &Found,
+        found: &BatchLocation,
         request: &ReadRequest,
         slice: LogSlice,
     ) -> Result<LogSlice, ReadError> {
         let room = Arc::new(self.cold.large().room_for(&self.io, found.total).await?);
-        let mut stretch = Stretch::new(self, segment, found.position).for_request(request);
-        stretch.check(found).await?;
-        let parts = stretch.into_slices(found.position..found.end());
+        let mut window = SegmentWindow::new(self, segment, found.position).for_request(request);
+        window.check(found).await?;
+        let parts = window.into_slices(found.position..found.end());
         let piece = |bytes| Bytes::from_owner(Piece { bytes, _room: Arc::clone(&room) });
         Ok(LogSlice {
             bytes: parts.into_iter().map(piece).collect(),

@@ -189,7 +189,7 @@ impl Log {
 
     fn unreadable(&self, offset: i64, what: &str) -> ReadError {
         let segment = ColdSegment {
-            patience: Duration::ZERO,
+            max_delay: Duration::ZERO,
             base_offset: 0,
             volume: self.volume(),
             path: self.directory(),

@@ -12,18 +12,18 @@ mod caching;
 mod closing;
 mod cold;
 mod cold_chunk;
-mod cold_pace;
+mod cold_throttle;
 mod cold_size;
 mod compact;
-mod copy;
-mod cut;
+mod follower;
+mod backup;
 mod direct;
 mod early;
 pub mod epoch;
 mod fetch;
 mod file_range;
 mod flush;
-mod gathering;
+mod linger;
 mod identity;
 mod index;
 mod index_cache;
@@ -39,10 +39,10 @@ mod lookup;
 mod lz4_high;
 mod old_format;
 pub mod options;
-mod pack;
+mod compress;
 mod produced;
 pub mod producer;
-mod reach;
+mod offsets;
 mod read;
 mod read_ends;
 mod rebuild;
@@ -61,7 +61,7 @@ mod shared_segment;
 mod shutdown;
 mod span;
 mod spill;
-mod stretch;
+mod window;
 mod sync;
 mod tail;
 mod tail_cache;
@@ -86,8 +86,8 @@ use std::sync::Arc;
 pub use append::{Appended, Origin, TransactionPass};
 pub use cold::{ColdCache, ColdTotals};
 pub(crate) use compact::SegmentInfo;
-pub use copy::LogRole;
-pub use cut::LogCut;
+pub use follower::LogRole;
+pub use backup::LogCut;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
 pub use file_range::FileRange;
 pub(crate) use flush::{Goal, Written};
@@ -97,8 +97,8 @@ pub(crate) use local_options::LocalOptions;
 pub use lookup::TimestampedOffset;
 pub use old_format::{first_batch, is_old, unpack_set};
 pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
-pub(crate) use pack::pack;
-pub use pack::packed_batch;
+pub(crate) use compress::compress;
+pub use compress::packed_batch;
 pub use produced::TransactionMarker;
 pub(crate) use produced::{Produced, note_stored};
 pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
@@ -136,7 +136,7 @@ use direct::Direct;
 use identity::IdentityState;
 use index_cache::IndexCharge;
 use index_reader::StoredIndex;
-use reach::Reach;
+use offsets::LogOffsets;
 use spill::Spill;
 use tail::Tail;
 use unsynced::Unsynced;
@@ -199,7 +199,7 @@ pub struct LogSeed {
 
 /// The bookkeeping for an evicted chunk whose data is written to its segment but not synced yet.
 #[derive(Clone, Copy, Debug)]
-struct Retired {
+struct EvictedChunk {
     end_offset: i64,
     first_sequence: u64,
 }
@@ -216,21 +216,21 @@ enum Status {
 pub(crate) struct LogState {
     options: Arc<LogOptions>,
     status: Status,
-    reach: Reach,
+    offsets: LogOffsets,
     segments: Vec<Segment>,
     /// The index files that were opened or written, by base offset.
     stored_indexes: BTreeMap<i64, StoredIndex>,
     /// Base offsets of the segments whose index files were found to be corrupt.
-    wrong_indexes: BTreeSet<i64>,
+    corrupt_indexes: BTreeSet<i64>,
     tail: Tail,
     /// The segment's last partial page, read back from disk. The next chunk starts with these bytes.
     carry: Option<(LogPosition, Vec<u8>)>,
     /// Chunks that were evicted before their data was synced, each with its end offset and the first journal
     /// commit that it needs.
-    retired: VecDeque<Retired>,
+    evicted: VecDeque<EvictedChunk>,
     unsynced: Unsynced,
     /// The active segment, if its file was trimmed to its data length. Cleared once the file's growth is synced.
-    true_sized: Option<i64>,
+    trimmed_segment: Option<i64>,
     /// The log end at open, if the last segment file is a link; see `shared_segment`.
     linked_end: Option<LogPosition>,
     producers: Producers,
@@ -251,13 +251,13 @@ pub(crate) struct LogState {
     cut_below: [u64; 2],
     /// Whether a truncation is in progress: no durable checkpoint records it yet, or the segments still hold
     /// truncated data.
-    is_being_cut: bool,
+    is_truncating: bool,
     identity: IdentityState,
 }
 
 /// Where a log is on disk. It changes when the partition is moved to another log directory.
 #[derive(Clone)]
-struct Place {
+struct LogLocation {
     /// `topic-N` in the volume's directory.
     directory: PathBuf,
     volume: Rc<Volume>,
@@ -266,9 +266,9 @@ struct Place {
     room: Rc<DiskRoom>,
 }
 
-impl Place {
-    fn new(directory: PathBuf, volume: Rc<Volume>) -> Place {
-        Place { room: volume.room_for(&directory), directory, volume }
+impl LogLocation {
+    fn new(directory: PathBuf, volume: Rc<Volume>) -> LogLocation {
+        LogLocation { room: volume.room_for(&directory), directory, volume }
     }
 }
 
@@ -277,7 +277,7 @@ pub struct Log {
     id: PartitionId,
     name: TopicPartition,
     io: Io,
-    place: RefCell<Place>,
+    location: RefCell<LogLocation>,
     cold: Rc<ColdCache>,
     tails: Rc<TailCache>,
     end_at_open: Option<i64>,
@@ -299,7 +299,7 @@ pub struct Log {
     /// Whether the last segment write failed.
     failing: Cell<bool>,
     /// The append lock. An append holds it until its offsets are assigned, so that a later append cannot overtake it.
-    placing: Semaphore,
+    append_lock: Semaphore,
     /// Whether the options are only the broker's defaults, which the topic may override. Retention and
     /// compaction are off meanwhile.
     options_unknown: Cell<bool>,
@@ -316,7 +316,7 @@ pub struct Log {
     closed_entries: IndexCharge,
     last_damage: Cell<Option<Resumption>>,
     /// Whether a background task is closing segments.
-    closes_beside: Cell<bool>,
+    is_closing_segments: Cell<bool>,
     /// Whether the active segment's index files are complete and durable up to the position at which the log
     /// was opened.
     indexed: Cell<bool>,
@@ -331,7 +331,7 @@ pub struct Log {
     /// The move to another log directory, if one is in progress.
     relocation: RefCell<Option<Rc<Relocation>>>,
     traffic: Cell<Traffic>,
-    pin: cut::SegmentPin,
+    pin: backup::SegmentPin,
     readers: caching::Readers,
     read_ends: read_ends::ReadEnds,
     /// Sockets may hold pages of the batches below this offset.
@@ -364,8 +364,8 @@ impl Log {
         };
         let content = cold.new_key();
         let mut transactions = seed.transactions;
-        let reach = Reach::found(seed.log_start, at_end, seed.told);
-        transactions.settle(reach.high_watermark());
+        let offsets = LogOffsets::recovered(seed.log_start, at_end, seed.told);
+        transactions.settle(offsets.high_watermark());
         transactions.forget_synced(seed.end_offset);
         let mut unsynced = Unsynced::default();
         if at_end.position == 0 && segments.last().is_some_and(|active| active.created) {
@@ -376,15 +376,15 @@ impl Log {
         let state = LogState {
             options: volume.options.copy_of(options),
             status: seed.corruption.map_or(Status::Open, Status::Corrupt),
-            reach,
+            offsets,
             segments,
             stored_indexes: BTreeMap::new(),
-            wrong_indexes: BTreeSet::new(),
+            corrupt_indexes: BTreeSet::new(),
             tail: Tail::with_chunks_of(tails.chunk_bytes()),
             carry: None,
-            retired: VecDeque::new(),
+            evicted: VecDeque::new(),
             unsynced,
-            true_sized: (at_end.position > 0).then_some(at_end.segment),
+            trimmed_segment: (at_end.position > 0).then_some(at_end.segment),
             linked_end: shared_segment::if_linked(volume.io(), &seed.directory, at_end),
             producers: seed.producers,
             transactions,
@@ -396,14 +396,14 @@ impl Log {
             moves: seed.moves,
             spill: seed.left_out.map(Spill::from),
             cut_below: [0, 0],
-            is_being_cut: false,
+            is_truncating: false,
             identity: IdentityState::default(),
         };
         Rc::new(Log {
             id,
             name,
             io: volume.io().clone(),
-            place: RefCell::new(Place::new(seed.directory, volume)),
+            location: RefCell::new(LogLocation::new(seed.directory, volume)),
             open_entries: IndexCharge::new(&cold.indexes),
             closed_entries: IndexCharge::new(&cold.indexes),
             cold,
@@ -418,14 +418,14 @@ impl Log {
             flushing: Semaphore::new(1),
             queued: Cell::new(false),
             failing: Cell::new(false),
-            placing: Semaphore::new(1),
+            append_lock: Semaphore::new(1),
             options_unknown: Cell::new(false),
             lane_stale: Cell::new(false),
             syncing: Semaphore::new(1),
             indexing: Semaphore::new(1),
             rebuilding: Semaphore::new(1),
             last_damage: Cell::new(None),
-            closes_beside: Cell::new(false),
+            is_closing_segments: Cell::new(false),
             indexed: Cell::new(seed.indexed),
             content: Cell::new(content),
             replacing: Cell::new(false),
@@ -433,7 +433,7 @@ impl Log {
             half_replaced: RefCell::new(None),
             relocation: RefCell::new(None),
             traffic: Cell::default(),
-            pin: cut::SegmentPin::new(),
+            pin: backup::SegmentPin::new(),
             readers: caching::Readers::default(),
             read_ends: read_ends::ReadEnds::default(),
             sent_from_files: Cell::new(0),
@@ -450,22 +450,22 @@ impl Log {
 
     /// `topic-N` in one of the log directories.
     pub fn directory(&self) -> PathBuf {
-        self.place.borrow().directory.clone()
+        self.location.borrow().directory.clone()
     }
 
     pub fn volume(&self) -> Rc<Volume> {
-        Rc::clone(&self.place.borrow().volume)
+        Rc::clone(&self.location.borrow().volume)
     }
 
     /// The free space of the file system that holds the segments.
     pub(crate) fn room(&self) -> Rc<DiskRoom> {
-        Rc::clone(&self.place.borrow().room)
+        Rc::clone(&self.location.borrow().room)
     }
 
     /// Whether the segments are on another file system than the journal.
     pub(crate) fn is_on_other_disk(&self) -> bool {
-        let place = self.place.borrow();
-        !Rc::ptr_eq(&place.room, &place.volume.room)
+        let location = self.location.borrow();
+        !Rc::ptr_eq(&location.room, &location.volume.room)
     }
 
     pub(crate) fn io(&self) -> &Io {
@@ -478,17 +478,17 @@ impl Log {
 
     /// The lowest offset that can be read.
     pub fn log_start(&self) -> i64 {
-        self.state.borrow().reach.log_start()
+        self.state.borrow().offsets.log_start()
     }
 
     /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
     pub fn durable_log_start(&self) -> i64 {
-        self.state.borrow().reach.durable_start()
+        self.state.borrow().offsets.durable_start()
     }
 
     /// The offset after the last one that consumers may see.
     pub fn high_watermark(&self) -> i64 {
-        self.state.borrow().reach.high_watermark()
+        self.state.borrow().offsets.high_watermark()
     }
 
     /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
@@ -498,7 +498,7 @@ impl Log {
 
     /// The offset after the last batch, committed or not.
     pub fn end(&self) -> i64 {
-        self.state.borrow().reach.end()
+        self.state.borrow().offsets.end()
     }
 
     /// The leader epoch that is written into appended batches. A standalone broker bumps it after every
@@ -650,10 +650,10 @@ impl Log {
             directory: self.directory(),
             // With a durability below `Disk`, a new log start offset may survive a crash that loses the
             // records below it.
-            log_start: state.reach.log_start().min(state.reach.end()),
+            log_start: state.offsets.log_start().min(state.offsets.end()),
             segments: created.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             active_base: state.active().base_offset,
-            end_offset: state.reach.end(),
+            end_offset: state.offsets.end(),
             epochs: state.epochs.clone(),
             producers: state.producers.clone(),
             indexed: self.indexed.get(),
@@ -662,7 +662,7 @@ impl Log {
             transactions: state.transactions.clone(),
             corruption: None,
             left_out: None,
-            told: state.reach.told(),
+            told: state.offsets.external_high_watermark(),
         }
     }
 
@@ -684,7 +684,7 @@ impl Log {
     /// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
     pub(crate) fn drop_oldest_chunk(&self) -> bool {
         let mut state = self.state.borrow_mut();
-        let written = state.reach.written().offset;
+        let written = state.offsets.written().offset;
         let droppable =
             |chunk: &tail::Chunk| chunk.sealed && chunk.is_written() && chunk.end_offset <= written;
         state.tail.chunks().front().is_some_and(droppable) && self.drop_front(&mut state)
@@ -696,7 +696,7 @@ impl Log {
         let kept = state.recoverable();
         let needed = chunk.end_offset > kept;
         if let Some(first_sequence) = chunk.sequence_from(kept).filter(|_| needed) {
-            state.retired.push_back(Retired { end_offset: chunk.end_offset, first_sequence });
+            state.evicted.push_back(EvictedChunk { end_offset: chunk.end_offset, first_sequence });
         }
         true
     }
@@ -715,17 +715,17 @@ impl LogState {
     /// The offset after the last record that is visible at this isolation level.
     fn visible_end(&self, isolation: Isolation) -> i64 {
         let unstable = match isolation {
-            Isolation::Replica => return self.reach.fetchable(),
+            Isolation::Replica => return self.offsets.fetchable(),
             Isolation::Uncommitted => None,
             Isolation::Committed => self.transactions.first_unstable(),
         };
-        let (log_start, high_watermark) = (self.reach.log_start(), self.reach.high_watermark());
+        let (log_start, high_watermark) = (self.offsets.log_start(), self.offsets.high_watermark());
         unstable.map_or(high_watermark, |first| first.max(log_start).min(high_watermark))
     }
 
     /// Updates the transaction state after the high watermark may have advanced.
     fn settle_transactions(&mut self) {
-        self.transactions.settle(self.reach.high_watermark());
+        self.transactions.settle(self.offsets.high_watermark());
     }
 
     pub(crate) fn transactions(&self) -> &Transactions {
@@ -741,7 +741,7 @@ impl LogState {
     }
 
     pub(crate) fn log_start(&self) -> i64 {
-        self.reach.log_start()
+        self.offsets.log_start()
     }
 
     /// The first dirty offset: the log is compacted below it.
@@ -756,12 +756,12 @@ impl LogState {
 
     /// The offset that the next batch gets.
     pub(crate) fn end(&self) -> i64 {
-        self.reach.end()
+        self.offsets.end()
     }
 
     /// The high watermark that replication has set. None if the log is not replicated.
     pub(crate) fn told(&self) -> Option<i64> {
-        self.reach.told()
+        self.offsets.external_high_watermark()
     }
 
     /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
@@ -771,7 +771,7 @@ impl LogState {
 
     /// The position up to which the segments are synced, so that the data survives without the journal.
     pub(crate) fn synced(&self) -> LogPosition {
-        self.reach.synced()
+        self.offsets.synced()
     }
 
     /// The number of bytes that are not written to a segment file yet.
@@ -781,14 +781,14 @@ impl LogState {
 
     /// Whether the cached lane must keep all of this log's entries until the next checkpoint.
     pub(crate) fn awaits_checkpoint(&self) -> bool {
-        self.lane == Lane::Cached && !self.leads && self.reach.end() > self.reach.checkpointed().offset
+        self.lane == Lane::Cached && !self.leads && self.offsets.end() > self.offsets.checkpointed().offset
     }
 
     /// Whether recovery, scanning from a checkpoint's `position`, finds all written data after the failures
     /// that the lane protects against.
     /// A deleted segment is never synced, so a power loss can leave a hole in it. It is complete in the page
     /// cache, though, and its file stays until a later checkpoint is durable.
-    fn is_joined_to(&self, position: LogPosition) -> bool {
+    fn is_contiguous_from(&self, position: LogPosition) -> bool {
         self.lane == Lane::Cached
             || self.segments.first().is_none_or(|first| first.base_offset <= position.segment)
     }
@@ -798,7 +798,7 @@ impl LogState {
     /// For the cached lane, written segment data is enough, because the page cache survives a process crash.
     fn recoverable(&self) -> i64 {
         if self.leads && self.lane == Lane::Cached {
-            self.kept().max(self.reach.written().offset)
+            self.kept().max(self.offsets.written().offset)
         } else {
             self.kept()
         }
@@ -807,8 +807,8 @@ impl LogState {
     /// The sequence of the first commit that is needed to meet the durability guarantee of the log's lane.
     fn first_needed_sequence(&self) -> Option<u64> {
         let kept = self.recoverable();
-        let retired = self.retired.iter().find(|retired| retired.end_offset > kept);
-        retired.map(|retired| retired.first_sequence).or_else(|| self.tail.sequence_from(kept))
+        let evicted = self.evicted.iter().find(|evicted| evicted.end_offset > kept);
+        evicted.map(|evicted| evicted.first_sequence).or_else(|| self.tail.sequence_from(kept))
     }
 
     fn active(&self) -> &Segment {
@@ -829,7 +829,7 @@ impl LogState {
     fn roll(&mut self, random: u64) {
         self.tail.seal();
         self.active_mut().phase = Phase::Closing;
-        let segment = Segment::new(self.reach.end(), &self.options, random);
+        let segment = Segment::new(self.offsets.end(), &self.options, random);
         self.segments.push(segment);
     }
 
@@ -861,7 +861,7 @@ impl CommitObserver for Log {
         let backlog = {
             let mut state = self.state.borrow_mut();
             self.note_durable(&mut state, bytes);
-            state.reach.commit(end_offset);
+            state.offsets.commit(end_offset);
             state.settle_transactions();
             state.tail.has_backlog()
         };

@@ -81,7 +81,7 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
             .map_err(|_far| "the offset range of a compressed message is too large".to_owned())?;
         let timestamp = if message.format == 0 { NO_TIMESTAMP } else { inner.timestamp };
         batch.push_at(delta, timestamp, inner.key, inner.value, &[]);
-        rest_after(io, index).await;
+        yield_periodically(io, index).await;
     }
     Ok(stamped(message, batch))
 }
@@ -97,12 +97,12 @@ async fn ends_of(io: &Io, set: &[u8]) -> Result<(i64, i64), String> {
             _ => return Err(format!("offset {offset} is out of order in a compressed message")),
         };
         ends = Some((first, offset));
-        rest_after(io, index).await;
+        yield_periodically(io, index).await;
     }
     ends.ok_or_else(|| "compressed message is empty".to_owned())
 }
 
-async fn rest_after(io: &Io, index: usize) {
+async fn yield_periodically(io: &Io, index: usize) {
     if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
         io.yield_now().await;
     }
@@ -138,7 +138,7 @@ mod tests {
     use proptest::prelude::*;
     use thalweg_protocol::message_set::push_message;
 
-    use super::super::pack::pack;
+    use super::super::compress::compress;
     use super::*;
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
 
@@ -171,7 +171,7 @@ mod tests {
     /// A wrapper message at `offset`, with inner messages at the offsets `inside`.
     fn packed(format: i8, offset: i64, inside: &[i64], append_time: bool) -> Vec<u8> {
         let inner = set(&inside.iter().map(|at| message(format, *at, Codec::None, b"v")).collect::<Vec<_>>());
-        let packed = run(async move |io| pack(&io, Codec::Gzip, &inner).await).unwrap();
+        let packed = run(async move |io| compress(&io, Codec::Gzip, &inner).await).unwrap();
         let outer = message(format, offset, Codec::Gzip, &packed);
         let timestamp_type =
             if append_time { TimestampType::LogAppendTime } else { TimestampType::CreateTime };
@@ -241,7 +241,7 @@ mod tests {
             );
             inner.truncate(inner.len().saturating_sub(cut / 20 * cut));
             let made = run(async move |io| {
-                let packed = pack(&io, codec, &inner).await.unwrap();
+                let packed = compress(&io, codec, &inner).await.unwrap();
                 let stored = set(&[message(format, offset, codec, &packed)]);
                 first_batch(&io, &stored).await.map(|(batch, _)| batch.into_owned())
             });

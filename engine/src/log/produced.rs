@@ -54,7 +54,7 @@ pub(crate) enum Produced {
 
 /// A batch's offsets and maximum timestamp.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct BatchOffsets {
     pub base_offset: i64,
     pub last_offset: i64,
     pub timestamp_ms: i64,
@@ -83,7 +83,7 @@ impl Produced {
         &self,
         producers: &mut Producers,
         transactions: &mut Transactions,
-        Place { base_offset, last_offset, timestamp_ms }: Place,
+        BatchOffsets { base_offset, last_offset, timestamp_ms }: BatchOffsets,
         now_ms: i64,
     ) {
         match self {
@@ -112,7 +112,7 @@ pub(crate) fn note_stored(
 ) {
     let Some(produced) = Produced::of(view) else { return };
     let (base_offset, last_offset) = (view.base_offset(), view.last_offset());
-    let place = Place { base_offset, last_offset, timestamp_ms: view.max_timestamp() };
+    let place = BatchOffsets { base_offset, last_offset, timestamp_ms: view.max_timestamp() };
     produced.note(producers, transactions, place, now_ms);
 }
 

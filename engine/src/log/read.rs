@@ -1,7 +1,7 @@
 //! Serves reads: from the tail's chunks without a copy, and from segments through the cold cache.
 //!
 //! A read returns whole batches, starting with the one that contains the requested offset. Batches from a
-//! segment are validated (`stretch`): each header against its neighbours and, unless the batch is `trusted`,
+//! segment are validated (`window`): each header against its neighbours and, unless the batch is `trusted`,
 //! the content against its CRC.
 //! Corrupt data is reported with file, position and offset, and never served.
 
@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::cold::ColdSource;
-use super::cold_pace;
+use super::cold_throttle;
 use super::segment::{FileKind, Phase};
-use super::stretch::{Found, Stretch};
+use super::window::{BatchLocation, SegmentWindow};
 use super::{Log, LogPosition, LogState};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
@@ -71,7 +71,7 @@ pub(super) struct ColdSegment {
     /// The log's cache key when this segment was looked up; see `Log::content`.
     pub content: u64,
     /// The longest time for which the read of each chunk may be throttled in favour of appends.
-    pub patience: Duration,
+    pub max_delay: Duration,
 }
 
 impl ColdSegment {
@@ -83,7 +83,7 @@ impl ColdSegment {
             log: self.content,
             segment: self.base_offset,
             valid: self.valid,
-            patience: self.patience,
+            max_delay: self.max_delay,
         }
     }
 }
@@ -151,7 +151,7 @@ impl Log {
     }
 
     /// Invalidates all cached and trusted data when the files change. Reads in progress start again.
-    pub(super) fn renew_content(&self) {
+    pub(super) fn invalidate_cache(&self) {
         self.cold.forget(self.content.replace(self.cold.new_key()), None);
     }
 
@@ -177,7 +177,7 @@ impl Log {
             return Err(corruption.into());
         }
         if self.replacing.get() {
-            self.unless_replacing().await;
+            self.wait_for_replacement().await;
             return Ok(None);
         }
         self.check_readable()?;
@@ -202,7 +202,7 @@ impl Log {
     /// position was not synced yet.
     pub(super) fn failed_sync(&self, base_offset: i64, at: u64) -> Option<IoFailure> {
         let failure = self.volume().failure()?;
-        let LogPosition { segment, position, .. } = self.state.borrow().reach.synced();
+        let LogPosition { segment, position, .. } = self.state.borrow().offsets.synced();
         // The last partial page is rewritten with later data, so it does not count as synced.
         let synced_pages = position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
@@ -215,8 +215,8 @@ impl Log {
         end: i64,
     ) -> Result<Option<LogSlice>, ReadError> {
         let state = self.state.borrow();
-        let (log_start, high_watermark) = (state.reach.log_start(), state.reach.high_watermark());
-        if request.offset < log_start || request.offset > state.reach.end() {
+        let (log_start, high_watermark) = (state.offsets.log_start(), state.offsets.high_watermark());
+        if request.offset < log_start || request.offset > state.offsets.end() {
             return Err(ReadError::OutOfRange { log_start, high_watermark });
         }
         let mut slice = state.empty_slice(request.offset, isolation);
@@ -246,7 +246,7 @@ impl Log {
         let mut offset = request.offset;
         loop {
             let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
-            let segment = ColdSegment { patience: self.patience(request, isolation), ..segment };
+            let segment = ColdSegment { max_delay: self.max_delay(request, isolation), ..segment };
             let start = self.seek(&segment, offset).await?;
             if let Some(first) = start {
                 return self.collect(&segment, first, request, isolation, end).await;
@@ -279,11 +279,11 @@ impl Log {
 
     /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
     /// limits, and clients wait for the broker's internal reads.
-    pub(super) fn patience(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
+    pub(super) fn max_delay(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
         if request.once || isolation == Isolation::Replica {
             return Duration::ZERO;
         }
-        cold_pace::patience(self.state.borrow().tail.growth_rate(self.io.recent()))
+        cold_throttle::max_delay(self.state.borrow().tail.growth_rate(self.io.recent()))
     }
 
     /// The on-disk part of the segment that would hold `offset`.
@@ -294,20 +294,20 @@ impl Log {
         Some(state.cold_view(self, segment.base_offset, segment.bytes))
     }
 
-    /// See [`Stretch::header`].
+    /// See [`SegmentWindow::header`].
     pub(super) async fn header_at(
         self: &Rc<Self>,
         segment: &ColdSegment,
         position: u64,
-    ) -> Result<Option<Found>, ReadError> {
-        Stretch::new(self, segment, position).header(position).await
+    ) -> Result<Option<BatchLocation>, ReadError> {
+        SegmentWindow::new(self, segment, position).header(position).await
     }
 
     /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
     async fn collect(
         self: &Rc<Self>,
         segment: &ColdSegment,
-        first: Found,
+        first: BatchLocation,
         request: &ReadRequest,
         isolation: Isolation,
         end_offset: i64,
@@ -316,7 +316,7 @@ impl Log {
         let visible_end = slice.visible_end.min(end_offset);
         // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
         let reads_on = end_offset == i64::MAX;
-        let mut stretch = Stretch::new(self, segment, first.position).for_request(request);
+        let mut window = SegmentWindow::new(self, segment, first.position).for_request(request);
         let mut next = Some(first);
         let mut end = first.position;
         while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
@@ -331,7 +331,7 @@ impl Log {
                 }
                 return self.collect_large(segment, &found, request, slice).await;
             }
-            next = match stretch.check(&found).await {
+            next = match window.check(&found).await {
                 Ok(following) => following,
                 // Serve the valid batches before the corrupt one. The next read reports the error.
                 Err(_) if slice.total_bytes > 0 => break,
@@ -347,10 +347,10 @@ impl Log {
         if let Some(next) = next.filter(|next| next.base_offset == slice.next_offset) {
             self.read_ends.advance(segment, request.offset, &next);
         }
-        slice.bytes = stretch.into_slices(first.position..end);
+        slice.bytes = window.into_slices(first.position..end);
         let chunks = first.position / COLD_CHUNK_BYTES as u64..end / COLD_CHUNK_BYTES as u64;
         if request.once {
-            self.pass_on(segment, chunks);
+            self.evict_and_read_ahead(segment, chunks);
         } else if reads_on {
             self.cold.read_ahead(segment.source(), chunks.end);
         }
@@ -358,9 +358,9 @@ impl Log {
     }
 
     /// Evicts the `chunks` that a sequential scan has finished with, and reads ahead into the freed memory.
-    pub(super) fn pass_on(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
+    pub(super) fn evict_and_read_ahead(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
         let next = chunks.end;
-        self.cold.let_go(segment.source(), chunks);
+        self.cold.evict(segment.source(), chunks);
         self.cold.read_ahead(segment.source(), next);
     }
 
@@ -369,8 +369,8 @@ impl Log {
     pub(super) fn cold_end(&self, base_offset: i64) -> i64 {
         let state = self.state.borrow();
         let after = state.segments.partition_point(|segment| segment.base_offset <= base_offset);
-        let next = state.segments.get(after).map_or(state.reach.end(), |segment| segment.base_offset);
-        let written = state.reach.written();
+        let next = state.segments.get(after).map_or(state.offsets.end(), |segment| segment.base_offset);
+        let written = state.offsets.written();
         if written.segment == base_offset { next.min(written.offset) } else { next }
     }
 
@@ -403,8 +403,8 @@ pub(super) fn joined(parts: Vec<Bytes>) -> Bytes {
 impl LogState {
     fn empty_slice(&self, offset: i64, isolation: Isolation) -> LogSlice {
         LogSlice {
-            log_start: self.reach.log_start(),
-            high_watermark: self.reach.high_watermark(),
+            log_start: self.offsets.log_start(),
+            high_watermark: self.offsets.high_watermark(),
             last_stable: self.visible_end(Isolation::Committed),
             visible_end: self.visible_end(isolation),
             next_offset: offset,
@@ -415,9 +415,9 @@ impl LogState {
     /// How many of a segment's `bytes` are in its file: all of an earlier segment, and up to the written
     /// position of the current one.
     pub(super) fn written_bytes(&self, base_offset: i64, bytes: u64) -> u64 {
-        match self.reach.written().segment.cmp(&base_offset) {
+        match self.offsets.written().segment.cmp(&base_offset) {
             std::cmp::Ordering::Greater => bytes,
-            std::cmp::Ordering::Equal => self.reach.written().position,
+            std::cmp::Ordering::Equal => self.offsets.written().position,
             std::cmp::Ordering::Less => 0,
         }
     }
@@ -431,7 +431,7 @@ impl LogState {
             path,
             valid,
             content: log.content.get(),
-            patience: Duration::ZERO,
+            max_delay: Duration::ZERO,
         }
     }
 }

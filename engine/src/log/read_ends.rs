@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 
 use super::read::ColdSegment;
-use super::stretch::Found;
+use super::window::BatchLocation;
 use crate::bounds::READ_ENDS_MAX;
 
 /// The log's cache key, a segment's base offset, and the base offset of a batch in it.
@@ -27,7 +27,7 @@ impl ReadEnds {
     }
 
     /// Records that a read from `offset` ended before the batch `next`.
-    pub fn advance(&self, segment: &ColdSegment, offset: i64, next: &Found) {
+    pub fn advance(&self, segment: &ColdSegment, offset: i64, next: &BatchLocation) {
         let (mut ends, began) = (self.0.borrow_mut(), key(segment, offset));
         let own = ends.iter().position(|(key, _)| *key == began);
         if let Some(replaced) = own.or((ends.len() == READ_ENDS_MAX).then_some(0)) {

@@ -23,7 +23,7 @@ const FIRST_WINDOW: i64 = 16;
 
 /// The state of some producers at an offset.
 #[derive(Default)]
-pub(super) struct Rebuilt {
+pub(super) struct RebuiltProducers {
     producer_ids: BTreeSet<i64>,
     producers: Producers,
     transactions: Transactions,
@@ -31,10 +31,10 @@ pub(super) struct Rebuilt {
 
 impl Log {
     /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
-    pub(super) async fn rebuild_producers(self: &Rc<Self>, end: i64) -> Result<Rebuilt, ReadError> {
+    pub(super) async fn rebuild_producers(self: &Rc<Self>, end: i64) -> Result<RebuiltProducers, ReadError> {
         let has_none = self.with_state(|state| state.producers.is_empty() && state.transactions.is_empty());
         if has_none || Canary::ProducerStateNotRebuilt.is_active() {
-            return Ok(Rebuilt::default());
+            return Ok(RebuiltProducers::default());
         }
         let mut affected = BTreeMap::new();
         self.visit(end..self.end(), |batch, produced| {
@@ -48,7 +48,7 @@ impl Log {
         let producer_ids: BTreeSet<i64> =
             affected.into_iter().filter_map(|(id, needs)| needs.then_some(id)).collect();
         if producer_ids.is_empty() {
-            return Ok(Rebuilt::default());
+            return Ok(RebuiltProducers::default());
         }
         let mut window = FIRST_WINDOW;
         loop {
@@ -92,8 +92,8 @@ impl Log {
         self: &Rc<Self>,
         offsets: Range<i64>,
         ids: &BTreeSet<i64>,
-    ) -> Result<(Rebuilt, bool), ReadError> {
-        let mut rebuilt = Rebuilt { producer_ids: ids.clone(), ..Rebuilt::default() };
+    ) -> Result<(RebuiltProducers, bool), ReadError> {
+        let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
         let (mut with_batch, mut with_boundary) = (BTreeSet::new(), BTreeSet::new());
         let now_ms = self.io.wall_clock_ms();
         self.visit(offsets, |batch, produced| {
@@ -140,7 +140,7 @@ impl Log {
 
 impl LogState {
     /// Restores the producer and transaction state that the log had when it ended at `end`.
-    pub(super) fn truncate_producers(&mut self, end: i64, rebuilt: Rebuilt) {
+    pub(super) fn truncate_producers(&mut self, end: i64, rebuilt: RebuiltProducers) {
         self.producers.trim_above(end);
         self.producers.forget(|id| rebuilt.producer_ids.contains(&id));
         self.producers.learn(rebuilt.producers);

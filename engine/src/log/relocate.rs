@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::segment::Phase;
 use super::tail::Chunk;
 use super::unsynced::Unsynced;
-use super::{Goal, Log, Place, Status};
+use super::{Goal, Log, LogLocation, Status};
 use crate::bounds::RELOCATION_PATIENCE_MS;
 use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::error::{AppendError, Corruption, IoFailure};
@@ -56,7 +56,7 @@ impl Log {
     }
 
     /// Waits until a replacement of segment files has finished or failed.
-    pub(crate) async fn unless_replacing(&self) {
+    pub(crate) async fn wait_for_replacement(&self) {
         while self.replacing.get() && self.half_replaced.borrow().is_none() {
             self.replaced.notified().await;
         }
@@ -87,9 +87,9 @@ impl Log {
         let source = self.volume();
         // Block checkpoints of the source, which would otherwise record the log's state in the target.
         let _unchecked = source.checkpointing.acquire(1).await;
-        let patience = Duration::from_millis(RELOCATION_PATIENCE_MS);
-        let Ok(_turn) = self.io.timeout(patience, self.placing.acquire(1)).await else { return Ok(false) };
-        match self.io.timeout(patience, self.wait_committed(self.end() - 1)).await {
+        let timeout = Duration::from_millis(RELOCATION_PATIENCE_MS);
+        let Ok(_permit) = self.io.timeout(timeout, self.append_lock.acquire(1)).await else { return Ok(false) };
+        match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
             Ok(Ok(())) => (),
             Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
             Ok(Err(_)) | Err(_) => return Ok(false),
@@ -97,28 +97,28 @@ impl Log {
         self.settle_files().await?;
         let _files = self.flushing.acquire(1).await;
         let _indexes = self.indexing.acquire(1).await;
-        if !self.is_at_rest() {
+        if !self.is_quiescent() {
             return Ok(false);
         }
         relocation.check(self)?;
         // From here on, no segment is read or deleted, and the move cannot be cancelled.
         self.replacing.set(true);
         // Make reads in progress retry, because their files may disappear.
-        self.renew_content();
-        let outcome = self.change_place(copy, relocation, head, &source).await;
+        self.invalidate_cache();
+        let outcome = self.switch_directory(copy, relocation, head, &source).await;
         self.replacing.set(false);
         self.replaced.notify_all();
         outcome.map(|()| true)
     }
 
-    fn is_at_rest(&self) -> bool {
+    fn is_quiescent(&self) -> bool {
         let state = self.state.borrow();
         let is_written =
-            state.reach.written().offset == state.reach.end() && state.reach.committed() == state.reach.end();
+            state.offsets.written().offset == state.offsets.end() && state.offsets.committed() == state.offsets.end();
         is_written && matches!(state.status, Status::Open) && !self.replacing.get()
     }
 
-    async fn change_place(
+    async fn switch_directory(
         &self,
         copy: &mut Copy,
         relocation: &Relocation,
@@ -129,16 +129,16 @@ impl Log {
         copy.follow(self).await?;
         copy.copy_open_indexes(self).await?;
         let live = self.free_name_in(&relocation.target).await?;
-        copy.complete(self.on_arrival(), head).await?;
-        let away = self.leave(source).await?;
-        let directory = self.arrive(relocation, live, source, &away).await?;
-        self.settle_in(Place::new(directory, Rc::clone(&relocation.target)));
+        copy.complete(self.checkpoint_after_move(), head).await?;
+        let away = self.retire_original(source).await?;
+        let directory = self.activate_copy(relocation, live, source, &away).await?;
+        self.use_location(LogLocation::new(directory, Rc::clone(&relocation.target)));
         Ok(())
     }
 
     /// The log's checkpoint entry for its new directory.
-    fn on_arrival(&self) -> PartitionCheckpoint {
-        let written = self.state.borrow().reach.written();
+    fn checkpoint_after_move(&self) -> PartitionCheckpoint {
+        let written = self.state.borrow().offsets.written();
         let now = PartitionCheckpoint::up_to(self, written);
         // `cut_below` refers to the source's journals, so it is reset.
         PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
@@ -156,7 +156,7 @@ impl Log {
     }
 
     /// The commit point: durably renames the original directory for deletion. Returns its new path.
-    async fn leave(&self, source: &Volume) -> Result<PathBuf, RelocationError> {
+    async fn retire_original(&self, source: &Volume) -> Result<PathBuf, RelocationError> {
         self.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
         let here = self.directory();
         let away = self.directory_in(source, DirectoryStage::Delete(self.new_id()));
@@ -180,7 +180,7 @@ impl Log {
 
     /// Gives the copy the partition's name, and removes the original, which is at `away`. If that rename
     /// fails, the original is renamed back.
-    async fn arrive(
+    async fn activate_copy(
         &self,
         relocation: &Relocation,
         live: PathBuf,
@@ -214,19 +214,19 @@ impl Log {
         Ok(live)
     }
 
-    fn settle_in(&self, place: Place) {
-        let (source, target) = (self.volume(), Rc::clone(&place.volume));
+    fn use_location(&self, location: LogLocation) {
+        let (source, target) = (self.volume(), Rc::clone(&location.volume));
         source.forget_files(&self.directory());
-        self.place.replace(place);
+        self.location.replace(location);
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         let held = state.tail.chunks().iter().map(Chunk::capacity).sum();
         source.tails.hand_over(held, &target.tails);
         // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
-        state.reach.settle();
-        state.retired.clear();
+        state.offsets.settle();
+        state.evicted.clear();
         state.unsynced = Unsynced::default();
-        state.true_sized = Some(state.active().base_offset);
+        state.trimmed_segment = Some(state.active().base_offset);
         state.leads = false;
         state.cut_below = [0, 0];
         state.direct.stop();
@@ -238,7 +238,7 @@ impl Log {
         let first_open = state.open_segments().first().map_or(i64::MAX, |segment| segment.base_offset);
         state.stored_indexes.retain(|base_offset, _| *base_offset >= first_open);
         drop(guard);
-        self.renew_content();
+        self.invalidate_cache();
         source.checkpoint_stale.set(true);
         target.checkpoint_stale.set(true);
         // Until the target has a new checkpoint, only a file in the partition's own directory records the log's state.

@@ -26,7 +26,7 @@ impl Log {
     /// # Errors
     /// If the directory cannot be renamed. The log is closed in any case.
     pub(crate) async fn remove(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.close_for_good().await;
+        self.close_permanently().await;
         self.leave_tombstone().await?;
         let volume = self.volume();
         let away = self.rename_away(&volume).await?;
@@ -34,9 +34,9 @@ impl Log {
         let parent = volume.dir();
         io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))?;
         let background = volume.discarder.clone();
-        let rests = self.take_spill_files();
+        let spill_files = self.take_spill_files();
         let removal = async move {
-            unlink_all(&background, rests).await;
+            unlink_all(&background, spill_files).await;
             purge_slowly(&background, &away).await;
         };
         io.spawn("partition removal", removal).detach();
@@ -44,16 +44,16 @@ impl Log {
     }
 
     /// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
-    pub(crate) async fn close_for_good(&self) {
+    pub(crate) async fn close_permanently(&self) {
         self.state.borrow_mut().status = Status::Removed;
         self.progress.notify_all();
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         let _index = self.indexing.acquire(1).await;
         let unwritten = {
             let mut state = self.state.borrow_mut();
             let unwritten = state.tail.unwritten_bytes();
             while self.drop_front(&mut state) {}
-            state.retired.clear();
+            state.evicted.clear();
             unwritten
         };
         let (volume, directory) = (self.volume(), self.directory());

@@ -55,7 +55,7 @@ impl Log {
     /// If the file cannot be created.
     pub(crate) async fn create_cleaned(&self, base_offset: i64) -> Result<Option<File>, IoFailure> {
         // The lock excludes a removal, after which the directory's name may belong to another partition.
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         if self.is_removed() {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ impl Log {
 
     /// Deletes the `.cleaned` files of an aborted compaction.
     pub(crate) async fn discard_cleaned(&self, base_offset: i64) {
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         if self.is_removed() {
             return;
         }
@@ -106,7 +106,7 @@ impl Log {
         }
         // From here on, no segment is read or deleted.
         self.replacing.set(true);
-        self.renew_content();
+        self.invalidate_cache();
         let outcome = self.swap_files(group, cleaned.base_offset).await;
         match &outcome {
             Ok(_) => self.swap_state(group, &cleaned),
@@ -200,7 +200,7 @@ impl Log {
         for base in group {
             self.volume().forget_files(&FileKind::Log.path(&self.directory(), *base));
         }
-        self.renew_content();
+        self.invalidate_cache();
         self.replacing.set(false);
     }
 

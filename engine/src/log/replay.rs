@@ -49,8 +49,8 @@ impl Log {
         let now = self.io.now();
         state.tail.append(batch.bytes, mark, last_offset + 1, |_| (), now);
         state.active_mut().note(total_bytes, last_offset, max_timestamp, now);
-        state.reach.append(last_offset + 1);
-        state.reach.commit(last_offset + 1);
+        state.offsets.append(last_offset + 1);
+        state.offsets.commit(last_offset + 1);
         self.room().appended(total_bytes as u64);
         state.remember(batch, self.io.wall_clock_ms());
         Ok(Replayed::Appended { sealed: sealed.is_some() })
@@ -61,7 +61,7 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(crate) async fn write_full_chunks(self: &Rc<Self>) -> Result<(), IoFailure> {
-        while self.flush(Goal::Sealed).await? == Written::GaveWay {}
+        while self.flush(Goal::Sealed).await? == Written::Yielded {}
         while self.drop_oldest_chunk() {}
         Ok(())
     }
@@ -74,12 +74,12 @@ impl Log {
         let _ = self.flush(Goal::Committed).await?;
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
-        if state.reach.written().offset < state.reach.end() {
+        if state.offsets.written().offset < state.offsets.end() {
             return Ok(());
         }
         let active = state.active();
         let at =
-            LogPosition { segment: active.base_offset, position: active.bytes, offset: state.reach.end() };
+            LogPosition { segment: active.base_offset, position: active.bytes, offset: state.offsets.end() };
         if let Some(open) = state.tail.chunks().back().filter(|last| !last.sealed) {
             let page = open.filled() / PAGE_BYTES * PAGE_BYTES;
             state.carry = Some((at, open.view(page, open.filled()).to_vec()));

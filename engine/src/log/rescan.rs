@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use super::stretch::Found;
+use super::window::BatchLocation;
 use super::{EpochHistory, FileKind, Log, LogSeed, OpenTransaction, Producers, SegmentScan, Transactions};
 use crate::error::{IoFailure, ReadError};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
@@ -42,7 +42,7 @@ impl Log {
     /// When a segment cannot be read.
     pub(crate) async fn rescan(&self, Rescan { from, producers, open }: Rescan) -> Result<(), IoFailure> {
         // If the log could not be flushed, its last batches are only in memory, and the scan misses them.
-        let written = self.state.borrow().reach.written().offset;
+        let written = self.state.borrow().offsets.written().offset;
         let has_producers = producers.is_some() && written == self.end();
         let (producers, transactions) = (producers.unwrap_or_default(), Transactions::found(open, [], []));
         let mut found = LogSeed { producers, transactions, ..LogSeed::default() };
@@ -66,7 +66,7 @@ impl Log {
                 (state.producers, state.transactions) = (found.producers, found.transactions);
             }
             state.transactions.replace_aborted(aborted);
-            state.transactions.trim(state.reach.log_start());
+            state.transactions.trim(state.offsets.log_start());
         }
         if let Err(failure) = self.replace_transaction_indexes().await {
             tracing::warn!(
@@ -164,7 +164,7 @@ impl Log {
     }
 
     /// The first batch that ends at or above `offset` and is not damaged.
-    async fn readable_from(self: &Rc<Self>, offset: i64) -> Result<Option<Found>, IoFailure> {
+    async fn readable_from(self: &Rc<Self>, offset: i64) -> Result<Option<BatchLocation>, IoFailure> {
         let bases = self.segment_bases();
         for &base in &bases[bases.partition_point(|base| *base <= offset).saturating_sub(1)..] {
             let Some(segment) = self.cold_segment(base) else { continue };

@@ -37,7 +37,7 @@ impl BatchHeaderBytes {
 }
 
 /// Rebuilds a batch with a new maximum timestamp and with `body`, its records compressed with `codec`.
-pub(super) fn repacked(view: &BatchView<'_>, codec: Codec, max_timestamp: i64, body: &[u8]) -> Vec<u8> {
+pub(super) fn with_new_body(view: &BatchView<'_>, codec: Codec, max_timestamp: i64, body: &[u8]) -> Vec<u8> {
     let mut header = BatchHeaderBytes::of(view);
     let attributes = view.attributes() & !ATTRIBUTE_CODEC_MASK | codec as i16;
     header.put(ATTRIBUTES_AT, &attributes.to_be_bytes());

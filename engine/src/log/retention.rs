@@ -73,7 +73,7 @@ impl Log {
             let state = self.state.borrow();
             candidates.retain(|(base, _)| !self.keeps_for_epoch(&state, *base));
             // DeleteRecords leaves segments below the log start offset if they were not closed yet.
-            let below = state.below(state.reach.log_start());
+            let below = state.below(state.offsets.log_start());
             if below.is_empty() { state.expired(&candidates) } else { below }
         };
         self.drop_segments(gone)
@@ -146,7 +146,7 @@ impl Log {
     fn closed_segments(&self) -> Vec<i64> {
         let state = self.state.borrow();
         // Records above the high watermark are never deleted, whatever their timestamps.
-        let high_watermark = state.reach.high_watermark();
+        let high_watermark = state.offsets.high_watermark();
         let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
         let closed = pairs.filter(|(s, next)| s.phase == Phase::Closed && next.base_offset <= high_watermark);
         closed.map(|(segment, _)| segment.base_offset).collect()
@@ -162,7 +162,7 @@ impl Log {
         let is_old = has_age && self.has_active_expired(base_offset, written).await;
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
-        if bytes == 0 || active_of(state) != active || state.reach.end() != state.reach.committed() {
+        if bytes == 0 || active_of(state) != active || state.offsets.end() != state.offsets.committed() {
             return;
         }
         if is_old || state.options.retention_bytes == Some(0) {
@@ -181,24 +181,24 @@ impl Log {
     pub async fn delete_records(self: &Rc<Self>, before: i64) -> Result<i64, ReadError> {
         let target = if before == -1 { self.high_watermark() } else { before };
         // Wait for a cutover to another log directory, which has already recorded the log start offset.
-        self.unless_replacing().await;
+        self.wait_for_replacement().await;
         while self.with_state(|state| state.must_keep_below(target)) {
             if !self.wait_for_early_batches().await {
                 return Err(self.volume().failure().map_or(ReadError::Removed, Into::into));
             }
-            self.unless_replacing().await;
+            self.wait_for_replacement().await;
         }
         self.check_readable()?;
         let gone = {
             let mut guard = self.state.borrow_mut();
             let state = &mut *guard;
-            let high_watermark = state.reach.high_watermark();
+            let high_watermark = state.offsets.high_watermark();
             if target > high_watermark || target < 0 {
-                let log_start = state.reach.log_start();
+                let log_start = state.offsets.log_start();
                 return Err(ReadError::OutOfRange { log_start, high_watermark });
             }
-            state.reach.start_at(target);
-            let log_start = state.reach.log_start();
+            state.offsets.start_at(target);
+            let log_start = state.offsets.log_start();
             self.volume().checkpoint_stale.set(true);
             state.epochs.trim_below(log_start);
             state.transactions.trim(log_start);
@@ -219,19 +219,19 @@ impl Log {
         let next = {
             let mut state = self.state.borrow_mut();
             let next = state.segments.iter().map(|segment| segment.base_offset).find(|base| *base > last);
-            let next = next.unwrap_or(state.reach.end());
+            let next = next.unwrap_or(state.offsets.end());
             if state.must_keep_below(next) {
                 return 0;
             }
             state.segments.retain(|segment| segment.base_offset > last);
             state.forget_indexes(|base| base <= last);
-            state.reach.start_at(next);
-            let log_start = state.reach.log_start();
+            state.offsets.start_at(next);
+            let log_start = state.offsets.log_start();
             state.epochs.trim_below(log_start);
             state.transactions.trim(log_start);
             state.raise_to(LogPosition { segment: next, position: 0, offset: next });
             // Deleted segments are never synced, so a power loss can leave a hole before the next segment.
-            state.leads &= state.is_joined_to(state.reach.checkpointed());
+            state.leads &= state.is_contiguous_from(state.offsets.checkpointed());
             self.volume().checkpoint_stale.set(true);
             self.volume().checkpoint_wanted.notify_one();
             while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
@@ -357,10 +357,10 @@ pub(crate) async fn unlink_all(discarder: &Discarder, paths: Vec<PathBuf>) {
 impl LogState {
     /// Removes all references to the deleted segments below `floor` from the written, synced and unsynced state.
     fn raise_to(&mut self, floor: LogPosition) {
-        self.reach.drop_below(floor);
+        self.offsets.drop_below(floor);
         self.unsynced.forget(|base| base < floor.segment);
-        let synced = self.reach.synced().offset;
-        self.retired.retain(|retired| retired.end_offset > synced);
+        let synced = self.offsets.synced().offset;
+        self.evicted.retain(|evicted| evicted.end_offset > synced);
     }
 
     /// The leading closed segments that retention deletes. `candidates` has their base offsets and ages, in order.

@@ -94,14 +94,14 @@ impl SegmentScan {
     /// Skips one corrupt batch if a valid one follows. If the segment `is_whole`, it also skips a corrupt
     /// last batch, and any corrupt bytes before a valid batch. Reads of the skipped offsets fail. Returns
     /// whether it skipped anything.
-    pub async fn pass_damaged(&mut self, seed: &mut LogSeed, is_whole: bool) -> Result<bool, IoFailure> {
-        Ok(self.pass_damaged_batch(seed, is_whole).await?
-            || is_whole && self.pass_damaged_stretch(seed).await?)
+    pub async fn skip_damaged(&mut self, seed: &mut LogSeed, is_whole: bool) -> Result<bool, IoFailure> {
+        Ok(self.skip_damaged_batch(seed, is_whole).await?
+            || is_whole && self.skip_damaged_range(seed).await?)
     }
 
     /// Skips to the next valid batch. No crash has left a hole in this segment, so the batches after the
     /// corruption belong to the log.
-    async fn pass_damaged_stretch(&mut self, seed: &mut LogSeed) -> Result<bool, IoFailure> {
+    async fn skip_damaged_range(&mut self, seed: &mut LogSeed) -> Result<bool, IoFailure> {
         if Canary::ZeroedBlockEndsSegment.is_active() || self.rest_is_blank().await? {
             return Ok(false);
         }
@@ -123,7 +123,7 @@ impl SegmentScan {
         Ok(true)
     }
 
-    async fn pass_damaged_batch(&mut self, seed: &mut LogSeed, is_whole: bool) -> Result<bool, IoFailure> {
+    async fn skip_damaged_batch(&mut self, seed: &mut LogSeed, is_whole: bool) -> Result<bool, IoFailure> {
         let Some(header) = self.next_header(seed.end_offset).await? else { return Ok(false) };
         let resume = self.position;
         self.position += header.total_bytes as u64;
@@ -165,7 +165,7 @@ impl SegmentScan {
             let (candidate, searched) = (window.windows(PEEK_BYTES).position(is_candidate), window.len());
             self.position += candidate.unwrap_or(searched - PEEK_BYTES + 1) as u64;
             if candidate.is_some() {
-                if let Some(header) = self.batch_in_line(&offsets).await? {
+                if let Some(header) = self.confirmed_batch(&offsets).await? {
                     return Ok(Some(header));
                 }
                 self.position += 1;
@@ -175,7 +175,7 @@ impl SegmentScan {
 
     /// The valid batch at `position`, if another batch, zeros or the end of the file follow it. That rules
     /// out a batch inside a record's value.
-    async fn batch_in_line(&mut self, offsets: &Range<i64>) -> Result<Option<BatchHeader>, IoFailure> {
+    async fn confirmed_batch(&mut self, offsets: &Range<i64>) -> Result<Option<BatchHeader>, IoFailure> {
         let header = self.next_header(offsets.start).await?;
         let Some(header) = header.filter(|header| header.last_offset < offsets.end) else { return Ok(None) };
         let start = self.position;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::Log;
 use super::read::{ColdSegment, OFFSETS_GO_BACK};
-use super::stretch::{Found, Stretch};
+use super::window::{BatchLocation, SegmentWindow};
 use super::walk::{Step, Walk};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::error::ReadError;
@@ -18,8 +18,8 @@ struct Search {
     /// The byte position at which the search began.
     start: u64,
     /// The last batch that the search skipped.
-    skipped: Option<Found>,
-    found: Option<Found>,
+    skipped: Option<BatchLocation>,
+    found: Option<BatchLocation>,
 }
 
 impl Search {
@@ -41,7 +41,7 @@ impl Log {
         self: &Rc<Self>,
         segment: &ColdSegment,
         offset: i64,
-    ) -> Result<Option<Found>, ReadError> {
+    ) -> Result<Option<BatchLocation>, ReadError> {
         if let Some(position) = self.read_ends.position(segment, offset) {
             match self.header_at(segment, position).await {
                 Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
@@ -63,7 +63,7 @@ impl Log {
     async fn validate_skipped(
         self: &Rc<Self>,
         segment: &ColdSegment,
-        skipped: &Found,
+        skipped: &BatchLocation,
         search_start: u64,
     ) -> Result<(), ReadError> {
         if skipped.position == search_start && search_start > 0 {
@@ -78,7 +78,7 @@ impl Log {
             ..=LARGE_BATCH_BYTES => None,
             bytes => Some(self.cold.large().room_for(&self.io, bytes).await?),
         };
-        Stretch::new(self, segment, skipped.position).check(skipped).await.map(drop)
+        SegmentWindow::new(self, segment, skipped.position).check(skipped).await.map(drop)
     }
 
     async fn search_from_hint(
@@ -104,7 +104,7 @@ impl Log {
         segment: &ColdSegment,
         hint: u64,
         offset: i64,
-    ) -> Result<Option<Found>, ReadError> {
+    ) -> Result<Option<BatchLocation>, ReadError> {
         let mut walk = Walk::new(self, segment, self.earlier_hint(segment, hint, offset).await?);
         let mut is_index_wrong = hint > 0;
         let found = loop {
@@ -117,7 +117,7 @@ impl Log {
             }
         };
         if is_index_wrong {
-            self.mend_index(segment).await;
+            self.rebuild_index(segment).await;
         }
         Ok(found)
     }
@@ -151,7 +151,7 @@ impl Log {
         start: u64,
         offset: i64,
     ) -> Result<Search, ReadError> {
-        let mut skipped: Option<Found> = None;
+        let mut skipped: Option<BatchLocation> = None;
         loop {
             let position = skipped.map_or(start, |skipped| skipped.end());
             match self.header_at(segment, position).await? {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::index_writer::Occasion;
+use super::index_writer::WriteReason;
 use super::{FileKind, Goal, Log};
 use crate::error::IoFailure;
 
@@ -47,7 +47,7 @@ impl Log {
             self.trim_segment(segment, bytes).await?;
             self.state.borrow_mut().unsynced.note(segment);
         }
-        let _one = self.indexing.acquire(1).await;
-        self.write_index(segment, Occasion::Shutdown).await
+        let _lock = self.indexing.acquire(1).await;
+        self.write_index(segment, WriteReason::Shutdown).await
     }
 }

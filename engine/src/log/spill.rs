@@ -57,10 +57,10 @@ impl Log {
     /// file. If that fails, they stay in the journal.
     pub(crate) async fn spill(self: &Rc<Self>, cause: &IoFailure) {
         // The lock keeps the log from being flushed or removed meanwhile.
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         let Some(missing) = self.refuse_appends(cause) else { return };
         let generation = self.volume().generation();
-        if let Err(error) = self.keep(missing, generation).await {
+        if let Err(error) = self.create_spill_file(missing, generation).await {
             tracing::error!(
                 "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
                 self.name
@@ -74,7 +74,7 @@ impl Log {
         if !matches!(state.status, Status::Open | Status::Closing) {
             return None;
         }
-        let missing = state.kept()..state.reach.committed();
+        let missing = state.kept()..state.offsets.committed();
         if state.spill.is_none() {
             tracing::error!(
                 "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
@@ -103,8 +103,8 @@ impl Log {
         cause: IoFailure,
         generation: u64,
     ) -> Result<LeftOut, ReadError> {
-        let missing = self.with_state(|state| state.reach.synced().offset..state.reach.committed());
-        let file = self.keep(missing, generation).await?;
+        let missing = self.with_state(|state| state.offsets.synced().offset..state.offsets.committed());
+        let file = self.create_spill_file(missing, generation).await?;
         Ok(LeftOut { cause, file })
     }
 
@@ -114,7 +114,7 @@ impl Log {
         state.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
     }
 
-    async fn keep(self: &Rc<Self>, missing: Range<i64>, generation: u64) -> Result<PathBuf, ReadError> {
+    async fn create_spill_file(self: &Rc<Self>, missing: Range<i64>, generation: u64) -> Result<PathBuf, ReadError> {
         let volume = self.volume();
         let id = RestId { generation, partition: self.id, start: missing.start, end: missing.end };
         let path = volume.dir().join(id.file_name());
@@ -126,7 +126,7 @@ impl Log {
         let mut beside = path.clone().into_os_string();
         beside.push(".tmp");
         let beside = PathBuf::from(beside);
-        if let Err(error) = self.write_rest(&beside, id).await {
+        if let Err(error) = self.write_spill_file(&beside, id).await {
             unlink_all(&self.discarder(), vec![beside]).await;
             return Err(error);
         }
@@ -143,7 +143,7 @@ impl Log {
         Ok(path)
     }
 
-    async fn write_rest(self: &Rc<Self>, path: &Path, id: RestId) -> Result<(), ReadError> {
+    async fn write_spill_file(self: &Rc<Self>, path: &Path, id: RestId) -> Result<(), ReadError> {
         let journal = self.volume().journal_id();
         let mut writer = RestWriter::create(&self.io, path, journal, id.generation).await?;
         let mut offset = id.start;
@@ -186,7 +186,7 @@ impl Log {
     }
 
     /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
-    pub(crate) async fn take_up_again(&self, offset: i64) {
+    pub(crate) async fn resume_after_spill(&self, offset: i64) {
         let is_whole = |spill: &mut Spill| spill.until <= offset;
         let spill = self.state.borrow_mut().spill.take_if(is_whole);
         if let Some(spill) = spill {
@@ -206,14 +206,14 @@ impl LogState {
     pub(super) fn kept(&self) -> i64 {
         self.spill
             .as_ref()
-            .map_or(self.reach.synced().offset, |spill| spill.kept.max(self.reach.synced().offset))
+            .map_or(self.offsets.synced().offset, |spill| spill.kept.max(self.offsets.synced().offset))
     }
 
     /// The size of the data after the synced position, rounded up to whole pages.
     fn unsynced_bytes(&self) -> u64 {
         let behind =
-            self.segments.iter().filter(|segment| segment.base_offset >= self.reach.synced().segment);
+            self.segments.iter().filter(|segment| segment.base_offset >= self.offsets.synced().segment);
         let bytes = behind.map(|segment| segment.bytes).sum::<u64>();
-        bytes.saturating_sub(self.reach.synced().position).next_multiple_of(PAGE_BYTES as u64)
+        bytes.saturating_sub(self.offsets.synced().position).next_multiple_of(PAGE_BYTES as u64)
     }
 }

@@ -41,11 +41,11 @@ impl Log {
     pub(crate) async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let _sync = self.syncing.acquire(1).await;
         let (written, mut rolled) = {
-            let _one = self.flushing.acquire(1).await;
+            let _lock = self.flushing.acquire(1).await;
             // Another segment may have been rolled and flushed since the last trim.
-            self.cut_to_size().await?;
+            self.trim_rolled_segments().await?;
             let state = self.state.borrow();
-            (state.reach.written(), state.unsynced.marks())
+            (state.offsets.written(), state.unsynced.marks())
         };
         self.close_segments().await?;
         let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
@@ -55,7 +55,7 @@ impl Log {
             self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
         }
         // The lock excludes direct appends during this sync.
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         for mark in last {
             self.sync_unless_gone(mark).await?;
         }
@@ -83,17 +83,17 @@ impl Log {
         let content = self.content.get();
         let reached = self.sync_written().await?;
         // After a truncation the position may be of records that are gone.
-        Ok(if content == self.content.get() { reached } else { self.state.borrow().reach.synced() })
+        Ok(if content == self.content.get() { reached } else { self.state.borrow().offsets.synced() })
     }
 
     async fn sync_written(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let (end, segments) = {
-            let _one = self.flushing.acquire(1).await;
+            let _lock = self.flushing.acquire(1).await;
             let state = self.state.borrow();
             (state.closed_end(), state.unsynced.marks())
         };
         if self.is_removed() {
-            return Ok(self.state.borrow().reach.synced());
+            return Ok(self.state.borrow().offsets.synced());
         }
         if self.state.borrow().unsynced.has_names() {
             self.sync_names().await?;
@@ -105,7 +105,7 @@ impl Log {
             if let Err(failure) = self.sync_segment(mark).await {
                 // If the segment was deleted or moved meanwhile, the failure does not concern this log.
                 return if self.is_removed() || !self.has_segment(mark.segment) {
-                    Ok(self.state.borrow().reach.synced())
+                    Ok(self.state.borrow().offsets.synced())
                 } else {
                     Err(failure)
                 };
@@ -127,7 +127,7 @@ impl Log {
         self.sync_file(mark.segment).await?;
         let mut state = self.state.borrow_mut();
         state.unsynced.synced(mark);
-        state.true_sized = state.true_sized.filter(|found| *found != mark.segment);
+        state.trimmed_segment = state.trimmed_segment.filter(|found| *found != mark.segment);
         Ok(())
     }
 
@@ -159,28 +159,28 @@ impl Log {
     /// Records that the segments are synced up to `position`.
     pub(crate) fn note_synced(&self, position: LogPosition) {
         let mut state = self.state.borrow_mut();
-        if state.reach.sync(position) {
+        if state.offsets.sync(position) {
             state.transactions.forget_synced(position.offset);
-            state.retired.retain(|retired| retired.end_offset > position.offset);
+            state.evicted.retain(|evicted| evicted.end_offset > position.offset);
         }
     }
 
     /// Records that a checkpoint with this entry is durable.
     pub(crate) fn note_checkpointed(&self, Checkpointed { log_start, synced, leads }: Checkpointed) {
         let mut state = self.state.borrow_mut();
-        state.reach.checkpoint(log_start, synced);
-        state.leads = leads && state.is_joined_to(synced);
+        state.offsets.checkpoint(log_start, synced);
+        state.leads = leads && state.is_contiguous_from(synced);
     }
 
     /// Clears `leads` while a checkpoint without that flag is written, because it supersedes the earlier one.
-    pub(crate) fn forget_leading(&self) {
+    pub(crate) fn clear_leads(&self) {
         self.state.borrow_mut().leads = false;
     }
 
     /// Before a segment file is created, syncs the previous segment's directory entry, and its growth if it
     /// had been trimmed. Otherwise a power loss could leave a gap before the new file, which a recovery
     /// without a checkpoint would mistake for deletion or compaction.
-    pub(super) async fn sync_what_names_follow(&self) -> Result<(), IoFailure> {
+    pub(super) async fn sync_before_creating_segment(&self) -> Result<(), IoFailure> {
         self.sync_growth().await?;
         let has_names = self.state.borrow().unsynced.has_names();
         if has_names { self.sync_names().await } else { Ok(()) }
@@ -191,19 +191,19 @@ impl Log {
         let grown = {
             let state = self.state.borrow();
             let is_there = |base: &i64| state.segments.iter().any(|s| s.base_offset == *base && s.created);
-            state.true_sized.filter(is_there)
+            state.trimmed_segment.filter(is_there)
         };
         if let Some(segment) = grown {
             self.sync_file(segment).await?;
         }
-        self.state.borrow_mut().true_sized = None;
+        self.state.borrow_mut().trimmed_segment = None;
         Ok(())
     }
 
     /// Whether any committed data is not in a synced segment yet.
     pub(crate) fn is_dirty(&self) -> bool {
         let state = self.state.borrow();
-        state.reach.synced().offset < state.reach.committed()
+        state.offsets.synced().offset < state.offsets.committed()
     }
 
     /// Whether a checkpoint must sync this log, to free durable journal space or to let it switch lanes.

@@ -132,13 +132,13 @@ impl Chunk {
 
     /// The position up to which this chunk must be written. A continued chunk leaves its last partial page to
     /// its successor.
-    pub fn responsibility(&self) -> usize {
+    pub fn flush_end(&self) -> usize {
         if self.continued { self.filled() / PAGE_BYTES * PAGE_BYTES } else { self.filled() }
     }
 
     /// Whether the chunk is sealed and written, apart from a last page that its successor writes.
     pub fn is_written(&self) -> bool {
-        self.sealed && self.written >= self.responsibility()
+        self.sealed && self.written >= self.flush_end()
     }
 
     /// Sequence of the first commit that holds a batch at or above `offset`.
@@ -150,7 +150,7 @@ impl Chunk {
 
 /// The size requirements for a new chunk.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct ChunkRequest {
     /// The size of the batch that the chunk must hold.
     pub bytes: usize,
     /// The maximum size of the chunk, unless the batch needs more; at least [`CHUNK_BYTES_MIN`].
@@ -207,7 +207,7 @@ impl Tail {
         &mut self,
         segment: i64,
         position: u64,
-        wanted: Wanted,
+        wanted: ChunkRequest,
         carry: Option<&[u8]>,
         now: Monotonic,
         end: i64,
@@ -224,8 +224,8 @@ impl Tail {
                 region.append(&filled[filled.len() - carried..], |_| ());
                 last.sealed = true;
                 last.continued = true;
-                let answered = last.written.max(last.responsibility());
-                counted_from = carried - last.filled().saturating_sub(answered).min(carried);
+                let accounted = last.written.max(last.flush_end());
+                counted_from = carried - last.filled().saturating_sub(accounted).min(carried);
             }
             (_, Some(carry)) => {
                 assert_eq!(carry.len(), carried, "carry of a chunk");
@@ -376,7 +376,7 @@ impl Tail {
     /// The number of bytes that are not written to a segment file yet.
     pub fn unwritten_bytes(&self) -> u64 {
         let unwritten =
-            |chunk: &Chunk| chunk.responsibility().saturating_sub(chunk.written.max(chunk.counted_from));
+            |chunk: &Chunk| chunk.flush_end().saturating_sub(chunk.written.max(chunk.counted_from));
         self.chunks.iter().map(|chunk| unwritten(chunk) as u64).sum()
     }
 
@@ -421,7 +421,7 @@ mod tests {
         for (offset, size) in sizes.iter().enumerate() {
             let offset = offset as i64;
             if !tail.has_room(0, *size) {
-                let wanted = Wanted { bytes: *size, chunk_bytes_max: CHUNK_BYTES_MAX };
+                let wanted = ChunkRequest { bytes: *size, chunk_bytes_max: CHUNK_BYTES_MAX };
                 tail.open(0, position, wanted, None, NOW, offset);
             }
             let mark = Mark { base_offset: offset, start: 0, sequence: offset as u64 + 1 };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::direct::Direct;
-use super::rebuild::Rebuilt;
+use super::rebuild::RebuiltProducers;
 use super::retention::unlink_all;
 use super::segment::FileKind;
 use super::{EpochHistory, Log, LogPosition, LogState, Producers, Segment, Transactions, staged};
@@ -32,13 +32,13 @@ impl Log {
     /// # Errors
     /// If the log is offline or its directory fails. It then rejects appends until a restart.
     pub async fn cut(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
-        let turn = self.rest().await?;
+        let permit = self.quiesce().await?;
         if end >= self.end() {
             self.forget_empty_epoch();
             return Ok(self.end());
         }
         if end < self.log_start() {
-            drop(turn);
+            drop(permit);
             self.begin_at(end).await?;
             return Ok(end);
         }
@@ -50,9 +50,9 @@ impl Log {
             self.end(),
             at.offset
         );
-        let gone = self.forget_behind(at, Some(rebuilt)).await?;
-        self.shorten(at, gone).await?;
-        drop(turn);
+        let gone = self.truncate_state(at, Some(rebuilt)).await?;
+        self.checkpoint_and_truncate(at, gone).await?;
+        drop(permit);
         Ok(at.offset)
     }
 
@@ -61,15 +61,15 @@ impl Log {
     /// # Errors
     /// As [`cut`](Self::cut).
     pub async fn begin_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
-        let turn = self.rest().await?;
+        let permit = self.quiesce().await?;
         tracing::info!(
             "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
             self.name
         );
         let at = LogPosition { segment: offset, position: 0, offset };
-        let gone = self.forget_behind(at, None).await?;
-        self.shorten(at, gone).await?;
-        drop(turn);
+        let gone = self.truncate_state(at, None).await?;
+        self.checkpoint_and_truncate(at, gone).await?;
+        drop(permit);
         Ok(())
     }
 
@@ -79,13 +79,13 @@ impl Log {
     }
 
     /// Takes the append lock, and flushes and syncs all appended data.
-    async fn rest(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
-        let turn = self.placing.acquire(1).await;
+    async fn quiesce(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
+        let permit = self.append_lock.acquire(1).await;
         if let Some(relocation) = self.relocation() {
             // Cancel the move, because its copy has the records that are about to be truncated.
             relocation.stop();
         }
-        self.unless_replacing().await;
+        self.wait_for_replacement().await;
         loop {
             self.check_appendable()?;
             self.wait_committed(self.end() - 1).await?;
@@ -93,7 +93,7 @@ impl Log {
             let reached = self.settle().await?;
             self.note_synced(reached);
             if reached.offset == self.end() {
-                return Ok(turn);
+                return Ok(permit);
             }
         }
     }
@@ -144,20 +144,20 @@ impl Log {
 
     /// Truncates the in-memory state to `at`, or fully if `rebuilt` is None. Returns the base offsets of the
     /// removed segments. The caller holds the append lock.
-    async fn forget_behind(
+    async fn truncate_state(
         self: &Rc<Self>,
         at: LogPosition,
-        rebuilt: Option<Rebuilt>,
+        rebuilt: Option<RebuiltProducers>,
     ) -> Result<Vec<i64>, AppendError> {
         // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = self.volume();
         let _departure = volume.checkpointing.acquire(1).await;
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         // The lock keeps the segment that becomes active again from being closed meanwhile.
         let _index = self.indexing.acquire(1).await;
         self.check_appendable()?;
         // Make reads in progress retry.
-        self.renew_content();
+        self.invalidate_cache();
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         while self.drop_front(state) {}
@@ -165,8 +165,8 @@ impl Log {
             state.cut_below[journal.lane().index()] = journal.committed_sequence() + 1;
         }
         let gone = match rebuilt {
-            Some(rebuilt) => state.cut_to(at, rebuilt, self.io.now()),
-            None => state.begin_at(at),
+            Some(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
+            None => state.truncate_fully(at),
         };
         drop(guard);
         self.indexed.set(false);
@@ -176,7 +176,7 @@ impl Log {
     }
 
     /// Durably checkpoints that the log ends at `at`, and then truncates its files.
-    async fn shorten(self: &Rc<Self>, at: LogPosition, gone: Vec<i64>) -> Result<(), AppendError> {
+    async fn checkpoint_and_truncate(self: &Rc<Self>, at: LogPosition, gone: Vec<i64>) -> Result<(), AppendError> {
         let volume = self.volume();
         while let Err(failure) = volume.try_checkpointed().await {
             self.check_appendable()?;
@@ -187,9 +187,9 @@ impl Log {
             );
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         self.check_appendable()?;
-        while let Err(failure) = self.shorten_files(at, &gone).await {
+        while let Err(failure) = self.truncate_files(at, &gone).await {
             if failure.is_shortage() && self.check_appendable().is_ok() {
                 tracing::warn!("Failed to truncate {}: {failure}. Retrying", self.name);
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
@@ -199,14 +199,14 @@ impl Log {
             volume.fence(failure.clone());
             return Err(failure.into());
         }
-        self.renew_content();
+        self.invalidate_cache();
         self.sent_from_files.set(self.sent_from_files.get().min(at.offset));
-        self.state.borrow_mut().is_being_cut = false;
+        self.state.borrow_mut().is_truncating = false;
         volume.checkpoint_stale.set(true);
         Ok(())
     }
 
-    async fn shorten_files(&self, at: LogPosition, gone: &[i64]) -> Result<(), IoFailure> {
+    async fn truncate_files(&self, at: LogPosition, gone: &[i64]) -> Result<(), IoFailure> {
         let directory = self.directory();
         let is_created = self.state.borrow().active().created;
         if is_created {
@@ -243,7 +243,7 @@ impl Log {
 
 impl LogState {
     /// Truncates the state to `at`. Returns the base offsets of the segment files after it.
-    fn cut_to(&mut self, at: LogPosition, rebuilt: Rebuilt, now: Monotonic) -> Vec<i64> {
+    fn truncate_to(&mut self, at: LogPosition, rebuilt: RebuiltProducers, now: Monotonic) -> Vec<i64> {
         let behind = self.segments.partition_point(|segment| segment.base_offset <= at.segment);
         let gone = self.segments.split_off(behind);
         let options = Arc::clone(&self.options);
@@ -257,33 +257,33 @@ impl LogState {
         } else {
             active.started.get_or_insert(now);
         }
-        self.reach.cut(at);
+        self.offsets.truncate_to(at);
         self.epochs.trim_above(at.offset);
         self.truncate_producers(at.offset, rebuilt);
-        self.settle_cut(at, gone)
+        self.finish_truncation(at, gone)
     }
 
     /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
-    fn begin_at(&mut self, at: LogPosition) -> Vec<i64> {
+    fn truncate_fully(&mut self, at: LogPosition) -> Vec<i64> {
         let gone = std::mem::take(&mut self.segments);
         self.segments.push(Segment::new(at.segment, &self.options, 0));
-        self.reach.restart(at);
+        self.offsets.restart(at);
         self.epochs = EpochHistory::default();
         self.producers = Producers::default();
         self.transactions = Transactions::default();
-        self.settle_cut(at, gone)
+        self.finish_truncation(at, gone)
     }
 
-    fn settle_cut(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<i64> {
+    fn finish_truncation(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<i64> {
         let kept: Vec<i64> = self.segments.iter().map(|segment| segment.base_offset).collect();
         self.unsynced.forget(|segment| segment == at.segment || kept.binary_search(&segment).is_err());
         self.forget_indexes(|segment| segment == at.segment || kept.binary_search(&segment).is_err());
-        self.true_sized = Some(at.segment);
-        self.retired.clear();
+        self.trimmed_segment = Some(at.segment);
+        self.evicted.clear();
         self.carry = None;
         self.direct = Direct::default();
         self.leads = false;
-        self.is_being_cut = true;
+        self.is_truncating = true;
         self.identity.forget_batches();
         self.cleaned = self.cleaned.min(at.offset);
         self.settle_transactions();

@@ -21,7 +21,7 @@ pub async fn unpack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, Strin
     match codec {
         Codec::None => Ok(body.to_vec()),
         Codec::Gzip => read_bounded(io, flate2::read::GzDecoder::new(body)).await,
-        Codec::Snappy => unpack_snappy(io, body).await,
+        Codec::Snappy => decompress_snappy(io, body).await,
         Codec::Lz4 => read_bounded(io, lz4_flex::frame::FrameDecoder::new(body)).await,
         Codec::Zstd => {
             let decoder = zstd::stream::read::Decoder::new(body).map_err(|error| format!("zstd: {error}"))?;
@@ -47,24 +47,24 @@ async fn read_bounded(io: &Io, mut reader: impl Read) -> Result<Vec<u8>, String>
     }
 }
 
-async fn unpack_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
+async fn decompress_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
     if !body.starts_with(&XERIAL_MAGIC) {
-        unpack_snappy_block(body, &mut out)?;
+        decompress_snappy_block(body, &mut out)?;
         return Ok(out);
     }
     let mut rest = body.get(XERIAL_HEADER_BYTES..).ok_or("snappy: truncated framing")?;
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length) as usize;
         let block = after.get(..length).ok_or("snappy: truncated block")?;
-        unpack_snappy_block(block, &mut out)?;
+        decompress_snappy_block(block, &mut out)?;
         rest = &after[length..];
         io.yield_now().await;
     }
     Ok(out)
 }
 
-fn unpack_snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+fn decompress_snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     let length = snap::raw::decompress_len(block).map_err(|error| format!("snappy: {error}"))?;
     // Snappy compresses at most about 22:1 (a copy of 64 bytes takes 3), so the block's size bounds the
     // length that it declares.

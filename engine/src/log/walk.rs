@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::read::{ColdSegment, OFFSETS_GO_BACK};
-use super::stretch::{Found, Stretch};
+use super::window::{BatchLocation, SegmentWindow};
 use super::{Log, SegmentScan};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::canary::Canary;
@@ -17,7 +17,7 @@ use crate::error::{Corruption, ReadError};
 const ZEROS: &str = "expected a record batch, found zeros";
 
 pub(super) enum Step {
-    Batch(Found),
+    Batch(BatchLocation),
     /// A corrupt range, which makes the offsets in `lost` unreadable.
     Damage {
         lost: Range<i64>,
@@ -83,9 +83,9 @@ impl<'a> Walk<'a> {
     }
 
     /// Validates the batch at the current position. None if there are only zeros.
-    async fn sound_batch(&self) -> Result<Option<Found>, ReadError> {
-        let mut stretch = Stretch::new(self.log, self.segment, self.position);
-        let Some(found) = stretch.header(self.position).await? else { return Ok(None) };
+    async fn sound_batch(&self) -> Result<Option<BatchLocation>, ReadError> {
+        let mut window = SegmentWindow::new(self.log, self.segment, self.position);
+        let Some(found) = window.header(self.position).await? else { return Ok(None) };
         if found.base_offset < self.end {
             return Err(self.log.damage(self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
         }
@@ -93,7 +93,7 @@ impl<'a> Walk<'a> {
             // A large batch is validated when it is read, within the memory budget for large batches.
             return Ok(Some(found));
         }
-        match stretch.check(&found).await {
+        match window.check(&found).await {
             // This batch continues the previous one, so the wrong offsets are those of the next batch.
             Err(ReadError::Corrupt(at)) if at.position > self.position && found.base_offset == self.end => (),
             checked => drop(checked?),
@@ -108,7 +108,7 @@ impl<'a> Walk<'a> {
             return Ok(known);
         }
         let next = log.cold_end(segment.base_offset);
-        let _turn = log.cold.read_turn(&segment.volume).await;
+        let _permit = log.cold.read_permit(&segment.volume).await;
         let mut scan = SegmentScan::open_at(&log.io, &segment.path, segment.valid).await?;
         scan.position = position;
         let offset = scan.resynchronize(end..next).await?.map_or(next, |header| header.base_offset);

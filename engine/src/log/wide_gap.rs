@@ -20,7 +20,7 @@ impl Log {
 
     /// Advances the log end offset to `base_offset`. The caller holds the append lock.
     pub(super) async fn cross_gap(self: &Rc<Self>, base_offset: i64) -> Result<(), AppendError> {
-        self.unless_replacing().await;
+        self.wait_for_replacement().await;
         self.wait_committed(self.end() - 1).await?;
         self.wait_direct().await;
         self.note_synced(self.settle().await?);
@@ -38,7 +38,7 @@ impl Log {
 
     /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.
     async fn roll_to(&self, base_offset: i64) -> Result<(), AppendError> {
-        let _one = self.flushing.acquire(1).await;
+        let _lock = self.flushing.acquire(1).await;
         self.check_appendable()?;
         // An empty segment gets a file too: it may be the one that holds the log start offset.
         if let Some(empty) =
@@ -51,9 +51,9 @@ impl Log {
         while self.drop_front(state) {}
         state.carry = None;
         state.segments.push(Segment::new(base_offset, &state.options, self.io.random()));
-        state.reach.append(base_offset);
-        state.reach.commit(base_offset);
-        state.reach.write(LogPosition::start_of(base_offset));
+        state.offsets.append(base_offset);
+        state.offsets.commit(base_offset);
+        state.offsets.write(LogPosition::start_of(base_offset));
         Ok(())
     }
 

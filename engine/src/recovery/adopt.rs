@@ -2,7 +2,7 @@
 //!
 //! Batches are accepted while their CRCs match and their offsets increase. What follows the last valid batch
 //! is preallocated zeros or a torn write: it is truncated, and saved beside the segment as `*.torn`. If it
-//! can be neither, the partition is taken offline and its files stay unchanged ([`Remains`]).
+//! can be neither, the partition is taken offline and its files stay unchanged ([`TrailingBytes`]).
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ use crate::small_file::read_file;
 
 /// What may explain the bytes after the last valid batch of a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Remains {
+pub(super) enum TrailingBytes {
     /// Data that a journal has too, and that is about to be replayed.
     Journaled,
     /// As `Journaled`, for a log whose segments may be ahead of the journal. That part is not compacted, so
@@ -66,10 +66,10 @@ impl Directory {
         let stored_epochs = seed.epochs.clone();
         // The scan adds the last segment's epochs again.
         seed.epochs.trim_above(start.offset);
-        let remains = if marked { Remains::Nothing } else { Remains::Kafkas };
-        self.scan_on(seed, on_disk, start, remains).await?;
+        let trailing = if marked { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
+        self.scan_from(seed, on_disk, start, trailing).await?;
         if !marked {
-            self.sync_found(seed).await?;
+            self.sync_scanned(seed).await?;
         } else {
             seed.indexed = true;
             let (end, _) = self.stored_producers(&seed.directory, seed.end_offset).await?;
@@ -98,7 +98,7 @@ impl Directory {
     /// Whether Kafka has served the partition since Thalweg's clean shutdown and rolled its log. Thalweg's
     /// last segment may then be compacted, merged or deleted, so its checkpoint does not apply. Kafka's
     /// recovery point has to confirm this.
-    pub(super) async fn kafka_rolled_on(
+    pub(super) async fn has_kafka_rolled(
         &self,
         seed: &LogSeed,
         stored: &PartitionCheckpoint,
@@ -132,39 +132,39 @@ impl Directory {
         if let Some(stored) = stored {
             self.seed_from(&mut seed, stored, on_disk);
             if seed.corruption.is_none() {
-                self.scan_on(&mut seed, on_disk, stored.synced, Remains::Journaled).await?;
+                self.scan_from(&mut seed, on_disk, stored.synced, TrailingBytes::Journaled).await?;
             }
         }
         let (Some(first), Some(last)) = (on_disk.first(), on_disk.last()) else { return Ok(seed) };
         if stored.is_some() && seed.corruption.is_none() && seed.active_base >= last.base_offset {
-            self.sync_found(&seed).await?;
+            self.sync_scanned(&seed).await?;
             return Ok(seed);
         }
         let log_start = stored.map_or(0, |stored| stored.log_start).max(first.base_offset);
         let mut whole = LogSeed { log_start, ..fresh };
         let start = LogPosition { segment: first.base_offset, position: 0, offset: first.base_offset };
-        self.scan_on(&mut whole, on_disk, start, Remains::Journaled).await?;
+        self.scan_from(&mut whole, on_disk, start, TrailingBytes::Journaled).await?;
         if stored.is_none() || seed.corruption.is_some() || whole.end_offset > seed.end_offset {
             seed = whole;
         }
-        self.sync_found(&seed).await?;
+        self.sync_scanned(&seed).await?;
         Ok(seed)
     }
 
     /// Scans the segments from position `from`, and adds all valid batches to `seed`.
-    pub(super) async fn scan_on(
+    pub(super) async fn scan_from(
         &self,
         seed: &mut LogSeed,
         on_disk: &[SegmentSeed],
         from: LogPosition,
-        remains: Remains,
+        trailing: TrailingBytes,
     ) -> Result<(), IoFailure> {
         seed.segments =
             on_disk.iter().copied().filter(|segment| segment.base_offset < from.segment).collect();
         seed.end_offset = from.offset;
         seed.active_base = from.segment;
         seed.transactions.cut(from.offset);
-        let is_kafkas = matches!(remains, Remains::Kafkas | Remains::Nothing);
+        let is_kafkas = matches!(trailing, TrailingBytes::Kafkas | TrailingBytes::Nothing);
         let mut is_closed = false;
         for segment in on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {
             if segment.base_offset < seed.end_offset && segment.base_offset != from.segment {
@@ -177,7 +177,7 @@ impl Directory {
                 break;
             }
             if segment.base_offset > seed.end_offset && segment.base_offset != from.segment {
-                if !is_closed || remains == Remains::Leading {
+                if !is_closed || trailing == TrailingBytes::Leading {
                     break;
                 }
                 // The gap comes from compaction or an unfinished deletion. Reset the producer state: a
@@ -188,9 +188,9 @@ impl Directory {
             }
             let start = if segment.base_offset == from.segment { from.position } else { 0 };
             let mut scan = SegmentScan::open(&self.io, seed, segment, start).await?;
-            scan.is_gapless = remains == Remains::Leading;
+            scan.is_gapless = trailing == TrailingBytes::Leading;
             scan.run(seed).await?;
-            while is_kafkas && scan.pass_damaged(seed, remains == Remains::Nothing).await? {
+            while is_kafkas && scan.skip_damaged(seed, trailing == TrailingBytes::Nothing).await? {
                 scan.run(seed).await?;
             }
             self.anchors.borrow_mut().extend(seed.id.zip(scan.last.map(|last| (segment.base_offset, last))));
@@ -207,15 +207,15 @@ impl Directory {
             seed.segments.push(SegmentSeed { base_offset: segment.base_offset, bytes: scan.position });
             seed.active_base = segment.base_offset;
             is_closed =
-                is_kafkas || scan.position == segment.bytes && self.is_of_true_size(seed, segment).await?;
+                is_kafkas || scan.position == segment.bytes && self.is_trimmed(seed, segment).await?;
             if is_explained || is_kafkas && !is_last {
                 continue;
             }
-            match remains {
-                Remains::Journaled | Remains::Leading => (),
-                Remains::Torn => scan.save_torn(&self.io).await?,
-                Remains::Kafkas if !scan.is_of_later_format().await? => scan.save_torn(&self.io).await?,
-                Remains::Kafkas | Remains::Nothing => {
+            match trailing {
+                TrailingBytes::Journaled | TrailingBytes::Leading => (),
+                TrailingBytes::Torn => scan.save_torn(&self.io).await?,
+                TrailingBytes::Kafkas if !scan.is_of_later_format().await? => scan.save_torn(&self.io).await?,
+                TrailingBytes::Kafkas | TrailingBytes::Nothing => {
                     seed.corruption = Some(unexplained(seed, segment, scan.position));
                 }
             }
@@ -243,7 +243,7 @@ impl Directory {
 
     /// Whether a segment was trimmed, which happens once it is complete. An untrimmed segment is a whole
     /// number of pages. One that compaction has emptied has an empty time index.
-    async fn is_of_true_size(&self, seed: &LogSeed, segment: &SegmentSeed) -> Result<bool, IoFailure> {
+    async fn is_trimmed(&self, seed: &LogSeed, segment: &SegmentSeed) -> Result<bool, IoFailure> {
         if segment.bytes > 0 {
             return Ok(!segment.bytes.is_multiple_of(PAGE_BYTES as u64));
         }
@@ -253,12 +253,12 @@ impl Directory {
 
     /// Syncs the scanned segments. After a process crash their data may be only in the page cache, and from
     /// now on no journal has it.
-    pub(super) async fn sync_found(&self, seed: &LogSeed) -> Result<(), IoFailure> {
-        self.sync_found_from(seed, i64::MIN).await
+    pub(super) async fn sync_scanned(&self, seed: &LogSeed) -> Result<(), IoFailure> {
+        self.sync_scanned_from(seed, i64::MIN).await
     }
 
-    /// As `sync_found`, for the segments from `base_offset` on.
-    pub(super) async fn sync_found_from(&self, seed: &LogSeed, base_offset: i64) -> Result<(), IoFailure> {
+    /// As `sync_scanned`, for the segments from `base_offset` on.
+    pub(super) async fn sync_scanned_from(&self, seed: &LogSeed, base_offset: i64) -> Result<(), IoFailure> {
         for segment in seed.segments.iter().filter(|segment| segment.base_offset >= base_offset) {
             let path = FileKind::Log.path(&seed.directory, segment.base_offset);
             let file = self.io.open(&path, OpenMode::Direct).await;

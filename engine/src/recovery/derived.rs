@@ -313,8 +313,8 @@ impl Directory {
     }
 }
 
-/// Converts an entry of the snapshot at offset `end`. A snapshot lacks the offset of the last marker, so `end
-/// - 1` is assumed.
+/// Converts an entry of the snapshot at offset `end`.
+/// A snapshot lacks the offset of the last marker, so `end - 1` is assumed.
 fn producer(stored: &snapshot::ProducerEntry, end: i64) -> ProducerEntry {
     let marker = (stored.coordinator_epoch >= 0 || stored.last_offset < 0)
         .then_some(ProducerMarker { offset: end - 1, coordinator_epoch: stored.coordinator_epoch });

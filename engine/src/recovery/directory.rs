@@ -9,14 +9,14 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::RecoveryOptions;
-use super::adopt::Remains;
+use super::adopt::TrailingBytes;
 use super::checkpoints::{Checkpoints, Stored, running_shards};
 use super::completeness::{LastUse, is_guarded};
 use super::derived::DerivedFiles;
 use super::holding::Held;
-use super::leading::Cut;
+use super::leading::Truncation;
 use super::partition::Partition;
-use super::rest::rests_of;
+use super::spill::spill_files_of;
 use super::room::make_room;
 use super::survey::{Batches, Survey};
 use super::takeover::{KAFKAS_CHECKPOINTS, STALE_SUFFIX, take_over};
@@ -110,7 +110,7 @@ pub(super) struct Directory {
     pub unexplained: Vec<PartitionId>,
     /// Partitions whose segments may have data after the recovered log end, which is saved and truncated.
     pub leading: Vec<PartitionId>,
-    pub cuts: Vec<Cut>,
+    pub truncations: Vec<Truncation>,
     pub derived: DerivedFiles,
     /// Segments whose index files may be incomplete, because they date from before the segment was closed.
     pub doubtful_indexes: Vec<(PartitionId, i64)>,
@@ -146,7 +146,7 @@ impl Directory {
         if take_over(io, path, &entries, handover).await? {
             entries = links.list(io, path)?;
         }
-        entries.retain(|entry| !is_left_alone(&entry.name, handover));
+        entries.retain(|entry| !is_ignored_directory(&entry.name, handover));
         let last_use = LastUse::of(&entries, is_guarded);
         let mut checkpoints = last_use.read_checkpoints(io, path, &entries).await?;
         last_use.check_journals(path, &checkpoints)?;
@@ -219,7 +219,7 @@ impl Directory {
             found: HashMap::new(),
             unexplained: Vec::new(),
             leading: Vec::new(),
-            cuts: Vec::new(),
+            truncations: Vec::new(),
             derived: DerivedFiles::default(),
             doubtful_indexes: Vec::new(),
             last_indexed_aborts: HashMap::new(),
@@ -252,8 +252,8 @@ impl Directory {
     }
 
     /// The spill files of this generation, whose records the journals may no longer have.
-    pub fn rests(&self) -> Vec<RestId> {
-        rests_of(&self.spill_files, self.generation)
+    pub fn spills(&self) -> Vec<RestId> {
+        spill_files_of(&self.spill_files, self.generation)
     }
 
     async fn find_partitions(&mut self, entries: &[DirEntry]) -> Result<(), StartError> {
@@ -305,9 +305,9 @@ impl Directory {
     }
 
     /// After the replay, recovers from their segments the partitions whose beginning was in no journal.
-    pub async fn adopt_unexplained(&mut self, remains: Remains) -> Result<(), StartError> {
+    pub async fn adopt_unexplained(&mut self, trailing: TrailingBytes) -> Result<(), StartError> {
         for id in std::mem::take(&mut self.unexplained) {
-            while let Some(seed) = self.seed_of_segments(id, remains).await? {
+            while let Some(seed) = self.seed_of_segments(id, trailing).await? {
                 self.open(seed);
             }
         }
@@ -325,7 +325,7 @@ impl Directory {
     async fn seed_of_segments(
         &self,
         id: PartitionId,
-        remains: Remains,
+        trailing: TrailingBytes,
     ) -> Result<Option<LogSeed>, IoFailure> {
         let (Some(log), Some(on_disk)) = (self.logs.get(&id), self.found.get(&id)) else { return Ok(None) };
         let end = log.end();
@@ -345,12 +345,12 @@ impl Directory {
         let first = on_disk[at].base_offset;
         let start = LogPosition { segment: first, position: 0, offset: first };
         let mut seed = LogSeed { log_start: first, producers: Producers::default(), ..log.to_seed() };
-        self.scan_on(&mut seed, &on_disk[at..], start, remains).await?;
+        self.scan_from(&mut seed, &on_disk[at..], start, trailing).await?;
         let nothing_gained = if end == 0 { 0 } else { first };
         if seed.end_offset <= nothing_gained {
             return Ok(None);
         }
-        self.sync_found(&seed).await?;
+        self.sync_scanned(&seed).await?;
         Ok(Some(seed))
     }
 
@@ -362,7 +362,7 @@ impl Directory {
         let (mut seed, end) = (log.to_seed(), log.with_state(|state| state.synced()));
         let first = seed.segments.first().map_or(end.segment, |first| first.base_offset);
         let kept = &on_disk[on_disk.partition_point(|segment| segment.base_offset < first)..];
-        self.scan_on(&mut seed, kept, end, Remains::Kafkas).await?;
+        self.scan_from(&mut seed, kept, end, TrailingBytes::Kafkas).await?;
         if seed.end_offset <= end.offset || seed.corruption.is_some() {
             return Ok(None);
         }
@@ -372,14 +372,14 @@ impl Directory {
             log.name(),
             end.offset
         );
-        self.sync_found(&seed).await?;
+        self.sync_scanned(&seed).await?;
         Ok(Some(seed))
     }
 
     /// The final check if a checkpoint was corrupt. Segments hold only committed data, so one that begins
     /// after the log end offset proves that records are missing. Such a log is taken offline instead of being
     /// served incomplete.
-    pub async fn refuse_what_does_not_follow(&mut self) -> Result<(), StartError> {
+    pub async fn refuse_logs_with_gaps(&mut self) -> Result<(), StartError> {
         if !self.distrusted() {
             return Ok(());
         }
@@ -475,7 +475,7 @@ pub(super) async fn reason_of_refusal(io: &Io, path: &Path) -> Result<Corruption
 }
 
 /// Whether a subdirectory is skipped because it holds no partition of this broker.
-pub(super) fn is_left_alone(name: &str, handover: Handover) -> bool {
+pub(super) fn is_ignored_directory(name: &str, handover: Handover) -> bool {
     name == PLAIN_GUARD_NAME || handover == Handover::KRaft && [GUARD_NAME, METADATA_LOG_NAME].contains(&name)
 }
 

@@ -206,11 +206,11 @@ impl Directory {
         &self,
         writers: &mut BTreeMap<PartitionId, HeldWriter>,
     ) -> Result<(), IoFailure> {
-        for rest in self.rests() {
-            let Some(writer) = writers.get_mut(&rest.partition) else { continue };
-            let floor = self.survey.floors.get(&rest.partition).map_or(0, |floor| floor.offset);
+        for spill in self.spills() {
+            let Some(writer) = writers.get_mut(&spill.partition) else { continue };
+            let floor = self.survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
             let mut reader =
-                RestReader::open(&self.io, &self.path.join(rest.file_name()), self.journal, rest).await?;
+                RestReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
             loop {
                 let part = match reader.next().await {
                     Ok(Some(part)) => part,
@@ -223,7 +223,7 @@ impl Directory {
                 {
                     writer
                         .add(Entry {
-                            partition: rest.partition,
+                            partition: spill.partition,
                             bytes: Bytes::copy_from_slice(batch.bytes),
                             gap,
                         })
@@ -295,7 +295,7 @@ impl Directory {
                 if id.is_aside && header.base_offset >= log.end() && header.leader_epoch < log.last_epoch() {
                     return Ok(());
                 }
-                let _: Replayed = self.take_back(log, &batch, gap, report).await?;
+                let _: Replayed = self.replay_into(log, &batch, gap, report).await?;
             }
             self.writeback.bound_memory(self.logs.values()).await?;
         }

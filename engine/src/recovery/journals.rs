@@ -8,7 +8,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::RecoveryReport;
-use super::adopt::{Remains, corruption};
+use super::adopt::{TrailingBytes, corruption};
 use super::directory::Directory;
 use super::survey::{ScannedJournal, Survey};
 use crate::batch::StoredBatch;
@@ -28,7 +28,7 @@ struct Postponed {
     bytes: Bytes,
     path: std::path::PathBuf,
     position: u64,
-    standing: Standing,
+    attestation: Attestation,
 }
 
 /// A valid commit that is to be replayed.
@@ -36,13 +36,13 @@ struct Found<'s> {
     scan: &'s Scan,
     found: &'s FoundCommit,
     bytes: Bytes,
-    standing: Standing,
+    attestation: Attestation,
 }
 
 /// Whether a commit is proven to have been durable, which decides what damage to it means. Commits of the
 /// cached lane never are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum Attestation {
     /// A later commit records that this one, and all before it, were durable.
     Attested,
     /// The commit may have been in flight at the crash, so damage to it is a torn write that was never
@@ -54,7 +54,7 @@ impl Directory {
     /// Replays every journal found, whatever shards wrote them.
     pub async fn replay(&mut self, report: &mut RecoveryReport) -> Result<(), StartError> {
         let mut postponed = Vec::new();
-        self.replay_rests(false, report).await?;
+        self.replay_spill_files(false, report).await?;
         let journals = std::mem::take(&mut self.survey.journals);
         for ScannedJournal { shard, lane, scan } in &journals {
             self.replay_journal(*shard, *lane, scan, &mut postponed, report).await?;
@@ -62,9 +62,9 @@ impl Directory {
         self.survey.journals = journals;
         postponed.sort_by_key(|postponed| (postponed.entry.partition, postponed.entry.base_offset));
         if self.distrusted() {
-            self.adopt_what_begins_earlier(&postponed).await?;
+            self.adopt_partly_journaled(&postponed).await?;
         }
-        self.replay_rests(true, report).await?;
+        self.replay_spill_files(true, report).await?;
         self.replay_postponed(postponed, report).await?;
         self.survey = Survey::default();
         Ok(())
@@ -72,14 +72,14 @@ impl Directory {
 
     /// Loads from their segments the logs of which the journals have only a later part. The earlier part is
     /// in the segments, and the checkpoint that described it is corrupt.
-    async fn adopt_what_begins_earlier(&mut self, postponed: &[Postponed]) -> Result<(), StartError> {
+    async fn adopt_partly_journaled(&mut self, postponed: &[Postponed]) -> Result<(), StartError> {
         let by_partition = postponed.chunk_by(|one, next| one.entry.partition == next.entry.partition);
         let later: HashSet<PartitionId> =
             by_partition.filter_map(|batches| batches.first()).map(|first| first.entry.partition).collect();
         let all = std::mem::take(&mut self.unexplained);
         let (now, rest) = all.into_iter().partition(|id| later.contains(id));
         self.unexplained = now;
-        self.adopt_unexplained(Remains::Journaled).await?;
+        self.adopt_unexplained(TrailingBytes::Journaled).await?;
         self.unexplained = rest;
         Ok(())
     }
@@ -118,8 +118,8 @@ impl Directory {
                 self.report_unfinished(lane, scan, expected, last).await?;
             }
             let is_attested = lane == Lane::Durable && sequence <= attested;
-            let standing = if is_attested { Standing::Attested } else { Standing::Unattested };
-            self.replay_commit(&Found { scan, found, bytes, standing }, lane, postponed, report).await?;
+            let attestation = if is_attested { Attestation::Attested } else { Attestation::Unattested };
+            self.replay_commit(&Found { scan, found, bytes, attestation }, lane, postponed, report).await?;
             expected = sequence + 1;
             last = Some(found);
         }
@@ -127,7 +127,7 @@ impl Directory {
     }
 
     /// Marks all files of a cached journal to be kept, because a power loss may leave thousands of fragments.
-    fn keep_cached(&mut self, scan: &Scan) {
+    fn keep_cached_journal(&mut self, scan: &Scan) {
         if !scan.files.iter().any(|file| self.torn_journals.contains(&file.id)) {
             self.torn_journals.extend(scan.files.iter().map(|file| file.id));
         }
@@ -141,7 +141,7 @@ impl Directory {
         postponed: &mut Vec<Postponed>,
         report: &mut RecoveryReport,
     ) -> Result<(), StartError> {
-        let Found { scan, found, bytes, standing } = commit;
+        let Found { scan, found, bytes, attestation } = commit;
         let opened = match OpenedCommit::decode(&found.header, bytes) {
             Ok(opened) => opened,
             Err(fault) => panic!("a commit that was sound when it was found: {fault:?}"),
@@ -150,11 +150,11 @@ impl Directory {
             commit::check_payload(entry, &bytes[range.clone()]).err()
         };
         let faults: Vec<Option<String>> = opened.entries.iter().map(check).collect();
-        let may_be_torn = *standing == Standing::Unattested;
+        let may_be_torn = *attestation == Attestation::Unattested;
         if let (Some(what), true) = (faults.iter().flatten().next(), may_be_torn) {
             match lane {
                 Lane::Durable => self.save_torn(scan, found, bytes, what).await?,
-                Lane::Cached => self.keep_cached(scan),
+                Lane::Cached => self.keep_cached_journal(scan),
             }
         }
         for ((entry, range), fault) in opened.entries.iter().zip(faults) {
@@ -169,7 +169,7 @@ impl Directory {
                     self.refuse(entry.partition, corruption(at.0, position, entry.base_offset, what));
                 }
                 None => {
-                    self.replay_batch(entry, &bytes[range.clone()], at, *standing, postponed, report).await?;
+                    self.replay_batch(entry, &bytes[range.clone()], at, *attestation, postponed, report).await?;
                 }
             }
         }
@@ -199,7 +199,7 @@ impl Directory {
         entry: &EntryHeader,
         bytes: &[u8],
         at: (&Path, u64),
-        standing: Standing,
+        attestation: Attestation,
         postponed: &mut Vec<Postponed>,
         report: &mut RecoveryReport,
     ) -> Result<(), StartError> {
@@ -211,20 +211,20 @@ impl Directory {
             return Ok(());
         }
         let Ok(Some(batch)) = StoredBatch::first(bytes) else { panic!("a payload that was just checked") };
-        if let Replayed::Gap { .. } = self.take_back(&log, &batch, entry.gap, report).await? {
+        if let Replayed::Gap { .. } = self.replay_into(&log, &batch, entry.gap, report).await? {
             postponed.push(Postponed {
                 entry: *entry,
                 bytes: Bytes::copy_from_slice(bytes),
                 path: at.0.to_path_buf(),
                 position: at.1,
-                standing,
+                attestation,
             });
         }
         Ok(())
     }
 
     /// Replays one batch into its log, and flushes any chunk that it fills.
-    pub(super) async fn take_back(
+    pub(super) async fn replay_into(
         &mut self,
         log: &Rc<Log>,
         batch: &StoredBatch<'_>,
@@ -253,11 +253,11 @@ impl Directory {
         for batch in postponed {
             let mut gap = Vec::new();
             let at = (batch.path.as_path(), batch.position);
-            self.replay_batch(&batch.entry, &batch.bytes, at, batch.standing, &mut gap, report).await?;
+            self.replay_batch(&batch.entry, &batch.bytes, at, batch.attestation, &mut gap, report).await?;
             if gap.is_empty() {
                 continue;
             }
-            if batch.standing == Standing::Unattested {
+            if batch.attestation == Attestation::Unattested {
                 cut.entry(batch.entry.partition).or_insert(batch.entry.base_offset);
             } else {
                 let end = self.logs.get(&batch.entry.partition).map_or(0, |log| log.end());
@@ -283,7 +283,7 @@ impl Directory {
     ) -> Result<(), StartError> {
         if lane == Lane::Cached {
             if scan.damaged_behind(expected, last).next().is_some() || scan.ruin_behind(last).is_some() {
-                self.keep_cached(scan);
+                self.keep_cached_journal(scan);
             }
             return Ok(());
         }

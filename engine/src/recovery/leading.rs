@@ -5,7 +5,7 @@
 //! recovered up to its first incomplete batch. The remainder is saved beside the segment and truncated before
 //! anything is appended, so that a later recovery cannot mistake it for a continuation.
 
-use super::adopt::Remains;
+use super::adopt::TrailingBytes;
 use super::directory::Directory;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::error::IoFailure;
@@ -13,21 +13,21 @@ use crate::id::PartitionId;
 use crate::log::{FileKind, LogSeed, SegmentScan, SegmentSeed};
 
 /// A segment to truncate to the bytes that belong to its log.
-pub(super) struct Cut {
+pub(super) struct Truncation {
     partition: PartitionId,
     segment: SegmentSeed,
 }
 
 impl Directory {
     /// Recovers the batches that the segments have after the checkpoint. The journal replay continues from there.
-    pub(super) async fn take_leading(
+    pub(super) async fn scan_past_checkpoint(
         &mut self,
         seed: &mut LogSeed,
         stored: &PartitionCheckpoint,
         own: &[SegmentSeed],
-        remains: Remains,
+        trailing: TrailingBytes,
     ) -> Result<(), IoFailure> {
-        self.scan_on(seed, own, stored.synced, remains).await?;
+        self.scan_from(seed, own, stored.synced, trailing).await?;
         tracing::debug!(
             "{}: the checkpoint ends at offset {}, the segments at offset {}",
             seed.directory.display(),
@@ -39,7 +39,7 @@ impl Directory {
         let is_all = stored.synced.position > 0
             && (seed.active_base, seed.end_offset) == (stored.synced.segment, stored.synced.offset);
         if !is_all {
-            self.sync_found_from(seed, stored.synced.segment).await?;
+            self.sync_scanned_from(seed, stored.synced.segment).await?;
         }
         // A segment that was rolled but not trimmed still has its preallocated space.
         let is_longer = |segment: &SegmentSeed| {
@@ -48,16 +48,16 @@ impl Directory {
         let closed = seed.segments.iter().filter(|segment| segment.base_offset != seed.active_base);
         let unfinished =
             closed.filter(|segment| segment.base_offset >= stored.synced.segment && is_longer(segment));
-        self.cuts.extend(unfinished.map(|segment| Cut { partition: stored.id, segment: *segment }));
+        self.truncations.extend(unfinished.map(|segment| Truncation { partition: stored.id, segment: *segment }));
         self.leading.push(stored.id);
-        self.doubt_index(seed, Some(stored.synced.segment));
+        self.note_doubtful_indexes(seed, Some(stored.synced.segment));
         Ok(())
     }
 
     /// Marks the indexes that may be incomplete. An open segment may have part of its index in files. If it
     /// was closed since the checkpoint but not synced, only that part may survive, which makes its records
     /// look older than they are. `open` is the first such segment; None means that any may be.
-    pub(super) fn doubt_index(&mut self, seed: &LogSeed, open: Option<i64>) {
+    pub(super) fn note_doubtful_indexes(&mut self, seed: &LogSeed, open: Option<i64>) {
         let Some(id) = seed.id else { return };
         // Skip empty segments, whose empty index shows that compaction removed everything.
         let bases = seed.segments.iter().skip(1).map(|next| next.base_offset).chain([seed.active_base]);
@@ -73,7 +73,7 @@ impl Directory {
 
     /// After the replay, saves the bytes that follow each log's end in its active segment, and schedules
     /// their truncation.
-    pub(super) async fn keep_what_is_behind(&mut self) -> Result<(), IoFailure> {
+    pub(super) async fn save_trailing_bytes(&mut self) -> Result<(), IoFailure> {
         for id in std::mem::take(&mut self.leading) {
             let Some(log) = self.logs.get(&id).filter(|_| !self.refused.contains_key(&id)) else { continue };
             let seed = log.to_seed();
@@ -87,22 +87,22 @@ impl Directory {
             if end.bytes >= found.bytes {
                 if self.truncated.contains(&id) {
                     // A crashed process may have truncated the file without a sync, so truncate and sync it again.
-                    self.cuts.push(Cut { partition: id, segment: end });
+                    self.truncations.push(Truncation { partition: id, segment: end });
                 }
                 continue;
             }
             let mut scan = SegmentScan::open(&self.io, &seed, &found, end.bytes).await?;
             if !scan.rest_is_blank().await? {
                 scan.save_torn(&self.io).await?;
-                self.cuts.push(Cut { partition: id, segment: end });
+                self.truncations.push(Truncation { partition: id, segment: end });
             }
         }
         Ok(())
     }
 
     /// Once the logs are flushed, truncates the data that follows their ends.
-    pub(super) async fn cut_what_is_behind(&mut self) -> Result<(), IoFailure> {
-        for Cut { partition, segment } in std::mem::take(&mut self.cuts) {
+    pub(super) async fn truncate_trailing_bytes(&mut self) -> Result<(), IoFailure> {
+        for Truncation { partition, segment } in std::mem::take(&mut self.truncations) {
             let Some(log) = self.logs.get(&partition).filter(|_| self.may_change(partition)) else {
                 continue;
             };

@@ -24,7 +24,7 @@ const CONSEQUENCE: &str = "Unless another replica has the missing records, their
 impl Directory {
     /// The partitions that had synced records here, and whose directories were removed externally and not by
     /// the broker.
-    pub(super) fn taken_away(&self) -> Vec<&Stored> {
+    pub(super) fn externally_removed(&self) -> Vec<&Stored> {
         let here = self.partitions.iter().map(|partition| partition.id);
         let known: HashSet<_> =
             here.chain(self.tombstones.iter().map(|tombstone| tombstone.partition)).collect();
@@ -41,7 +41,7 @@ impl Directory {
     /// Warns of partitions that have disappeared from all log directories. `found` has the partitions of all
     /// log directories.
     pub(super) async fn report_missing(&mut self, found: &HashSet<PartitionId>) -> Result<(), IoFailure> {
-        let mut missing = self.taken_away();
+        let mut missing = self.externally_removed();
         missing.retain(|stored| !found.contains(&stored.id));
         for stored in &missing {
             tracing::warn!(

@@ -26,7 +26,7 @@ mod reconciliation;
 mod relocation;
 mod replacement;
 pub mod resolve;
-mod rest;
+mod spill;
 mod room;
 mod seal;
 mod survey;
@@ -46,7 +46,7 @@ use crate::log::{LogOptions, LogSeed};
 use crate::reactor::Io;
 use crate::volume::VolumeSeed;
 
-use adopt::Remains;
+use adopt::TrailingBytes;
 use directory::Directory;
 use holding::HeldFiles;
 use topic_ids::TopicIds;
@@ -171,11 +171,11 @@ pub async fn recover_with(
     }
     // A partition's directory may have been moved to another log directory, away from its journal.
     let found: HashSet<_> = directories.iter().flat_map(|it| &it.partitions).map(|it| it.id).collect();
-    let taken = directories.iter().flat_map(Directory::taken_away);
+    let taken = directories.iter().flat_map(Directory::externally_removed);
     let written_elsewhere: HashMap<_, _> = taken.map(|stored| (stored.id, stored.synced.offset)).collect();
     let hold =
         async |directory: &mut Directory, _: &mut RecoveryReport| Ok(directory.hold_missing(&found).await?);
-    let directories = those_that_work(directories, &mut report, hold).await;
+    let directories = run_on_each(directories, &mut report, hold).await;
     let mut held = HeldFiles::new();
     for file in directories.iter().flat_map(|directory| &directory.held) {
         held.entry(file.id.partition).or_default().push(file.clone());
@@ -186,7 +186,7 @@ pub async fn recover_with(
         recover_one(directory, &held, report).await?;
         Ok(directory.report_older_copies(&written_elsewhere).await?)
     };
-    let directories = those_that_work(directories, &mut report, recover).await;
+    let directories = run_on_each(directories, &mut report, recover).await;
     report.check_any_works(directories.len())?;
     check_no_partition_is_twice(&directories)?;
     report.clean =
@@ -262,7 +262,7 @@ fn explained(error: &StartError) -> String {
 }
 
 /// Runs one step of recovery on each directory, and takes those offline on which it fails.
-async fn those_that_work(
+async fn run_on_each(
     directories: Vec<Directory>,
     report: &mut RecoveryReport,
     step: impl AsyncFn(&mut Directory, &mut RecoveryReport) -> Result<(), StartError>,
@@ -285,11 +285,11 @@ async fn recover_one(
     directory.reconcile(held).await?;
     directory.replay_held_files(report).await?;
     directory.replay(report).await?;
-    directory.adopt_unexplained(Remains::Torn).await?;
-    directory.refuse_what_does_not_follow().await?;
-    directory.keep_what_is_behind().await?;
+    directory.adopt_unexplained(TrailingBytes::Torn).await?;
+    directory.refuse_logs_with_gaps().await?;
+    directory.save_trailing_bytes().await?;
     directory.settle().await?;
-    directory.cut_what_is_behind().await?;
+    directory.truncate_trailing_bytes().await?;
     directory.drop_doubtful_indexes().await?;
     directory.rebuild_derived().await?;
     Ok(())

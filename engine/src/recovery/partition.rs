@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use super::adopt::Remains;
+use super::adopt::TrailingBytes;
 use super::checkpoints::Stored;
 use super::comparison::{Fit, Trust};
 use super::directory::{Directory, REFUSED_MARK, list, reason_of_refusal, segments_on_disk};
@@ -185,7 +185,7 @@ impl Directory {
         match (plan.trust, fit, stored) {
             (Trust::Outdated, None | Some(Fit::Exact | Fit::Detached), stored) => {
                 *seed = self.walk(std::mem::take(seed), stored.as_ref(), on_disk).await?;
-                self.doubt_index(seed, stored.map(|stored| stored.synced.segment));
+                self.note_doubtful_indexes(seed, stored.map(|stored| stored.synced.segment));
                 self.unexplained.push(partition.id);
             }
             (_, Some(Fit::Ahead), _) if is_foreign => self.adopt_partition(seed, partition).await?,
@@ -224,7 +224,7 @@ impl Directory {
         stored: &Stored,
     ) -> Result<(), IoFailure> {
         let on_disk = &partition.on_disk;
-        if self.kafka_rolled_on(seed, stored, on_disk).await? {
+        if self.has_kafka_rolled(seed, stored, on_disk).await? {
             return self.adopt(seed, on_disk, self.is_closed(partition)).await;
         }
         self.seed_from(seed, stored, on_disk);
@@ -232,9 +232,9 @@ impl Directory {
         seed.indexed = on_disk.last().map(|last| (last.base_offset, last.bytes)) == last;
         if !seed.indexed && seed.corruption.is_none() {
             // Another program, such as Kafka, has written here since the clean shutdown.
-            let remains = if self.is_closed(partition) { Remains::Nothing } else { Remains::Kafkas };
-            self.scan_on(seed, from_first_kept(seed, on_disk, stored), stored.synced, remains).await?;
-            self.sync_found(seed).await?;
+            let trailing = if self.is_closed(partition) { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
+            self.scan_from(seed, from_first_kept(seed, on_disk, stored), stored.synced, trailing).await?;
+            self.sync_scanned(seed).await?;
             self.take_kafkas_high_watermark(seed).await?;
         }
         Ok(())
@@ -254,12 +254,12 @@ impl Directory {
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
         if is_ahead || stored.leads {
-            let remains = match stored.leads {
-                true if !self.is_overtaken() || plan.is_held && !self.has_kafka_run => Remains::Leading,
-                false if self.may_have_holes() => Remains::Journaled,
-                _ => Remains::Kafkas,
+            let trailing = match stored.leads {
+                true if !self.has_later_run() || plan.is_held && !self.has_kafka_run => TrailingBytes::Leading,
+                false if self.may_have_holes() => TrailingBytes::Journaled,
+                _ => TrailingBytes::Kafkas,
             };
-            self.take_leading(seed, stored, from_first_kept(seed, on_disk, stored), remains).await?;
+            self.scan_past_checkpoint(seed, stored, from_first_kept(seed, on_disk, stored), trailing).await?;
         }
         if stored.cut_below != [0, 0] {
             self.truncated.insert(stored.id);
@@ -270,7 +270,7 @@ impl Directory {
     }
 
     /// Whether a later run, Kafka's or Thalweg's, has written to the segments since the checkpoint's generation ended.
-    fn is_overtaken(&self) -> bool {
+    fn has_later_run(&self) -> bool {
         self.has_kafka_run
             || self.last_use.has_clean_mark
             || self.last_use.newest_generation() > self.generation
@@ -279,7 +279,7 @@ impl Directory {
     /// Whether a power loss may have left a gap in a log, which then has to end there. That requires a topic
     /// without `durability=disk`. Otherwise the records after a gap are served, as in Kafka.
     pub(super) fn may_have_holes(&self) -> bool {
-        !self.is_overtaken() && self.journal_files.iter().any(|file| file.lane == Lane::Cached)
+        !self.has_later_run() && self.journal_files.iter().any(|file| file.lane == Lane::Cached)
     }
 
     /// Recovers a partition from its own files only, as Kafka would.

@@ -11,7 +11,7 @@ use super::adopt::corruption;
 use super::checkpoints::Checkpoints;
 use super::comparison::{Claim, Fit, Segments, Trust};
 use super::directory::{REFUSED_MARK, list, reason_of_refusal, segments_on_disk};
-use super::rest::rests_of;
+use super::spill::spill_files_of;
 use super::survey::Batches;
 use super::topic_ids::TopicIds;
 use crate::batch::StoredBatch;
@@ -137,7 +137,7 @@ async fn read_log(
         return Ok(None);
     }
     let Some(mut preview) = read_segments(io, directory, &files, stored).await? else { return Ok(None) };
-    let is_spilled = rests_of(&entries, base.generation).iter().any(|rest| rest.partition == id);
+    let is_spilled = spill_files_of(&entries, base.generation).iter().any(|spill| spill.partition == id);
     preview.is_complete = match depth {
         _ if is_spilled => false,
         _ if checkpoints.clean => true,

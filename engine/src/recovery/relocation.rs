@@ -78,7 +78,7 @@ pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool, handover: H
     let mut found = Found { is_all, handover, ..Found::default() };
     let mut settled = Settled::default();
     for dir in dirs {
-        if let Err(failure) = found.look_into(io, dir) {
+        if let Err(failure) = found.scan_directory(io, dir) {
             found.is_all = false;
             settled.failed.push((dir.to_path_buf(), failure));
         }
@@ -136,7 +136,7 @@ impl Copy {
 }
 
 impl Found {
-    fn look_into(&mut self, io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    fn scan_directory(&mut self, io: &Io, dir: &Path) -> Result<(), IoFailure> {
         let entries = list(io, dir)?;
         // A disk that was replaced gets `meta.properties` before its first use.
         let marks = [checkpoint::BASE_NAME, meta_properties::FILE_NAME];

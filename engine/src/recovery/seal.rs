@@ -209,9 +209,9 @@ impl Directory {
             let name = file.file_name();
             (name.clone(), format!("{name}.{}{REFUSED_SUFFIX}", self.generation))
         });
-        let rests = self.rests().into_iter().filter(|rest| self.refused.contains_key(&rest.partition));
-        let rests = rests.map(|rest| (rest.file_name(), rest.file_name() + REFUSED_SUFFIX));
-        for (name, kept) in journals.chain(rests) {
+        let spills = self.spills().into_iter().filter(|spill| self.refused.contains_key(&spill.partition));
+        let spills = spills.map(|spill| (spill.file_name(), spill.file_name() + REFUSED_SUFFIX));
+        for (name, kept) in journals.chain(spills) {
             let (from, to) = (self.path.join(name), self.path.join(kept));
             tracing::warn!("Renaming {} to {} to keep it for inspection", from.display(), to.display());
             self.io.rename(&from, &to).await.map_err(|error| IoFailure::new("rename", &from, error))?;

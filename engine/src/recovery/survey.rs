@@ -208,11 +208,11 @@ impl Directory {
 
     /// Adds the spill files' batches to the survey. Corruption is reported later, by the replay.
     async fn survey_spill_files(&mut self) -> Result<(), IoFailure> {
-        for rest in self.rests() {
-            let floor = self.survey.floors.get(&rest.partition).map_or(0, |floor| floor.offset);
+        for spill in self.spills() {
+            let floor = self.survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
             let mut reader =
-                RestReader::open(&self.io, &self.path.join(rest.file_name()), self.journal, rest).await?;
-            let batches = self.survey.batches.entry(rest.partition).or_default();
+                RestReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
+            let batches = self.survey.batches.entry(spill.partition).or_default();
             if let Err(ReadError::Io(failure)) = batches.add_file(&mut reader, floor).await {
                 return Err(failure);
             }

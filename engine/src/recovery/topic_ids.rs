@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::checkpoints::{Checkpoints, Stored};
 use super::completeness::is_guarded;
-use super::directory::{Directory, is_left_alone, list, segments_on_disk};
+use super::directory::{Directory, is_ignored_directory, list, segments_on_disk};
 use super::preview::FoundPartition;
 use crate::error::StartError;
 use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
@@ -54,7 +54,7 @@ impl TopicIds {
             // Ignore a listing error here. It takes the log directory offline when that is recovered.
             for entry in list(io, dir).unwrap_or_default().into_iter().filter(|entry| entry.is_dir) {
                 let Some(parsed) = PartitionDirectory::parse(&entry.name) else { continue };
-                if !matches!(parsed.stage, DirectoryStage::Live) || is_left_alone(&entry.name, handover) {
+                if !matches!(parsed.stage, DirectoryStage::Live) || is_ignored_directory(&entry.name, handover) {
                     continue;
                 }
                 let path = dir.join(&entry.name);

@@ -15,7 +15,7 @@ use crate::reactor::{Io, Task};
 
 /// Ignores a flush error, unless the journal's disk is full, which ends the recovery. The log stays in memory
 /// and is not retried until the replay is complete, because a failing disk may be slow to return errors.
-fn unless_full(log: &Log, written: Result<(), IoFailure>) -> Result<(), IoFailure> {
+fn ignore_unless_disk_full(log: &Log, written: Result<(), IoFailure>) -> Result<(), IoFailure> {
     written.or_else(
         |failure| if failure.is_no_space() && !log.is_on_other_disk() { Err(failure) } else { Ok(()) },
     )
@@ -44,7 +44,7 @@ impl Writeback {
         if log.is_failing() {
             return Ok(());
         }
-        let work = async move { unless_full(&log, log.write_full_chunks().await) };
+        let work = async move { ignore_unless_disk_full(&log, log.write_full_chunks().await) };
         self.running.push_back(self.io.spawn("recovery of a log", work));
         Ok(())
     }
@@ -84,7 +84,7 @@ impl Writeback {
         }
         for log in logs.filter(|log| log.has_tail() && !log.is_failing()) {
             let log = Rc::clone(log);
-            self.start(async move { unless_full(&log, log.write_tail().await) }).await?;
+            self.start(async move { ignore_unless_disk_full(&log, log.write_tail().await) }).await?;
         }
         self.finish().await
     }

@@ -30,7 +30,7 @@ impl Storage {
     async fn free_cached_journal(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.closed.get() {
             volume.cached_journal_filled.notified().await;
-            let mut freeing = pin!(async { while self.free_some(&volume).await {} });
+            let mut freeing = pin!(async { while self.free_oldest_file(&volume).await {} });
             while self.io.timeout(CACHED_RELEASE_EVERY, freeing.as_mut()).await.is_err() {
                 volume.absorb_stall();
             }
@@ -39,7 +39,7 @@ impl Storage {
 
     /// Flushes the logs that have data in the cached journal's oldest file, and frees that file. Other logs
     /// keep accumulating data for larger writes. Returns whether to run again immediately.
-    async fn free_some(&self, volume: &Rc<Volume>) -> bool {
+    async fn free_oldest_file(&self, volume: &Rc<Volume>) -> bool {
         let Some(journal) = volume.cached_journal().filter(|journal| journal.failure().is_none()) else {
             return false;
         };
@@ -47,7 +47,7 @@ impl Storage {
         let began = journal.committed_bytes();
         let holds_file =
             |log: &Log| log.first_needed_sequence(Lane::Cached).is_some_and(|first| first <= last);
-        let holding = self.some_logs(volume, holds_file);
+        let holding = self.logs_on(volume, holds_file);
         let bytes = holding.iter().map(|log| log.with_state(|state| state.unwritten_bytes())).sum();
         journal.gathered(holding.len(), bytes);
         let writing = self.each(holding.clone(), CHECKPOINT_SYNCS_MAX, |log| async move {
@@ -65,11 +65,11 @@ impl Storage {
                 Err(_) => journal.release(self.first_needed(volume, journal), began),
             }
         };
-        self.spare_journal(volume, &failed_of(written)).await;
+        self.spill_failed_logs(volume, &failures(written)).await;
         let needed = self.first_needed(volume, journal);
         journal.release(needed, began);
         // Some logs need their journal entries until a checkpoint tells recovery to scan their segments.
-        if !self.some_logs(volume, |log| log.with_state(|state| state.awaits_checkpoint())).is_empty() {
+        if !self.logs_on(volume, |log| log.with_state(|state| state.awaits_checkpoint())).is_empty() {
             if volume.try_checkpointed().await.is_err() {
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
             }
@@ -92,7 +92,7 @@ impl Storage {
     }
 
     /// The volume's logs that match `wanted`, ordered by id.
-    pub(super) fn some_logs(&self, volume: &Rc<Volume>, wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
+    pub(super) fn logs_on(&self, volume: &Rc<Volume>, wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
         self.logs_where(|log| wanted(log) && Rc::ptr_eq(&log.volume(), volume))
     }
 
@@ -103,11 +103,11 @@ impl Storage {
             if let Some(journal) = volume.cached_journal() {
                 journal.shrink().await;
             }
-            let due = self.some_logs(&volume, |log| log.is_dirty() && !log.waits_for_checkpoint());
+            let due = self.logs_on(&volume, |log| log.is_dirty() && !log.waits_for_checkpoint());
             if due.is_empty() || volume.failure().is_some() {
                 continue;
             }
-            for (log, failure) in failed_of(self.each(due, CHECKPOINT_SYNCS_MAX, sync_cached).await) {
+            for (log, failure) in failures(self.each(due, CHECKPOINT_SYNCS_MAX, sync_cached).await) {
                 if !failure.is_no_space() {
                     tracing::error!("Failed to sync {}: {failure}. Retrying", log.name());
                 }
@@ -129,7 +129,7 @@ async fn sync_cached(log: Rc<Log>) -> Result<(), IoFailure> {
 }
 
 /// The logs whose work failed, with their errors.
-fn failed_of<T>(done: Vec<(Rc<Log>, Result<T, IoFailure>)>) -> Vec<(Rc<Log>, IoFailure)> {
+fn failures<T>(done: Vec<(Rc<Log>, Result<T, IoFailure>)>) -> Vec<(Rc<Log>, IoFailure)> {
     done.into_iter().filter_map(|(log, outcome)| Some((log, outcome.err()?))).collect()
 }
 

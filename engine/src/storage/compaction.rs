@@ -11,15 +11,15 @@ use crate::log::Log;
 use crate::reactor::sync::Latch;
 
 /// The cleaner's options, valid until they are changed or the shard shuts down.
-pub(super) struct CleanerTerm {
+pub(super) struct CleanerRun {
     pub options: CleanerOptions,
     /// Set when the options become invalid. It interrupts the current pass or backoff.
     pub over: Latch,
 }
 
-impl CleanerTerm {
-    pub fn new(options: CleanerOptions) -> Rc<CleanerTerm> {
-        Rc::new(CleanerTerm { options, over: Latch::new() })
+impl CleanerRun {
+    pub fn new(options: CleanerOptions) -> Rc<CleanerRun> {
+        Rc::new(CleanerRun { options, over: Latch::new() })
     }
 }
 
@@ -31,32 +31,32 @@ impl Storage {
         if self.closing.get() || self.cleaner.borrow().options == options {
             return;
         }
-        self.cleaner.replace(CleanerTerm::new(options)).over.set();
+        self.cleaner.replace(CleanerRun::new(options)).over.set();
     }
 
     pub(super) async fn clean_periodically(self: Rc<Self>) {
         while !self.closing.get() {
-            let term = Rc::clone(&self.cleaner.borrow());
-            self.clean_during(&term).await;
+            let run = Rc::clone(&self.cleaner.borrow());
+            self.clean_during(&run).await;
         }
     }
 
     /// Repeatedly compacts the dirtiest log that is due, and backs off when there is none.
-    async fn clean_during(&self, term: &CleanerTerm) {
+    async fn clean_during(&self, run: &CleanerRun) {
         // The uncleanable logs, which are reported once, and those that failed and are skipped until the next backoff.
-        let (mut given_up, mut resting) = (HashSet::new(), HashSet::new());
-        while !term.over.is_set() {
-            let left_out = |id: PartitionId| given_up.contains(&id) || resting.contains(&id);
+        let (mut uncleanable, mut backing_off) = (HashSet::new(), HashSet::new());
+        while !run.over.is_set() {
+            let left_out = |id: PartitionId| uncleanable.contains(&id) || backing_off.contains(&id);
             let Some((log, range)) = self.dirtiest(left_out).await else {
-                resting.clear();
-                let rest = term.options.backoff.max(CLEAN_REST_MIN);
-                let _over = self.io.timeout(rest, term.over.wait()).await;
+                backing_off.clear();
+                let backoff = run.options.backoff.max(CLEAN_REST_MIN);
+                let _over = self.io.timeout(backoff, run.over.wait()).await;
                 continue;
             };
-            let failed = self.clean(&log, &range, term).await.err();
+            let failed = self.clean(&log, &range, run).await.err();
             if let Some(error) = failed {
                 let is_final = matches!(error, CleanError::Uncleanable(_) | CleanError::TooLarge { .. });
-                if is_final { &mut given_up } else { &mut resting }.insert(log.id());
+                if is_final { &mut uncleanable } else { &mut backing_off }.insert(log.id());
             }
         }
     }
@@ -84,13 +84,13 @@ impl Storage {
     ///
     /// # Errors
     /// If the pass fails. The error is logged, unless the pass was only interrupted.
-    async fn clean(&self, log: &Rc<Log>, range: &Range, term: &CleanerTerm) -> Result<(), CleanError> {
-        let _one = self.cleaning.acquire(1).await;
+    async fn clean(&self, log: &Rc<Log>, range: &Range, run: &CleanerRun) -> Result<(), CleanError> {
+        let _lock = self.cleaning.acquire(1).await;
         if log.relocation().is_some() {
             return Err(CleanError::Interrupted);
         }
-        let map_bytes_max = term.options.dedupe_buffer_bytes / u64::from(self.shards.max(1));
-        let outcome = clean::clean(log, range, &term.options, map_bytes_max, &term.over).await;
+        let map_bytes_max = run.options.dedupe_buffer_bytes / u64::from(self.shards.max(1));
+        let outcome = clean::clean(log, range, &run.options, map_bytes_max, &run.over).await;
         match &outcome {
             Ok(cleaned) => tracing::info!(
                 event = "compaction_completed",

@@ -22,7 +22,7 @@ impl Storage {
 
     /// Writes index entries to files, starting with the logs that have the most. Returns false if a write failed.
     async fn spill_indexes(&self, volume: &Rc<Volume>) -> bool {
-        let mut logs = self.some_logs(volume, |log| log.index_entry_bytes() > 0);
+        let mut logs = self.logs_on(volume, |log| log.index_entry_bytes() > 0);
         logs.sort_by_key(|log| Reverse(log.index_entry_bytes()));
         let mut is_written = true;
         for some in logs.chunks(CHECKPOINT_SYNCS_MAX) {

@@ -39,7 +39,7 @@ use crate::runtime::{CleanPartition, CleanStop};
 use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 
-use compaction::CleanerTerm;
+use compaction::CleanerRun;
 
 /// The recovered state and settings from which a shard's storage is opened.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ pub struct Storage {
     /// The directories of removed partitions that were left at the last shutdown. `maintain` deletes them.
     removed: RefCell<Vec<PathBuf>>,
     retention_check_interval: Duration,
-    cleaner: RefCell<Rc<CleanerTerm>>,
+    cleaner: RefCell<Rc<CleanerRun>>,
     /// Whether a move waits for [`Relocation::approve`](crate::relocation::Relocation::approve) before its cutover.
     moves_need_approval: Cell<bool>,
     /// See [`placement_version`](Self::placement_version).
@@ -139,7 +139,7 @@ impl Storage {
             removed: RefCell::new(seed.removed),
             retention_check_interval: seed.retention_check_interval,
             cordoned: RefCell::default(),
-            cleaner: RefCell::new(CleanerTerm::new(seed.cleaner)),
+            cleaner: RefCell::new(CleanerRun::new(seed.cleaner)),
             moves_need_approval: Cell::new(false),
             placement_version: Cell::new(0),
             broker_epoch: Cell::new(None),
@@ -167,8 +167,8 @@ impl Storage {
 
     fn adopt(&self, mut seed: LogSeed, options: &Arc<LogOptions>) {
         // Start from the last known high watermark, until replication advances it.
-        let last_told = seed.told.unwrap_or(seed.log_start);
-        seed.told = self.in_cluster.then_some(last_told);
+        let high_watermark = seed.told.unwrap_or(seed.log_start);
+        seed.told = self.in_cluster.then_some(high_watermark);
         let volume = self.volumes.iter().find(|volume| seed.directory.parent() == Some(volume.dir()));
         let Some(volume) = volume else {
             tracing::error!(
@@ -347,7 +347,7 @@ impl Storage {
     }
 
     fn logs_of(&self, volume: &Rc<Volume>) -> Vec<Rc<Log>> {
-        self.some_logs(volume, |_| true)
+        self.logs_on(volume, |_| true)
     }
 
     /// Flushes and syncs the committed data, writes a durable checkpoint, and frees the journal space before it.
@@ -358,7 +358,7 @@ impl Storage {
     pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
         let _alone = volume.checkpointing.acquire(DEPARTURES_MAX).await;
         let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
-        let dirty = self.some_logs(volume, is_due);
+        let dirty = self.logs_on(volume, is_due);
         let has_news = !dirty.is_empty() || volume.checkpoint_stale.get() || volume.is_pressed();
         if !(has_news || clean) || volume.closed.get() {
             return Ok(());
@@ -374,7 +374,7 @@ impl Storage {
         {
             return Err(failure.clone());
         }
-        self.spare_journal(volume, &failed).await;
+        self.spill_failed_logs(volume, &failed).await;
         let number = volume.begin_checkpoint();
         // List the logs again: one that was created meanwhile has commits that must not be released.
         let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
@@ -401,7 +401,7 @@ impl Storage {
             journal.release(needed[journal.lane().index()], began);
         }
         for (done, (log, checkpointed)) in (1..).zip(synced) {
-            log.take_up_again(checkpointed.synced.offset).await;
+            log.resume_after_spill(checkpointed.synced.offset).await;
             if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
                 self.io.yield_in_background().await;
             }
@@ -418,7 +418,7 @@ impl Storage {
     /// Spills the logs that cannot be flushed if the journal is short of space, so that they do not block the
     /// others. It skips logs that failed because the journal's own disk is full: that rejects all appends,
     /// and has no room for a spill file either.
-    async fn spare_journal(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
+    async fn spill_failed_logs(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
         if !volume.is_short() || volume.failure().is_some() {
             return;
         }
@@ -504,7 +504,7 @@ impl Storage {
                 if log.corruption().is_none() && log.left_out().is_none() {
                     let partition = PartitionCheckpoint::of(log);
                     if !partition.leads {
-                        log.forget_leading();
+                        log.clear_leads();
                     }
                     encoder.push_with(&partition, &log.identity(partition.synced));
                     let PartitionCheckpoint { log_start, leads, .. } = partition;
@@ -592,7 +592,7 @@ impl Storage {
         if let Some(failure) = volume.failure() {
             return Err(failure);
         }
-        let sound = self.some_logs(volume, |log| log.corruption().is_none());
+        let sound = self.logs_on(volume, |log| log.corruption().is_none());
         let finished = self.each(sound, SHUTDOWN_LOGS_MAX, |log| async move { log.finish().await }).await;
         finished.into_iter().try_for_each(|(_, outcome)| outcome)?;
         self.checkpoint(volume, true).await?;
@@ -654,8 +654,8 @@ async fn write_backlog(volume: Rc<Volume>) {
     loop {
         let log = volume.next_backlog().await;
         match log.write_backlog().await {
-            Ok(Written::AsWanted) => (),
-            Ok(Written::GaveWay) => log.enqueue(),
+            Ok(Written::Complete) => (),
+            Ok(Written::Yielded) => log.enqueue(),
             Err(failure) => {
                 // The volume reports a full disk once for all its logs.
                 if !failure.is_no_space() {

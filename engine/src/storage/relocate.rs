@@ -25,7 +25,7 @@ impl Storage {
     /// If the partition or either log directory is offline, or the copy's directory cannot be created.
     pub async fn relocate(self: &Rc<Self>, id: PartitionId, dir: &Path) -> Result<(), StorageError> {
         let log = self.log(id).ok_or(StorageError::NoDirectory)?;
-        log.unless_replacing().await;
+        log.wait_for_replacement().await;
         if self.closing.get() {
             return Err(StorageError::Closing);
         }
@@ -42,7 +42,7 @@ impl Storage {
         let target = found.ok_or_else(|| StorageError::DirectoryFailed(dir.to_path_buf()))?;
         while let Some(running) = log.relocation() {
             running.stop();
-            self.call_off(&running).await;
+            self.cancel_move(&running).await;
             end(&log, &running);
             self.placement_changed();
         }
@@ -60,7 +60,7 @@ impl Storage {
             return Err(failure.into());
         }
         self.placement_changed();
-        self.io.spawn("relocation", Rc::clone(self).carry(log, relocation)).detach();
+        self.io.spawn("relocation", Rc::clone(self).run_move(log, relocation)).detach();
         Ok(())
     }
 
@@ -83,7 +83,7 @@ impl Storage {
     }
 
     /// Durably cancels a move by deleting the copy's `partition.metadata`, without which recovery does not resume it.
-    async fn call_off(&self, relocation: &Relocation) {
+    async fn cancel_move(&self, relocation: &Relocation) {
         let unlinked = self.io.unlink(relocation.directory.join(partition_metadata::FILE_NAME)).await;
         if let Err(error) = unlinked.and(self.io.sync_dir(relocation.directory.as_path()).await) {
             tracing::debug!(
@@ -116,8 +116,8 @@ impl Storage {
         }
     }
 
-    async fn carry(self: Rc<Self>, log: Rc<Log>, relocation: Rc<Relocation>) {
-        let _one = self.relocating.acquire(1).await;
+    async fn run_move(self: Rc<Self>, log: Rc<Log>, relocation: Rc<Relocation>) {
+        let _lock = self.relocating.acquire(1).await;
         // Wait for a compaction in progress. One of this log aborts because of the move.
         drop(self.cleaning.acquire(1).await);
         let (name, dir) = (log.name(), relocation.dir().display());

@@ -128,7 +128,7 @@ impl Storage {
         let renamed = self.io.rename(&directory, &stray).await;
         renamed.map_err(|error| IoFailure::new("rename", &directory, error))?;
         self.take_log(id);
-        log.close_for_good().await;
+        log.close_permanently().await;
         self.sync_names(volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
         Ok(Some(stray))
     }

@@ -41,7 +41,7 @@ impl Journaled {
     }
 
     /// The log end offset after a replay onto a log that ends at `end`.
-    pub fn reach(&self, end: i64) -> i64 {
+    pub fn replayed_end(&self, end: i64) -> i64 {
         self.ranges
             .iter()
             .fold(end, |end, (range, _)| if range.start <= end { end.max(range.end) } else { end })

@@ -199,7 +199,7 @@ impl Walk<'_, '_> {
         let end = next_offset.or(segment.next_offset).or(known_end);
         let what = format!("bytes {} to {} are not a valid batch: {why}", bytes.start, bytes.end - 1);
         if self.end >= self.expected.unsynced_from {
-            let is_journaled = end.is_some_and(|end| self.expected.journaled.reach(self.end) >= end);
+            let is_journaled = end.is_some_and(|end| self.expected.journaled.replayed_end(self.end) >= end);
             if next_offset.is_none() || is_unwritten || is_journaled {
                 return self.tear(&segment.path, bytes.start, why);
             }

@@ -12,30 +12,30 @@ use crate::journal::rest::{RestId, RestReader};
 use crate::log::Log;
 
 /// The spill files of a generation, in replay order.
-pub(super) fn rests_of(entries: &[DirEntry], generation: u64) -> Vec<RestId> {
-    let mut rests: Vec<_> = entries.iter().filter_map(|entry| RestId::parse(&entry.name)).collect();
-    rests.retain(|rest| rest.generation == generation);
-    rests.sort_unstable();
-    rests
+pub(super) fn spill_files_of(entries: &[DirEntry], generation: u64) -> Vec<RestId> {
+    let mut spills: Vec<_> = entries.iter().filter_map(|entry| RestId::parse(&entry.name)).collect();
+    spills.retain(|spill| spill.generation == generation);
+    spills.sort_unstable();
+    spills
 }
 
 impl Directory {
     /// Replays the spill files that continue their logs. It runs before the journal replay, and again after
     /// it (`is_last`) for what is still missing. A file that begins after its log's end is newer than the
     /// checkpoint, for which the journals are then sufficient.
-    pub(super) async fn replay_rests(
+    pub(super) async fn replay_spill_files(
         &mut self,
         is_last: bool,
         report: &mut RecoveryReport,
     ) -> Result<(), StartError> {
-        for rest in self.rests() {
-            let Some(log) = self.logs.get(&rest.partition).cloned() else { continue };
-            if self.is_skipped(rest.partition) || log.end() >= rest.end {
+        for spill in self.spills() {
+            let Some(log) = self.logs.get(&spill.partition).cloned() else { continue };
+            if self.is_skipped(spill.partition) || log.end() >= spill.end {
                 continue;
             }
-            let path = self.path.join(rest.file_name());
-            let damage = if log.end() >= rest.start {
-                match self.replay_rest(rest, &log, report).await? {
+            let path = self.path.join(spill.file_name());
+            let damage = if log.end() >= spill.start {
+                match self.replay_spill_file(spill, &log, report).await? {
                     Ok(()) => continue,
                     Err(damage) => damage,
                 }
@@ -43,7 +43,7 @@ impl Directory {
                 corruption(
                     &path,
                     0,
-                    rest.start,
+                    spill.start,
                     format!(
                         "offset gap: the log ends at offset {}, but this spill file starts later",
                         log.end()
@@ -52,36 +52,36 @@ impl Directory {
             } else {
                 continue;
             };
-            if is_last && log.end() < rest.end {
-                self.refuse(rest.partition, damage);
+            if is_last && log.end() < spill.end {
+                self.refuse(spill.partition, damage);
             }
         }
         Ok(())
     }
 
     /// Replays one spill file. The inner error says why the log did not get all of its records.
-    async fn replay_rest(
+    async fn replay_spill_file(
         &mut self,
-        rest: RestId,
+        spill: RestId,
         log: &Rc<Log>,
         report: &mut RecoveryReport,
     ) -> Result<Result<(), Corruption>, StartError> {
-        let path = self.path.join(rest.file_name());
-        let mut reader = RestReader::open(&self.io, &path, self.journal, rest).await?;
+        let path = self.path.join(spill.file_name());
+        let mut reader = RestReader::open(&self.io, &path, self.journal, spill).await?;
         loop {
             let part = match reader.next().await {
                 Ok(Some(part)) => part,
-                Ok(None) if log.end() >= rest.end => return Ok(Ok(())),
+                Ok(None) if log.end() >= spill.end => return Ok(Ok(())),
                 Ok(None) => {
                     let what = format!("the spill file ends early, at offset {}", log.end());
-                    return Ok(Err(corruption(&path, 0, rest.end, what)));
+                    return Ok(Err(corruption(&path, 0, spill.end, what)));
                 }
                 Err(ReadError::Corrupt(damage)) => return Ok(Err(damage)),
                 Err(ReadError::Io(failure)) => return Err(failure.into()),
                 Err(error) => return Err(StartError::Unsupported(error.to_string())),
             };
             for (batch, gap) in part.stored_batches() {
-                self.take_back(log, &batch, gap, report).await?;
+                self.replay_into(log, &batch, gap, report).await?;
             }
             self.writeback.bound_memory(self.logs.values()).await?;
         }

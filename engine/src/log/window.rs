@@ -22,7 +22,7 @@ const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
 
 /// A batch's header and its position in a segment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Found {
+pub(super) struct BatchLocation {
     pub position: u64,
     pub total: usize,
     pub base_offset: i64,
@@ -31,7 +31,7 @@ pub(super) struct Found {
     pub header: BatchHeader,
 }
 
-impl Found {
+impl BatchLocation {
     /// The position of the next batch.
     pub fn end(&self) -> u64 {
         self.position + self.total as u64
@@ -39,7 +39,7 @@ impl Found {
 }
 
 /// A window of consecutive cold chunks of one segment.
-pub(super) struct Stretch<'a> {
+pub(super) struct SegmentWindow<'a> {
     log: &'a Log,
     segment: &'a ColdSegment,
     /// Index of the first chunk.
@@ -52,10 +52,10 @@ pub(super) struct Stretch<'a> {
     validated: Vec<Span>,
 }
 
-impl<'a> Stretch<'a> {
+impl<'a> SegmentWindow<'a> {
     /// Creates an empty window. Only data from `position` on may be read through it.
-    pub fn new(log: &'a Log, segment: &'a ColdSegment, position: u64) -> Stretch<'a> {
-        Stretch {
+    pub fn new(log: &'a Log, segment: &'a ColdSegment, position: u64) -> SegmentWindow<'a> {
+        SegmentWindow {
             log,
             segment,
             first: position / CHUNK_BYTES,
@@ -66,18 +66,18 @@ impl<'a> Stretch<'a> {
     }
 
     /// A fetch skips the CRC of trusted bytes. The broker's own reads, such as those of compaction, do not.
-    pub fn for_request(self, request: &ReadRequest) -> Stretch<'a> {
-        Stretch { is_fetch: !request.once, ..self }
+    pub fn for_request(self, request: &ReadRequest) -> SegmentWindow<'a> {
+        SegmentWindow { is_fetch: !request.once, ..self }
     }
 
     /// The header at `position`, validated as far as possible without its body. None at the end of the
     /// segment, or at zeros in a closed one.
-    pub async fn header(&mut self, position: u64) -> Result<Option<Found>, ReadError> {
+    pub async fn header(&mut self, position: u64) -> Result<Option<BatchLocation>, ReadError> {
         if position >= self.segment.valid {
             return Ok(None);
         }
         let end = self.segment.valid.min(position + HEADER_BYTES as u64);
-        self.reach(end).await?;
+        self.load_up_to(end).await?;
         let (mut header, mut len) = ([0; HEADER_BYTES], 0);
         for (chunk, within) in self.pieces(position..end) {
             header[len..len + within.len()].copy_from_slice(&chunk.bytes[within.clone()]);
@@ -86,8 +86,8 @@ impl<'a> Stretch<'a> {
         self.decode(position, &header[..len])
     }
 
-    fn decode(&self, position: u64, header: &[u8]) -> Result<Option<Found>, ReadError> {
-        let Stretch { log, segment, .. } = *self;
+    fn decode(&self, position: u64, header: &[u8]) -> Result<Option<BatchLocation>, ReadError> {
+        let SegmentWindow { log, segment, .. } = *self;
         let fault = |what: String| log.damage(segment, position, -1, &what);
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
@@ -114,17 +114,17 @@ impl<'a> Stretch<'a> {
         if let Some(epoch) = log.epoch_expected(&header) {
             return Err(fault(format!("batch has leader epoch {}, expected {epoch}", header.leader_epoch)));
         }
-        Ok(Some(Found { position, total, base_offset, last_offset, max_timestamp, header }))
+        Ok(Some(BatchLocation { position, total, base_offset, last_offset, max_timestamp, header }))
     }
 
     /// Checks a batch's CRC, and checks its offsets, which no CRC covers, against the next header. Returns
     /// that header, or None if the segment ends or the header is corrupt; the read of the next batch reports
     /// that.
-    pub async fn check(&mut self, found: &Found) -> Result<Option<Found>, ReadError> {
+    pub async fn check(&mut self, found: &BatchLocation) -> Result<Option<BatchLocation>, ReadError> {
         if self.chunks.is_empty() {
             self.confirm_header(found).await?;
         }
-        self.reach(found.end()).await?;
+        self.load_up_to(found.end()).await?;
         let range = found.position..found.end();
         let is_trusted =
             self.is_fetch && self.pieces(range.clone()).all(|(chunk, _)| chunk.is_trusted(&range));
@@ -146,7 +146,7 @@ impl<'a> Stretch<'a> {
 
     /// Reads the first header again, because its chunk may have been reloaded since the seek and no CRC
     /// covers the start of a header.
-    async fn confirm_header(&mut self, found: &Found) -> Result<(), ReadError> {
+    async fn confirm_header(&mut self, found: &BatchLocation) -> Result<(), ReadError> {
         if self.header(found.position).await?.is_some_and(|again| again.header == found.header) {
             return Ok(());
         }
@@ -155,7 +155,7 @@ impl<'a> Stretch<'a> {
     }
 
     /// Computes the CRC, unless another reader has done so on the same memory.
-    fn check_crc(&self, found: &Found) -> Result<(), ReadError> {
+    fn check_crc(&self, found: &BatchLocation) -> Result<(), ReadError> {
         let pieces = || self.pieces(found.position..found.end());
         if pieces().all(|(chunk, _)| chunk.is_validated(found.position, found.total)) {
             return Ok(());
@@ -189,7 +189,7 @@ impl<'a> Stretch<'a> {
     }
 
     /// Loads the chunks up to position `end`, which must be within the segment's written data.
-    async fn reach(&mut self, end: u64) -> Result<(), ReadError> {
+    async fn load_up_to(&mut self, end: u64) -> Result<(), ReadError> {
         debug_assert!(end <= self.segment.valid, "a walk past the end of a segment");
         for index in self.first + self.chunks.len() as u64..end.div_ceil(CHUNK_BYTES) {
             self.chunks.push(self.log.cold.chunk(self.segment.source(), index).await?);

@@ -18,7 +18,7 @@ use crate::io::Monotonic;
 
 /// A shard's throttle for cold reads.
 #[derive(Default)]
-pub(super) struct ColdPace {
+pub(super) struct ColdThrottle {
     /// The throttled read rate. None disables throttling.
     bytes_per_second: Option<f64>,
     /// Until when producers count as active after the last append.
@@ -29,12 +29,12 @@ pub(super) struct ColdPace {
     produced_rate: Cell<f64>,
     batch_rate: Cell<f64>,
     /// The earliest time at which the next throttled read may start.
-    next_turn: Cell<Monotonic>,
+    next_slot: Cell<Monotonic>,
 }
 
-impl ColdPace {
-    pub fn new(bytes_per_second: Option<u64>) -> ColdPace {
-        ColdPace { bytes_per_second: bytes_per_second.map(|rate| rate.max(1) as f64), ..ColdPace::default() }
+impl ColdThrottle {
+    pub fn new(bytes_per_second: Option<u64>) -> ColdThrottle {
+        ColdThrottle { bytes_per_second: bytes_per_second.map(|rate| rate.max(1) as f64), ..ColdThrottle::default() }
     }
 
     pub fn note_appended(&self, bytes: usize, now: Monotonic) {
@@ -66,25 +66,25 @@ impl ColdPace {
     }
 
     /// Whether so many reads are delayed that readahead should pause.
-    pub fn is_crowded(&self, now: Monotonic) -> bool {
-        self.next_turn.get().since(now) > COLD_WAIT_MAX / 2
+    pub fn is_backlogged(&self, now: Monotonic) -> bool {
+        self.next_slot.get().since(now) > COLD_WAIT_MAX / 2
     }
 
     /// Reserves a time slot for a read of `bytes` and returns its delay. A read whose slot is more than
-    /// `patience` away waits only that long and takes no slot.
-    pub fn take_turn(&self, bytes: usize, patience: Duration, now: Monotonic) -> Duration {
+    /// `max_delay` away waits only that long and takes no slot.
+    pub fn reserve_slot(&self, bytes: usize, max_delay: Duration, now: Monotonic) -> Duration {
         let Some(rate) = self.rate(now) else { return Duration::ZERO };
-        let wait = self.next_turn.get().since(now);
-        if wait >= patience {
-            return patience;
+        let wait = self.next_slot.get().since(now);
+        if wait >= max_delay {
+            return max_delay;
         }
-        self.next_turn.set(now.after(wait + Duration::from_secs_f64(bytes as f64 / rate)));
+        self.next_slot.set(now.after(wait + Duration::from_secs_f64(bytes as f64 / rate)));
         wait
     }
 }
 
 /// The maximum delay per chunk for a consumer of a log that grows by `growth_rate` bytes per second.
-pub(super) fn patience(growth_rate: f64) -> Duration {
+pub(super) fn max_delay(growth_rate: f64) -> Duration {
     let seconds = COLD_CHUNK_BYTES as f64 / (growth_rate.max(1.0) * CATCH_UP_FACTOR);
     Duration::from_secs_f64(seconds).min(COLD_WAIT_MAX)
 }

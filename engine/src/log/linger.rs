@@ -19,7 +19,7 @@ struct Trial {
     /// The sum over all writes of the batches per second since the previous write.
     rates: f64,
     /// The sum over all batches of the reciprocal of the latency in seconds.
-    quickness: f64,
+    inverse_latency: f64,
 }
 
 impl Trial {
@@ -27,19 +27,19 @@ impl Trial {
         self.writes += 1;
         self.batches += batches;
         self.rates += batches / since_last.as_secs_f64().max(1e-9);
-        self.quickness += batches * batches / waited.as_secs_f64().max(1e-9);
+        self.inverse_latency += batches * batches / waited.as_secs_f64().max(1e-9);
     }
 
     /// The score: mean throughput times mean reciprocal latency, so that neither is gained at the expense of the other.
-    fn worth(&self) -> f64 {
-        self.rates / f64::from(self.writes) * self.quickness / self.batches
+    fn score(&self) -> f64 {
+        self.rates / f64::from(self.writes) * self.inverse_latency / self.batches
     }
 }
 
 #[derive(Clone, Copy)]
 enum Stage {
     /// Measuring writes that start immediately.
-    AtOnce,
+    Immediate,
     /// Measuring writes that linger. Holds the score of immediate writes.
     Waiting(f64),
     Chosen {
@@ -59,7 +59,7 @@ pub(super) struct Ended {
 }
 
 /// A log's adaptive linger for direct appends.
-pub(super) struct Gathering {
+pub(super) struct Linger {
     stage: Stage,
     trial: Trial,
     last_end: Monotonic,
@@ -69,13 +69,13 @@ pub(super) struct Gathering {
     until: Monotonic,
 }
 
-impl Gathering {
-    pub fn new(now: Monotonic) -> Gathering {
-        Gathering { stage: Stage::AtOnce, trial: Trial::default(), last_end: now, expected: 0, until: now }
+impl Linger {
+    pub fn new(now: Monotonic) -> Linger {
+        Linger { stage: Stage::Immediate, trial: Trial::default(), last_end: now, expected: 0, until: now }
     }
 
     /// How much longer the next write should linger, given the number of `batches` that are waiting.
-    pub fn patience(&self, batches: usize, now: Monotonic) -> Duration {
+    pub fn delay(&self, batches: usize, now: Monotonic) -> Duration {
         let waits = matches!(self.stage, Stage::Waiting(_) | Stage::Chosen { waits: true });
         if waits && batches < self.expected { self.until.since(now) } else { Duration::ZERO }
     }
@@ -91,11 +91,11 @@ impl Gathering {
         let since_last = now.since(std::mem::replace(&mut self.last_end, now));
         self.trial.note(batches as f64, since_last, waited);
         self.stage = match self.stage {
-            Stage::AtOnce if self.trial.writes == GATHERING_TRIED => Stage::Waiting(self.trial.worth()),
+            Stage::Immediate if self.trial.writes == GATHERING_TRIED => Stage::Waiting(self.trial.score()),
             Stage::Waiting(other) if self.trial.writes == GATHERING_TRIED => {
-                Stage::Chosen { waits: self.trial.worth() > other * GATHERING_WORTH }
+                Stage::Chosen { waits: self.trial.score() > other * GATHERING_WORTH }
             }
-            Stage::Chosen { .. } if self.trial.writes == GATHERING_KEPT => Stage::AtOnce,
+            Stage::Chosen { .. } if self.trial.writes == GATHERING_KEPT => Stage::Immediate,
             _ => return,
         };
         self.trial = Trial::default();
@@ -112,7 +112,7 @@ mod tests {
     /// `sends_after` gives the minimum delay from each event to a producer's next batch.
     fn batches_for_a_write(sends_after: impl Fn(Moment) -> Duration) -> usize {
         let at = |now: Duration| Monotonic(u64::try_from(now.as_nanos()).unwrap());
-        let mut gathering = Gathering::new(at(Duration::ZERO));
+        let mut linger = Linger::new(at(Duration::ZERO));
         // When the next batch of each producer arrives.
         let mut due = [0, 10, 100, 110].map(Duration::from_micros);
         let (mut now, mut batches) = (Duration::ZERO, 0);
@@ -121,9 +121,9 @@ mod tests {
             loop {
                 batches = due.iter().filter(|due| **due <= now).count();
                 let next = due.iter().filter(|due| **due > now).min();
-                let patience = gathering.patience(batches, at(now));
+                let delay = linger.delay(batches, at(now));
                 match next {
-                    Some(next) if !patience.is_zero() => now = (*next).min(now + patience),
+                    Some(next) if !delay.is_zero() => now = (*next).min(now + delay),
                     _ => break,
                 }
             }
@@ -131,7 +131,7 @@ mod tests {
             let is_written = |due: &Duration| *due <= began;
             let waited = due.iter().filter(|due| is_written(due)).map(|due| ended - *due).sum();
             let arrived = due.iter().filter(|due| !is_written(due) && **due <= ended).count();
-            gathering.note(&Ended { began: at(began), now: at(ended), batches, waited, arrived });
+            linger.note(&Ended { began: at(began), now: at(ended), batches, waited, arrived });
             for due in due.iter_mut().filter(|due| is_written(due)) {
                 *due = (*due + sends_after(Moment::Sent)).max(ended + sends_after(Moment::Acknowledged));
             }

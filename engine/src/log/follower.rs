@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::append::Addition;
-use super::produced::{Place, Produced};
+use super::append::NewBatch;
+use super::produced::{BatchOffsets, Produced};
 use super::truncation::append_error;
 use super::{EpochEnd, Isolation, Log, LogState, ReadRequest};
 use crate::batch::{BatchHeader, StoredBatch};
@@ -30,9 +30,9 @@ impl Log {
     /// Sets whether replication controls the high watermark, through
     /// [`tell_high_watermark`](Self::tell_high_watermark). Otherwise it advances as soon as a batch is as
     /// durable as the topic requires.
-    pub fn let_tell(&self, is_told: bool) {
+    pub fn let_tell(&self, is_external: bool) {
         let mut state = self.state.borrow_mut();
-        if state.reach.let_tell(is_told) {
+        if state.offsets.set_external(is_external) {
             state.settle_transactions();
             drop(state);
             self.progress.notify_all();
@@ -45,13 +45,13 @@ impl Log {
         let state = self.state.borrow();
         let current = state.epochs.latest().unwrap_or(-1).max(epoch);
         // Pass a later epoch as the current one, so that this replica's latest epoch also gets an end offset.
-        state.epochs.end_of(epoch, current.saturating_add(1), state.reach.end())
+        state.epochs.end_of(epoch, current.saturating_add(1), state.offsets.end())
     }
 
     /// Advances the high watermark to `offset`, as far as this replica has the records.
     pub fn tell_high_watermark(&self, offset: i64) {
         let mut state = self.state.borrow_mut();
-        if state.reach.tell(offset) {
+        if state.offsets.advance_high_watermark(offset) {
             state.settle_transactions();
             drop(state);
             self.progress.notify_all();
@@ -60,7 +60,7 @@ impl Log {
 
     /// The offset after the last record that is as durable on this broker as the topic requires.
     pub fn committed(&self) -> i64 {
-        self.state.borrow().reach.committed()
+        self.state.borrow().offsets.committed()
     }
 
     /// Starts a leader epoch, as leader or as follower. A follower rejects producers' batches, including
@@ -74,7 +74,7 @@ impl Log {
         self.set_replicated(-1);
         if leads {
             let mut state = self.state.borrow_mut();
-            let end = state.reach.end();
+            let end = state.offsets.end();
             state.epochs.note(epoch, end);
         } else {
             self.forget_empty_epoch();
@@ -97,7 +97,7 @@ impl Log {
     pub(super) fn forget_empty_epoch(&self) {
         if !Canary::EmptyEpochKept.is_active() {
             let state = &mut *self.state.borrow_mut();
-            state.epochs.trim_above(state.reach.end());
+            state.epochs.trim_above(state.offsets.end());
         }
     }
 
@@ -162,7 +162,7 @@ impl Log {
         {
             Box::pin(self.begin_at(first.header.base_offset)).await?;
         }
-        let turn = self.with_retries(claim, self.placing.acquire(1)).await?;
+        let permit = self.wait_unless_full(claim, self.append_lock.acquire(1)).await?;
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
@@ -191,28 +191,28 @@ impl Log {
             }
             self.wait_for_memory(claim).await?;
             let room = self.volume().admission.acquire(batch.len().min(UNCOMMITTED_BYTES_MAX));
-            let admitted = self.with_retries(claim, room).await?;
+            let admitted = self.wait_unless_full(claim, room).await?;
             self.prepare_tail().await?;
             self.check_appendable()?;
             if !self.room().has_credit(batch.len() as u64) {
                 self.check_room(claim, batch.len())?;
             }
             has_gaps |= base_offset > self.end();
-            let place = Place { base_offset, last_offset, timestamp_ms: copied.header.max_timestamp };
+            let place = BatchOffsets { base_offset, last_offset, timestamp_ms: copied.header.max_timestamp };
             let produced = copied.view().and_then(|view| Produced::of(&view));
-            let addition = Addition { batch: &batch, place, epoch: copied.header.leader_epoch, produced };
-            last = self.add(addition, |_| (), admitted).or(last);
+            let new_batch = NewBatch { batch: &batch, place, epoch: copied.header.leader_epoch, produced };
+            last = self.add(new_batch, |_| (), admitted).or(last);
         }
-        drop(turn);
+        drop(permit);
         if let Some(last) = last {
             last.done().await?;
         }
         if has_gaps && self.state.borrow().needs_gapless_segments() {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
-            let turn = self.placing.acquire(1).await;
+            let permit = self.append_lock.acquire(1).await;
             self.note_synced(self.settle().await?);
-            drop(turn);
+            drop(permit);
             self.volume().try_checkpointed().await?;
         }
         outcome.map(|()| self.end()).map_err(AppendError::from)

@@ -6,7 +6,7 @@
 //!
 //! Only a large append that goes straight to its segment is written before it is committed (`direct`). If
 //! this broker has the only replica, consumers see what is committed, or everything with `durability=memory`.
-//! With other replicas, the partition's leader determines the high watermark (`told`). Followers read up to
+//! With other replicas, the partition's leader determines the high watermark (`is_external`). Followers read up to
 //! `fetchable`, which is above `committed` only with early replication (`early`).
 
 use super::LogPosition;
@@ -14,7 +14,7 @@ use crate::canary::Canary;
 
 /// A log's offsets; the module documentation gives their order.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reach {
+pub(crate) struct LogOffsets {
     log_start: i64,
     /// The durable log start offset: a restart finds this one or a higher one.
     durable_start: i64,
@@ -28,7 +28,7 @@ pub(crate) struct Reach {
     replicated: i64,
     /// The offset below which consumers may read.
     high_watermark: i64,
-    is_told: bool,
+    is_external: bool,
     /// The position up to which the log is written to segment files.
     written: LogPosition,
     /// The position up to which the log survives a power loss without the journal.
@@ -37,19 +37,19 @@ pub(crate) struct Reach {
     checkpointed: LogPosition,
 }
 
-impl Reach {
-    /// The offsets of a log whose segments are synced up to `end`. `told` is the last known high watermark,
+impl LogOffsets {
+    /// The offsets of a log whose segments are synced up to `end`. `external` is the last known high watermark,
     /// if the log is replicated.
-    pub fn found(log_start: i64, end: LogPosition, told: Option<i64>) -> Reach {
-        Reach {
+    pub fn recovered(log_start: i64, end: LogPosition, external: Option<i64>) -> LogOffsets {
+        LogOffsets {
             log_start,
             durable_start: log_start,
             end: end.offset,
             committed: end.offset,
             fetchable: end.offset,
             replicated: -1,
-            high_watermark: told.map_or(end.offset, |told| told.clamp(log_start, end.offset.max(log_start))),
-            is_told: told.is_some(),
+            high_watermark: external.map_or(end.offset, |external| external.clamp(log_start, end.offset.max(log_start))),
+            is_external: external.is_some(),
             written: end,
             synced: end,
             checkpointed: end,
@@ -81,8 +81,8 @@ impl Reach {
     }
 
     /// The high watermark, if replication controls it.
-    pub fn told(&self) -> Option<i64> {
-        self.is_told.then_some(self.high_watermark)
+    pub fn external_high_watermark(&self) -> Option<i64> {
+        self.is_external.then_some(self.high_watermark)
     }
 
     pub fn written(&self) -> LogPosition {
@@ -107,7 +107,7 @@ impl Reach {
     pub fn commit(&mut self, end: i64) {
         self.committed = self.committed.max(end.min(self.end));
         self.fetchable = self.fetchable.max(self.committed);
-        let visible = if self.is_told { self.committed.min(self.replicated) } else { self.committed };
+        let visible = if self.is_external { self.committed.min(self.replicated) } else { self.committed };
         self.high_watermark = self.high_watermark.max(visible);
     }
 
@@ -122,25 +122,25 @@ impl Reach {
     }
 
     /// Advances the high watermark to the log end offset, durable or not, unless replication controls it.
-    pub fn show_all(&mut self) {
-        if !self.is_told {
+    pub fn expose_all(&mut self) {
+        if !self.is_external {
             self.high_watermark = self.end;
         }
     }
 
     /// Sets whether replication controls the high watermark. If it does not, the high watermark advances to
     /// the committed offset. Returns whether it advanced.
-    pub fn let_tell(&mut self, is_told: bool) -> bool {
+    pub fn set_external(&mut self, is_external: bool) -> bool {
         let before = self.high_watermark;
-        self.is_told = is_told;
+        self.is_external = is_external;
         self.commit(self.committed);
         self.high_watermark > before
     }
 
     /// Advances the high watermark to `offset`, but not beyond the committed offset. Returns whether it advanced.
-    pub fn tell(&mut self, offset: i64) -> bool {
+    pub fn advance_high_watermark(&mut self, offset: i64) -> bool {
         let before = self.high_watermark;
-        if self.is_told {
+        if self.is_external {
             let own = if Canary::HighWatermarkPassesLeader.is_active() { self.end } else { self.committed };
             self.high_watermark = before.max(offset.min(own));
         }
@@ -192,11 +192,11 @@ impl Reach {
     /// Resets the offsets for an empty log that starts and ends at `at`.
     pub fn restart(&mut self, at: LogPosition) {
         let durable_start = self.durable_start.min(at.offset);
-        *self = Reach { durable_start, ..Reach::found(at.offset, at, self.told().map(|_| at.offset)) };
+        *self = LogOffsets { durable_start, ..LogOffsets::recovered(at.offset, at, self.external_high_watermark().map(|_| at.offset)) };
     }
 
     /// Resets the offsets after a truncation to `end`, which is a position in a segment.
-    pub fn cut(&mut self, end: LogPosition) {
+    pub fn truncate_to(&mut self, end: LogPosition) {
         self.end = end.offset;
         (self.committed, self.fetchable, self.replicated) = (end.offset, end.offset, -1);
         self.log_start = self.log_start.min(end.offset);

@@ -61,7 +61,7 @@ impl Log {
 
     /// Makes appends wait until the permit is dropped.
     pub async fn pause_appends(&self) -> OwnedPermit {
-        self.placing.acquire(1).await
+        self.append_lock.acquire(1).await
     }
 
     /// Describes all that has been appended, committed or not. None if the partition has been removed.
@@ -79,11 +79,11 @@ impl Log {
         if matches!(state.status, Status::Removed) {
             return Ok(None);
         }
-        let log_end = state.reach.end();
+        let log_end = state.offsets.end();
         let segments = state.segments.iter().filter(|segment| segment.bytes > 0);
         let epochs = state.epochs.starts().iter();
         Ok(Some(LogCut {
-            log_start: state.reach.log_start().min(log_end),
+            log_start: state.offsets.log_start().min(log_end),
             log_end,
             cleaned: state.cleaned,
             segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
@@ -99,15 +99,15 @@ impl Log {
     /// If a commit or write fails, or the log has been truncated below `end`.
     pub async fn flush_to(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
         let is_flushed = || {
-            let reach = self.state.borrow().reach;
-            reach.committed().min(reach.written().offset) >= end
+            let offsets = self.state.borrow().offsets;
+            offsets.committed().min(offsets.written().offset) >= end
         };
         while !is_flushed() {
             if self.end() < end {
                 return Err(IoFailure::new("flush", self.directory(), ErrorKind::UnexpectedEof.into()).into());
             }
             let progress = self.progress.notified();
-            if self.state.borrow().reach.committed() >= end {
+            if self.state.borrow().offsets.committed() >= end {
                 return Ok(self.write_out(Goal::Committed).await.map(drop)?);
             }
             self.check_appendable()?;

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use thalweg_protocol::batch::{BatchView, Codec};
 
-use super::reseal::repacked;
+use super::reseal::with_new_body;
 use super::unpack::XERIAL_MAGIC;
 use super::{CompressionLevels, lz4_high};
 use crate::bounds::UNPACK_SLICE_BYTES;
@@ -19,15 +19,15 @@ const ZSTD_FULL_WINDOW_LEVEL_MAX: i32 = 19;
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
 /// Compresses at the default levels, as Kafka's log cleaner does regardless of the topic's levels.
-pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
-    pack_at(io, codec, CompressionLevels::DEFAULT, body).await
+pub(crate) async fn compress(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
+    compress_at(io, codec, CompressionLevels::DEFAULT, body).await
 }
 
 /// Compresses `body` in slices, and yields to the shard's other tasks in between.
 ///
 /// # Errors
 /// The codec's error message.
-pub(super) async fn pack_at(
+pub(super) async fn compress_at(
     io: &Io,
     codec: Codec,
     levels: CompressionLevels,
@@ -42,8 +42,8 @@ pub(super) async fn pack_at(
             write_slices(io, &mut encoder, body).await.map_err(failed)?;
             encoder.finish().map_err(failed)
         }
-        Codec::Snappy => pack_snappy(io, body).await,
-        Codec::Lz4 if !levels.is_default_for(codec) => Ok(pack_lz4_high(io, levels.lz4, body).await),
+        Codec::Snappy => compress_snappy(io, body).await,
+        Codec::Lz4 if !levels.is_default_for(codec) => Ok(compress_lz4_high(io, levels.lz4, body).await),
         Codec::Lz4 => {
             let frame = lz4_flex::frame::FrameInfo::new()
                 .block_size(lz4_flex::frame::BlockSize::Max64KB)
@@ -68,8 +68,8 @@ pub(super) async fn pack_at(
 /// If compression fails, or `batch` is not a valid batch.
 pub async fn packed_batch(io: &Io, batch: &[u8], codec: Codec) -> Result<Vec<u8>, String> {
     let view = BatchView::parse(batch).map_err(|error| error.to_string())?;
-    let body = pack(io, codec, view.body()).await?;
-    Ok(repacked(&view, codec, view.max_timestamp(), &body))
+    let body = compress(io, codec, view.body()).await?;
+    Ok(with_new_body(&view, codec, view.max_timestamp(), &body))
 }
 
 async fn write_slices(io: &Io, encoder: &mut impl Write, body: &[u8]) -> std::io::Result<()> {
@@ -92,7 +92,7 @@ fn zstd_encoder(level: i32, body_bytes: usize) -> std::io::Result<zstd::Encoder<
     Ok(encoder)
 }
 
-async fn pack_lz4_high(io: &Io, level: i32, body: &[u8]) -> Vec<u8> {
+async fn compress_lz4_high(io: &Io, level: i32, body: &[u8]) -> Vec<u8> {
     let mut frame = lz4_high::FRAME_HEADER.to_vec();
     for block in body.chunks(lz4_high::BLOCK_BYTES) {
         lz4_high::push_block(&mut frame, block, level);
@@ -102,7 +102,7 @@ async fn pack_lz4_high(io: &Io, level: i32, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-async fn pack_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
+async fn compress_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = XERIAL_MAGIC.to_vec();
     // The xerial format's version, and its minimum compatible version.
     out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
@@ -130,7 +130,7 @@ mod tests {
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let (io, body) = (runner.io(0).clone(), text.clone());
             let round = async move {
-                let packed = pack(&io, codec, &body).await?;
+                let packed = compress(&io, codec, &body).await?;
                 assert!(codec == Codec::None || packed.len() < body.len() / 4, "{codec:?}: {}", packed.len());
                 unpack(&io, codec, &packed).await
             };
