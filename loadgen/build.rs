@@ -1,4 +1,4 @@
-//! Bakes the commit that the binary was built from into it, so that every report names its code.
+//! Embeds the git commit in the binary, so that every report names the build that produced it.
 
 use std::process::Command;
 

@@ -1,6 +1,8 @@
-//! How a run gets at its brokers: the security that their listener asks for, and the names that their certificates must have.
+//! How a run connects to its brokers: the listener's security settings, and the host names that their
+//! certificates must have.
 //!
-//! Connections are made by address, as the rest of the program knows brokers, and each address is remembered with its name.
+//! The rest of the program identifies brokers by socket address, so this module remembers the host name of
+//! each address.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -22,11 +24,12 @@ pub const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Access {
     security: Security,
     hosts: Mutex<HashMap<SocketAddr, String>>,
-    /// How long brokers take a client for who it is; 0 without an end.
+    /// The SASL session lifetime that the brokers report; 0 if it is unlimited.
     lifetime_ms: AtomicU64,
 }
 
-/// The load is described by options, so that a result records all of it.
+/// Warns of settings other than security ones. They are ignored: only options describe the load, so that a
+/// result records all of it.
 fn unused_warning(settings: &BTreeMap<String, String>) -> Option<String> {
     let is_unused =
         |name: &&str| !is_key(name) && !placeholder::is_key(name) && *name != "security.providers";
@@ -36,7 +39,8 @@ fn unused_warning(settings: &BTreeMap<String, String>) -> Option<String> {
 }
 
 impl Access {
-    /// As a file of Kafka's client settings says, or without any security. The error is a sentence for the user.
+    /// Reads the security settings from a Kafka client properties file; plaintext without a file. The error
+    /// is a message for the user.
     pub fn of(file: Option<&Path>) -> Result<Access, String> {
         let Some(path) = file else { return Ok(Access::default()) };
         let failed = |why: &dyn std::fmt::Display| format!("--command-config {}: {why}", path.display());
@@ -48,7 +52,7 @@ impl Access {
         let security =
             Security::of(&settings).map_err(|error| failed(&resolved.redact(&error.to_string())))?;
         if let Some(warning) = unused_warning(&settings) {
-            tell!("warning: {}", failed(&warning));
+            try_eprintln!("warning: {}", failed(&warning));
         }
         Ok(Access { security, ..Access::default() })
     }
@@ -62,12 +66,12 @@ impl Access {
         self.security.credentials().map(|credentials| credentials.mechanism.name())
     }
 
-    /// After this time a broker closes connections that do not authenticate anew (`connections.max.reauth.ms`).
+    /// After this time a broker closes connections that do not re-authenticate (`connections.max.reauth.ms`).
     pub fn lifetime(&self) -> Option<Duration> {
         Some(self.lifetime_ms.load(Ordering::Relaxed)).filter(|millis| *millis > 0).map(Duration::from_millis)
     }
 
-    /// `HOST:PORT` has these addresses.
+    /// Records that `address` (`HOST:PORT`) resolved to the socket addresses in `found`.
     pub fn name(&self, address: &str, found: &[SocketAddr]) {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -84,7 +88,7 @@ impl Access {
         hosts.get(&address).cloned().unwrap_or_else(|| address.ip().to_string())
     }
 
-    /// A connection that is ready for requests. Blocks.
+    /// Opens a connection that is ready for requests. This call blocks.
     pub fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
         self.connect_within(address, REPLY_TIMEOUT)
     }
@@ -106,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_is_known_by_the_name_that_it_was_found_under() {
+    fn a_broker_address_keeps_the_host_name_it_was_resolved_from() {
         let access = Access::default();
         let (four, six) = ("127.0.0.1:9".parse().unwrap(), "[::1]:9".parse().unwrap());
         access.name("broker.example:9", &[four]);
@@ -116,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_the_file_is_told_with_its_name() {
+    fn errors_in_the_properties_file_include_the_file_name() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("client.properties");
         assert!(Access::of(Some(&path)).unwrap_err().contains("client.properties"));

@@ -1,17 +1,16 @@
-//! The proof: every acknowledged record is in its partition once, where its acknowledgement
-//! said, in order, byte for byte. Pure: it compares what was acknowledged with what was seen,
-//! and reads neither network nor file.
+//! Verifies that every acknowledged record is in its partition exactly once, at the acknowledged offset, in
+//! order and unchanged. It compares the acknowledgements with what consumers read, and does no I/O.
 //!
-//! A record that was sent and never acknowledged may be there or not (its broker may have died between the
-//! two); being there twice is as wrong as for any other. What a committed transaction holds counts as
-//! acknowledged, what an aborted one holds must not be seen, and one whose end is unknown is there whole or not at all.
+//! A record that was sent but never acknowledged may or may not be present (its broker may have crashed in
+//! between), but must not be duplicated. Records of a committed transaction count as acknowledged, those of
+//! an aborted one must be invisible, and a transaction with an unknown outcome must be atomic.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::ledger::{Acked, Transacted};
-use crate::payload::Proved;
+use crate::ledger::{Acked, TransactionEntry};
+use crate::payload::Verifiable;
 
-/// Consecutive records of one producer, as a consumer found them; all their bytes were right.
+/// Consecutive intact records of one producer, as a consumer read them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SeenRange {
     /// Index of the partition that they were read from.
@@ -23,7 +22,7 @@ pub struct SeenRange {
     pub count: u32,
 }
 
-/// Everything a consumer saw of proved records.
+/// The verifiable records that a consumer has read.
 #[derive(Debug, Default, Clone)]
 pub struct Seen {
     pub ranges: Vec<SeenRange>,
@@ -45,8 +44,8 @@ impl Seen {
         }
     }
 
-    /// Takes a record in that was found whole. It extends the last range if it continues it.
-    pub fn note(&mut self, p: &Proved, partition: u32, offset: i64) {
+    /// Adds an intact record. If it continues the last range, that range is extended.
+    pub fn note(&mut self, p: &Verifiable, partition: u32, offset: i64) {
         if let Some(last) = self.ranges.last_mut() {
             let count = u64::from(last.count);
             let continues = last.partition == partition
@@ -79,7 +78,7 @@ impl Seen {
     }
 }
 
-/// The verdict, in records unless said otherwise.
+/// The result of the verification. Counts are in records unless stated otherwise.
 #[derive(Debug, Default, Clone, serde::Serialize)]
 pub struct Audit {
     pub acknowledged: u64,
@@ -91,10 +90,10 @@ pub struct Audit {
     pub misplaced: u64,
     /// Acknowledged at one offset, found at another.
     pub moved: u64,
-    /// Present though no acknowledgement arrived: allowed.
+    /// Records that are present although no acknowledgement arrived. This is allowed.
     pub unacknowledged_present: u64,
     pub foreign: u64,
-    /// Records of aborted transactions that a reader of committed ones got.
+    /// Records of aborted transactions that a `read_committed` consumer received.
     pub aborted_present: u64,
     /// Transactions of which some records are there and others not.
     pub split_transactions: u64,
@@ -112,7 +111,7 @@ impl Audit {
         records + self.aborted_present + self.split_transactions
     }
 
-    /// The verdict on both, each over records of its own.
+    /// Combines two results that cover different records.
     pub fn plus(mut self, other: &Audit) -> Audit {
         self.acknowledged += other.acknowledged;
         self.found += other.found;
@@ -140,7 +139,7 @@ impl Audit {
 
 /// Acknowledged ranges of one producer in one partition, with a mark for each record found.
 #[derive(Default)]
-struct Claims {
+struct AckedRanges {
     /// First sequence -> (count, base offset, index of its first mark).
     ranges: BTreeMap<u64, (u32, i64, usize)>,
     marks: Vec<bool>,
@@ -150,15 +149,15 @@ struct Claims {
 }
 
 /// Records of transactions that were not known to be committed.
-struct Doubtful<'a> {
-    transactions: Vec<(&'a Transacted, u64)>,
+struct UncommittedRecords<'a> {
+    transactions: Vec<(&'a TransactionEntry, u64)>,
     /// First sequence -> (count, index of its transaction).
-    ranges: HashMap<Claimant, BTreeMap<u64, (u32, usize)>>,
+    ranges: HashMap<AckedRangesKey, BTreeMap<u64, (u32, usize)>>,
 }
 
-impl<'a> Doubtful<'a> {
-    fn of(transactions: &'a [(u32, Transacted)]) -> Self {
-        let mut out = Doubtful { transactions: Vec::new(), ranges: HashMap::new() };
+impl<'a> UncommittedRecords<'a> {
+    fn of(transactions: &'a [(u32, TransactionEntry)]) -> Self {
+        let mut out = UncommittedRecords { transactions: Vec::new(), ranges: HashMap::new() };
         for (run, transaction) in transactions.iter().filter(|(_, t)| t.committed != Some(true)) {
             for a in &transaction.batches {
                 let ranges = out.ranges.entry((*run, a.producer, a.partition)).or_default();
@@ -169,7 +168,7 @@ impl<'a> Doubtful<'a> {
         out
     }
 
-    fn note(&mut self, claimant: Claimant, sequence: u64) {
+    fn note(&mut self, claimant: AckedRangesKey, sequence: u64) {
         let ranges = self.ranges.get(&claimant);
         let found = ranges.and_then(|ranges| ranges.range(..=sequence).next_back());
         if let Some((_, (_, at))) = found.filter(|(first, (count, _))| sequence < **first + u64::from(*count))
@@ -193,11 +192,12 @@ impl<'a> Doubtful<'a> {
     }
 }
 
-/// `acked` and `transactions` come with their runs, `seen` may be in any order between partitions. In the
-/// `abandoning` runs, a record without an acknowledgement may follow newer ones: it came over a closed connection.
+/// Runs the verification. Each item of `acked` and `transactions` is paired with its run id. In `seen`,
+/// partitions may interleave in any order. In the `abandoning` runs, an unacknowledged record may follow
+/// newer ones, because it came over a closed connection.
 pub fn audit(
     acked: &[(u32, Acked)],
-    transactions: &[(u32, Transacted)],
+    transactions: &[(u32, TransactionEntry)],
     abandoning: &[u32],
     mut seen: Seen,
 ) -> Audit {
@@ -211,7 +211,7 @@ pub fn audit(
     let committed = transactions.iter().filter(|(_, t)| t.committed == Some(true));
     let committed = committed.flat_map(|(run, t)| t.batches.iter().map(|a| (*run, *a)));
     let mut claims = claims(acked.iter().copied().chain(committed), &mut out);
-    let mut doubtful = Doubtful::of(transactions);
+    let mut doubtful = UncommittedRecords::of(transactions);
     // Partition indices are per run, and one partition is read through one index: order by offset within it.
     seen.ranges.sort_unstable_by_key(|r| (r.partition, r.offset));
     for range in &seen.ranges {
@@ -229,10 +229,10 @@ pub fn audit(
     out
 }
 
-type Claimant = (u32, u32, u32);
+type AckedRangesKey = (u32, u32, u32);
 
-fn claims(acked: impl Iterator<Item = (u32, Acked)>, out: &mut Audit) -> HashMap<Claimant, Claims> {
-    let mut claims: HashMap<Claimant, Claims> = HashMap::new();
+fn claims(acked: impl Iterator<Item = (u32, Acked)>, out: &mut Audit) -> HashMap<AckedRangesKey, AckedRanges> {
+    let mut claims: HashMap<AckedRangesKey, AckedRanges> = HashMap::new();
     for (run, a) in acked {
         out.acknowledged += u64::from(a.count);
         let claim = claims.entry((run, a.producer, a.partition)).or_default();
@@ -248,7 +248,7 @@ fn claims(acked: impl Iterator<Item = (u32, Acked)>, out: &mut Audit) -> HashMap
     claims
 }
 
-fn check(claim: &mut Claims, range: &SeenRange, sequence: u64, offset: i64, out: &mut Audit) {
+fn check(claim: &mut AckedRanges, range: &SeenRange, sequence: u64, offset: i64, out: &mut Audit) {
     let place = || {
         format!(
             "partition {} offset {offset}: producer {} sequence {sequence}",
@@ -286,7 +286,7 @@ fn check(claim: &mut Claims, range: &SeenRange, sequence: u64, offset: i64, out:
     claim.last = claim.last.max(Some(sequence));
 }
 
-fn count_lost(claim: &Claims, out: &mut Audit, (_, producer, partition): Claimant) {
+fn count_lost(claim: &AckedRanges, out: &mut Audit, (_, producer, partition): AckedRangesKey) {
     for (&first, &(count, base, mark)) in &claim.ranges {
         let lost: Vec<usize> = (0..count as usize).filter(|i| !claim.marks[mark + i]).collect();
         if let Some(at) = lost.first() {
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_own_name() {
+    fn each_kind_of_fault_is_counted_separately() {
         let acks = [acked(0, 5, 0), acked(5, 5, 5)];
         assert!(verdict(&acks, &[range(0, 5, 0), range(5, 5, 5)]).is_clean());
         assert_eq!(verdict(&acks, &[range(0, 5, 0)]).lost, 5);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_abandoned_batch_may_be_late() {
+    fn only_an_abandoned_batch_may_be_stored_out_of_order() {
         let acks = [acked(0, 5, -1), acked(10, 5, -1)];
         let faults = |abandoning: &[u32], firsts: &[u64]| {
             let ranges = firsts.iter().zip(0..).map(|(first, at)| range(*first, 5, at * 5)).collect();
@@ -349,10 +349,10 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_there_whole_or_not_at_all() {
+    fn a_transaction_must_be_atomic() {
         let transaction = |committed| {
             let batches = vec![acked(0, 5, 0).1, acked(5, 5, 5).1];
-            [(1, Transacted { producer: 0, number: 1, committed, batches })]
+            [(1, TransactionEntry { producer: 0, number: 1, committed, batches })]
         };
         let verdict = |committed, ranges: &[SeenRange]| {
             audit(&[], &transaction(committed), &[], Seen { ranges: ranges.to_vec(), ..Seen::default() })

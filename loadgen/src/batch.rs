@@ -1,15 +1,15 @@
 //! Builds record batches (magic 2): once per worker, then patched for each send.
 //!
-//! Only the front of a batch changes from send to send (base sequence, timestamps, the timed head in its
-//! first record). The CRC-32C of the rest is known beforehand, and CRCs of adjacent parts combine
-//! linearly (`crc(A|B) = shift(crc(A), len(B)) ^ crc(B)`), so each batch that goes out has a true CRC
-//! for the price of some hundred bytes. With `--verify` every record is written afresh, with `--keys` every key,
-//! and the whole batch is summed. Source: KIP-98.
+//! Only the front of a batch changes between sends (base sequence, timestamps, and the timed header in its
+//! first record). The CRC-32C of the rest is precomputed, and CRCs of adjacent parts combine linearly
+//! (`crc(A|B) = shift(crc(A), len(B)) ^ crc(B)`), so a valid CRC costs only a few hundred bytes of
+//! checksumming. With `--verify` every record is rewritten, and with `--keys` every key; then the whole batch
+//! is checksummed. Source: KIP-98.
 
 use std::io;
 
 use crate::compress::Codec;
-use crate::payload::{self, Proved, Timed};
+use crate::payload::{self, Verifiable, Timed};
 
 /// Bytes of a batch before its records.
 pub const BATCH_HEAD: usize = 61;
@@ -17,28 +17,26 @@ pub const BATCH_HEAD: usize = 61;
 pub const CRC_FROM: usize = 21;
 /// A key is `key-` and a number of sixteen digits.
 const KEY_BYTES: usize = 20;
-/// Room kept in front of the batch for the request around it: fixed fields, and a
-/// topic name of up to 249 bytes.
+/// Space reserved in front of the batch for the Produce request's fixed fields and a topic name of up to 249 bytes.
 pub const REQUEST_ROOM: usize = 512;
 
-/// The shape of every batch of a producer.
+/// The properties that all batches of a producer share.
 #[derive(Debug, Clone)]
 pub struct Shape {
     pub record_bytes: usize,
     /// Upper bound of the uncompressed batch; at least one record always fits.
     pub batch_bytes: usize,
     pub codec: Codec,
-    /// Number of distinct keys, 0 for records without a key. A producer's records take one after the other, round and
-    /// round.
+    /// Number of distinct keys, 0 for records without a key. A producer uses the keys round-robin.
     pub keys: u64,
-    /// The key that a producer starts with, counted round as well.
+    /// The key that a producer starts with, modulo `keys`.
     pub first_key: u64,
-    pub proved: bool,
-    /// Whether each send carries fresh times. Without consumers a compressed batch need not be packed again.
+    pub verifiable: bool,
+    /// Whether each send carries new timestamps. Without consumers, a compressed batch need not be compressed again.
     pub timed: bool,
 }
 
-/// What differs between two batches of one producer.
+/// The fields that differ between the batches of one producer.
 #[derive(Debug, Clone, Copy)]
 pub struct Stamp {
     /// Records in this batch, 1 to [`Builder::records_max`].
@@ -48,8 +46,8 @@ pub struct Stamp {
     pub producer_epoch: i16,
     pub base_sequence: i32,
     pub timed: Timed,
-    /// Identity of the first record; later ones count `sequence` up.
-    pub proved: Proved,
+    /// Identity of the first record; each later record has the next `sequence`.
+    pub verifiable: Verifiable,
 }
 
 /// A batch under construction, with room in front for the request header.
@@ -84,7 +82,7 @@ fn put_varint(value: i64, out: &mut Vec<u8>) {
     out.push(raw as u8);
 }
 
-/// A record without its length, and where in it the key and the value begin.
+/// Returns a record without its length prefix, and the positions of its key and its value.
 fn record_body(delta: usize, has_key: bool, value_bytes: usize) -> (Vec<u8>, usize, usize) {
     let mut body = vec![0];
     put_varint(0, &mut body);
@@ -130,7 +128,7 @@ impl Builder {
             ends.push(end);
         }
         let front =
-            if shape.record_bytes >= payload::TIMED_HEAD { values[0] + payload::TIMED_HEAD } else { 0 };
+            if shape.record_bytes >= payload::TIMED_HEADER_BYTES { values[0] + payload::TIMED_HEADER_BYTES } else { 0 };
         let mut crc_rest = Vec::with_capacity(ends.len());
         let (mut crc, mut from) = (0, front);
         for &end in &ends {
@@ -154,12 +152,12 @@ impl Builder {
         }
     }
 
-    /// Records that fit one batch.
+    /// The number of records that fit in one batch.
     pub fn records_max(&self) -> u32 {
         self.ends.len() as u32
     }
 
-    /// A buffer for [`Builder::write`], empty but for the room in front.
+    /// A buffer for [`Builder::write`] that holds only the space reserved for the request header.
     pub fn buffer(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(REQUEST_ROOM + BATCH_HEAD + self.records.len() + 1024);
         out.resize(REQUEST_ROOM + BATCH_HEAD, 0);
@@ -170,12 +168,12 @@ impl Builder {
     }
 
     fn rewrites_in_place(&self) -> bool {
-        self.shape.codec == Codec::None && !self.is_afresh()
+        self.shape.codec == Codec::None && !self.rewrites_every_record()
     }
 
     /// Whether every record of a batch differs from that of the batch before.
-    fn is_afresh(&self) -> bool {
-        self.shape.proved || self.shape.keys > 0
+    fn rewrites_every_record(&self) -> bool {
+        self.shape.verifiable || self.shape.keys > 0
     }
 
     /// Writes the batch at [`REQUEST_ROOM`] of a buffer from [`Builder::buffer`]; returns
@@ -185,7 +183,7 @@ impl Builder {
         if self.rewrites_in_place() {
             return Ok(self.patch(stamp, end, buffer));
         }
-        let reuse = !self.shape.timed && !self.is_afresh() && self.packed_count == stamp.count;
+        let reuse = !self.shape.timed && !self.rewrites_every_record() && self.packed_count == stamp.count;
         if !reuse {
             self.refresh(stamp);
             self.packed.clear();
@@ -202,14 +200,14 @@ impl Builder {
         Ok(length)
     }
 
-    /// The cheap path: stamp the front, combine its CRC with the known one of the rest.
+    /// The fast path: patches the front of the batch, and combines its CRC with the precomputed CRC of the rest.
     fn patch(&self, stamp: &Stamp, end: usize, buffer: &mut [u8]) -> usize {
         let length = BATCH_HEAD + end;
         let batch = &mut buffer[REQUEST_ROOM..];
         write_head(&mut batch[..BATCH_HEAD], stamp, Codec::None, length);
         if self.front > 0 {
             let value = BATCH_HEAD + self.values[0];
-            payload::write_timed(&stamp.timed, &mut batch[value..value + payload::TIMED_HEAD]);
+            payload::write_timed(&stamp.timed, &mut batch[value..value + payload::TIMED_HEADER_BYTES]);
         }
         let front_crc = crc32c::crc32c(&batch[CRC_FROM..BATCH_HEAD + self.front]);
         let rest_crc = self.crc_rest[stamp.count as usize - 1];
@@ -228,7 +226,7 @@ impl Builder {
             write_key(self.next_key % self.shape.keys, &mut self.records[at..at + KEY_BYTES]);
             self.next_key += 1;
         }
-        if !self.shape.proved {
+        if !self.shape.verifiable {
             if self.front > 0 {
                 let at = self.values[0];
                 payload::write_timed(&stamp.timed, &mut self.records[at..at + size]);
@@ -236,10 +234,10 @@ impl Builder {
             return;
         }
         for (i, &at) in self.values[..stamp.count as usize].iter().enumerate() {
-            let mut proved = stamp.proved;
-            proved.sequence += i as u64;
-            proved.unix_us += (u64::from(stamp.timed.step_ns) * i as u64 / 1000) as i64;
-            payload::write_proved(&proved, &mut self.records[at..at + size]);
+            let mut verifiable = stamp.verifiable;
+            verifiable.sequence += i as u64;
+            verifiable.unix_us += (u64::from(stamp.timed.step_ns) * i as u64 / 1000) as i64;
+            payload::write_verifiable(&verifiable, &mut self.records[at..at + size]);
         }
     }
 }
@@ -247,7 +245,7 @@ impl Builder {
 /// Attribute bit of a batch in a transaction.
 pub const TRANSACTIONAL: i16 = 0x10;
 
-/// Everything in the head but the CRC.
+/// Writes every field of the batch header except the CRC.
 fn write_head(head: &mut [u8], stamp: &Stamp, codec: Codec, length: usize) {
     let base_ms = stamp.timed.first_unix_us / 1000;
     let last = stamp.count as i32 - 1;
@@ -295,8 +293,8 @@ mod tests {
     use super::*;
     use crate::log_reader::{Checks, batches};
 
-    fn shape(codec: Codec, proved: bool) -> Shape {
-        Shape { record_bytes: 100, batch_bytes: 4096, codec, keys: 3, first_key: 1, proved, timed: true }
+    fn shape(codec: Codec, verifiable: bool) -> Shape {
+        Shape { record_bytes: 100, batch_bytes: 4096, codec, keys: 3, first_key: 1, verifiable, timed: true }
     }
 
     fn stamp(count: u32, at: i64) -> Stamp {
@@ -307,12 +305,12 @@ mod tests {
             producer_epoch: -1,
             base_sequence: -1,
             timed: Timed { run: 9, first_unix_us: at, step_ns: 500 },
-            proved: Proved { run: 9, producer: 1, partition: 0, sequence: 40, unix_us: at },
+            verifiable: Verifiable { run: 9, producer: 1, partition: 0, sequence: 40, unix_us: at },
         }
     }
 
     #[test]
-    fn a_patched_batch_has_the_crc_of_its_bytes_at_every_count() {
+    fn a_patched_batch_has_a_valid_crc_for_every_record_count() {
         let mut builder = Builder::new(Shape { keys: 0, ..shape(Codec::None, false) });
         let mut buffer = builder.buffer();
         assert!(builder.rewrites_in_place());
@@ -325,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_go_on_from_batch_to_batch() {
+    fn the_key_sequence_continues_across_batches() {
         let keyed = |codec| Shape { keys: 7, first_key: 5, timed: false, ..shape(codec, false) };
         let mut builder = Builder::new(keyed(Codec::None));
         let mut buffer = builder.buffer();
@@ -347,10 +345,10 @@ mod tests {
     }
 
     #[test]
-    fn every_form_reads_back() {
+    fn every_kind_of_batch_round_trips() {
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-            for proved in [false, true] {
-                let mut builder = Builder::new(shape(codec, proved));
+            for verifiable in [false, true] {
+                let mut builder = Builder::new(shape(codec, verifiable));
                 let mut buffer = builder.buffer();
                 let length = builder.write(&stamp(5, 77_000_123), &mut buffer).unwrap();
                 let bytes = &buffer[REQUEST_ROOM..REQUEST_ROOM + length];
@@ -359,9 +357,9 @@ mod tests {
                 let records = batch.unpack().unwrap();
                 let values: Vec<&[u8]> = records.iter().map(|r| r.unwrap().value).collect();
                 assert_eq!(values.len(), 5);
-                if proved {
+                if verifiable {
                     let sequences: Vec<u64> =
-                        values.iter().map(|v| payload::read_proved(v).unwrap().sequence).collect();
+                        values.iter().map(|v| payload::read_verifiable(v).unwrap().sequence).collect();
                     assert_eq!(sequences, [40, 41, 42, 43, 44]);
                 } else {
                     assert_eq!(payload::read_timed(values[0]).unwrap().first_unix_us, 77_000_123);

@@ -1,16 +1,16 @@
-//! A coarse histogram that another thread may read while it grows: what the live view, the Prometheus export
-//! and the series over time are made from.
+//! A coarse histogram that another thread may read while it is written. It feeds the live view, the
+//! Prometheus export and the time series.
 //!
-//! Buckets are log-linear, 32 to an octave of nanoseconds: a bucket's middle is within 1.6 % of every value
-//! in it. Each worker writes its own with plain loads and stores, so an answer costs no locked instruction; a
-//! reader sums over the workers and takes differences. The exact histograms of a run are those of
-//! [`crate::stats`], not these.
+//! Buckets are log-linear, 32 per power of two nanoseconds, so a bucket's midpoint is within 1.6 % of every
+//! value in it. Each worker writes its own histogram with plain loads and stores, so recording a response
+//! needs no locked instruction. A reader sums over the workers and takes differences. The exact histograms of
+//! a run are in [`crate::stats`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const SUB_BITS: u32 = 5;
 const SUBS: u64 = 1 << SUB_BITS;
-/// The highest bit of a value told apart: 2^41 ns to 2^42 ns are 37 to 73 minutes.
+/// The highest bit that the histogram resolves: 2^41 ns to 2^42 ns is 37 to 73 minutes.
 const TOP_BIT: u32 = 41;
 pub const BUCKETS: usize = ((TOP_BIT - SUB_BITS + 2) as usize) << SUB_BITS;
 
@@ -27,18 +27,18 @@ pub fn index(ns: u64) -> usize {
     ((octave << SUB_BITS) + ((ns >> (top - SUB_BITS)) & (SUBS - 1))) as usize
 }
 
-/// The lowest nanosecond of a bucket; of [`BUCKETS`], where the last one ends.
+/// The lower bound of a bucket in nanoseconds. For index [`BUCKETS`], it is the end of the last bucket.
 pub fn low(index: usize) -> u64 {
     let (octave, sub) = (index as u64 >> SUB_BITS, index as u64 & (SUBS - 1));
     if octave == 0 { sub } else { (SUBS + sub) << (octave - 1) }
 }
 
-/// What stands for a bucket's values, in microseconds.
+/// The midpoint of a bucket, in microseconds.
 pub fn middle_us(index: usize) -> f64 {
     (low(index) + low(index + 1)) as f64 / 2000.0
 }
 
-/// Written by one worker, read by anyone.
+/// A histogram that one worker writes and any thread may read.
 #[derive(Debug)]
 pub struct LiveHistogram(Box<[AtomicU64]>);
 
@@ -56,7 +56,7 @@ impl LiveHistogram {
     }
 }
 
-/// Counts by bucket at one moment, or between two.
+/// A snapshot of the bucket counts, or the difference between two snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counts(Vec<u64>);
 
@@ -88,12 +88,12 @@ impl Counts {
         self.0.iter().copied().enumerate().filter(|(_, n)| *n > 0).collect()
     }
 
-    /// Microseconds; 0 when empty.
+    /// The percentile in microseconds; 0 if the histogram is empty.
     pub fn percentile_us(&self, p: f64) -> f64 {
         percentile_us(&self.sparse(), p)
     }
 
-    /// Samples at or below `ns`, as far as buckets tell.
+    /// The number of samples at or below `ns`, to the precision of a bucket.
     pub fn up_to(&self, ns: u64) -> u64 {
         self.0[..index(ns)].iter().sum()
     }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_of_a_difference_are_those_of_what_came_between() {
+    fn the_difference_of_two_snapshots_has_the_percentiles_of_the_samples_between_them() {
         let live = LiveHistogram::default();
         live.add(1_000_000, 50);
         let before = Counts::sum([&live].into_iter());

@@ -37,7 +37,7 @@ impl Lagging {
 pub struct CatchUp {
     /// The lag at the start, over all partitions.
     pub lag_records: u64,
-    /// `None` if the measurement ended first.
+    /// The time that the consumers took to catch up; `None` if the measurement ended first.
     pub seconds: Option<f64>,
 }
 

@@ -10,7 +10,7 @@ use crate::compare::CompareOptions;
 use crate::compress::Codec;
 use crate::driver::DriverChoice;
 use crate::page::ReportOptions;
-use crate::payload::PROVED_HEAD;
+use crate::payload::VERIFIABLE_HEADER_BYTES;
 use crate::plan::{From, Goal, Traffic};
 use crate::sweep::options::SweepOptions;
 use crate::units::{self, Rate};
@@ -264,7 +264,7 @@ impl RunOptions {
         }
     }
 
-    /// Checks what spans options; the message names the option to change.
+    /// Validates combinations of options, and returns the workload. An error names the option to change.
     pub fn traffic(&self) -> Result<Traffic, String> {
         self.check()?;
         Ok(Traffic {
@@ -291,7 +291,7 @@ impl RunOptions {
             replay: self.replay,
             fetch_max_bytes: self.fetch_max_bytes.min(i32::MAX as u64) as i32,
             partition_fetch_bytes: self.partition_fetch_bytes.min(i32::MAX as u64) as i32,
-            proved: self.verify || self.ledger.is_some(),
+            verifiable: self.verify || self.ledger.is_some(),
             reconnect: self.reconnect,
             idempotent: self.is_idempotent(),
             transaction_records: self.transaction,
@@ -305,7 +305,7 @@ impl RunOptions {
     }
 
     fn check(&self) -> Result<(), String> {
-        let proved = self.verify || self.ledger.is_some();
+        let verifiable = self.verify || self.ledger.is_some();
         let rules = [
             (
                 self.producers + self.consumers == 0,
@@ -321,11 +321,11 @@ impl RunOptions {
             ),
             (self.batch_bytes > 200 << 20, "--batch-bytes must not exceed 200MiB".into()),
             (
-                proved && self.record_size < PROVED_HEAD as u64,
-                format!("--verify and --ledger need --record-size {PROVED_HEAD}B or more"),
+                verifiable && self.record_size < VERIFIABLE_HEADER_BYTES as u64,
+                format!("--verify and --ledger need --record-size {VERIFIABLE_HEADER_BYTES}B or more"),
             ),
             (
-                proved && self.acks == Acks::None,
+                verifiable && self.acks == Acks::None,
                 "--verify and --ledger need --acks 1 or all: 0 acknowledges nothing".into(),
             ),
             (

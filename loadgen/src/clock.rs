@@ -1,8 +1,8 @@
-//! One clock for a whole run: monotonic nanoseconds since its start, and their place in Unix time.
+//! One clock for a whole run: monotonic nanoseconds since its start, convertible to Unix time.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Copied into every worker, so that times of different threads compare.
+/// The run's clock. Every worker has a copy, so that times from different threads are comparable.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     start: Instant,
@@ -24,7 +24,7 @@ impl Clock {
         ((self.start_unix_ns + i128::from(ns)) / 1000) as i64
     }
 
-    /// The inverse of [`Clock::unix_us`] down to its microsecond; negative before the start.
+    /// The inverse of [`Clock::unix_us`], with microsecond precision; negative before the start.
     pub fn from_unix_us(&self, us: i64) -> i64 {
         (i128::from(us) * 1000 - self.start_unix_ns) as i64
     }

@@ -16,9 +16,10 @@ use crate::wire::request::{self, NewTopic, OffsetSpec, Resource};
 use crate::wire::response::{self, Broker, Described, Metadata};
 use crate::wire::{self, Api, WireError, error};
 
-/// The first transactional producer of a cluster has it make a topic of 50 partitions.
-const COORDINATOR_PATIENCE: Duration = Duration::from_secs(30);
-/// A control response larger than this is a broken peer, not a cluster.
+/// How long to wait for a coordinator. A cluster's first transactional producer makes it create a topic of 50
+/// partitions.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// The size limit of a response on a control connection. A larger one means that the peer is broken.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +42,7 @@ pub enum ClusterError {
     Interrupted,
 }
 
-/// A partition of the run, with the broker to talk to about it.
+/// A partition of the run, with the address of its leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placed {
     /// Index into the run's topic names.
@@ -50,7 +51,7 @@ pub struct Placed {
     pub leader: SocketAddr,
 }
 
-/// Indices into `placed` of what each broker leads.
+/// Groups the indices of `placed` by leader.
 pub fn by_leader(placed: &[Placed]) -> BTreeMap<SocketAddr, Vec<u32>> {
     let mut out: BTreeMap<SocketAddr, Vec<u32>> = BTreeMap::new();
     for (index, p) in placed.iter().enumerate() {
@@ -59,7 +60,7 @@ pub fn by_leader(placed: &[Placed]) -> BTreeMap<SocketAddr, Vec<u32>> {
     out
 }
 
-/// Takes over each leader that is known. True if any has changed.
+/// Copies each known leader into `placed`. Returns true if any leader has changed.
 pub fn update_leaders(placed: &mut [Placed], leaders: &[Option<SocketAddr>]) -> bool {
     let mut has_changed = false;
     for (p, leader) in placed.iter_mut().zip(leaders) {
@@ -77,19 +78,20 @@ pub struct Cluster<'a> {
     access: Arc<Access>,
     connections: HashMap<SocketAddr, Stream>,
     correlation: i32,
-    /// Whether a broker has answered anything but ApiVersions, which every listener answers.
-    is_proven: bool,
+    /// Whether a broker has responded to any request but ApiVersions, which succeeds even without authentication.
+    has_responded: bool,
     timeout: Duration,
     /// The live brokers of the latest metadata.
     brokers: Vec<SocketAddr>,
     /// Whether any metadata has listed more than one broker.
     has_peers: bool,
-    /// Whether an unreachable leader is waited for. At the start of a run it is a mistake in the listeners instead.
+    /// Whether to wait for an unreachable leader. At the start of a run, an unreachable leader means
+    /// misconfigured listeners instead.
     expects_failover: bool,
     rotation: usize,
 }
 
-/// As in Kafka's clients, a protocol in front has no meaning, and an empty host is this machine.
+/// As in Kafka's clients, a protocol prefix is ignored, and an empty host means localhost.
 fn bootstrap_address(text: &str) -> String {
     let address = text.split_once("://").map_or(text, |(_, rest)| rest).trim();
     match address.rsplit_once(':') {
@@ -123,8 +125,8 @@ fn exchange(stream: &mut Stream, request: &[u8], timeout: Duration) -> io::Resul
 }
 
 impl<'a> Cluster<'a> {
-    /// `bootstrap` is `host:port[,host:port...]`; nothing is sent yet. With `interrupts`, what waits for a
-    /// broker ends when the user asks to stop.
+    /// `bootstrap` is `host:port[,host:port...]`; nothing is sent yet. With `interrupts`, SIGINT or SIGTERM
+    /// ends any wait for a broker.
     pub fn new(bootstrap: &str, interrupts: Option<&'a Interrupts>, access: Arc<Access>) -> Self {
         Self {
             bootstrap: bootstrap.to_string(),
@@ -132,7 +134,7 @@ impl<'a> Cluster<'a> {
             access,
             connections: HashMap::new(),
             correlation: 0,
-            is_proven: false,
+            has_responded: false,
             timeout: REPLY_TIMEOUT,
             brokers: Vec::new(),
             has_peers: false,
@@ -146,7 +148,7 @@ impl<'a> Cluster<'a> {
         Self { timeout, ..self }
     }
 
-    /// Runs `ask` with another timeout for each response.
+    /// Runs `ask` with a different response timeout.
     pub fn within<T>(&mut self, timeout: Duration, ask: impl FnOnce(&mut Self) -> T) -> T {
         let usual = std::mem::replace(&mut self.timeout, timeout);
         let outcome = ask(self);
@@ -154,7 +156,7 @@ impl<'a> Cluster<'a> {
         outcome
     }
 
-    /// From now on, an unreachable leader may be replaced by another broker, and is waited for.
+    /// From now on, waits for a failover if a leader is unreachable.
     pub fn expect_failover(&mut self) {
         self.expects_failover = true;
     }
@@ -188,10 +190,11 @@ impl<'a> Cluster<'a> {
         Err(ClusterError::Connect { address: name.to_string(), source: last })
     }
 
-    /// A listener with TLS or SASL closes a connection without it, and says nothing.
-    fn advised(&self, source: io::Error) -> io::Error {
+    /// Adds a hint about `security.protocol`: a TLS or SASL listener closes a mismatched connection without
+    /// an error response.
+    fn with_protocol_hint(&self, source: io::Error) -> io::Error {
         let closed = matches!(source.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
-        if !closed || self.is_proven {
+        if !closed || self.has_responded {
             return source;
         }
         let protocol = self.access.protocol().name();
@@ -204,7 +207,7 @@ impl<'a> Cluster<'a> {
         )
     }
 
-    /// Before another try.
+    /// Sleeps before a retry.
     pub(crate) fn pause(&self, time: Duration) -> Result<(), ClusterError> {
         match self.interrupts {
             Some(interrupts) if interrupts.wait(time).unwrap_or(true) => Err(ClusterError::Interrupted),
@@ -234,8 +237,8 @@ impl<'a> Cluster<'a> {
         Err(last.unwrap_or_else(|| ClusterError::Topic("--bootstrap-server names no broker".into())))
     }
 
-    /// Makes a request that any broker can answer. If the first fails, tries every other one that the run has heard of.
-    pub(crate) fn ask_any<T>(
+    /// Sends a request that any broker can serve. If the first broker fails, tries every other known broker.
+    pub(crate) fn call_any_broker<T>(
         &mut self,
         mut ask: impl FnMut(&mut Self, SocketAddr) -> Result<T, ClusterError>,
     ) -> Result<T, ClusterError> {
@@ -251,8 +254,7 @@ impl<'a> Cluster<'a> {
         others.into_iter().find_map(|address| ask(self, address).ok()).ok_or(failure)
     }
 
-    /// Sends one request and decodes its answer. A connection that failed is forgotten,
-    /// so the next call reconnects.
+    /// Sends one request and decodes its response. A failed connection is dropped, so the next call reconnects.
     pub(crate) fn call<T>(
         &mut self,
         address: SocketAddr,
@@ -266,11 +268,12 @@ impl<'a> Cluster<'a> {
         let (stream, frame) =
             match kept.and_then(|mut s| exchange(&mut s, &request, self.timeout).ok().map(|f| (s, f))) {
                 Some(answered) => answered,
-                // None yet, or one that a restart of the broker ended: all requests of this client may go twice.
+                // There is no connection yet, or a broker restart closed it. All requests of this client are
+                // safe to retry.
                 None => {
                     let mut stream = self.connect(&[address], &address.to_string())?.1;
                     let frame = exchange(&mut stream, &request, self.timeout).map_err(|source| {
-                        ClusterError::Io { api: api.name, address, source: self.advised(source) }
+                        ClusterError::Io { api: api.name, address, source: self.with_protocol_hint(source) }
                     })?;
                     (stream, frame)
                 }
@@ -281,12 +284,12 @@ impl<'a> Cluster<'a> {
             return Err(failed(WireError::Invalid { field: "correlation id", value: correlation.into() }));
         }
         let out = decode(&mut d).map_err(failed)?;
-        self.is_proven |= api.key != wire::API_VERSIONS.key;
+        self.has_responded |= api.key != wire::API_VERSIONS.key;
         self.connections.insert(address, stream);
         Ok(out)
     }
 
-    /// Refuses a broker that lacks a version this program speaks.
+    /// Fails if the broker does not support one of the `needed` API versions.
     pub fn check_versions(&mut self, needed: &[Api]) -> Result<(), ClusterError> {
         let address = self.any_broker()?;
         let (error, ranges) =
@@ -304,7 +307,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn metadata(&mut self, topics: &[String]) -> Result<Metadata, ClusterError> {
-        self.ask_any(|cluster, address| cluster.metadata_from(address, topics))
+        self.call_any_broker(|cluster, address| cluster.metadata_from(address, topics))
     }
 
     fn metadata_from(&mut self, address: SocketAddr, topics: &[String]) -> Result<Metadata, ClusterError> {
@@ -314,8 +317,8 @@ impl<'a> Cluster<'a> {
         Ok(meta)
     }
 
-    /// The current leader of each of `placed`, if it has one. Each call asks another broker, so that one with stale
-    /// metadata delays a client only once.
+    /// The current leader of each of `placed`, if it has one. Calls rotate over the brokers, so that a broker
+    /// with stale metadata delays a client only once.
     pub fn leaders(
         &mut self,
         topics: &[String],
@@ -327,7 +330,7 @@ impl<'a> Cluster<'a> {
             Some(meta) => meta,
             None => self.metadata(topics)?,
         };
-        // The name of a broker that has just gone may no longer resolve.
+        // The host name of a broker that has just stopped may not resolve.
         let resolved = |b: &Broker| Some((b.node, self.resolve(&format!("{}:{}", b.host, b.port)).ok()?[0]));
         let addresses: BTreeMap<i32, SocketAddr> = meta.brokers.iter().filter_map(resolved).collect();
         self.brokers = addresses.values().copied().collect();
@@ -346,8 +349,8 @@ impl<'a> Cluster<'a> {
         Ok(update_leaders(placed, &leaders))
     }
 
-    /// Creates the topics. One that exists already is fine, and so is REQUEST_TIMED_OUT: a busy Kafka goes on
-    /// with thousands of partitions after it, and [`Cluster::placement`] waits for them.
+    /// Creates the topics. An existing topic is not an error, nor is REQUEST_TIMED_OUT: a busy Kafka
+    /// continues to create thousands of partitions afterwards, and [`Cluster::placement`] waits for them.
     pub fn create_topics(&mut self, topics: &[NewTopic<'_>]) -> Result<(), ClusterError> {
         let address = self.controller()?;
         let results = self.call(
@@ -364,7 +367,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Deletes the topics; one that is gone already is fine.
+    /// Deletes the topics. A topic that does not exist is not an error.
     pub fn delete_topics(&mut self, topics: &[String]) -> Result<(), ClusterError> {
         let address = self.controller()?;
         for chunk in topics.chunks(100) {
@@ -404,9 +407,9 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Where each partition of the topics lives. Waits up to `patience` for leaders to be elected.
-    pub fn placement(&mut self, topics: &[String], patience: Duration) -> Result<Vec<Placed>, ClusterError> {
-        let deadline = Instant::now() + patience;
+    /// The leader of each partition of the topics. Waits up to `wait_max` for leaders to be elected.
+    pub fn placement(&mut self, topics: &[String], wait_max: Duration) -> Result<Vec<Placed>, ClusterError> {
+        let deadline = Instant::now() + wait_max;
         loop {
             match self.placement_now(topics) {
                 Err(ClusterError::Topic(_)) if Instant::now() < deadline => {
@@ -449,24 +452,24 @@ impl<'a> Cluster<'a> {
         transactional: Option<&Transactional>,
     ) -> Result<(i64, i16), ClusterError> {
         let id = transactional.map(|transactional| transactional.id.as_str());
-        self.once_coordinated("InitProducerId", |cluster| {
+        self.retry_until_coordinator("InitProducerId", |cluster| {
             let encode = |correlation| request::init_producer_id(correlation, id);
             let ask = |cluster: &mut Self, address| {
                 cluster.call(address, wire::INIT_PRODUCER_ID, encode, response::init_producer_id)
             };
             let answer = match transactional {
                 Some(transactional) => ask(cluster, transactional.coordinator)?,
-                None => cluster.ask_any(ask)?,
+                None => cluster.call_any_broker(ask)?,
             };
             Ok((answer.0, (answer.1, answer.2)))
         })
     }
 
-    /// The broker that looks after the transactions of `id`.
+    /// The transaction coordinator of the transactional id `id`.
     pub fn find_coordinator(&mut self, id: &str) -> Result<SocketAddr, ClusterError> {
-        let (host, port) = self.once_coordinated("FindCoordinator", |cluster| {
+        let (host, port) = self.retry_until_coordinator("FindCoordinator", |cluster| {
             let encode = |correlation| request::find_coordinator(correlation, id);
-            let answer = cluster.ask_any(|cluster, address| {
+            let answer = cluster.call_any_broker(|cluster, address| {
                 cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
             })?;
             Ok((answer.0, (answer.1, answer.2)))
@@ -474,13 +477,13 @@ impl<'a> Cluster<'a> {
         Ok(self.resolve(&format!("{host}:{port}"))?[0])
     }
 
-    /// Asks again while coordinators come up. `ask` returns an error code and what it asked for.
-    fn once_coordinated<T>(
+    /// Retries `ask` until the coordinator is available. `ask` returns an error code and its result.
+    fn retry_until_coordinator<T>(
         &mut self,
         api: &str,
         mut ask: impl FnMut(&mut Self) -> Result<(i16, T), ClusterError>,
     ) -> Result<T, ClusterError> {
-        let deadline = Instant::now() + COORDINATOR_PATIENCE;
+        let deadline = Instant::now() + COORDINATOR_TIMEOUT;
         loop {
             let (code, answer) = ask(self)?;
             match code {
@@ -498,31 +501,31 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// As [`Cluster::offsets`], but follows leaders that have moved, and waits up to `patience` for new or
-    /// restarted ones that do not answer yet.
-    pub fn offsets_once_led(
+    /// Like [`Cluster::offsets`], but follows leader changes, and waits up to `wait_max` for new or restarted
+    /// leaders to respond.
+    pub fn offsets_with_retries(
         &mut self,
         topics: &[String],
         placed: &mut [Placed],
         spec: OffsetSpec,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Result<Vec<i64>, ClusterError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         loop {
             let failure = match self.offsets(topics, placed, spec) {
                 Ok(offsets) => return Ok(offsets),
                 Err(failure) => failure,
             };
             let Ok(has_moved) = self.relocate(topics, placed) else { return Err(failure) };
-            if Instant::now() >= deadline || !self.may_pass(&failure) {
+            if Instant::now() >= deadline || !self.is_retriable_failure(&failure) {
                 return if has_moved { self.offsets(topics, placed, spec) } else { Err(failure) };
             }
             self.pause(Duration::from_millis(50))?;
         }
     }
 
-    /// Whether an election or a leader's start can end this failure.
-    fn may_pass(&self, failure: &ClusterError) -> bool {
+    /// Whether this failure is retriable, because an election or a leader's startup can end it.
+    fn is_retriable_failure(&self, failure: &ClusterError) -> bool {
         match failure {
             ClusterError::Refused { code, .. } => error::is_leader_change(*code),
             ClusterError::Connect { .. } | ClusterError::Io { .. } => self.expects_failover && self.has_peers,

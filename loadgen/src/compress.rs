@@ -18,8 +18,8 @@ pub enum Codec {
 
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_BLOCK: usize = 32 * 1024;
-/// The most that one compressed batch may unpack to, so that a hostile batch cannot exhaust memory.
-const UNPACKED_BYTES_MAX: u64 = 256 << 20;
+/// The size limit of a decompressed batch, so that a hostile batch cannot exhaust memory.
+const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 
 impl Codec {
     pub fn bits(self) -> i16 {
@@ -32,7 +32,7 @@ impl Codec {
         }
     }
 
-    /// From a batch's attributes; `None` for bits that no codec has.
+    /// The codec in a batch's attributes; `None` if the codec id is unknown.
     pub fn from_attributes(attributes: i16) -> Option<Self> {
         [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd]
             .into_iter()
@@ -59,7 +59,7 @@ impl Codec {
         Ok(())
     }
 
-    /// The records of a batch, unpacked.
+    /// Decompresses the records of a batch.
     pub fn decompress(self, packed: &[u8]) -> io::Result<Vec<u8>> {
         match self {
             Codec::None => Ok(packed.to_vec()),
@@ -73,8 +73,8 @@ impl Codec {
 
 fn unpack(reader: impl Read) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
-    reader.take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut out)?;
-    if out.len() as u64 > UNPACKED_BYTES_MAX {
+    reader.take(DECOMPRESSED_BYTES_MAX + 1).read_to_end(&mut out)?;
+    if out.len() as u64 > DECOMPRESSED_BYTES_MAX {
         return Err(io::Error::other("decompressed batch exceeds 256 MiB"));
     }
     Ok(out)
@@ -109,10 +109,11 @@ fn unsnappy(packed: &[u8]) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
-/// A snappy element of 3 bytes makes at most 64, so a claimed size beyond that ratio is refused unallocated.
+/// A snappy element of 3 bytes expands to at most 64, so a declared size beyond that ratio is refused before
+/// allocating.
 fn unsnappy_block(block: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     let claimed = snap::raw::decompress_len(block).map_err(io::Error::other)?;
-    if claimed > block.len().saturating_mul(64) || (out.len() + claimed) as u64 > UNPACKED_BYTES_MAX {
+    if claimed > block.len().saturating_mul(64) || (out.len() + claimed) as u64 > DECOMPRESSED_BYTES_MAX {
         return Err(io::Error::other("invalid snappy block size"));
     }
     out.extend_from_slice(&snap::raw::Decoder::new().decompress_vec(block).map_err(io::Error::other)?);
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_codec_gives_back_what_it_took() {
+    fn every_codec_round_trips() {
         let raw: Vec<u8> = (0..200_000u32).map(|i| (i / 7) as u8).collect();
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let mut packed = Vec::new();

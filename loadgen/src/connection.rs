@@ -1,4 +1,5 @@
-//! A broker connection on the worker's runtime: whole requests out, whole response frames in, encrypted where the listener has TLS.
+//! A broker connection on the worker's runtime. It sends whole requests and receives whole response frames,
+//! with TLS if the listener uses it.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
@@ -16,9 +17,9 @@ use crate::access::{Access, CONNECT_TIMEOUT};
 use crate::driver::{Driver, Socket};
 
 const READ_BYTES_FIRST: usize = 64 * 1024;
-/// Encrypted bytes that are read at once.
+/// The size of one read of encrypted bytes.
 const RECORDS_BYTES: usize = 256 * 1024;
-/// A response larger than this comes from no broker that was asked for what this program asks for.
+/// The size limit of a response. No valid response to this program's requests is larger.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Keys and state of a connection with TLS.
@@ -43,14 +44,14 @@ impl Connection {
         Ok(Self { stream: Rc::new(stream), session: None, is_closed: Rc::default() })
     }
 
-    /// On a thread of its own, since a handshake would hold up the worker's other connections for milliseconds.
+    /// Connects on a separate thread, because a handshake would block the worker's other connections for milliseconds.
     async fn open_secured(driver: Driver, address: SocketAddr, access: Arc<Access>) -> io::Result<Self> {
-        let (tell, told) = oneshot::channel();
+        let (result_sender, result_receiver) = oneshot::channel();
         std::thread::Builder::new().name("handshake".into()).spawn(move || {
-            // Nobody waits any more if the run was ended meanwhile.
-            let _unheard = tell.send(access.connect(address));
+            // The receiver is gone if the run has ended in the meantime.
+            let _ignored = result_sender.send(access.connect(address));
         })?;
-        let opened = told.await.map_err(|_gone| io::Error::other("the handshake was aborted"))??;
+        let opened = result_receiver.await.map_err(|_gone| io::Error::other("the handshake was aborted"))??;
         let (socket, session) = match opened {
             Stream::Plain(socket) => (socket, None),
             Stream::Tls(stream) => (stream.sock, Some(stream.conn)),
@@ -64,7 +65,7 @@ impl Connection {
         Ok(Self { stream: Rc::new(Socket::from_std(driver, socket)?), session, is_closed: Rc::default() })
     }
 
-    /// Sends `range` of `buffer`; the buffer comes back whatever happened.
+    /// Sends `range` of `buffer`, and returns the buffer even after an error.
     pub async fn send(&self, buffer: Vec<u8>, range: Range<usize>) -> (io::Result<()>, Vec<u8>) {
         let Some(session) = &self.session else {
             return self.stream.write_all(buffer, range).await;
@@ -80,10 +81,10 @@ impl Connection {
         (result, buffer)
     }
 
-    /// Ends both directions, which also ends reads and writes that wait.
+    /// Shuts down both directions, which also ends pending reads and writes.
     pub fn close(&self) {
         self.is_closed.set(true);
-        // The peer may have closed first: there is nothing left to do about it then.
+        // The peer may have closed first, so the error is ignored.
         let _already_closed = self.stream.shutdown();
     }
 
@@ -104,7 +105,7 @@ fn seal(session: &mut ClientConnection, plain: &[u8]) -> io::Result<Vec<u8>> {
     Ok(records::pending(session))
 }
 
-/// Splits what arrives into frames. Memory grows with bytes that came, never with a claimed length.
+/// Splits the received bytes into frames. Memory grows with the bytes received, never with a declared length.
 pub struct Frames {
     stream: Rc<Socket>,
     is_closed: Rc<Cell<bool>>,
@@ -113,7 +114,7 @@ pub struct Frames {
     start: usize,
 }
 
-/// What arrives on a connection with TLS, before it is decrypted.
+/// The bytes received on a TLS connection, before decryption.
 struct Encrypted {
     session: Session,
     raw: Vec<u8>,
@@ -128,7 +129,8 @@ impl Frames {
                 return Ok(Some(&self.buffer[range]));
             }
             let is_more = match self.read_more().await {
-                // The system answers a broker that still says goodbye, as with TLS, by a reset, which is seen here as well.
+                // If the broker writes after our shutdown (as TLS does when closing), the kernel resets the
+                // connection, and our read fails too.
                 Err(_) if self.is_closed.get() => return Ok(None),
                 read => read?,
             };
@@ -141,7 +143,7 @@ impl Frames {
         }
     }
 
-    /// Whether a whole frame lies in memory, so that [`Frames::next`] will not wait.
+    /// Whether a whole frame is buffered, so that [`Frames::next`] will not wait.
     pub fn has_buffered(&self) -> bool {
         matches!(self.buffered(), Ok(Some(_)))
     }
@@ -177,7 +179,7 @@ impl Frames {
 }
 
 impl Encrypted {
-    /// Appends what comes next to `plain`; false at the end.
+    /// Appends the next decrypted bytes to `plain`. Returns false at the end of the stream.
     async fn read(&mut self, stream: &Socket, plain: &mut Vec<u8>) -> io::Result<bool> {
         let before = plain.len();
         let mut is_over = false;
@@ -206,14 +208,14 @@ mod tests {
     use crate::driver::DriverChoice;
 
     #[test]
-    fn a_broker_that_speaks_after_our_own_end_is_no_failure() {
+    fn data_from_the_broker_after_a_local_close_is_not_an_error() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let speak_late = async |driver| {
             let connection = Connection::open(driver, address, &Arc::default()).await.unwrap();
             let (mut broker, _) = listener.accept().unwrap();
             connection.close();
-            // As long as the reset has not come back.
+            // Write until the connection is reset.
             while broker.write(b"goodbye").is_ok() {
                 std::thread::sleep(Duration::from_millis(1));
             }

@@ -52,7 +52,7 @@ impl Driver {
         }
     }
 
-    /// Runs `task`, and the local tasks that it spawns, on this thread. Fails before `task` starts or not at all.
+    /// Runs `task`, and the local tasks that it spawns, on this thread. An error can occur only before `task` starts.
     pub fn block_on<T>(self, task: impl Future<Output = T>) -> io::Result<T> {
         match self {
             Self::Uring => Ok(uring_runtime()?.block_on(task)),
@@ -146,7 +146,8 @@ impl Socket {
 
 async fn write_when_ready(stream: &tokio::net::TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        // Unlike `writable`, this counts against the task's budget, so a sender that never blocks still yields.
+        // Unlike `writable`, this counts against tokio's cooperative budget, so a sender that never blocks
+        // still yields.
         std::future::poll_fn(|context| stream.poll_write_ready(context)).await?;
         match stream.try_write(bytes) {
             Ok(written) => bytes = &bytes[written..],

@@ -1,12 +1,12 @@
-//! What the machine did meanwhile: CPU of processes, busy time of all cores, and what machine it is.
+//! Information about the host: CPU time of processes, utilization of all cores, and its hardware.
 
 use std::fs;
 use std::path::Path;
 
 use nix::unistd::Pid;
 
-/// CPU nanoseconds that a process has used in all its threads, ended ones and kernel workers of its rings
-/// included (the process CPU-time clock, clock_getcpuclockid(3)). `None` if there is no such process.
+/// CPU nanoseconds that a process has used in all its threads, including exited threads and `io_uring` kernel
+/// workers (the process CPU-time clock, clock_getcpuclockid(3)). `None` if there is no such process.
 pub fn process_cpu_ns(pid: i32) -> Option<u64> {
     let time = nix::time::clock_getcpuclockid(Pid::from_raw(pid)).ok()?.now().ok()?;
     Some(time.tv_sec() as u64 * 1_000_000_000 + time.tv_nsec() as u64)
@@ -26,7 +26,7 @@ pub fn busy_ticks() -> Vec<u64> {
     cores
         .map(|line| {
             let ticks: Vec<u64> = line.split_whitespace().skip(1).filter_map(|t| t.parse().ok()).collect();
-            // user nice system idle iowait irq softirq steal; guest time is part of user.
+            // The columns are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is part of user.
             ticks.iter().enumerate().filter(|(i, _)| *i < 8 && *i != 3 && *i != 4).map(|(_, t)| t).sum()
         })
         .collect()
@@ -58,7 +58,7 @@ impl Reading {
     }
 }
 
-/// What a program says to `--version`; empty if nothing useful.
+/// A program's `--version` output; empty if it has none that is useful.
 pub fn version_of(program: &str) -> String {
     let said =
         std::process::Command::new(program).arg("--version").stdin(std::process::Stdio::null()).output();
@@ -66,8 +66,7 @@ pub fn version_of(program: &str) -> String {
     String::from_utf8_lossy(&text).lines().next().unwrap_or("").trim().to_string()
 }
 
-/// Tells one build of a program from another: what it says to `--version`, its
-/// length and when it was written.
+/// Identifies a build of a program by its `--version` output, file size and modification time.
 pub fn build_of(program: &Path) -> String {
     let written = |file: fs::Metadata| {
         let since = file.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
@@ -77,7 +76,7 @@ pub fn build_of(program: &Path) -> String {
     format!("{}, {file}", version_of(&program.display().to_string()))
 }
 
-/// The disk below a directory.
+/// The disk that holds a directory.
 #[derive(Debug, Clone, Default, serde::Serialize)]
 pub struct Disk {
     pub directory: String,
@@ -90,7 +89,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Of the deepest directory of `path` that exists; empty fields where the system does not say.
+    /// The disk of the deepest existing directory of `path`. Fields that the system does not report are empty.
     pub fn of(path: &Path) -> Self {
         let there = path.ancestors().find_map(|p| fs::canonicalize(p).ok()).unwrap_or_default();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -131,7 +130,7 @@ pub struct Host {
     pub cpu: String,
     pub cores: usize,
     pub memory_bytes: u64,
-    /// Below the current directory; a sweep names that of the broker's data as well.
+    /// The disk of the current directory. A sweep also records the disk of the broker's data.
     pub disk: Disk,
 }
 

@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 use crate::access::Access;
 use crate::cluster::{Cluster, Placed, update_leaders};
 
-/// Between two Metadata requests, and before a client tries again.
+/// The minimum time between two Metadata requests, and the backoff before a client retries.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// After this, another broker is asked for metadata.
+/// After this timeout, metadata is requested from another broker.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -31,10 +31,10 @@ pub struct Leaders {
 
 #[derive(Debug)]
 struct Table {
-    /// By index into the run's partitions.
+    /// The leader for each partition index of the run.
     leaders: Vec<Option<SocketAddr>>,
     has_peers: bool,
-    /// Whether any broker answered the latest refresh.
+    /// Whether any broker responded to the latest metadata refresh.
     is_reachable: bool,
     refreshes: u64,
 }
@@ -92,7 +92,7 @@ impl Leaders {
         }
     }
 
-    /// The current coordinator of a transactional id, if a broker names one.
+    /// The current coordinator of a transactional id, if a broker reports one.
     pub async fn coordinator(&self, id: &str) -> Option<SocketAddr> {
         let mut cluster =
             Cluster::new(&self.bootstrap, None, self.access.clone()).with_timeout(METADATA_TIMEOUT);
@@ -124,7 +124,7 @@ impl Refresher {
         table.refreshes += 1;
         table.is_reachable = found.is_ok();
         table.has_peers |= self.cluster.has_peers();
-        // Without peers there is no election to wait for, and the broker's own error says more.
+        // With a single broker there is no election to wait for, and the broker's own error is more informative.
         let has_peers = table.has_peers;
         for (known, found) in table.leaders.iter_mut().zip(found.unwrap_or_default()) {
             *known = if has_peers { found } else { found.or(*known) };

@@ -1,8 +1,7 @@
-//! The ledger: which records a broker acknowledged, written as the acknowledgements come.
+//! The ledger: a file that lists the acknowledged records, written as the acknowledgements arrive.
 //!
-//! A file of checksummed entries, appended with one `write` per batch of answers, so that a crash of
-//! the broker loses none and a crash of this program at most the last, torn entry. Several runs may
-//! follow each other in one file.
+//! Its entries are checksummed, and appended with one `write` per group of responses. A crash of the broker
+//! loses none, and a crash of this program at most the last, torn entry. One file may hold several runs.
 //!
 //! Entry: kind (1 byte), body length (4, big-endian), body, CRC-32C of all before it (4).
 //! Kind 1, a run: JSON ([`RunEntry`]).
@@ -28,7 +27,7 @@ const KIND_TRANSACTION: u8 = 3;
 const KIND_OUTCOME: u8 = 4;
 const ACK_BYTES: usize = 32;
 const TRANSACTION_HEAD_BYTES: usize = 16;
-/// A run entry names every partition; a larger one is damage.
+/// The size limit of an entry. It allows for a run entry, which lists every partition; a larger entry is corrupt.
 const BODY_BYTES_MAX: u32 = 64 << 20;
 
 /// One acknowledged batch.
@@ -44,15 +43,15 @@ pub struct Acked {
 
 /// A transaction of one producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transacted {
+pub struct TransactionEntry {
     pub producer: u32,
     pub number: u64,
-    /// `None` if nobody knows.
+    /// Whether the transaction was committed; `None` if the outcome is unknown.
     pub committed: Option<bool>,
     pub batches: Vec<Acked>,
 }
 
-/// What the acknowledgements after it belong to.
+/// Describes the run that the following acknowledgements belong to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunEntry {
     pub run: u32,
@@ -64,7 +63,7 @@ pub struct RunEntry {
     pub may_abandon_batches: bool,
 }
 
-/// A ledger that cannot be believed.
+/// Why a ledger cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LedgerError {
     #[error("{path}: {source}")]
@@ -89,8 +88,7 @@ fn entry(kind: u8, body: &[u8], out: &mut Vec<u8>) {
 }
 
 impl LedgerWriter {
-    /// Opens `path` for appending and writes the run's entry. A torn entry of an
-    /// earlier crash is cut off first.
+    /// Opens `path` for appending and writes the run's entry. A torn entry from an earlier crash is truncated first.
     pub fn open(path: &Path, run: &RunEntry) -> Result<Self, LedgerError> {
         let failed = |source| LedgerError::Io { path: path.to_path_buf(), source };
         if path.exists() {
@@ -125,15 +123,15 @@ impl LedgerWriter {
         body
     }
 
-    fn transaction_head(&self, transaction: &Transacted) -> Vec<u8> {
+    fn transaction_head(&self, transaction: &TransactionEntry) -> Vec<u8> {
         let mut body = self.run.to_be_bytes().to_vec();
         body.extend(transaction.producer.to_be_bytes());
         body.extend(transaction.number.to_be_bytes());
         body
     }
 
-    /// To be written before anybody is asked to commit or abort it.
-    pub fn open_transaction(&self, transaction: &Transacted) -> io::Result<()> {
+    /// Records a transaction. Must be called before its EndTxn request is sent.
+    pub fn open_transaction(&self, transaction: &TransactionEntry) -> io::Result<()> {
         let mut body = self.transaction_head(transaction);
         transaction.batches.iter().for_each(|a| body.extend(self.ack(a)));
         let mut out = Vec::with_capacity(body.len() + 9);
@@ -141,8 +139,8 @@ impl LedgerWriter {
         (&self.file).write_all(&out)
     }
 
-    /// Notes how it ended, if that is known.
-    pub fn end_transaction(&self, transaction: &Transacted) -> io::Result<()> {
+    /// Records the transaction's outcome, if it is known.
+    pub fn end_transaction(&self, transaction: &TransactionEntry) -> io::Result<()> {
         let Some(committed) = transaction.committed else { return Ok(()) };
         let mut body = self.transaction_head(transaction);
         body.push(u8::from(committed));
@@ -159,7 +157,7 @@ pub struct Ledger {
     /// `(run, acknowledgement)` in file order.
     pub acked: Vec<(u32, Acked)>,
     /// `(run, transaction)` in file order.
-    pub transactions: Vec<(u32, Transacted)>,
+    pub transactions: Vec<(u32, TransactionEntry)>,
     /// The last transaction of each `(run, producer)`.
     last: HashMap<(u32, u32), usize>,
     /// Bytes up to the end of the last whole entry.
@@ -211,7 +209,7 @@ fn take_entry(kind: u8, body: &[u8], ledger: &mut Ledger) -> Option<()> {
             let (run, producer, number) = (be_u32(&head[0..4]), be_u32(&head[4..8]), be_u64(&head[8..16]));
             let batches = acks.chunks_exact(ACK_BYTES).map(acked).collect();
             ledger.last.insert((run, producer), ledger.transactions.len());
-            ledger.transactions.push((run, Transacted { producer, number, committed: None, batches }));
+            ledger.transactions.push((run, TransactionEntry { producer, number, committed: None, batches }));
         }
         KIND_OUTCOME if body.len() == TRANSACTION_HEAD_BYTES + 1 => {
             let last = *ledger.last.get(&(be_u32(&body[0..4]), be_u32(&body[4..8])))?;
@@ -226,7 +224,7 @@ fn take_entry(kind: u8, body: &[u8], ledger: &mut Ledger) -> Option<()> {
     Some(())
 }
 
-/// `body` has [`ACK_BYTES`].
+/// Decodes an acknowledgement. `body` must be [`ACK_BYTES`] long.
 fn acked(body: &[u8]) -> Acked {
     Acked {
         producer: be_u32(&body[4..8]),
@@ -242,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_tail_is_told_apart_from_damage() {
+    fn a_torn_last_entry_is_distinguished_from_corruption() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger");
         let run = RunEntry {
@@ -277,7 +275,7 @@ mod tests {
         };
         let batch = Acked { producer: 1, partition: 0, first_sequence: 5, count: 3, base_offset: 9 };
         let transaction =
-            |number, committed| Transacted { producer: 1, number, committed, batches: vec![batch; 2] };
+            |number, committed| TransactionEntry { producer: 1, number, committed, batches: vec![batch; 2] };
         let writer = LedgerWriter::open(&path, &run).unwrap();
         for (number, outcome) in [(1, Some(true)), (2, Some(false)), (3, None)] {
             writer.open_transaction(&transaction(number, None)).unwrap();

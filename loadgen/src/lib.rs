@@ -1,17 +1,20 @@
-//! A load generator for any broker of Kafka's protocol.
+//! A load generator for any broker that implements Kafka's protocol.
 //!
-//! `run` drives producers and consumers and reports throughput and latency; `verify` proves after a crash
-//! that what was acknowledged is there. It shares no code with the server or its protocol crate on purpose: a
-//! misreading of the protocol must not hide on both sides. Only keys and passwords are read by the same crate.
+//! `run` drives producers and consumers, and reports throughput and latency; `verify` checks after a crash
+//! that all acknowledged records exist. The crate deliberately shares no code with the server or its protocol
+//! crate, so that a protocol bug cannot hide on both sides. Only the security code is shared.
+//!
+//! A *lane* is the task of one producer or consumer for the partitions that one broker led at the start. The
+//! *window* is the measured time of a run, between the warm-up and the *drain*, which waits for the last
+//! responses.
 //!
 //! Flow: [`cli`] -> [`run`] -> one [`worker`] per thread -> [`producer`] and [`consumer`] lanes over
 //! [`connection`]s -> [`stats`] -> [`measured`] -> [`report`].
 //! After a leader change, a lane takes a new [`route`] from [`leaders`] and records a [`pause`].
-//! The proof goes [`payload`] -> [`ledger`] -> [`audit`].
+//! Verification: [`payload`] -> [`ledger`] -> [`audit`].
 
-/// Says something on standard error. A program whose words nobody can take, on a full disk for example, goes on with its work,
-/// where `eprintln!` would end it.
-macro_rules! tell {
+/// Prints a line to stderr. Unlike `eprintln!`, it does not panic if the write fails, for example on a full disk.
+macro_rules! try_eprintln {
     ($($words:tt)*) => {{
         let words = format!("{}\n", format_args!($($words)*));
         let _lost = std::io::Write::write_all(&mut std::io::stderr().lock(), words.as_bytes());

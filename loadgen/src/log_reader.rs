@@ -1,5 +1,4 @@
-//! Reads record batches (magic 2) out of fetched bytes. Views only: nothing is
-//! copied but what a codec unpacks.
+//! Reads record batches (magic 2) from fetched bytes. It copies nothing, except to decompress.
 
 use std::borrow::Cow;
 
@@ -8,14 +7,14 @@ use crate::compress::Codec;
 use crate::wire::WireError;
 use crate::wire::decode::Decoder;
 
-/// Whether the CRC of each batch is worth its CPU.
+/// Whether to verify the CRC of each batch, which costs CPU time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checks {
     None,
     Crc,
 }
 
-/// A batch that cannot be what its producer wrote.
+/// Why a fetched batch is corrupt.
 #[derive(Debug, thiserror::Error)]
 pub enum BatchError {
     #[error("batch at offset {offset}: magic {magic}, expected 2")]
@@ -28,7 +27,7 @@ pub enum BatchError {
     Wire(#[from] WireError),
 }
 
-/// One batch as it lies in a Fetch response.
+/// A view of one batch in a Fetch response.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchView<'a> {
     pub base_offset: i64,
@@ -47,8 +46,8 @@ pub struct RecordView<'a> {
     pub value: &'a [u8],
 }
 
-/// Whole batches of `bytes` in order. A cut-off last one ends the iteration, as brokers may send such; an
-/// error ends it too, after being returned.
+/// Iterates over the whole batches in `bytes`. A truncated last batch, which brokers may send, ends the
+/// iteration. An error is returned once, and also ends it.
 pub fn batches(bytes: &[u8], checks: Checks) -> impl Iterator<Item = Result<BatchView<'_>, BatchError>> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -95,12 +94,12 @@ fn view(batch: &[u8], checks: Checks) -> Result<BatchView<'_>, BatchError> {
 }
 
 impl<'a> BatchView<'a> {
-    /// Offset after this batch, which is always beyond it, whatever its head says.
+    /// The offset after this batch. It is above the base offset even if the header is corrupt.
     pub fn next_offset(&self) -> i64 {
         self.base_offset.saturating_add(i64::from(self.last_offset_delta.max(0)) + 1)
     }
 
-    /// A transaction marker holds no producer's records.
+    /// Whether this is a control batch (a transaction marker), which holds no producer's records.
     pub fn is_control(&self) -> bool {
         self.attributes & 0x20 != 0
     }
@@ -121,7 +120,7 @@ impl<'a> BatchView<'a> {
         self.is_control() && self.unpack().is_ok_and(aborts)
     }
 
-    /// The records, unpacked if a codec packed them.
+    /// The records, decompressed if necessary.
     pub fn unpack(&self) -> Result<Records<'a>, BatchError> {
         let codec = Codec::from_attributes(self.attributes)
             .ok_or(BatchError::Codec { offset: self.base_offset, attributes: self.attributes })?;
@@ -137,7 +136,7 @@ impl<'a> BatchView<'a> {
     }
 }
 
-/// Unpacked records of one batch.
+/// The decompressed records of one batch.
 #[derive(Debug)]
 pub struct Records<'a> {
     bytes: Cow<'a, [u8]>,
@@ -145,7 +144,7 @@ pub struct Records<'a> {
 }
 
 impl Records<'_> {
-    /// As many records as the head counts, or an error in place of the first that does not parse.
+    /// Yields as many records as the header declares, or an error in place of the first that does not parse.
     pub fn iter(&self) -> impl Iterator<Item = Result<RecordView<'_>, WireError>> {
         let mut d = Decoder::new(&self.bytes);
         let mut left = self.count.max(0);

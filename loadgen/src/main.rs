@@ -1,5 +1,5 @@
-//! `thalweg-loadgen`: parses the command line, runs the command, and turns its outcome into an exit code: 0
-//! for success, 1 for a run with failures in it, 2 for one that could not be done.
+//! `thalweg-loadgen`: parses the command line and runs the command. The exit code is 0 for success, 1 for a
+//! run with failures, and 2 if the run could not be performed.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Serves until the process is ended.
+/// Runs the fake broker until the process is killed.
 fn fake_broker(o: FakeBrokerOptions) -> Result<bool, RunError> {
     let script = Script {
         partitions: o.partitions,

@@ -1,5 +1,4 @@
-//! One measurement: what was counted, the figures that follow from it, and what a reader must know before
-//! believing them.
+//! One measurement: its counters, the figures derived from them, and warnings about their reliability.
 
 use std::time::SystemTime;
 
@@ -16,46 +15,46 @@ use crate::wire::error;
 pub struct Measured {
     pub stats: Stats,
     pub window_seconds: f64,
-    /// Records that the broker's end offsets grew by, and the seconds between the two readings.
+    /// The growth of the broker's end offsets in records, and the seconds between the two readings.
     pub broker: Option<(u64, f64)>,
     pub own_cpu_ns: u64,
     pub server_cpu_ns: Option<u64>,
     pub server_resident_bytes: Option<u64>,
-    /// The most that a reading over time showed.
+    /// The highest resident memory in any sample of the time series.
     pub server_resident_bytes_peak: Option<u64>,
-    /// Busy share of each core.
+    /// The utilization of each core, from 0 to 1.
     pub core_busy: Vec<f64>,
-    /// Busy share of each worker thread, spinning left out.
+    /// The utilization of each worker thread, excluding busy-waiting.
     pub worker_busy: Vec<f64>,
-    /// Share that each worker thread waited for a CPU which other work had.
+    /// The fraction of time that each worker thread was runnable but waited for a CPU.
     pub worker_starved: Vec<f64>,
-    /// The load generator's own, not the broker's.
+    /// The load generator's I/O driver, not the broker's.
     pub driver: Driver,
     pub pauses: Pauses,
     pub interrupted: bool,
-    /// With `--lag`, one for each repeat.
+    /// With `--lag`, the catch-up result of each repeat.
     pub catch_ups: Vec<CatchUp>,
     pub errors: Vec<String>,
     pub record_bytes: usize,
-    /// That were written to or read, over all topics: of one that was there already,
-    /// not what `--partitions` says.
+    /// The number of partitions written or read, over all topics. For an existing topic, this may differ from
+    /// `--partitions`.
     pub partitions: usize,
     pub is_open_loop: bool,
     pub started: SystemTime,
-    /// By the wall clock, as `started`; a step of that clock shows in the difference and nowhere else.
+    /// Wall-clock time, like `started`. A clock step affects only the difference between the two.
     pub finished: SystemTime,
     pub over_time: Vec<Interval>,
     pub audit: Option<Audit>,
 }
 
-/// A worker above this share of its core, or sends this late, mean that the instrument
-/// was part of what it measured.
+/// A worker's utilization or send delay beyond these limits means that the load generator was itself a bottleneck.
 const BUSY_MAX: f64 = 0.9;
 const SLIP_US_MAX: u64 = 1000;
 const STARVED_MAX: f64 = 0.05;
 
 impl Measured {
-    /// Records produced per second by the broker's offsets; by acknowledgements where offsets cannot tell.
+    /// Records produced per second, from the broker's end offsets, or from acknowledgements if the offsets
+    /// are not usable.
     pub fn records_per_second(&self) -> f64 {
         match self.broker {
             Some((records, seconds)) if seconds > 0.0 => records as f64 / seconds,
@@ -104,21 +103,22 @@ impl Measured {
         cpu_ns as f64 / 1000.0 / self.records_in_window().max(1) as f64
     }
 
-    /// Whether anything was refused, lost or broken.
+    /// Whether any record was rejected, lost or corrupt, or the run hit another error.
     pub fn has_failed(&self) -> bool {
         let s = &self.stats;
         let is_unanswered = s.sent_records > 0 && s.acked_records == 0;
         let is_refused = !s.produce_errors.is_empty()
             || !s.fetch_errors.is_empty()
             || s.share.as_ref().is_some_and(|share| share.has_failed);
-        let is_unproved = self.audit.as_ref().is_some_and(|audit| !audit.is_clean());
-        // With a rate this says that somebody cannot keep up with it, as records do that were due and never sent.
+        let failed_verification = self.audit.as_ref().is_some_and(|audit| !audit.is_clean());
+        // At a fixed rate, lagging consumers only show that the rate is too high, as unsent records do. That
+        // is not a failure.
         let is_unread = s.unread_consumers > 0 && !self.is_open_loop;
         let is_stuck = self.pauses.unresolved().is_some();
-        is_unanswered || is_refused || is_unproved || is_unread || is_stuck || !self.errors.is_empty()
+        is_unanswered || is_refused || failed_verification || is_unread || is_stuck || !self.errors.is_empty()
     }
 
-    /// What a reader must know before believing the figures.
+    /// Warnings about the reliability of the figures.
     pub fn warnings(&self) -> Vec<String> {
         let s = &self.stats;
         let busiest = self.worker_busy.iter().copied().fold(0.0, f64::max);
@@ -237,7 +237,7 @@ impl Measured {
         Some(out)
     }
 
-    /// `(key in JSON, name for people, histogram)`.
+    /// `(JSON key, display name, histogram)` of each kind of latency.
     pub fn latencies(&self) -> [(&'static str, &'static str, &Latency); 5] {
         let s = &self.stats;
         let first = if self.is_open_loop { "latency (from intended send)" } else { "latency (closed loop)" };

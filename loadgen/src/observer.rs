@@ -1,5 +1,5 @@
-//! Whoever watches a run from the main thread: signals, keys, the progress line or the live screen, the
-//! Prometheus export and the series over time. The workers know nothing of it.
+//! Monitors a run from the main thread: signals, key presses, the progress line or live screen, the
+//! Prometheus export and the time series. The workers do not depend on it.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -18,7 +18,8 @@ use crate::prometheus::Exporter;
 use crate::screen::Screen;
 
 const STEP_NS_MAX: u64 = 100_000_000;
-/// For a window that ends with its goal, so that the readings at its end follow soon.
+/// The polling interval if reaching a goal ends the measurement window. It is short, so that the final
+/// readings are prompt.
 const GOAL_STEP_NS_MAX: u64 = 5_000_000;
 
 /// SIGINT and SIGTERM as readable events; blocked in every thread started after this.
@@ -48,7 +49,7 @@ impl Interrupts {
     }
 }
 
-/// What the user sees meanwhile.
+/// How progress is shown during the run.
 enum Display {
     Line(ProgressLine),
     Screen(Box<Screen>),
@@ -85,7 +86,7 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Readings over time begin with the window.
+    /// Starts sampling the time series, at the start of the measurement window.
     pub fn open_window(&mut self, plan: &Plan, window: &Window) {
         let mut sampler = Sampler::new(window.start_ns, &plan.traffic, self.server);
         sampler.tick(plan);
@@ -96,7 +97,7 @@ impl<'a> Observer<'a> {
         self.sampler.take().map_or(Vec::new(), |s| s.finish(plan))
     }
 
-    /// Watches until `time`; true if the user asked to stop, which ends the window.
+    /// Monitors the run until `time`. Returns true if the user interrupted it, which ends the measurement window.
     pub fn until(&mut self, plan: &Plan, window: &Window, time: impl Fn() -> u64) -> io::Result<bool> {
         let step_max = if plan.traffic.goal == Goal::None { STEP_NS_MAX } else { GOAL_STEP_NS_MAX };
         loop {
@@ -111,7 +112,7 @@ impl<'a> Observer<'a> {
                 window.cut(plan.clock.now());
                 return Ok(true);
             }
-            // poll counts in milliseconds: the last one is slept away.
+            // `poll` has millisecond resolution, so sleep for a shorter remainder.
             if step < 1_000_000 {
                 std::thread::sleep(Duration::from_nanos(step));
             }
@@ -119,7 +120,7 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Takes a reading and draws, where either is due.
+    /// Takes a sample and redraws the display, if either is due.
     pub fn look(&mut self, plan: &Plan) -> io::Result<()> {
         if let Some(sampler) = &mut self.sampler {
             sampler.tick(plan);

@@ -1,8 +1,9 @@
-//! A run over time: counters and latencies of each tenth of a second to second of the window, so that a stall
-//! is seen where percentiles over the whole run would blur it.
+//! The time series of a run: counters and latencies for each interval of 0.1 to 1 s. It shows stalls that
+//! percentiles over the whole run would hide.
 //!
-//! The main thread reads what the workers publish anyhow; the workers do nothing for it. An interval holds
-//! what was answered in it: during a stall nothing, and after it the latencies that the stall caused.
+//! The main thread samples counters that the workers publish anyway, so it costs them nothing. An interval
+//! holds the responses that arrived in it: none during a stall, and afterwards the latencies that the stall
+//! caused.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,16 +23,16 @@ pub struct Interval {
     pub at_seconds: f64,
     pub seconds: f64,
     pub acked_records: u64,
-    /// Bytes of record values, as throughput counts them everywhere.
+    /// Bytes of record values, which is the unit of all throughput figures.
     pub acked_bytes: u64,
     pub consumed_records: u64,
     pub consumed_bytes: u64,
     pub errors: u64,
-    /// Requests in flight at its end.
+    /// Requests in flight at the end of the interval.
     pub in_flight: u64,
     pub server_cpu_seconds: Option<f64>,
     pub server_resident_bytes: Option<u64>,
-    /// From intended send to answer, of the records answered in it.
+    /// The time from scheduled send to response, for the records acknowledged in this interval.
     pub latency: Sparse,
     pub end_to_end: Sparse,
 }
@@ -72,7 +73,7 @@ impl Totals {
     }
 }
 
-/// Takes the readings. `window_start_ns` is the zero of its times.
+/// Samples the time series. Its times are relative to `window_start_ns`.
 #[derive(Debug)]
 pub struct Sampler {
     window_start_ns: u64,
@@ -84,8 +85,8 @@ pub struct Sampler {
     intervals: Vec<Interval>,
 }
 
-/// A tenth of a second in short runs, up to a second in long ones: some hundreds of
-/// intervals, then one a second.
+/// The sampling interval: 0.1 s in short runs and up to 1 s in long ones, which gives a few hundred intervals
+/// until that limit is reached.
 fn interval(window: Duration) -> Duration {
     match window.as_secs() {
         0..=30 => Duration::from_millis(100),
@@ -122,7 +123,7 @@ impl Sampler {
 
     /// The intervals up to now.
     pub fn finish(mut self, plan: &Plan) -> Vec<Interval> {
-        // A last sliver would show rates of a few milliseconds.
+        // Drop a very short last interval, whose rates would be based on a few milliseconds.
         if self.last.as_ref().is_some_and(|t| plan.clock.now() > t.at_ns + self.interval_ns / 2) {
             self.take(plan);
         }

@@ -1,8 +1,8 @@
-//! When records are due, and waiting for that moment.
+//! The send schedule of records, and a precise wait for their send times.
 //!
-//! A schedule is fixed before the run and never bends to what the broker does: that is what makes the loop
-//! open. The wait is a timerfd (high-resolution kernel timer) that the driver reads; it ends a little early,
-//! then a spin that yields to the other connections of the worker.
+//! A schedule is fixed before the run and never adapts to the broker, which makes the load an open loop. A
+//! wait sleeps on a timerfd (a high-resolution kernel timer) until shortly before the due time. Then it
+//! spins, yielding to the worker's other connections.
 
 use std::cell::Cell;
 use std::io;
@@ -52,7 +52,7 @@ impl Schedule {
     }
 }
 
-/// Sleeps to a point in time within some microseconds. One per producer.
+/// Sleeps until a given time, with a precision of a few microseconds. Each producer has one.
 #[derive(Debug)]
 pub struct Alarm {
     clock: Clock,
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn due_counts_the_records_whose_time_has_come() {
+    fn due_counts_the_records_scheduled_up_to_now() {
         let s = Schedule::new(1000, 1e6, 0, 1);
         assert_eq!(s.due(999), 0);
         assert_eq!(s.due(1000), 1);

@@ -9,14 +9,15 @@ use serde_json::{Value, json};
 
 /// Stops that are closer than this are one pause.
 const GAP_NS: u64 = 100_000_000;
-/// Partitions that a line of text names.
+/// The most partitions that a pause's description lists by name.
 const NAMES_MAX: usize = 4;
 
-/// From a lane's first request that failed to the response after which it had nothing left to retry.
+/// A wait of one producer or consumer: from its first failed request to the response after which it had
+/// nothing left to retry.
 #[derive(Debug, Clone, Default)]
 pub struct Stop {
     pub start_ns: u64,
-    /// `None` if the run ended first.
+    /// When the wait ended; `None` if the run ended first.
     pub end_ns: Option<u64>,
     pub client: &'static str,
     pub causes: BTreeSet<&'static str>,
@@ -34,7 +35,7 @@ impl Stop {
 
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Pause {
-    /// From the start of the measurement; negative in the warm-up.
+    /// Seconds since the start of the measurement; negative during the warm-up.
     pub at_seconds: f64,
     pub seconds: f64,
     pub clients: BTreeSet<&'static str>,
@@ -74,7 +75,8 @@ impl Pause {
 pub struct Pauses(pub Vec<Pause>);
 
 impl Pauses {
-    /// `run_ns` reaches from the start of the measurement to the end of the drain. `name` names a partition.
+    /// Merges `stops` into pauses. `run_ns` spans from the start of the measurement to the end of the drain.
+    /// `name` returns a partition's name.
     pub fn of(stops: &[Stop], run_ns: std::ops::Range<u64>, name: impl Fn(&u32) -> String) -> Self {
         let mut stops: Vec<&Stop> = stops.iter().collect();
         stops.sort_by_key(|stop| stop.start_ns);
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn stops_that_overlap_are_one_pause_and_an_open_one_lasts_to_the_end() {
+    fn overlapping_stops_merge_into_one_pause_and_an_unresolved_one_lasts_until_the_run_ends() {
         let stops =
             [stop("consumer", 3, Some(6), 1), stop("producer", 9, None, 0), stop("producer", 1, Some(4), 0)];
         let pauses = Pauses::of(&stops, 2 * SECOND..12 * SECOND, |index| format!("t-{index}"));

@@ -1,24 +1,24 @@
-//! What a record's value holds, written by producers and read back by consumers and by `verify`.
+//! The format of record values, which producers write, and consumers and `verify` read.
 //!
-//! Two forms. *Timed*: only the first record of a batch carries a head, with the intended time of that record
-//! and the step to the next, so that a pre-built batch is refreshed by patching 24 bytes. *Proved*
-//! (`--verify`): every record carries run, producer, partition, sequence, time and a CRC-32C, and its filler
-//! is a function of these, so that a reader knows each byte that it must find. Filler is word-like text (it
-//! compresses about as logs do), the same in every run.
+//! There are two forms. *Timed*: only the first record of a batch has a header, with its scheduled send time
+//! and the interval to the next record, so a pre-built batch is refreshed by patching 24 bytes. *Verifiable*
+//! (`--verify`): every record carries its run, producer, partition, sequence, time and a CRC-32C. Its filler
+//! is a function of these, so a reader can check every byte. Filler is word-like text that compresses about
+//! as well as logs do, and is the same in every run.
 
 use std::sync::LazyLock;
 
-/// Bytes of a *timed* head; a smaller value carries no time.
-pub const TIMED_HEAD: usize = 24;
-/// Bytes of a *proved* head: the smallest `--record-size` that `--verify` can do with.
-pub const PROVED_HEAD: usize = 48;
+/// The size of a *timed* header. A smaller value carries no timestamp.
+pub const TIMED_HEADER_BYTES: usize = 24;
+/// The size of a *verifiable* header, which is the smallest `--record-size` that `--verify` accepts.
+pub const VERIFIABLE_HEADER_BYTES: usize = 48;
 const TIMED_MAGIC: [u8; 4] = *b"TWL1";
-const PROVED_MAGIC: [u8; 4] = *b"TWP1";
+const VERIFIABLE_MAGIC: [u8; 4] = *b"TWP1";
 const POOL_BYTES: usize = 256 * 1024;
 
 static POOL: LazyLock<Vec<u8>> = LazyLock::new(build_pool);
 
-/// A small seeded generator (SplitMix64), good for filler and for spreading starts; not for secrets.
+/// A small seeded random number generator (SplitMix64). It is not cryptographically secure.
 #[derive(Debug, Clone)]
 pub struct SplitMix(pub u64);
 
@@ -81,7 +81,7 @@ pub struct Timed {
     pub step_ns: u32,
 }
 
-/// Writes a timed head over the start of `value`, which holds at least [`TIMED_HEAD`] bytes.
+/// Writes a timed head over the start of `value`, which holds at least [`TIMED_HEADER_BYTES`] bytes.
 pub fn write_timed(t: &Timed, value: &mut [u8]) {
     value[..4].copy_from_slice(&TIMED_MAGIC);
     value[4..8].copy_from_slice(&t.run.to_be_bytes());
@@ -91,7 +91,7 @@ pub fn write_timed(t: &Timed, value: &mut [u8]) {
 }
 
 pub fn read_timed(value: &[u8]) -> Option<Timed> {
-    let head = value.first_chunk::<TIMED_HEAD>()?;
+    let head = value.first_chunk::<TIMED_HEADER_BYTES>()?;
     (head[..4] == TIMED_MAGIC).then(|| Timed {
         run: be_u32(&head[4..8]),
         first_unix_us: be_u64(&head[8..16]) as i64,
@@ -99,9 +99,9 @@ pub fn read_timed(value: &[u8]) -> Option<Timed> {
     })
 }
 
-/// The identity of a proved record.
+/// The identity of a verifiable record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Proved {
+pub struct Verifiable {
     pub run: u32,
     pub producer: u32,
     /// Index over all partitions of all topics of the run.
@@ -110,7 +110,7 @@ pub struct Proved {
     pub unix_us: i64,
 }
 
-impl Proved {
+impl Verifiable {
     fn key(&self) -> u64 {
         (u64::from(self.run) << 32 | u64::from(self.producer)) ^ self.sequence.rotate_left(17)
     }
@@ -118,16 +118,16 @@ impl Proved {
 
 /// Why a record's value is not what its producer wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProofError {
-    /// Not a proved record at all: another producer's, or a damaged head.
+pub enum PayloadError {
+    /// Not a verifiable record: another program wrote it, or its header is corrupt.
     Foreign,
     Checksum,
     Filler,
 }
 
-/// Fills all of `value` (at least [`PROVED_HEAD`] bytes).
-pub fn write_proved(p: &Proved, value: &mut [u8]) {
-    value[..4].copy_from_slice(&PROVED_MAGIC);
+/// Writes a verifiable record over all of `value`, which holds at least [`VERIFIABLE_HEADER_BYTES`] bytes.
+pub fn write_verifiable(p: &Verifiable, value: &mut [u8]) {
+    value[..4].copy_from_slice(&VERIFIABLE_MAGIC);
     value[8..12].copy_from_slice(&p.run.to_be_bytes());
     value[12..16].copy_from_slice(&p.producer.to_be_bytes());
     value[16..20].copy_from_slice(&p.partition.to_be_bytes());
@@ -136,36 +136,36 @@ pub fn write_proved(p: &Proved, value: &mut [u8]) {
     value[24..32].copy_from_slice(&p.sequence.to_be_bytes());
     value[32..40].copy_from_slice(&p.unix_us.to_be_bytes());
     value[40..48].fill(0);
-    fill(p.key(), &mut value[PROVED_HEAD..]);
+    fill(p.key(), &mut value[VERIFIABLE_HEADER_BYTES..]);
     let crc = crc32c::crc32c(&value[8..]);
     value[4..8].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Checks every byte of `value`. Length is part of the checksum, so a cut or padded value fails too.
-pub fn read_proved(value: &[u8]) -> Result<Proved, ProofError> {
-    let head = value.first_chunk::<PROVED_HEAD>().ok_or(ProofError::Foreign)?;
-    if head[..4] != PROVED_MAGIC {
-        return Err(ProofError::Foreign);
+/// Checks every byte of `value`. The checksum covers the length, so a truncated or padded value fails too.
+pub fn read_verifiable(value: &[u8]) -> Result<Verifiable, PayloadError> {
+    let head = value.first_chunk::<VERIFIABLE_HEADER_BYTES>().ok_or(PayloadError::Foreign)?;
+    if head[..4] != VERIFIABLE_MAGIC {
+        return Err(PayloadError::Foreign);
     }
     if crc32c::crc32c(&value[8..]) != be_u32(&head[4..8]) || be_u32(&head[20..24]) as usize != value.len() {
-        return Err(ProofError::Checksum);
+        return Err(PayloadError::Checksum);
     }
-    let proved = Proved {
+    let verifiable = Verifiable {
         run: be_u32(&head[8..12]),
         producer: be_u32(&head[12..16]),
         partition: be_u32(&head[16..20]),
         sequence: be_u64(&head[24..32]),
         unix_us: be_u64(&head[32..40]) as i64,
     };
-    if is_filled(proved.key(), &value[PROVED_HEAD..]) { Ok(proved) } else { Err(ProofError::Filler) }
+    if is_filled(verifiable.key(), &value[VERIFIABLE_HEADER_BYTES..]) { Ok(verifiable) } else { Err(PayloadError::Filler) }
 }
 
-/// `bytes` holds exactly 4 bytes at every call.
+/// Decodes a big-endian integer. Callers pass exactly 4 bytes.
 pub(crate) fn be_u32(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0, |acc, &b| acc << 8 | u32::from(b))
 }
 
-/// `bytes` holds exactly 8 bytes at every call.
+/// Decodes a big-endian integer. Callers pass exactly 8 bytes.
 pub(crate) fn be_u64(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |acc, &b| acc << 8 | u64::from(b))
 }
@@ -174,28 +174,28 @@ pub(crate) fn be_u64(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    const RECORD: Proved = Proved { run: 1, producer: 2, partition: 3, sequence: 4, unix_us: 5 };
+    const RECORD: Verifiable = Verifiable { run: 1, producer: 2, partition: 3, sequence: 4, unix_us: 5 };
 
     #[test]
-    fn any_flipped_bit_of_a_proved_record_is_found() {
+    fn any_flipped_bit_of_a_verifiable_record_is_detected() {
         let mut value = vec![0; 300];
-        write_proved(&RECORD, &mut value);
-        assert_eq!(read_proved(&value), Ok(RECORD));
+        write_verifiable(&RECORD, &mut value);
+        assert_eq!(read_verifiable(&value), Ok(RECORD));
         for at in 0..value.len() {
             value[at] ^= 0x10;
-            assert!(read_proved(&value).is_err(), "flip at {at} went unseen");
+            assert!(read_verifiable(&value).is_err(), "flip at {at} went unseen");
             value[at] ^= 0x10;
         }
-        assert_eq!(read_proved(&value[..299]), Err(ProofError::Checksum));
+        assert_eq!(read_verifiable(&value[..299]), Err(PayloadError::Checksum));
     }
 
     #[test]
-    fn a_checksummed_record_with_foreign_filler_is_found() {
+    fn wrong_filler_is_detected_despite_a_valid_checksum() {
         let mut value = vec![0; 100];
-        write_proved(&RECORD, &mut value);
+        write_verifiable(&RECORD, &mut value);
         value[60] ^= 1;
         let crc = crc32c::crc32c(&value[8..]);
         value[4..8].copy_from_slice(&crc.to_be_bytes());
-        assert_eq!(read_proved(&value), Err(ProofError::Filler));
+        assert_eq!(read_verifiable(&value), Err(PayloadError::Filler));
     }
 }

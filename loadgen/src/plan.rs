@@ -1,5 +1,4 @@
-//! What a run is: options that shape traffic, where partitions live, and the
-//! times that bound the measurement.
+//! The plan of a run: the workload options, the partitions and their leaders, and the measurement window.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -26,7 +25,7 @@ pub enum From {
     Latest,
 }
 
-/// What ends the window before its duration is over.
+/// A condition that ends the measurement window before its duration is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     None,
@@ -38,7 +37,7 @@ pub enum Goal {
     CatchUp,
 }
 
-/// Everything about the traffic itself; sizes in bytes.
+/// The workload options; sizes are in bytes.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     pub driver: Driver,
@@ -56,26 +55,26 @@ pub struct Traffic {
     pub warmup: Duration,
     pub duration: Duration,
     pub goal: Goal,
-    /// How long answers are waited for after the last send.
+    /// How long to wait for responses after the last send.
     pub drain: Duration,
     pub from: From,
     pub replay: bool,
     pub fetch_max_bytes: i32,
     pub partition_fetch_bytes: i32,
-    /// Records carry identity and checksum, and acknowledgements are kept for the proof.
-    pub proved: bool,
+    /// Whether records carry an identity and a checksum, and acknowledgements are kept for verification.
+    pub verifiable: bool,
     pub reconnect: bool,
     pub idempotent: bool,
     /// Records of each transaction; 0 for none.
     pub transaction_records: u64,
-    /// Each so-many-th transaction is aborted; 0 for none.
+    /// Every n-th transaction is aborted; 0 for none.
     pub abort_every: u64,
-    /// Consumers get only what was committed.
+    /// Whether consumers use `read_committed`.
     pub committed: bool,
 }
 
 impl Traffic {
-    /// Whether producers and consumers wait for a broker that no other can replace.
+    /// Whether producers and consumers wait for a broker to restart if no other broker can take over.
     pub fn may_reconnect(&self) -> bool {
         self.reconnect || self.idempotent
     }
@@ -87,12 +86,12 @@ impl Traffic {
     }
 }
 
-/// Bounds of a run in nanoseconds of its clock.
+/// The start and end times of a run's phases, in nanoseconds of its clock.
 #[derive(Debug)]
 pub struct Window {
     pub traffic_start_ns: u64,
     pub start_ns: u64,
-    /// Moves to "now" when the user interrupts.
+    /// The end of the measurement. It moves to the current time when the user interrupts the run.
     end_ns: AtomicU64,
 }
 
@@ -116,7 +115,7 @@ impl Window {
     }
 }
 
-/// What a worker keeps current for the progress line, the live view and the series over time.
+/// Counters that a worker publishes for the progress line, the live view and the time series.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub acked_records: AtomicU64,
@@ -124,10 +123,10 @@ pub struct Progress {
     pub consumed_records: AtomicU64,
     pub consumed_bytes: AtomicU64,
     pub errors: AtomicU64,
-    /// Requests sent, and those that are in flight no more: answered, refused or lost with their connection.
+    /// Requests sent, and requests finished: acknowledged, rejected or lost with their connection.
     pub sent_batches: AtomicU64,
     pub settled_batches: AtomicU64,
-    /// Of every record answered, warm-up included.
+    /// The latency of every acknowledged record, including the warm-up.
     pub latency: LiveHistogram,
     pub end_to_end: LiveHistogram,
     /// Largest latency since the line was last drawn.
@@ -144,16 +143,16 @@ pub struct ProducerId {
     pub epoch: i16,
 }
 
-/// Shared by all workers of one run.
+/// The plan of one run, shared by all its workers.
 #[derive(Debug)]
 pub struct Plan {
     pub access: Arc<Access>,
     pub clock: Clock,
-    /// Tells this run's records from any other's in the topic.
+    /// The run id, which distinguishes this run's records from others in the topic.
     pub run: u32,
     pub traffic: Traffic,
     pub topics: Vec<String>,
-    /// With the leaders at the start; `leaders` has the current ones.
+    /// The partitions with their leaders at the start; `leaders` has the current ones.
     pub placed: Vec<Placed>,
     pub leaders: Leaders,
     /// Offset each consumer begins at, by partition index.
@@ -175,8 +174,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Whether a broker's claim that it does not lead a partition starts a pause. Otherwise it is an error, because
-    /// a single broker that does not restart leads everything.
+    /// Whether an error such as NOT_LEADER_OR_FOLLOWER starts a wait for a new leader. Otherwise it is a
+    /// failure, because a single broker that does not restart leads every partition.
     pub fn may_reroute(&self) -> bool {
         self.leaders.has_peers() || self.traffic.may_reconnect()
     }

@@ -18,7 +18,7 @@ impl ProgressLine {
         Self { line: StatusLine::open(), last: Totals::default() }
     }
 
-    /// The counters start anew.
+    /// Resets the counters for a new repeat.
     pub fn begin(&mut self) {
         self.last = Totals::default();
     }
@@ -52,7 +52,7 @@ impl ProgressLine {
         self.last = now;
         match &self.line {
             Some(line) => line.show(&text),
-            None => tell!("{text}"),
+            None => try_eprintln!("{text}"),
         }
     }
 

@@ -1,8 +1,7 @@
-//! `--prometheus ADDR`: the counters of a running measurement for a scrape, in the text format
-//! that Prometheus reads (exposition format 0.0.4). Any path answers; a request is read up to a
-//! bound and not looked at further.
+//! `--prometheus ADDR`: serves the counters of a running measurement in Prometheus's text exposition format
+//! 0.0.4. Every path returns the metrics: a request is read up to a size limit and not parsed.
 //!
-//! One thread, one connection at a time: a scrape every some seconds is what it is for.
+//! One thread serves one connection at a time, which is enough for a scrape every few seconds.
 
 use std::fmt::Write as _;
 use std::io::{self, Read, Write};
@@ -16,7 +15,7 @@ use crate::over_time::Totals;
 use crate::plan::Plan;
 
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
-const PATIENCE: Duration = Duration::from_secs(2);
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Upper bounds of the exported buckets, in microseconds.
 const BOUNDS_US: [u64; 19] = [
     50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000,
@@ -41,23 +40,23 @@ impl Exporter {
         thread::Builder::new().name("prometheus".into()).spawn(move || {
             for stream in listener.incoming().flatten() {
                 let plan = served.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                // A scraper that went away asks again later.
+                // Errors are ignored, because a scraper that disconnected will retry.
                 let _gone = serve(stream, plan.as_deref(), server);
             }
         })?;
-        tell!("metrics at http://{address}/metrics");
+        try_eprintln!("metrics at http://{address}/metrics");
         Ok(Self { watched })
     }
 
-    /// From now on this run is exported.
+    /// Exports the counters of this run from now on.
     pub fn watch(&self, plan: Arc<Plan>) {
         *self.watched.lock().unwrap_or_else(PoisonError::into_inner) = Some(plan);
     }
 }
 
 fn serve(mut stream: TcpStream, plan: Option<&Plan>, server: Option<i32>) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     let mut request = Vec::new();
     let mut chunk = [0; 1024];
     while !request.windows(4).any(|w| w == b"\r\n\r\n") {
@@ -102,8 +101,8 @@ fn text(t: &Totals) -> String {
     out
 }
 
-/// Bucket edges are those of [`buckets`] next to each bound; the sum is that of the
-/// bucket middles, within 1.6 %.
+/// Writes a histogram. Each bound is rounded to a neighbouring edge of [`buckets`]. The sum is computed from
+/// bucket midpoints, so it is within 1.6 %.
 fn histogram(out: &mut String, name: &str, help: &str, counts: &Counts) {
     let name = format!("thalweg_loadgen_{name}");
     let total = counts.total();

@@ -1,4 +1,4 @@
-//! Measurements for their readers: a table for people, JSON and an HdrHistogram log for programs.
+//! Formats measurements: as a table for users, and as JSON and an HdrHistogram log for programs.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -24,7 +24,7 @@ pub const PERCENTILES: [(&str, f64); 6] =
 /// The table lists the first pauses; its warning and the JSON count all.
 const PAUSES_SHOWN: usize = 10;
 
-/// Prints a text whose reader may have seen enough of it, as `head` has.
+/// Prints to stdout, and ignores a closed pipe, such as one to `head`.
 pub fn print(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match io::Write::write_all(&mut out, text.as_bytes()).and_then(|()| io::Write::flush(&mut out)) {
@@ -110,7 +110,7 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     out
 }
 
-/// One line of an audit.
+/// Summarizes a verification result in one line.
 pub fn verdict(a: &Audit) -> String {
     if a.is_clean() {
         let extra = match a.unacknowledged_present {
@@ -149,8 +149,8 @@ fn latency_json(latency: &Latency) -> Value {
         out[name] = json!(latency.percentile(p));
     }
     let mut bytes = Vec::new();
-    // Serialising into memory fails only for counts beyond what the format holds;
-    // the percentiles remain then.
+    // Serializing to memory fails only if a count is too large for the format. The result then still has the
+    // percentiles.
     if V2Serializer::new().serialize(h, &mut bytes).is_ok() {
         out["histogram_v2_base64"] = json!(base64::engine::general_purpose::STANDARD.encode(&bytes));
     }
@@ -209,7 +209,7 @@ pub fn measured_json(m: &Measured) -> Value {
     })
 }
 
-/// A repeat has its course over time besides; of pooled repeats there is none.
+/// One repeat as JSON. Unlike the pooled result, it includes the time series.
 fn repeat_json(m: &Measured) -> Value {
     let mut out = measured_json(m);
     out["over_time"] = json!(m.over_time);

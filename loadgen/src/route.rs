@@ -1,7 +1,8 @@
 //! The connections of one producer or consumer to the leaders of its partitions, and their replacement after a failure.
 //!
-//! A lane starts with the partitions of one broker, and keeps them wherever they move. After a [`Disruption`] it
-//! stops as a whole, refreshes the metadata, and continues on a new [`Route`] once each partition has a leader.
+//! A lane (one producer or consumer task) starts with the partitions of one broker, and keeps them when their
+//! leaders change. After a [`Disruption`] it pauses all of them, refreshes the metadata, and continues on a
+//! new [`Route`] once each partition has a leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,10 +20,10 @@ use crate::stats::Stats;
 use crate::wire::error;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
-/// A response that takes longer makes a lane check whether its broker still leads.
+/// If a response takes longer than this, the client checks whether the broker is still the leader.
 const OVERDUE_NS: u64 = 1_000_000_000;
 
-/// Why a lane cannot continue on its route.
+/// Why a producer or consumer cannot continue on its connections.
 #[derive(Debug)]
 pub enum Cause {
     /// A retriable Kafka error code.
@@ -49,7 +50,7 @@ pub struct Disruption {
     pub cause: Cause,
     /// Indices into [`Plan::placed`].
     pub partitions: Vec<u32>,
-    /// When the oldest request that it affects was sent.
+    /// When the oldest affected request was sent.
     pub since_ns: u64,
 }
 
@@ -60,10 +61,10 @@ pub struct Link {
     pub partitions: Vec<u32>,
 }
 
-/// One link for each broker that leads any of a lane's partitions.
+/// A producer's or consumer's connections: one to each broker that leads any of its partitions.
 pub struct Route {
     pub links: Vec<Link>,
-    /// Index into `links` for each of the lane's partitions.
+    /// The index into `links` for each of the client's partitions.
     pub link_of: Vec<usize>,
     disruption: RefCell<Option<Disruption>>,
     has_errors: Cell<bool>,
@@ -94,16 +95,16 @@ impl Route {
     }
 }
 
-/// Finds the routes of one lane, and records when it had none.
+/// Connects one producer or consumer to its leaders, and records the time that it waits for them.
 pub struct Router {
     plan: Arc<Plan>,
     stats: Rc<RefCell<Stats>>,
     /// `producer` or `consumer`.
     client: &'static str,
     partitions: Vec<u32>,
-    /// Of each of `partitions`, on the latest route.
+    /// The leader of each of `partitions` on the latest route.
     leaders: RefCell<Vec<SocketAddr>>,
-    /// Index into [`Stats::stops`] while the lane is paused.
+    /// Index into [`Stats::stops`] while the client waits for a leader.
     stop: Cell<Option<usize>>,
 }
 
@@ -115,7 +116,7 @@ impl Router {
         Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop: Cell::new(None) }
     }
 
-    /// The first route, to the leaders that were known when the lane began.
+    /// Opens the first route, to the leaders that were known at the start.
     pub async fn connect(&self) -> io::Result<Route> {
         let leaders = self.leaders.borrow().clone();
         self.open(&leaders).await.map_err(|(_, error)| error)
@@ -136,7 +137,7 @@ impl Router {
         Ok(Route { links, link_of, disruption: RefCell::new(None), has_errors: Cell::new(false) })
     }
 
-    /// Waits for a new route as long as the lane `has_work`; `None` once it has none.
+    /// Waits for a new route as long as `has_work` returns true; otherwise returns `None`.
     ///
     /// # Errors
     /// If a connection is lost, no other broker can take over, and the run does not wait for restarts.
@@ -200,8 +201,9 @@ impl Router {
         (0..found.len()).filter(has_moved).map(|slot| self.partitions[slot]).collect()
     }
 
-    /// Ends `route` if a broker that hangs or returns errors is no longer the leader. A broker that has lost its power
-    /// or its network closes no connection. `oldest_request` says when the oldest unanswered request was sent.
+    /// Ends `route` if a broker that hangs or returns errors has lost its leadership. A broker that loses
+    /// power or its network does not close its connections. `oldest_request` returns when the oldest request
+    /// in flight was sent.
     pub async fn watch(&self, route: &Route, oldest_request: impl Fn() -> Option<u64>) -> Infallible {
         while self.plan.leaders.has_peers() {
             tokio::time::sleep(WATCH_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! The course of `run`: topics, workers, window, readings around it, drain, proof, report.
+//! The steps of `run`: create topics, start workers, measure, drain, verify and report.
 
 mod lag;
 
@@ -20,7 +20,7 @@ use crate::cluster::{Cluster, ClusterError, Placed, by_leader};
 use crate::consumer::share_group::{self, Membership, ShareGroup};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
-use crate::ledger::{Acked, LedgerError, LedgerWriter, RunEntry, Transacted};
+use crate::ledger::{Acked, LedgerError, LedgerWriter, RunEntry, TransactionEntry};
 use crate::measured::Measured;
 use crate::observer::{Interrupts, Observer};
 use crate::pause::Pauses;
@@ -33,18 +33,19 @@ use crate::wire::request::{NewTopic, OffsetSpec};
 use crate::worker::{self, Jobs, Outcome, ProducerJob};
 use crate::{verify, wire};
 
-/// A busy Kafka takes half a minute for 2,000 partitions.
-const LEADER_PATIENCE: Duration = Duration::from_secs(90);
-/// A member of a cluster that has just started is told only then which topics there are.
-const START_PATIENCE: Duration = Duration::from_secs(3);
+/// How long to wait for leaders. A busy Kafka takes half a minute to create 2,000 partitions.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long to wait for a topic to appear. A broker that has just joined its cluster receives the topic
+/// metadata with a delay.
+const TOPIC_METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 /// During a measurement, a leader that takes longer to report its offsets may have been replaced.
 const HUNG_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two checks of whether a share group has accepted everything.
+/// The interval between checks of whether a share group has accepted all records.
 const SHARE_DRAIN_INTERVAL: Duration = Duration::from_millis(100);
-/// Between "all connected" and the first due record.
+/// The delay between the last client connecting and the first scheduled record.
 const HEAD_START_NS: u64 = 20_000_000;
 
-/// Why a run could not be done at all.
+/// Why a run could not be performed.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     #[error("{0}")]
@@ -59,7 +60,7 @@ pub enum RunError {
     Worker(String),
 }
 
-/// Runs all repeats and prints and writes the result. True if nothing was refused, lost or broken.
+/// Runs all repeats, then prints and writes the result. Returns true if nothing was rejected, lost or corrupt.
 pub fn run(options: &RunOptions) -> Result<bool, RunError> {
     let access = Arc::new(Access::of(options.command_config.as_deref()).map_err(RunError::Options)?);
     let interrupts = Interrupts::catch()?;
@@ -76,7 +77,7 @@ pub fn run(options: &RunOptions) -> Result<bool, RunError> {
     Ok(!pooled.has_failed())
 }
 
-/// Runs all repeats. One that was interrupted or broke off is the last.
+/// Runs all repeats, and stops early after one that was interrupted or aborted.
 pub fn measure(
     options: &RunOptions,
     access: &Arc<Access>,
@@ -92,7 +93,7 @@ pub fn measure(
     let topics = options.topic_names();
     let prepared = prepare_topics(&mut cluster, options, &topics);
     let prepared = prepared.and_then(|placed| check_lifetime(access, &traffic).map(|()| placed));
-    // What a failed preparation has created must not burden the next measurement.
+    // Topics that a failed preparation created are deleted too, so that they do not affect the next measurement.
     let may_be_there = prepared.is_ok() || options.create_topics;
     let outcome =
         prepared.and_then(|placed| repeat(options, &traffic, &topics, placed, &mut cluster, interrupts));
@@ -121,7 +122,7 @@ fn repeat(
             }),
         };
         match measured {
-            // What was measured before counts.
+            // Keep the repeats that finished before the interrupt.
             Err(RunError::Cluster(ClusterError::Interrupted)) if !repeats.is_empty() => break,
             measured => repeats.push(measured?),
         }
@@ -133,7 +134,7 @@ fn repeat(
     Ok(repeats)
 }
 
-/// Of each partition, once it has a leader.
+/// The offset of each partition, after waiting for it to have a leader.
 fn offsets(
     cluster: &mut Cluster<'_>,
     topics: &[String],
@@ -141,17 +142,18 @@ fn offsets(
     from: From,
 ) -> Result<Vec<i64>, RunError> {
     let spec = if from == From::Earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest };
-    let offsets = cluster.offsets_once_led(topics, placed, spec, LEADER_PATIENCE);
+    let offsets = cluster.offsets_with_retries(topics, placed, spec, LEADER_TIMEOUT);
     cluster.expect_failover();
     Ok(offsets?)
 }
 
-/// The records between two offsets of each partition.
+/// The total number of records between the two offsets of each partition.
 fn growth(before: &[i64], after: &[i64]) -> u64 {
     before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before).max(0) as u64).sum()
 }
 
-/// A broker closes connections that do not authenticate anew in time, and this program never does.
+/// Checks the run's length against the SASL session lifetime. A broker closes connections that do not
+/// re-authenticate in time, and this program never re-authenticates.
 fn check_lifetime(access: &Access, traffic: &Traffic) -> Result<(), RunError> {
     let needed = traffic.warmup + traffic.duration + traffic.drain;
     match access.lifetime() {
@@ -167,7 +169,7 @@ fn at(path: &std::path::Path, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{}: {e}", path.display()))
 }
 
-/// The workload as it was; `partitions` are those of all topics.
+/// The effective workload as JSON. `partitions` is the total over all topics.
 fn config(o: &RunOptions, access: &Access, partitions: usize) -> serde_json::Value {
     let topics = o.topic_names().len();
     json!({
@@ -213,10 +215,10 @@ fn prepare_topics(
             cluster.create_topics(chunk)?;
         }
     }
-    let placed = cluster.placement(topics, if o.create_topics { LEADER_PATIENCE } else { START_PATIENCE })?;
+    let placed = cluster.placement(topics, if o.create_topics { LEADER_TIMEOUT } else { TOPIC_METADATA_TIMEOUT })?;
     let asked = topics.len() * o.partitions as usize;
     if o.create_topics && placed.len() != asked {
-        tell!(
+        try_eprintln!(
             "thalweg-loadgen: using {} partitions instead of {asked}, because a topic already exists",
             placed.len()
         );
@@ -224,7 +226,7 @@ fn prepare_topics(
     Ok(placed)
 }
 
-/// One warm-up, window and drain.
+/// One repeat: a warm-up, a measurement window and a drain.
 struct Repeat<'a> {
     options: &'a RunOptions,
     traffic: &'a Traffic,
@@ -232,7 +234,7 @@ struct Repeat<'a> {
     placed: &'a [Placed],
 }
 
-/// Offsets and CPU at one edge of the window.
+/// The end offsets and CPU readings at the start or the end of the measurement window.
 struct Edge {
     offsets: Option<Vec<i64>>,
     at: Instant,
@@ -285,7 +287,7 @@ impl Repeat<'_> {
         measured.catch_ups.extend(lag_records.map(|lag_records| CatchUp { lag_records, seconds }));
         measured.errors.extend(membership.as_mut().and_then(Membership::leave));
         if self.options.verify {
-            measured.audit = Some(self.prove(&plan, outcomes)?);
+            measured.audit = Some(self.verify_records(&plan, outcomes)?);
         }
         Ok(measured)
     }
@@ -346,14 +348,14 @@ impl Repeat<'_> {
         let before = Instant::now();
         let offsets = match self.traffic.producers {
             0 => None,
-            // The end of a transaction takes an offset, too.
+            // Transaction markers also take offsets.
             _ if self.traffic.transaction_records > 0 => None,
-            // The window ends at a moment that this thread learns of later.
+            // This thread notices the end of the window only after a delay.
             _ if self.traffic.goal != Goal::None => None,
             // Throughput falls back to acknowledgements, and the report says so.
             _ => end_offsets(cluster, plan).ok(),
         };
-        // The broker answered somewhere between asking and now.
+        // The broker read its offsets between the request and now, so use the midpoint.
         Edge { offsets, at: before + before.elapsed() / 2, cpu: Reading::take(self.options.server_pid) }
     }
 
@@ -439,9 +441,9 @@ impl Repeat<'_> {
     }
 
     /// Compares acknowledgements with what the consumers saw; without consumers, with what the log now holds.
-    fn prove(&self, plan: &Plan, outcomes: Vec<Outcome>) -> Result<Audit, RunError> {
+    fn verify_records(&self, plan: &Plan, outcomes: Vec<Outcome>) -> Result<Audit, RunError> {
         let mut acked: Vec<(u32, Acked)> = Vec::new();
-        let mut transacted: Vec<(u32, Transacted)> = Vec::new();
+        let mut transacted: Vec<(u32, TransactionEntry)> = Vec::new();
         let mut seen = Seen::default();
         for o in outcomes {
             transacted.extend(o.transacted.into_iter().map(|t| (plan.run, t)));
@@ -469,8 +471,8 @@ impl Repeat<'_> {
     }
 }
 
-/// Returns a function for the end of the window. It ends a backlog that is complete, or that has made no progress for
-/// the time of the drain.
+/// Returns a function that gives the end of the measurement window. It ends the writing of a backlog once
+/// that is complete, or has made no progress for the drain time.
 fn window_end<'p>(plan: &'p Plan, window: &'p Window) -> impl Fn() -> u64 + 'p {
     let progress = Cell::new((0, window.start_ns));
     move || {
@@ -489,12 +491,12 @@ fn window_end<'p>(plan: &'p Plan, window: &'p Window) -> impl Fn() -> u64 + 'p {
     }
 }
 
-/// From the current leaders, without waiting for an election.
+/// Requests the end offsets from the current leaders, without waiting for an election.
 fn end_offsets(cluster: &mut Cluster<'_>, plan: &Plan) -> Result<Vec<i64>, ClusterError> {
     let mut placed = plan.leaders.locate(&plan.placed);
     let timeout = if plan.leaders.has_peers() { HUNG_LEADER_TIMEOUT } else { REPLY_TIMEOUT };
     cluster.within(timeout, |cluster| {
-        cluster.offsets_once_led(&plan.topics, &mut placed, OffsetSpec::Latest, Duration::ZERO)
+        cluster.offsets_with_retries(&plan.topics, &mut placed, OffsetSpec::Latest, Duration::ZERO)
     })
 }
 
@@ -505,7 +507,7 @@ fn pauses(plan: &Plan, window: &Window, stats: &Stats) -> Pauses {
     })
 }
 
-/// Waits for every worker; the first failure is the run's.
+/// Waits for every worker, and returns the first error, if any.
 pub fn collect(workers: Vec<JoinHandle<io::Result<Outcome>>>) -> Result<Vec<Outcome>, RunError> {
     let mut out = Vec::new();
     for w in workers {
@@ -516,8 +518,8 @@ pub fn collect(workers: Vec<JoinHandle<io::Result<Outcome>>>) -> Result<Vec<Outc
     Ok(out)
 }
 
-/// Spreads producers and consumers over the workers, one lane for each broker that
-/// leads any of their partitions. A member of a share group is one lane.
+/// Distributes producers and consumers over the workers. Each gets one task (lane) per broker that leads any
+/// of its partitions; a share group member gets a single task.
 fn divide(
     traffic: &Traffic,
     is_share_group: bool,

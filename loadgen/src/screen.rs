@@ -1,5 +1,5 @@
-//! `--live`: a screen of the running measurement. On the terminal's other screen, so that the summary stands
-//! alone after it; `q` or Ctrl-C ends the run early.
+//! `--live`: a full-screen view of the running measurement. It uses the terminal's alternate screen, so that
+//! only the summary remains afterwards. `q` or Ctrl-C ends the run early.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,17 +19,17 @@ const HISTORY: usize = 240;
 const SHOWN: [(&str, f64); 6] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99), ("max", 100.0)];
 
-/// What is drawn, apart from the terminal it is drawn on.
+/// The content of the screen, independent of the terminal.
 #[derive(Debug, Default)]
 struct Picture {
     title: String,
     has_producers: bool,
     phase: &'static str,
-    /// Share of warm-up, window or drain that is over.
+    /// The elapsed fraction of the current phase: warm-up, measurement or drain.
     done: f64,
     clock: String,
     last: Option<Totals>,
-    /// Where the window began: the right column counts from there.
+    /// The totals at the start of the measurement window, from which the right column counts.
     window_base: Option<Totals>,
     recent: VecDeque<Totals>,
     rates: VecDeque<u64>,
@@ -110,7 +110,7 @@ impl Picture {
         self.last = Some(now);
     }
 
-    /// What producers got acknowledged, or what was read where there are none.
+    /// The acknowledged records, or the consumed ones in a run without producers.
     fn records(&self, totals: &Totals) -> u64 {
         if self.has_producers { totals.acked_records } else { totals.consumed_records }
     }
@@ -134,7 +134,7 @@ impl Picture {
         lines
     }
 
-    /// How much of the phase is over, with its name in the middle.
+    /// A progress bar for the current phase, with the phase's name in the middle.
     fn gauge(&self, columns: usize) -> Line {
         let text = format!("{:^columns$}", format!("{} {}", self.phase.trim(), self.clock));
         let done =
@@ -189,7 +189,7 @@ impl Picture {
     }
 }
 
-/// The latest of `data` as bars below a title, in a place of so many columns and rows.
+/// Draws the latest values of `data` as a bar chart below a title, in `columns` by `height` characters.
 fn chart(title: String, data: &VecDeque<u64>, style: Style, (columns, height): (usize, usize)) -> Vec<Line> {
     let data: Vec<u64> = data.iter().copied().skip(data.len().saturating_sub(columns)).collect();
     let top = data.iter().max().copied().unwrap_or(0).max(1);
@@ -212,7 +212,7 @@ fn push<T>(into: &mut VecDeque<T>, value: T, max: usize) {
     }
 }
 
-/// A duration for people.
+/// Formats a duration for display.
 pub fn time(us: f64) -> String {
     match us {
         u if u <= 0.0 => "-".to_string(),
@@ -228,7 +228,7 @@ mod tests {
     use crate::buckets::LiveHistogram;
 
     #[test]
-    fn the_screen_shows_rates_percentiles_flight_and_errors() {
+    fn the_screen_shows_rates_percentiles_requests_in_flight_and_errors() {
         let live = LiveHistogram::default();
         let mut picture = Picture {
             title: "host:9092".into(),

@@ -1,5 +1,5 @@
-//! What one worker measured, and the merge over workers. Histograms are added bucket by bucket, never
-//! averaged, so a percentile of the merge is the percentile of all samples pooled.
+//! The statistics of one worker, and their merge over all workers. Histograms are added bucket by bucket,
+//! never averaged, so a merged percentile is the percentile of all samples.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use crate::consumer::share_group::ShareStats;
 use crate::pause::Stop;
 
-/// Longest latency told apart, one hour in microseconds; a longer one counts as this.
+/// The largest recordable latency, one hour in microseconds. Longer ones are clamped to it.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
 
@@ -18,7 +18,7 @@ pub struct Latency(Histogram<u64>);
 
 impl Default for Latency {
     fn default() -> Self {
-        // Constant bounds that the crate's documentation allows.
+        // The bounds are constants that `hdrhistogram` documents as valid.
         #[allow(clippy::expect_used)]
         let histogram =
             Histogram::new_with_bounds(1, LATENCY_US_MAX, SIGNIFICANT_DIGITS).expect("bounds are valid");
@@ -26,7 +26,7 @@ impl Default for Latency {
     }
 }
 
-/// Of an even number the middle between the two in the middle; 0 of none.
+/// The median: the mean of the two middle values if the count is even, and 0 if there are no values.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -37,7 +37,7 @@ pub fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// The lowest and the highest; `None` of none.
+/// The minimum and the maximum; `None` if there are no values.
 pub fn range(values: &[f64]) -> Option<(f64, f64)> {
     values.iter().map(|v| (*v, *v)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))
 }
@@ -48,7 +48,7 @@ impl Latency {
     }
 
     pub fn merge(&mut self, other: &Latency) {
-        // Both have the same bounds, so no sample can be out of range.
+        // Both histograms have the same bounds, so no sample can be out of range.
         self.0 += &other.0;
     }
 
@@ -74,7 +74,7 @@ pub struct Stats {
     pub end_to_end: Latency,
     /// How late a send began after it could have (due, and a slot free), per batch, in the window.
     pub slip: Latency,
-    /// Request to end a transaction to its answer, per transaction, in the window.
+    /// The latency of EndTxn requests, per transaction, in the window.
     pub commit: Latency,
     pub sent_records: u64,
     pub acked_records: u64,
@@ -83,7 +83,7 @@ pub struct Stats {
     pub acked_bytes: u64,
     pub window_acked_records: u64,
     pub window_acked_batches: u64,
-    /// Records of the window that no acknowledgement came for; their age at the end is in the histograms.
+    /// Records in the window that were never acknowledged. The histograms include their age at the end of the run.
     pub censored_records: u64,
     /// Records of the window that were due and never sent.
     pub unsent_records: u64,
@@ -98,10 +98,11 @@ pub struct Stats {
     pub consumed_bytes: u64,
     pub window_consumed_records: u64,
     pub window_consumed_bytes: u64,
-    /// Records refused, by Kafka error code.
+    /// Rejected records, by Kafka error code.
     pub produce_errors: BTreeMap<i16, u64>,
     pub fetch_errors: BTreeMap<i16, u64>,
-    /// With a share group, whose consumers count a record as consumed when the broker confirms its acceptance.
+    /// Set in a run with a share group. Its consumers count a record as consumed when the broker confirms its
+    /// acceptance.
     pub share: Option<ShareStats>,
 }
 

@@ -1,4 +1,4 @@
-//! One line at the bottom of a terminal that is written anew in its place, on stderr; none where stderr goes elsewhere.
+//! A status line on stderr that is redrawn in place. It is shown only if stderr is a terminal.
 
 use std::cell::RefCell;
 use std::io::{self, IsTerminal, Write};
@@ -20,7 +20,7 @@ impl StatusLine {
         write("", text);
     }
 
-    /// A line that stays, above this one.
+    /// Prints a permanent line above the status line.
     pub fn say(&self, text: &str) {
         write(&format!("{text}\n"), &self.shown.borrow());
     }
@@ -30,10 +30,10 @@ impl StatusLine {
     }
 }
 
-/// What does not fit into the line would stay when it is written anew.
+/// Truncates `text` to the terminal's width, because a wrapped part would survive the next redraw.
 fn write(before: &str, text: &str) {
     let (columns, _) = size_of(io::stderr());
     let text: String = text.chars().take(columns - 1).collect();
-    // Nobody is left to be told of a terminal that is gone.
+    // If the terminal is gone, there is nowhere to report the error.
     drop(io::stderr().write_all(format!("\r\x1b[K{before}{text}").as_bytes()));
 }

@@ -1,5 +1,5 @@
-//! Results on disk as `compare` and `report` read them: documents of `run --json`, and directories of sweeps.
-//! Repeats of one point, in one document or in several, come together here.
+//! Reads stored results for `compare` and `report`: the output of `run --json`, and sweep directories. It
+//! merges the repeats of each point, from one file or several.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,34 +13,34 @@ use serde_json::Value;
 use crate::sweep::store::PLAN_FILE;
 use crate::text_file;
 
-/// A document larger than this is none of ours.
+/// The size limit of a result file. This program writes none that is larger.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
 /// One point measured on one broker: all its repeats.
 #[derive(Debug, Clone, Default)]
 pub struct Point {
-    /// What was measured: the broker's name.
+    /// The name of the measured broker.
     pub label: String,
-    /// Where it is from: the directory of its sweep, or the file of its run.
+    /// The directory of the point's sweep, or the file of its run.
     pub origin: PathBuf,
     /// Unix seconds from the start of its first measurement to the end of its last.
     pub measured: (f64, f64),
     pub table: String,
-    /// What varies over its sweep; empty for a single run.
+    /// The parameters that its sweep varies; empty for a single run.
     pub varied: BTreeMap<String, String>,
     pub config: Value,
     pub host: Value,
     pub commit: String,
     pub command: Vec<String>,
-    /// What a sweep says of the broker it started.
+    /// The sweep's description of the broker that it started.
     pub server: Value,
     /// Settings of its sweep that the broker does not know or ignores.
     pub setting_warnings: Vec<String>,
-    /// What the searches for the highest rate found, one for each repeat.
+    /// The result of `--search-max` for each repeat.
     pub searches: Vec<Value>,
-    /// Its number in the sweep that it is from.
+    /// The point's id within its sweep.
     pub sweep_point: Option<String>,
-    /// Each with the fields that a run's JSON gives a repeat.
+    /// The JSON of each repeat, as `run --json` writes it.
     pub repeats: Vec<Value>,
 }
 
@@ -55,17 +55,17 @@ impl Point {
         }
     }
 
-    /// Whether the other has all that varies here, with the same values.
+    /// Whether `other` has all of this point's varied parameters, with the same values.
     pub fn is_part_of(&self, other: &Self) -> bool {
         self.varied.iter().all(|(name, value)| other.varied.get(name) == Some(value))
     }
 
-    /// Whether its consumers started behind. Their rate is then its throughput.
+    /// Whether the point's consumers started with a lag. Their rate is then its throughput.
     pub fn has_lag(&self) -> bool {
         self.config["lag_bytes"].is_u64()
     }
 
-    /// A number of each repeat, by JSON pointer; absent ones are left out.
+    /// The number at a JSON pointer in each repeat. Repeats that lack it are skipped.
     pub fn values(&self, pointer: &str) -> Vec<f64> {
         self.repeats.iter().filter_map(|r| r.pointer(pointer)?.as_f64()).collect()
     }
@@ -76,7 +76,7 @@ impl Point {
         Vec::from_iter(names.collect::<BTreeSet<_>>()).join(", ")
     }
 
-    /// What its measurements warn of, one after the other.
+    /// The warnings of all of the point's repeats.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let measured =
             self.repeats.iter().filter_map(|r| r["warnings"].as_array()).flatten().filter_map(Value::as_str);
@@ -111,8 +111,8 @@ pub fn load(path: &Path) -> Result<Vec<Point>, String> {
     gather(&files(path)?)
 }
 
-/// Reads several. Where two of them have the same point of the same broker, as before and after a change, the labels
-/// say which is which.
+/// Reads several results. If two have the same point of the same broker, as before and after a change, their
+/// labels are extended to distinguish them.
 pub fn load_all(paths: &[PathBuf]) -> Result<Vec<Point>, String> {
     let mut all: Vec<PathBuf> = Vec::new();
     for path in paths {
@@ -124,7 +124,7 @@ pub fn load_all(paths: &[PathBuf]) -> Result<Vec<Point>, String> {
         }
     }
     let mut points = gather(&all)?;
-    tell_apart(&mut points);
+    disambiguate_labels(&mut points);
     Ok(points)
 }
 
@@ -154,7 +154,7 @@ impl Point {
     }
 }
 
-fn tell_apart(points: &mut [Point]) {
+fn disambiguate_labels(points: &mut [Point]) {
     let mut first: BTreeMap<(&str, String), &Path> = BTreeMap::new();
     let mut alike: BTreeSet<String> = BTreeSet::new();
     for p in points.iter() {
@@ -170,7 +170,7 @@ fn tell_apart(points: &mut [Point]) {
     }
 }
 
-/// As few of the last parts of each path as tell them apart.
+/// The shortest suffixes of `paths`, in whole components, that distinguish them.
 pub fn distinct(paths: &[PathBuf]) -> Vec<String> {
     let name = |path: &PathBuf, parts: usize| {
         let all: Vec<_> = path.components().collect();
@@ -266,7 +266,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn runs_of_one_label_are_told_apart_by_where_they_are_from() {
+    fn runs_with_the_same_label_are_distinguished_by_their_paths() {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, label: &str, sweep: Value| {
             let file = directory.path().join(name);
@@ -288,10 +288,10 @@ mod tests {
             let points = load_all(&at(names)).unwrap();
             points.into_iter().map(|p| (p.label, p.repeats.len())).collect::<Vec<_>>()
         };
-        let told =
+        let expected_labels =
             [("thalweg (before)", 2), ("thalweg (after)", 2), ("kafka", 1)].map(|(l, n)| (l.into(), n));
-        assert_eq!(of(&["before", "after/results", "kafka.json"]), told);
-        // Repeats of a sweep that are named one by one are still those of one point, and counted once.
+        assert_eq!(of(&["before", "after/results", "kafka.json"]), expected_labels);
+        // Result files of a sweep that are listed individually still belong to one point, and are counted once.
         let files = ["before/results/001-1.json", "before/results/001-2.json", "before"];
         assert_eq!(of(&files), [("thalweg".to_string(), 2)]);
         assert_eq!(distinct(&at(&["x/run.json", "y/run.json"])), ["x/run", "y/run"]);

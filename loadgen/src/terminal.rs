@@ -1,6 +1,6 @@
-//! A terminal that is drawn on as a whole: its other screen, keys without a line, and everything as it was at the end.
+//! A full-screen terminal: the alternate screen, unbuffered key input, and restoring the original state at the end.
 //!
-//! This is little more than a few escape sequences; a library for it took a twentieth of the time to build the project.
+//! This needs only a few escape sequences, while a library for it would take a twentieth of the project's build time.
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
@@ -12,11 +12,11 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
 
-/// The other screen, no cursor, and lines that end at the right edge.
+/// Switches to the alternate screen, hides the cursor and disables line wrapping.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J";
 const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
-/// How the terminal was, while it is not so. A panic needs it, too.
+/// The original terminal settings, while they are changed. It is a static because the panic hook needs it too.
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ impl Style {
     }
 }
 
-/// Text of one style after the other.
+/// A line of styled text spans.
 #[derive(Clone, Debug, Default)]
 pub struct Line(Vec<(Style, String)>);
 
@@ -62,13 +62,14 @@ impl Line {
         self
     }
 
-    /// Without styles.
+    /// The line's text without styles.
     #[cfg(test)]
     pub fn text(&self) -> String {
         self.0.iter().map(|(_, text)| text.as_str()).collect()
     }
 
-    /// Its first `width` characters. A control character would be an order to the terminal: it is shown as a question mark.
+    /// Writes the first `width` characters. Control characters are shown as question marks, so that the
+    /// terminal does not interpret them.
     fn write(&self, width: usize, out: &mut String) {
         let mut left = width;
         for (style, text) in &self.0 {
@@ -82,13 +83,13 @@ impl Line {
     }
 }
 
-/// Open until it is dropped.
+/// Keeps the terminal in full-screen mode until it is dropped.
 #[derive(Debug)]
 pub struct Terminal(());
 
 impl Terminal {
     /// # Errors
-    /// If input or output is no terminal, or it does not let itself be set.
+    /// If stdin or stdout is not a terminal, or its settings cannot be changed.
     pub fn open() -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             return Err(io::Error::other("--live needs a terminal; omit it to get a progress line"));
@@ -102,11 +103,11 @@ impl Terminal {
         if let Ok(mut stored) = BEFORE.lock() {
             *stored = Some(before);
         }
-        let told = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            // Else its message would go with the screen.
+            // Otherwise the panic message would disappear with the alternate screen.
             restore();
-            told(panic);
+            previous_hook(panic);
         }));
         let terminal = Self(());
         io::stdout().write_all(ENTER.as_bytes())?;
@@ -114,7 +115,7 @@ impl Terminal {
         Ok(terminal)
     }
 
-    /// Shows the lines for so many columns and rows.
+    /// Draws the lines that `lines` returns for the terminal's columns and rows.
     ///
     /// # Errors
     /// If the terminal is gone.
@@ -158,16 +159,16 @@ impl Drop for Terminal {
 /// Columns and rows of a terminal.
 pub fn size_of(terminal: impl AsFd) -> (usize, usize) {
     let size = tcgetwinsize(terminal).map_or((0, 0), |size| (size.ws_col, size.ws_row));
-    // Some say nothing.
+    // Some terminals report a size of 0.
     if size.0 == 0 || size.1 == 0 { (80, 24) } else { (usize::from(size.0), usize::from(size.1)) }
 }
 
-/// As it was, if it is not.
+/// Restores the original terminal settings, if they were changed.
 fn restore() {
     let before = BEFORE.lock().ok().and_then(|mut before| before.take());
     if let Some(before) = before {
         let mut out = io::stdout();
-        // There is nobody to tell if it is gone.
+        // If the terminal is gone, there is nowhere to report the error.
         drop(out.write_all(LEAVE.as_bytes()).and_then(|()| out.flush()));
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
     }
@@ -178,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_cut_at_the_edge_and_gives_no_orders() {
+    fn a_line_is_truncated_to_the_width_and_control_characters_are_replaced() {
         let line = Line::of(Style::Bold, "ab\x1b[2J").then(Style::Red, "red");
         let mut out = String::new();
         line.write(8, &mut out);

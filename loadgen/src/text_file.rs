@@ -1,9 +1,10 @@
-//! Scenarios and stored results, as editors save them again: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Reads scenarios and stored results in the encodings that editors use: UTF-8 or UTF-16, with or without a
+//! byte-order mark.
 
 use std::io;
 use std::path::Path;
 
-/// The text of a file. An error if it is in an encoding that its bytes do not tell.
+/// Reads the text of a file. Fails if its encoding cannot be detected.
 pub fn read(path: &Path) -> io::Result<String> {
     decode(std::fs::read(path)?)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8: save it as UTF-8"))
@@ -28,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_byte_order_mark_tells_the_encoding() {
+    fn the_byte_order_mark_determines_the_encoding() {
         let text = "# Größe\r\n[fixed]\r\n";
         let marked = format!("\u{feff}{text}");
         let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect::<Vec<_>>();

@@ -1,5 +1,5 @@
-//! Human units on the command line: sizes (`64KiB`, `50MB`), durations (`30s`, `5ms`), rates (`100000/s`,
-//! `50MB/s`, `max`) and CPU lists (`0,2-3`). Every refusal says what would have been accepted.
+//! Parses units on the command line: sizes (`64KiB`, `50MB`), durations (`30s`, `5ms`), rates (`100000/s`,
+//! `50MB/s`, `max`) and CPU lists (`0,2-3`). Every error message shows the accepted format.
 
 use std::fmt;
 use std::time::Duration;
@@ -67,7 +67,7 @@ fn is_rate(key: &str) -> bool {
     key.ends_with(".per.second") || key.ends_with(".rate")
 }
 
-/// The name and the microseconds of the unit that a setting's name ends in.
+/// The time unit that a setting's name ends in, and its length in microseconds.
 fn time_unit(key: &str) -> Option<(&'static str, u128)> {
     let units =
         [("us", 1), ("ms", 1000), ("seconds", 1_000_000), ("minutes", 60_000_000), ("hours", 3_600_000_000)];
@@ -81,7 +81,7 @@ fn whole(time: Duration, (name, unit_us): (&str, u128)) -> Result<u64, String> {
     count.ok_or_else(|| format!("this setting takes a whole number of {name}"))
 }
 
-/// How fast producers send, over all of them together.
+/// The total send rate of all producers.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Rate {
     /// Closed loop: as fast as the in-flight limit lets them.
@@ -92,7 +92,7 @@ pub enum Rate {
     Bytes(f64),
 }
 
-/// As `--rate` takes it.
+/// Formats the rate in the syntax of `--rate`.
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -208,14 +208,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_shown_as_it_is_given() {
+    fn a_rate_is_displayed_in_its_input_syntax() {
         for text in ["max", "2000/s", "0.5/s", "50MB/s"] {
             assert_eq!(rate(text).unwrap().to_string(), text);
         }
     }
 
     #[test]
-    fn refusals_name_the_fix() {
+    fn error_messages_show_the_accepted_format() {
         assert!(duration("30").is_err_and(|e| e.contains("no unit") && e.contains("30s")));
         assert!(bytes("12parsecs").is_err_and(|e| e.contains("KiB")));
         assert!(rate("fast").is_err_and(|e| e.contains("max")));

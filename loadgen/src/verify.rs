@@ -26,8 +26,8 @@ use crate::wire::request::OffsetSpec;
 use crate::worker::{self, Jobs};
 
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
-/// Longer than a ZooKeeper session, after which a killed broker is replaced.
-const LEADER_PATIENCE: Duration = Duration::from_secs(30);
+/// How long to wait for a leader. It exceeds a ZooKeeper session timeout, after which a killed broker is replaced.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
     Traffic {
@@ -50,7 +50,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         replay: false,
         fetch_max_bytes: 8 << 20,
         partition_fetch_bytes: 1 << 20,
-        proved: true,
+        verifiable: true,
         reconnect: false,
         idempotent: false,
         transaction_records: 0,
@@ -59,20 +59,20 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
     }
 }
 
-/// What is to be read back.
+/// The partitions and records to read back.
 pub struct Written<'a> {
     pub topics: &'a [String],
     pub placed: Vec<Placed>,
-    /// Offset to begin at, of each of `placed`.
+    /// The offset to start reading at, for each of `placed`.
     pub begin: Vec<i64>,
-    /// 0 where records of several runs are expected.
+    /// The run id, or 0 if records of several runs are expected.
     pub run: u32,
-    /// Without what aborted transactions wrote.
+    /// Whether to read with `read_committed`, which skips aborted transactions.
     pub committed: bool,
     pub driver: Driver,
 }
 
-/// Reads to the present end.
+/// Reads the partitions up to their current end offsets.
 pub fn read_back(
     written: Written<'_>,
     timeout: Duration,
@@ -83,7 +83,7 @@ pub fn read_back(
     let mut cluster = Cluster::new(bootstrap, None, access.clone());
     cluster.expect_failover();
     cluster.relocate(topics, &mut placed)?;
-    let ends = cluster.offsets_once_led(topics, &mut placed, OffsetSpec::Latest, LEADER_PATIENCE)?;
+    let ends = cluster.offsets_with_retries(topics, &mut placed, OffsetSpec::Latest, LEADER_TIMEOUT)?;
     let plan = Arc::new(Plan {
         access: access.clone(),
         clock: Clock::start(),
@@ -127,7 +127,7 @@ pub fn read_back(
     Ok(seen)
 }
 
-/// Partition indices of each run, replaced by indices over all partitions that any run names.
+/// Replaces each run's partition indices with indices into the list of all runs' partitions, and returns that list.
 fn unify(ledger: &mut Ledger) -> Result<Vec<(String, i32)>, RunError> {
     let mut all: BTreeMap<(String, i32), u32> = BTreeMap::new();
     for key in ledger.runs.iter().flat_map(|r| &r.partitions) {
@@ -146,14 +146,14 @@ fn unify(ledger: &mut Ledger) -> Result<Vec<(String, i32)>, RunError> {
     Ok(all.into_keys().collect())
 }
 
-/// Places each (topic, partition) of the ledger, in its order.
+/// Looks up the leader of each (topic, partition) of the ledger, in the ledger's order.
 fn place(
     cluster: &mut Cluster<'_>,
     wanted: &[(String, i32)],
 ) -> Result<(Vec<String>, Vec<Placed>), RunError> {
     let mut topics: Vec<String> = wanted.iter().map(|w| w.0.clone()).collect();
     topics.dedup();
-    let found = cluster.placement(&topics, LEADER_PATIENCE)?;
+    let found = cluster.placement(&topics, LEADER_TIMEOUT)?;
     let mut placed = Vec::new();
     for (topic, partition) in wanted {
         let here = found.iter().find(|p| &topics[p.topic] == topic && p.partition == *partition);
@@ -163,7 +163,7 @@ fn place(
     Ok((topics, placed))
 }
 
-/// True if every acknowledged record of the ledger is there as it should be.
+/// Returns true if every acknowledged record in the ledger is present and intact.
 pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let mut ledger = ledger::read(&options.ledger)?;
     if ledger.runs.is_empty() {
@@ -174,7 +174,7 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let mut cluster = Cluster::new(&options.bootstrap_server, None, access.clone());
     cluster.expect_failover();
     let (topics, mut placed) = place(&mut cluster, &wanted)?;
-    let begin = cluster.offsets_once_led(&topics, &mut placed, OffsetSpec::Earliest, LEADER_PATIENCE)?;
+    let begin = cluster.offsets_with_retries(&topics, &mut placed, OffsetSpec::Earliest, LEADER_TIMEOUT)?;
     let committed = !ledger.transactions.is_empty();
     let driver = DriverChoice::Auto.resolve();
     let written = Written { topics: &topics, placed, begin, run: 0, committed, driver };

@@ -1,17 +1,17 @@
-//! Warnings of many measurements in few sentences: those that differ in their numbers only are one, with the range
-//! of each number.
+//! Deduplicates the warnings of many measurements. Warnings that differ only in their numbers are merged into
+//! one, which shows the range of each number.
 
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
-pub struct Folded {
+pub struct MergedWarnings {
     sentences: Vec<Sentence>,
     points: BTreeSet<String>,
 }
 
 #[derive(Debug)]
 struct Sentence {
-    /// What stands before, between and after the numbers.
+    /// The text before, between and after the numbers.
     words: Vec<String>,
     numbers: Vec<Range>,
     points: BTreeSet<String>,
@@ -27,7 +27,7 @@ fn value(number: &str) -> f64 {
     number.parse().unwrap_or(0.0)
 }
 
-/// The text around the numbers, and the numbers; one more of the first.
+/// Splits `text` into the parts around its numbers, and the numbers. The first list is longer by one.
 fn split(text: &str) -> (Vec<String>, Vec<String>) {
     let (mut words, mut numbers) = (vec![String::new()], Vec::new());
     let mut rest = text;
@@ -46,8 +46,8 @@ fn split(text: &str) -> (Vec<String>, Vec<String>) {
     (words, numbers)
 }
 
-impl Folded {
-    /// A measurement of `point`, without which nothing tells whether a warning is of them all.
+impl MergedWarnings {
+    /// Registers a measured point, even one without warnings. This shows whether a warning applies to all points.
     pub fn add_point(&mut self, point: &str) {
         self.points.insert(point.to_string());
     }
@@ -72,7 +72,7 @@ impl Folded {
         }
     }
 
-    /// In the order in which they came first, each with the points that it is of.
+    /// The merged warnings in order of first occurrence, each with the points that it applies to.
     pub fn sentences(&self) -> Vec<String> {
         self.sentences.iter().map(|s| s.text() + &self.place(s)).collect()
     }
@@ -106,8 +106,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_differs_in_numbers_only_is_one_sentence_with_their_ranges() {
-        let mut folded = Folded::default();
+    fn warnings_that_differ_only_in_numbers_are_merged_with_ranges() {
+        let mut folded = MergedWarnings::default();
         folded.add("a", "1 % of sends began 9535 us late");
         folded.add("b", "1 % of sends began 870 us late");
         folded.add("b", "1 % of sends began 12000.5 us late");
@@ -115,7 +115,7 @@ mod tests {
         folded.add_point("d");
         let expected = ["1 % of sends began 870 to 12000.5 us late (2 of 4 points)", "p99.9 is missing. (c)"];
         assert_eq!(folded.sentences(), expected);
-        let mut single = Folded::default();
+        let mut single = MergedWarnings::default();
         single.add("run", "3");
         assert_eq!(single.sentences(), ["3"]);
     }

@@ -1,5 +1,5 @@
-//! One worker thread: a runtime of its own, and its share of the producers and consumers as tasks
-//! on it. Workers share nothing on the hot path but progress counters that each writes alone.
+//! One worker thread, which has its own runtime and runs some of the producers and consumers as tasks. On the
+//! hot path, workers share only progress counters, each of which has a single writer.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -14,7 +14,7 @@ use nix::time::ClockId;
 use crate::audit::Seen;
 use crate::consumer::share_group::Member;
 use crate::consumer::{Consumer, Share};
-use crate::ledger::{Acked, Transacted};
+use crate::ledger::{Acked, TransactionEntry};
 use crate::plan::{Plan, Window};
 use crate::producer::{Assignment, Producer};
 use crate::route::Route;
@@ -30,7 +30,7 @@ pub struct ProducerJob {
     pub partitions: Vec<u32>,
 }
 
-/// What one worker is to do.
+/// The producers and consumers that one worker runs.
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
     pub producers: Vec<ProducerJob>,
@@ -45,11 +45,11 @@ pub struct Jobs {
 pub struct Outcome {
     pub stats: Stats,
     pub acked: Vec<Acked>,
-    pub transacted: Vec<Transacted>,
+    pub transacted: Vec<TransactionEntry>,
     pub seen: Seen,
-    /// Share of the window that this thread was on a CPU, less its spinning: 0 to 1.
+    /// The fraction of the measurement window in which this thread ran on a CPU, excluding busy-waiting.
     pub busy: f64,
-    /// Share of the window that this thread was ready to run and other work had the CPU: 0 to 1.
+    /// The fraction of the measurement window in which this thread was runnable but waited for a CPU.
     pub starved: f64,
     pub errors: Vec<String>,
 }
@@ -89,7 +89,7 @@ fn pin(cpu: Option<usize>) -> io::Result<()> {
 struct Cells {
     stats: Rc<RefCell<Stats>>,
     acked: Rc<RefCell<Vec<Acked>>>,
-    transacted: Rc<RefCell<Vec<Transacted>>>,
+    transacted: Rc<RefCell<Vec<TransactionEntry>>>,
     seen: Rc<RefCell<Seen>>,
     spun_ns: Rc<Cell<u64>>,
     errors: Rc<RefCell<Vec<String>>>,
@@ -176,8 +176,8 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
     Ok(lanes)
 }
 
-/// Runs every lane to its end, or to the end of the drain time. Returns the busy and
-/// starved shares of the window.
+/// Runs every producer and consumer task until it finishes or the drain ends. Returns the fractions of the
+/// measurement window in which the thread was busy and in which it waited for a CPU.
 async fn run_lanes(
     plan: &Arc<Plan>,
     number: usize,
@@ -216,7 +216,7 @@ async fn run_lanes(
     let meter = Cell::new(Meter::default());
     let all = async {
         for task in tasks {
-            // A lane reports its own errors; an aborted one has none.
+            // A task reports its own errors, and an aborted one has none.
             let _aborted = task.await;
         }
     };
@@ -239,7 +239,7 @@ fn finish(plan: &Plan, window: &Window, errors: &RefCell<Vec<String>>, who: &str
     }
 }
 
-/// What the scheduler gave the thread between the first and last tick inside the window.
+/// The thread's scheduler statistics at the first and the last tick inside the measurement window.
 #[derive(Debug, Default, Clone, Copy)]
 struct Meter {
     first: Option<Tick>,
@@ -263,7 +263,7 @@ impl Meter {
     }
 }
 
-/// Ticks until time is up: the window, then the drain.
+/// Ticks until the measurement window and the drain have ended.
 async fn watch(plan: &Plan, number: usize, cells: &Cells, window: &Window, meter: &Cell<Meter>) {
     let drain_ns = plan.traffic.drain.as_nanos() as u64;
     loop {

@@ -10,7 +10,7 @@ use crate::compare::difference::SMALLEST;
 
 #[derive(Debug, Serialize)]
 pub struct Effect {
-    /// Parameters that advance together are one.
+    /// The parameter's name. Parameters that advance together count as one.
     pub parameter: String,
     /// The ratio between its best and its worst value, as a geometric mean over the other parameters.
     pub average: String,
@@ -19,7 +19,7 @@ pub struct Effect {
     pub verdict: String,
 }
 
-/// The strongest first.
+/// The effect of each parameter, the strongest first.
 pub(super) fn effects(points: &[Candidate<'_>], objective: Objective, noise: Option<Noise>) -> Vec<Effect> {
     let factors = factors(points);
     let mut effects: Vec<_> =
@@ -28,7 +28,7 @@ pub(super) fn effects(points: &[Candidate<'_>], objective: Objective, noise: Opt
     effects.into_iter().map(|(_, effect)| effect).collect()
 }
 
-/// The parameters that vary, grouped where each value of one has its own value of the other.
+/// The parameters that vary. Those whose values correspond one to one form a single factor.
 fn factors<'p>(points: &[Candidate<'p>]) -> Vec<Vec<&'p str>> {
     let levels = |names: &[&str]| points.iter().map(|one| level(one, names)).collect::<BTreeSet<_>>().len();
     let names: BTreeSet<&str> =
@@ -49,7 +49,7 @@ fn level(one: &Candidate<'_>, factor: &[&str]) -> String {
     values.collect::<Vec<_>>().join(" + ")
 }
 
-/// With its size, for sorting.
+/// Returns the effect of `factor`, and its size for sorting.
 fn effect(
     points: &[Candidate<'_>],
     factor: &[&str],
@@ -64,7 +64,7 @@ fn effect(
             Vec::from_iter(one.point.varied.iter().filter(|(name, _)| !factor.contains(&name.as_str())));
         by_others.entry(others).or_default().insert(level(one, factor), one.sample);
     }
-    // A block that lacks a value would bias the average. Each has its samples in the order of `levels`.
+    // A block that lacks a value would bias the average. Each block has its samples in the order of `levels`.
     let complete = by_others.into_values().filter(|block| block.len() == levels.len());
     let blocks: Vec<Vec<Sample>> = complete.map(|block| block.into_values().collect()).collect();
     let parameter = factor.join(" + ");

@@ -24,14 +24,14 @@ use objective::Objective;
 use parameter::{Block, is_setting};
 pub use text::text;
 
-/// A best point is in doubt if points that measured this many times worse cannot be told from it.
+/// The result is inconclusive if points that measured this many times worse than the best are within the noise.
 const INCONCLUSIVE_RATIO: f64 = 1.2;
 
-/// For the points of one table of one sweep that have the same objective.
+/// The recommendation for those points of one sweep table that have the same objective.
 #[derive(Debug, Default, Serialize)]
 pub struct Answer {
     pub title: String,
-    /// What a reader must know before following it.
+    /// Caveats that apply to the whole recommendation.
     pub notes: Vec<String>,
     pub choices: Vec<Choice>,
     pub effects: Vec<Effect>,
@@ -42,10 +42,10 @@ pub struct Answer {
 pub struct Choice {
     pub heading: String,
     pub figures: String,
-    /// Reasons not to rely on it.
+    /// Reasons not to rely on this choice.
     pub doubts: Vec<String>,
     pub blocks: Vec<Block>,
-    /// Introduces `equals`, or says why there are none.
+    /// The sentence that introduces `equals`, or explains why there are none.
     pub verdict: String,
     /// The settings that are as good within the noise, with their figures.
     pub equals: Vec<(String, String)>,
@@ -59,13 +59,13 @@ struct Candidate<'p> {
 }
 
 impl Candidate<'_> {
-    /// Its varied settings, or with `false` its workload.
+    /// The point's varied settings, or its varied workload parameters if `settings` is false.
     fn parameters(&self, settings: bool) -> String {
         let chosen = self.point.varied.iter().filter(|(name, _)| is_setting(name) == settings);
         chosen.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
 
-    /// The objective first, then what else a user would choose by.
+    /// The point's figures as text: the objective first, then the other figures that matter to a user.
     fn figures(&self, objective: Objective) -> String {
         let value = self.sample.mean.exp();
         let other = |pointer| Sample::of(&self.point.values(pointer)).map(|sample| sample.mean.exp());
@@ -81,7 +81,8 @@ impl Candidate<'_> {
         parts.join(", ")
     }
 
-    /// `gap` is the logarithm of its ratio to the worst point that is as good within the noise.
+    /// Reasons not to rely on this point. `gap` is the logarithm of its ratio to the worst point that is
+    /// within the noise.
     fn doubts(&self, gap: f64) -> Vec<String> {
         let inconclusive = format!(
             "Inconclusive: a difference of {:.1}x is within the noise. Use more --repeats or a longer --duration.",
@@ -98,7 +99,7 @@ impl Candidate<'_> {
     }
 }
 
-/// In the order of their first members.
+/// Groups `items` by `key`. The groups are in the order of their first members.
 fn grouped<T, K: PartialEq>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<Vec<T>> {
     let mut groups: Vec<Vec<T>> = Vec::new();
     for item in items {
@@ -110,7 +111,7 @@ fn grouped<T, K: PartialEq>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> 
     groups
 }
 
-/// Single runs have no answer. `plan` gives the plan of a point's sweep.
+/// The recommendations for all sweeps in `points`; single runs have none. `plan` returns the plan of a point's sweep.
 pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Vec<Answer> {
     let swept = points.iter().filter(|point| point.sweep_point.is_some() && !point.varied.is_empty());
     let sweeps = grouped(swept, |point| (point.origin.clone(), point.label.clone()));
@@ -119,7 +120,7 @@ pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Vec<Answer> {
 }
 
 fn of_sweep(points: &[&Point], label: &str, plan: &Plan) -> Vec<Answer> {
-    // Tables need no names, so they are also told apart by what they vary and what they fix.
+    // Tables may be unnamed, so they are also distinguished by their varied and fixed parameters.
     let mut tables = grouped(points.iter().copied(), |point| {
         let planned = plan.points.iter().find(|one| point.sweep_point.as_ref() == Some(&one.id));
         let settings = planned.into_iter().flat_map(|one| &one.settings);

@@ -1,6 +1,7 @@
-//! Tells differences between a sweep's points from the noise between repeats. As in `compare`, it works on logarithms.
+//! Separates differences between a sweep's points from the noise between repeats. Like `compare`, it works on
+//! logarithms.
 //!
-//! Three repeats say little about one point's variance, so it is pooled over all points.
+//! Three repeats give a poor estimate of one point's variance, so the variance is pooled over all points.
 
 use statrs::distribution::{ContinuousCDF, FisherSnedecor, StudentsT};
 
@@ -16,7 +17,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// `None` unless there are values, and all are above 0.
+    /// Returns `None` if `values` is empty or has a value that is not above 0.
     pub fn of(values: &[f64]) -> Option<Self> {
         let count = values.len() as f64;
         let mean = values.iter().map(|value| value.ln()).sum::<f64>() / count;
@@ -32,7 +33,7 @@ pub struct Noise {
 }
 
 impl Noise {
-    /// `None` if no point was repeated.
+    /// Pools the variance of `samples`; `None` if no point was repeated.
     pub fn pooled(samples: impl Iterator<Item = Sample>) -> Option<Self> {
         let (squares, degrees_of_freedom) =
             samples.fold((0.0, 0.0), |sums, one| (sums.0 + one.squares, sums.1 + one.count - 1.0));
@@ -40,12 +41,13 @@ impl Noise {
             .then(|| Self { variance: (squares / degrees_of_freedom).max(1e-12), degrees_of_freedom })
     }
 
-    /// The standard deviation of a repeat, as a share of its value.
+    /// The relative standard deviation of one repeat.
     pub fn deviation(self) -> f64 {
         self.variance.sqrt().exp_m1()
     }
 
-    /// The variance of a point's mean. A point that varies more than the others keeps its own.
+    /// The variance of a point's mean. A point that varies more than the others uses its own variance, not
+    /// the pooled one.
     fn of_mean(self, sample: Sample) -> f64 {
         self.variance.max(sample.squares / (sample.count - 1.0).max(1.0)) / sample.count
     }
@@ -91,7 +93,8 @@ mod tests {
         (samples, noise)
     }
 
-    /// Of 1,000 sweeps: those that keep the first point, those that keep the second, and those that find an effect.
+    /// Counts, of 1,000 sweeps, those that keep the first point, those that keep the second, and those that
+    /// find an effect.
     fn outcomes(factor: f64) -> [usize; 3] {
         let (mut random, mut counts) = (SplitMix(7), [0; 3]);
         for _ in 0..1000 {
@@ -105,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_points_are_told_apart_in_at_most_one_of_twenty_sweeps() {
+    fn equal_points_give_a_false_positive_in_at_most_one_of_twenty_sweeps() {
         let [first, second, effects] = outcomes(1.0);
         // Three standard deviations of a count of 50 are 21.
         assert!(first >= 929 && second >= 929 && effects <= 71, "{first} {second} {effects}");

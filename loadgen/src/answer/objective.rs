@@ -1,4 +1,4 @@
-//! What a sweep's points are ranked by. It follows from their load.
+//! The metric by which a sweep's points are ranked. The kind of load determines it.
 
 use super::noise::Sample;
 use crate::stored::Point;
@@ -8,7 +8,7 @@ pub enum Objective {
     Throughput,
     SustainedRate,
     CatchUp,
-    /// At a fixed rate, every point that keeps up has the same throughput.
+    /// Used at a fixed rate, where every point that keeps up has the same throughput.
     Latency,
     EndToEndLatency,
 }
@@ -38,7 +38,7 @@ impl Objective {
         matches!(self, Self::Latency | Self::EndToEndLatency)
     }
 
-    /// Of each repeat, in bytes per second or in microseconds.
+    /// The objective's value in each repeat, in bytes per second or in microseconds.
     pub fn values(self, point: &Point) -> Vec<f64> {
         let bytes = |records: f64| records * point.config["record_size"].as_f64().unwrap_or(1.0);
         let sustained =
@@ -53,7 +53,7 @@ impl Objective {
         }
     }
 
-    /// Higher is better.
+    /// The score of a sample; higher is better.
     pub fn score(self, sample: Sample) -> f64 {
         if self.is_latency() { -sample.mean } else { sample.mean }
     }
@@ -63,8 +63,8 @@ fn has_tail_readers(point: &Point) -> bool {
     point.config["consumers"].as_u64().is_some_and(|n| n > 0) && point.config["replay"] != true
 }
 
-/// Records that the consumers could not keep up with do not count: settings that starve them would leave more for the
-/// producers, and win.
+/// The throughput without records that the consumers could not keep up with. Otherwise, settings that starve
+/// the consumers in favor of the producers would win.
 fn delivered(point: &Point) -> Vec<f64> {
     let of_repeat = |repeat: &serde_json::Value| {
         let number = |name: &str| repeat[name].as_f64();

@@ -1,4 +1,4 @@
-//! What a sweep's parameter is to its user: a part of the workload, or a setting of broker, topic or client.
+//! Classifies a sweep's parameters: each is part of the workload, or a broker, topic or client setting.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ pub fn is_setting(parameter: &str) -> bool {
     setting(parameter).is_some()
 }
 
-/// Lines to copy, and where they belong.
+/// Configuration lines for the user to copy, and where they belong.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Block {
     pub title: &'static str,
@@ -119,7 +119,7 @@ pub fn blocks(varied: &BTreeMap<String, String>) -> Vec<Block> {
         .collect()
 }
 
-/// Without units, which neither brokers nor clients take.
+/// A `key=value` line without units, which neither brokers nor clients accept.
 fn line(key: &str, value: &str) -> String {
     let plain = match key {
         "batch.size" => units::bytes(value).map(|bytes| bytes.to_string()),
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_setting_has_its_own_name_and_place() {
+    fn each_setting_is_listed_under_its_kafka_name_and_component() {
         let varied = "shards=2 partitions=16 segment-bytes=16MiB topic.own.key=x server.cache.bytes=1MB \
                       batch-bytes=64KiB linger=5ms fetch-max-bytes=1MiB record-size=1KiB topic.flush.ms=1s";
         let pairs = varied.split(' ').filter_map(|pair| pair.split_once('='));

@@ -14,7 +14,7 @@ fn planned(varied: &str, fixed: &str) -> scenario::Point {
     scenario::Point { id: varied.to_string(), table: String::new(), varied: pairs(varied), settings }
 }
 
-/// Its repeats are `value` times each of `factors`, as MB/s and as p99 in milliseconds.
+/// A point with one repeat for each of `factors`. `value` times the factor is its MB/s, and its p99 in milliseconds.
 fn point(varied: &str, value: f64, factors: &[f64]) -> Point {
     let repeat =
         |x: f64| json!({ "bytes_per_second": x * 1e6, "latencies": { "latency": { "p99": x * 1e3 } } });
@@ -43,7 +43,7 @@ fn effects(answer: &Answer) -> Vec<String> {
 }
 
 #[test]
-fn the_best_its_equals_and_the_effects_are_named() {
+fn the_answer_lists_the_best_point_equivalent_points_and_parameter_effects() {
     let found = answer(&points(&[
         ("segment-bytes=1MiB shards=1", 100.0),
         ("segment-bytes=1MiB shards=2", 102.0),
@@ -63,7 +63,7 @@ fn the_best_its_equals_and_the_effects_are_named() {
 }
 
 #[test]
-fn each_workload_and_each_guarantee_has_its_own_best() {
+fn each_workload_and_durability_guarantee_has_its_own_best_settings() {
     for name in ["record-size", "durability", "acks", "server.durability"] {
         let varied =
             ["a shards=1", "a shards=2", "b shards=1", "b shards=2"].map(|rest| format!("{name}={rest}"));
@@ -76,7 +76,7 @@ fn each_workload_and_each_guarantee_has_its_own_best() {
 }
 
 #[test]
-fn one_repeat_claims_nothing_about_the_noise() {
+fn a_single_repeat_gives_no_noise_estimate() {
     let found = answer(&[point("shards=1", 100.0, &[1.0]), point("shards=2", 900.0, &[1.0])]);
     assert!(
         found.notes[0].contains("no estimate of the noise") && found.choices[0].verdict.contains("unknown")

@@ -1,8 +1,9 @@
-//! An answer for the terminal. Its settings can be copied as they are, because a properties file may be indented.
+//! Formats a sweep's answer for the terminal. Its settings can be copied unchanged, because a properties file
+//! may be indented.
 
 use super::{Answer, Choice};
 
-/// The report lists all of them.
+/// The most equivalent settings that the terminal shows. The HTML report lists all of them.
 const EQUALS_MAX: usize = 8;
 
 pub fn text(answer: &Answer) -> String {

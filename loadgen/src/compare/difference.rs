@@ -1,17 +1,16 @@
-//! Whether two sets of repeats differ: a ratio with its confidence interval, and a verdict
-//! that holds over many metrics.
+//! Tests whether two sets of repeats differ. The result is a ratio with its confidence interval, and a
+//! verdict that is corrected for multiple comparisons.
 //!
-//! Performance figures vary by factors rather than by amounts, so logarithms are compared: Welch's
-//! t-test, which does not suppose that both sides vary alike. Many metrics of many points are judged in
-//! one comparison; Holm's procedure keeps the chance that *any* of them is a false alarm at the level.
-//! Each repeat must be a run of its own: samples inside one run hang together and would pretend to far
-//! more knowledge than there is.
+//! Performance figures vary multiplicatively, so logarithms are compared, with Welch's t-test, which does not
+//! assume equal variances. One comparison tests many metrics of many points; Holm's procedure limits the
+//! probability of *any* false positive to the significance level. Each repeat must be a separate run: samples
+//! within one run are correlated, and would overstate the confidence.
 
 use statrs::distribution::{ContinuousCDF, StudentsT};
 
-/// The chance that a comparison of like with like finds any difference.
+/// The significance level: the probability that a comparison of a broker with itself finds any difference.
 pub const LEVEL: f64 = 0.05;
-/// Differences below this are of no interest to anyone, however certain.
+/// Smaller relative differences are ignored, even if they are statistically significant.
 pub const SMALLEST: f64 = 0.01;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -34,17 +33,17 @@ pub enum Verdict {
     Higher,
     Lower,
     WithinNoise,
-    /// A single repeat on a side: nothing is known of its spread.
+    /// One side has a single repeat, so its variance is unknown.
     TooFewRepeats,
 }
 
-/// A metric on both sides. `grain` is the step in which its values come (1 us for latencies), 0 for none.
+/// A metric's values on both sides. `resolution` is their resolution (1 us for latencies), or 0 if they are not rounded.
 #[derive(Debug, Clone)]
 pub struct Metric {
     pub name: String,
     pub a: Vec<f64>,
     pub b: Vec<f64>,
-    pub grain: f64,
+    pub resolution: f64,
 }
 
 struct Side {
@@ -54,23 +53,23 @@ struct Side {
 }
 
 impl Side {
-    /// Of logarithms. Rounding to the grain adds its own variance (a twelfth of the step squared), so that
-    /// values that happen to be equal are not taken for exact.
-    fn of(values: &[f64], grain: f64) -> Self {
+    /// Computes the statistics of the logarithms. Rounding adds a variance of `resolution` squared over 12, so
+    /// that values that happen to be equal are not treated as exact.
+    fn of(values: &[f64], resolution: f64) -> Self {
         let logs: Vec<f64> = values.iter().map(|v| v.max(1e-12).ln()).collect();
         let n = logs.len() as f64;
         let mean = logs.iter().sum::<f64>() / n;
         let spread = logs.iter().map(|l| (l - mean).powi(2)).sum::<f64>() / (n - 1.0).max(1.0);
-        let step = grain / mean.exp();
+        let step = resolution / mean.exp();
         Self { n, mean, variance: spread + step * step / 12.0 + 1e-9 }
     }
 }
 
-/// Judges all metrics of one comparison together.
-pub fn judge(metrics: &[Metric]) -> Vec<Difference> {
+/// Tests all metrics of one comparison together.
+pub fn test_all(metrics: &[Metric]) -> Vec<Difference> {
     let mut out: Vec<Difference> =
         metrics.iter().filter(|m| !m.a.is_empty() && !m.b.is_empty()).map(test).collect();
-    // Holm: the smallest p must pass LEVEL / m, the next LEVEL / (m - 1), ...; the first that fails ends it.
+    // Holm's procedure: the smallest p must pass LEVEL / m, the next LEVEL / (m - 1), and so on until one fails.
     let mut ranked: Vec<usize> =
         (0..out.len()).filter(|i| out[*i].verdict != Verdict::TooFewRepeats).collect();
     ranked.sort_by(|x, y| out[*x].p.total_cmp(&out[*y].p));
@@ -88,7 +87,7 @@ pub fn judge(metrics: &[Metric]) -> Vec<Difference> {
 }
 
 fn test(m: &Metric) -> Difference {
-    let (a, b) = (Side::of(&m.a, m.grain), Side::of(&m.b, m.grain));
+    let (a, b) = (Side::of(&m.a, m.resolution), Side::of(&m.b, m.resolution));
     let shift = b.mean - a.mean;
     let mut out = Difference {
         name: m.name.clone(),
@@ -106,7 +105,7 @@ fn test(m: &Metric) -> Difference {
     out.verdict = Verdict::WithinNoise;
     let (va, vb) = (a.variance / a.n, b.variance / b.n);
     let error = (va + vb).sqrt();
-    // Welch-Satterthwaite.
+    // The Welch-Satterthwaite degrees of freedom.
     let freedom = (va + vb).powi(2) / (va.powi(2) / (a.n - 1.0) + vb.powi(2) / (b.n - 1.0));
     if let Ok(t) = StudentsT::new(0.0, 1.0, freedom) {
         out.p = 2.0 * t.cdf(-(shift / error).abs());
@@ -121,15 +120,16 @@ mod tests {
     use super::*;
     use crate::payload::SplitMix;
 
-    /// Standard normal by the sum of twelve uniforms would have light tails; this is Box-Muller.
+    /// A standard normal sample, by the Box-Muller transform. A sum of twelve uniforms would have tails that
+    /// are too light.
     fn normal(random: &mut SplitMix) -> f64 {
         let mut unit = || (random.next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         let (u, v) = (unit().max(1e-300), unit());
         (-2.0 * u.ln()).sqrt() * (std::f64::consts::TAU * v).cos()
     }
 
-    /// Repeats of a broker: metrics that move together with the machine's mood, each with its own noise, and
-    /// now and then a repeat that a neighbour disturbed.
+    /// Simulates the repeats of a broker: the metrics share the machine's noise and add their own, and a
+    /// noisy neighbour occasionally disturbs a repeat.
     fn repeats(random: &mut SplitMix, n: usize, factor: f64) -> Vec<Vec<f64>> {
         let noise = [0.02, 0.03, 0.06, 0.15, 0.04];
         let mut out = vec![Vec::new(); noise.len()];
@@ -152,11 +152,11 @@ mod tests {
                     name: name(m),
                     a,
                     b,
-                    grain: 1.0,
+                    resolution: 1.0,
                 })
             })
             .collect();
-        judge(&metrics)
+        test_all(&metrics)
     }
 
     fn is_found(all: &[Difference]) -> bool {
@@ -169,24 +169,24 @@ mod tests {
         for n in [2, 3, 5, 10] {
             let runs = 1000;
             let alarms = (0..runs).filter(|_| is_found(&compared(&mut random, n, 1.0))).count();
-            // Three standard deviations of the count above one in twenty.
+            // The limit is the expected count (one in twenty) plus three standard deviations.
             assert!(alarms <= 50 + 21, "{alarms} false alarms in {runs} comparisons of {n} repeats");
         }
     }
 
-    /// The canary of the test above: a test that never finds anything would pass it.
+    /// Complements the test above, which a comparison that never finds a difference would pass.
     #[test]
     fn a_difference_that_matters_is_found() {
         let mut random = SplitMix(21);
         let found = (0..200).filter(|_| is_found(&compared(&mut random, 5, 1.3))).count();
         assert!(found >= 190, "{found} of 200");
-        // Without Holm's correction the alarms over twenty metrics would be far more than one in twenty.
+        // Without Holm's correction, twenty metrics would give a false positive far more often than one time in twenty.
         let naive = (0..200).filter(|_| compared(&mut random, 5, 1.0).iter().any(|d| d.p < LEVEL)).count();
         assert!(naive > 40, "{naive} of 200");
     }
 
     #[test]
-    fn the_interval_holds_the_true_ratio_as_often_as_it_says() {
+    fn the_confidence_interval_has_its_nominal_coverage() {
         let mut random = SplitMix(22);
         let all: Vec<Difference> = (0..400).flat_map(|_| compared(&mut random, 6, 1.1)).collect();
         let held = all.iter().filter(|d| d.low <= 1.1 && 1.1 <= d.high).count() as f64 / all.len() as f64;
@@ -194,18 +194,18 @@ mod tests {
     }
 
     #[test]
-    fn equal_values_in_whole_microseconds_are_no_certainty() {
-        let metric = |b: f64| Metric { name: "p50".into(), a: vec![31.0; 3], b: vec![b; 3], grain: 1.0 };
-        assert_eq!(judge(&[metric(31.0)])[0].verdict, Verdict::WithinNoise);
-        assert_eq!(judge(&[metric(62.0)])[0].verdict, Verdict::Higher);
-        let single = Metric { name: "x".into(), a: vec![1.0], b: vec![2.0, 2.1], grain: 0.0 };
-        assert_eq!(judge(&[single])[0].verdict, Verdict::TooFewRepeats);
+    fn equal_rounded_values_are_not_treated_as_exact() {
+        let metric = |b: f64| Metric { name: "p50".into(), a: vec![31.0; 3], b: vec![b; 3], resolution: 1.0 };
+        assert_eq!(test_all(&[metric(31.0)])[0].verdict, Verdict::WithinNoise);
+        assert_eq!(test_all(&[metric(62.0)])[0].verdict, Verdict::Higher);
+        let single = Metric { name: "x".into(), a: vec![1.0], b: vec![2.0, 2.1], resolution: 0.0 };
+        assert_eq!(test_all(&[single])[0].verdict, Verdict::TooFewRepeats);
     }
 
     #[test]
-    fn small_differences_are_left_alone_however_certain() {
+    fn tiny_differences_are_ignored_even_if_significant() {
         let exact = |centre: f64| (0..10).map(|i| centre + f64::from(i) * 0.01).collect::<Vec<_>>();
-        let close = Metric { name: "x".into(), a: exact(1000.0), b: exact(1005.0), grain: 0.0 };
-        assert_eq!(judge(&[close])[0].verdict, Verdict::WithinNoise);
+        let close = Metric { name: "x".into(), a: exact(1000.0), b: exact(1005.0), resolution: 0.0 };
+        assert_eq!(test_all(&[close])[0].verdict, Verdict::WithinNoise);
     }
 }

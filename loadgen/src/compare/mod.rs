@@ -1,7 +1,7 @@
-//! `compare A B`: two stored runs or sweeps, point by point.
+//! `compare A B`: compares two stored runs or sweeps, point by point.
 //!
-//! It refuses points whose workload differs, since their ratio would mean nothing, and says when hosts
-//! differ. What may differ is what is compared: the broker, its settings, and the topic's.
+//! It refuses points with different workloads, since their ratio would be meaningless, and warns if the hosts
+//! differ. The broker, its settings and the topic settings may differ, because they are what is compared.
 
 pub mod difference;
 
@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use crate::report::print;
 use crate::run::RunError;
 use crate::stored::{self, Point};
-use crate::warnings::Folded;
-use difference::{Difference, Metric, Verdict, judge};
+use crate::warnings::MergedWarnings;
+use difference::{Difference, Metric, Verdict, test_all};
 
 #[derive(Debug, Args)]
 pub struct CompareOptions {
@@ -29,7 +29,7 @@ pub struct CompareOptions {
     pub json: Option<PathBuf>,
 }
 
-/// Fields of a run's config that make the workload. A run asks the same of both brokers, or is not compared.
+/// The fields of a run's config that define the workload. Two runs are compared only if these match.
 const WORKLOAD: [&str; 23] = [
     "topics",
     "partitions",
@@ -55,7 +55,7 @@ const WORKLOAD: [&str; 23] = [
     "transaction",
     "abort_every",
 ];
-/// `(name, pointer into a repeat, grain)`.
+/// `(name, JSON pointer into a repeat, resolution)`.
 const METRICS: [(&str, &str, f64); 9] = [
     ("records/s", "/records_per_second", 0.0),
     ("consumed records/s", "/consumed_records_per_second", 0.0),
@@ -93,18 +93,18 @@ impl Comparison {
             check_workload(one, other)?;
         }
         let metrics: Vec<Metric> = pairs.iter().flat_map(|(one, other)| metrics(one, other)).collect();
-        let mut judged = judge(&metrics).into_iter();
+        let mut differences_left = test_all(&metrics).into_iter();
         let mut points = Vec::new();
         for (one, other) in &pairs {
             let count = self::metrics(one, other).len();
-            let told = if one.varied.len() < other.varied.len() { other } else { one };
-            points.push((told.name(), judged.by_ref().take(count).collect()));
+            let more_specific = if one.varied.len() < other.varied.len() { other } else { one };
+            points.push((more_specific.name(), differences_left.by_ref().take(count).collect()));
         }
         let name = |p: &[Point]| p.first().map_or(String::new(), |p| p.label.clone());
         Ok(Self { a: name(a), b: name(b), warnings: warnings(a, b, &pairs), points })
     }
 
-    /// Two builds of a broker have one name: then it is told what each was read from.
+    /// If both sides have the same label, as two builds of a broker do, appends the path that each was read from.
     fn name_by_source(&mut self, sources: [&PathBuf; 2]) {
         if self.a == self.b {
             let names = stored::distinct(&sources.map(Clone::clone));
@@ -163,16 +163,16 @@ impl Comparison {
     }
 }
 
-/// Points of the same parameters; two single runs are a pair whatever they are called. A point that
-/// lacks a parameter of the other side (Kafka has no `durability`) is held against each of its values,
-/// if the workload is the same.
+/// Pairs the points that have the same parameters; two single runs always form a pair. A point that lacks a
+/// parameter of the other side (Kafka has no `durability`) is compared with each of its values, if the
+/// workload is the same.
 fn pairs<'p>(a: &'p [Point], b: &'p [Point]) -> Result<Vec<(&'p Point, &'p Point)>, String> {
     if let ([one], [other]) = (a, b) {
         return Ok(vec![(one, other)]);
     }
     let found: Vec<_> = a
         .iter()
-        .flat_map(|one| b.iter().filter(move |other| are_one(one, other)).map(move |other| (one, other)))
+        .flat_map(|one| b.iter().filter(move |other| points_match(one, other)).map(move |other| (one, other)))
         .collect();
     if found.is_empty() {
         return Err("the result sets A and B share no parameter combination".into());
@@ -181,7 +181,7 @@ fn pairs<'p>(a: &'p [Point], b: &'p [Point]) -> Result<Vec<(&'p Point, &'p Point
 }
 
 /// Whether both are measurements of one point, where one may lack a parameter that the other has.
-pub fn are_one(one: &Point, other: &Point) -> bool {
+pub fn points_match(one: &Point, other: &Point) -> bool {
     one.name() == other.name()
         || one.table == other.table
             && (one.is_part_of(other) || other.is_part_of(one))
@@ -189,11 +189,11 @@ pub fn are_one(one: &Point, other: &Point) -> bool {
 }
 
 fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
-    // A search found each side's rate: it is the answer, not the question.
+    // With `--search-max`, the rate is a result and not part of the workload.
     let searched = !a.searches.is_empty() && !b.searches.is_empty();
     let asked = WORKLOAD.iter().filter(|key| !(searched && **key == "rate"));
-    // What an older document does not say is warned of.
-    let differs = asked.filter(|key| is_said_by_both(a, b, key) && a.config[**key] != b.config[**key]);
+    // A field that an older result lacks causes only a warning.
+    let differs = asked.filter(|key| is_recorded_by_both(a, b, key) && a.config[**key] != b.config[**key]);
     let mut unlike: Vec<String> =
         differs.map(|key| format!("{key} is {} in A and {} in B", a.config[*key], b.config[*key])).collect();
     if a.config["share_max_records"] != b.config["share_max_records"] {
@@ -219,24 +219,24 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     Err(format!("cannot compare different workloads: {} ({})", unlike.join(", "), a.name()))
 }
 
-/// A result that does not record a lag had none.
+/// Describes the point's lag. A result without a lag field was measured without lag.
 fn catch_up(point: &Point) -> String {
     let read = if point.config["reread"] == true { "a repeated read" } else { "a first read" };
     let lag = point.config["lag_bytes"].as_u64();
     lag.map_or("no lag".to_string(), |bytes| format!("{read} with a lag of {bytes} bytes"))
 }
 
-fn is_said_by_both(a: &Point, b: &Point, key: &str) -> bool {
+fn is_recorded_by_both(a: &Point, b: &Point, key: &str) -> bool {
     !a.config[key].is_null() && !b.config[key].is_null()
 }
 
 fn metrics(a: &Point, b: &Point) -> Vec<Metric> {
     let mut out = Vec::new();
-    for (name, pointer, grain) in METRICS {
+    for (name, pointer, resolution) in METRICS {
         let positive = |p: &Point| p.values(pointer).into_iter().filter(|v| *v > 0.0).collect::<Vec<_>>();
         let (a, b) = (positive(a), positive(b));
         if !a.is_empty() && !b.is_empty() {
-            out.push(Metric { name: name.to_string(), a, b, grain });
+            out.push(Metric { name: name.to_string(), a, b, resolution });
         }
     }
     out
@@ -265,7 +265,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
         if drivers.0 != drivers.1 {
             say(format!("the load generator's I/O driver is {} in A and {} in B", drivers.0, drivers.1));
         }
-        for key in WORKLOAD.into_iter().filter(|key| !is_said_by_both(one, other, key)) {
+        for key in WORKLOAD.into_iter().filter(|key| !is_recorded_by_both(one, other, key)) {
             if one.config[key] != other.config[key] {
                 let silent = if one.config[key].is_null() { "A" } else { "B" };
                 say(format!("{silent} does not record its {key}"));
@@ -277,7 +277,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
             }
         }
         for key in
-            ["security_protocol", "sasl_mechanism"].into_iter().filter(|key| is_said_by_both(one, other, key))
+            ["security_protocol", "sasl_mechanism"].into_iter().filter(|key| is_recorded_by_both(one, other, key))
         {
             if one.config[key] != other.config[key] {
                 say(format!("{key} is {} in A and {} in B", one.config[key], other.config[key]));
@@ -288,7 +288,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
             say(format!("topic configs differ: {a} in A, {b} in B"));
         }
     }
-    if let Some(text) = apart(a, b) {
+    if let Some(text) = sequential_warning(a, b) {
         say(text);
     }
     for (side, points) in [("A", a), ("B", b)] {
@@ -297,11 +297,11 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
             0 => {}
             alone => say(format!("{alone} points are in {side} only")),
         }
-        let mut folded = Folded::default();
+        let mut folded = MergedWarnings::default();
         for point in points {
             let name = point.name();
             folded.add_point(&name);
-            troubles(point).iter().for_each(|text| folded.add(&name, text));
+            load_failures(point).iter().for_each(|text| folded.add(&name, text));
             point.warnings().filter(|w| w.contains("load generator")).for_each(|w| folded.add(&name, w));
         }
         folded.sentences().into_iter().for_each(|text| say(format!("{side}: {text}")));
@@ -309,8 +309,8 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
     out
 }
 
-/// Says so if one side was measured after the other: what the machine did meanwhile then looks like a difference.
-fn apart(a: &[Point], b: &[Point]) -> Option<String> {
+/// Warns if one side was measured entirely after the other, because drift of the machine then looks like a difference.
+fn sequential_warning(a: &[Point], b: &[Point]) -> Option<String> {
     let span = |points: &[Point]| {
         let spans = points.iter().map(|p| p.measured);
         spans.fold((f64::MAX, 0.0f64), |all, one| (all.0.min(one.0), all.1.max(one.1)))
@@ -325,8 +325,8 @@ fn apart(a: &[Point], b: &[Point]) -> Option<String> {
     })
 }
 
-/// What makes a point's figures those of another load than was asked for.
-fn troubles(point: &Point) -> Vec<String> {
+/// Lists the failures that made a point's actual load differ from the requested one.
+fn load_failures(point: &Point) -> Vec<String> {
     let sum = |key: &str| point.repeats.iter().filter_map(|r| r[key].as_u64()).sum::<u64>();
     let refused = |key: &str| {
         let counts = point.repeats.iter().filter_map(|r| r[key].as_object()).flatten();
@@ -346,7 +346,7 @@ fn troubles(point: &Point) -> Vec<String> {
     out
 }
 
-/// The end of an interval; with two or three repeats it can be anywhere.
+/// Formats a bound of a confidence interval, which can be extreme with two or three repeats.
 fn bound(ratio: f64) -> String {
     match ratio {
         r if r > 99.0 => ">99".into(),
@@ -355,7 +355,7 @@ fn bound(ratio: f64) -> String {
     }
 }
 
-/// A number for people.
+/// Formats a number for display.
 pub fn figure(value: f64) -> String {
     match value.abs() {
         v if v >= 1e9 => format!("{:.2}G", value / 1e9),
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn unlike_workloads_are_refused_by_name() {
+    fn different_workloads_are_refused_and_the_error_names_the_field() {
         let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[point("b", 4, "h", &[1.0])]);
         let text = refused.err().unwrap();
         assert!(text.contains("partitions is 1 in A and 4 in B"), "{text}");
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn what_consumers_and_proofs_ask_for_is_part_of_the_workload() {
+    fn consumer_and_verification_options_are_part_of_the_workload() {
         let with = |key: &str, value: Value| {
             let mut point = point("p", 1, "h", &[1.0]);
             point.config[key] = value;
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_were_refused_or_not_sent_are_warned_of() {
+    fn rejected_or_unsent_records_cause_a_warning() {
         let (a, mut b) = (point("a", 1, "h", &[1.0]), point("b", 1, "h", &[1.0]));
         b.repeats[0]["produce_errors"] = json!({ "10": 3, "7": 1 });
         b.repeats[0]["unsent_records"] = json!(5);
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_without_a_parameter_is_held_against_each_of_its_values() {
+    fn a_broker_without_a_parameter_is_compared_with_each_of_its_values() {
         let with = |durability: &str, partitions: u64| {
             let mut point = point("thalweg", partitions, "h", &[2.0]);
             point.varied.insert("durability".into(), durability.into());
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_that_were_measured_one_after_the_other_are_warned_of() {
+    fn measurements_that_were_not_interleaved_cause_a_warning() {
         let at = |from: f64| Point { measured: (from, from + 10.0), ..point("p", 1, "h", &[1.0]) };
         let table = |a, b| Comparison::of(&[at(a)], &[at(b)]).unwrap().table();
         assert!(table(0.0, 10.0).contains("warning: A was measured before B"));
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn other_hosts_are_warned_of_and_noise_is_called_noise() {
+    fn different_hosts_cause_a_warning_and_noise_is_not_reported_as_a_difference() {
         let a = [point("a", 1, "h", &[100.0, 103.0, 98.0]), point("a", 4, "h", &[200.0, 201.0, 203.0])];
         let b = [point("b", 1, "i", &[99.0, 104.0, 101.0]), point("b", 4, "i", &[300.0, 301.0, 299.0])];
         let compared = Comparison::of(&a, &b).unwrap();

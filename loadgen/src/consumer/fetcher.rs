@@ -1,8 +1,8 @@
 //! Reads the partitions of one consumer that one broker leads, over one connection.
 //!
-//! Uses a fetch session (KIP-227), so that a request names only the partitions that moved; a broker
-//! that grants none gets full requests. Records are not unpacked, except packed ones for their
-//! time, and all of them in a proof.
+//! It uses a fetch session (KIP-227), so that a request lists only the partitions whose offset changed. A
+//! broker that grants no session gets full requests. Records are not decoded, except for the timestamps in
+//! compressed batches, and all of them with `--verify`.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -18,13 +18,13 @@ use crate::wire::request::{self, FetchHead};
 use crate::wire::response::{self, Fetched};
 use crate::wire::{WireError, error};
 
-/// How long a broker may hold a request that has nothing to return; also how fast a consumer notices the end.
+/// The `max_wait_ms` of a fetch. It also bounds how long a consumer takes to notice the end of the run.
 const MAX_WAIT_MS: i32 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The aborted transactions of one response, which the reader has to leave out by itself.
+/// The aborted transactions of one response, which the consumer must filter out.
 struct Aborted {
-    /// `(first offset, producer id)`, the next one last.
+    /// `(first offset, producer id)` of the aborted transactions still ahead, with the next one at the end.
     coming: Vec<(i64, i64)>,
     open: HashSet<i64>,
 }
@@ -36,7 +36,7 @@ impl Aborted {
         Self { coming, open: HashSet::new() }
     }
 
-    /// Asked of each batch in order.
+    /// Whether the batch belongs to an aborted transaction. Must be called for each batch in order.
     fn has(&mut self, batch: &BatchView<'_>) -> bool {
         while let Some((_, producer)) = self.coming.pop_if(|(first, _)| *first < batch.next_offset()) {
             self.open.insert(producer);
@@ -56,7 +56,7 @@ struct Position {
     index: u32,
     offset: i64,
     high_watermark: i64,
-    /// Moved since the broker was last told.
+    /// Whether the fetch offset has changed since it was last sent to the broker.
     is_stale: bool,
 }
 
@@ -108,7 +108,7 @@ impl<'a> Fetcher<'a> {
         self.positions.iter().map(|p| (p.index, p.offset))
     }
 
-    /// Reads until it is finished or the route is broken.
+    /// Fetches until the consumer is finished or the route is broken.
     pub async fn run(&mut self, connection: &Connection, router: &Router, window: &Window) {
         let mut frames = connection.frames();
         while !self.route.is_broken() && !self.share.is_finished(window, router, self.offsets()) {
@@ -167,7 +167,7 @@ impl<'a> Fetcher<'a> {
         request::fetch(self.correlation, &head, &topics)
     }
 
-    /// Takes in one response; true if it held errors, so that the next request should not follow at once.
+    /// Processes one response. Returns true if it had errors, so that the next request should back off.
     async fn receive(&mut self, frames: &mut Frames, window: &Window) -> io::Result<bool> {
         let Some(frame) = frames.next().await? else { return Err(io::ErrorKind::ConnectionReset.into()) };
         let now = self.share.plan.clock.now();
@@ -253,7 +253,8 @@ impl<'a> Fetcher<'a> {
                 }
                 Err(e) => {
                     self.share.corrupt(&e);
-                    // Nothing after it can be found; a consumer that stopped here would never end.
+                    // The rest of the response cannot be parsed. Skip an offset, or the consumer would be
+                    // stuck here forever.
                     self.positions[at].offset += 1;
                 }
             }

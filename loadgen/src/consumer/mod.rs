@@ -1,5 +1,6 @@
-//! One consumer: it reads its share of the partitions, each by one consumer only, with a [`fetcher`] for each broker
-//! that leads any of them. After a leader change it continues at the offsets that it had reached.
+//! One consumer. It reads the partitions assigned to it, with a [`fetcher`] for each broker that leads any of
+//! them. Each partition has only one consumer. After a leader change it continues at the offsets that it had
+//! reached.
 
 mod fetcher;
 mod records;
@@ -20,7 +21,7 @@ use crate::route::{Disruption, Route, Router};
 use crate::stats::Stats;
 use fetcher::Fetcher;
 
-/// What the worker hands to each of its consumers.
+/// The partitions and shared state that the worker passes to each of its consumers.
 pub struct Share {
     pub plan: Arc<Plan>,
     /// Indices into [`Plan::placed`], all led by one broker at the start.
@@ -35,8 +36,9 @@ impl Share {
         &self.plan.progress[self.worker]
     }
 
-    /// With producers in the run: everything they had acknowledged has been read.
-    /// Without, replaying or catching up: time is up, and a pause that outlasted the window has ended.
+    /// Whether the consumer is done. With producers, it must have read all acknowledged records. Without
+    /// producers, or with `--replay` or `--lag`, the measurement window must be over and no failover pause in
+    /// progress.
     fn is_finished(
         &self,
         window: &Window,
@@ -73,7 +75,7 @@ impl Consumer {
         self.router.connect().await
     }
 
-    /// `route` was opened before the start.
+    /// Consumes until it is finished. `route` was connected before the run started.
     pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
         if self.share.plan.traffic.goal == Goal::CatchUp {
             let early_ns = window.start_ns.saturating_sub(self.share.plan.clock.now());
@@ -87,7 +89,7 @@ impl Consumer {
         }
         let plan = &self.share.plan;
         if plan.targets.get().is_some() && !plan.traffic.replay {
-            // It has read everything, so it waits for no leader.
+            // The consumer has read everything, so it need not wait for a leader.
             self.router.resume(plan.clock.now());
         }
         Ok(())

@@ -1,16 +1,16 @@
-//! What every kind of consumer does with the records that it receives: it counts, times and verifies them.
+//! Counts, times and verifies received records, for every kind of consumer.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Share;
 use crate::log_reader::{BatchError, BatchView, Checks};
-use crate::payload::{self, ProofError};
+use crate::payload::{self, PayloadError};
 use crate::plan::Window;
 
 impl Share {
     pub(super) fn checks(&self) -> Checks {
-        if self.plan.traffic.proved { Checks::Crc } else { Checks::None }
+        if self.plan.traffic.verifiable { Checks::Crc } else { Checks::None }
     }
 
     pub(super) fn count_error(&self) {
@@ -36,7 +36,7 @@ impl Share {
         seen.example(|| error.to_string());
     }
 
-    /// Returns the records of the batch that lie within `offsets`.
+    /// Processes a batch, and returns the number of its records that lie within `offsets`.
     pub(super) fn take_batch(
         &self,
         index: u32,
@@ -51,15 +51,15 @@ impl Share {
         let position =
             |offset: i64| offset.saturating_sub(batch.base_offset).clamp(0, batch.count.max(0).into()) as u64;
         let wanted = position(offsets.start)..position(offsets.end);
-        if self.plan.traffic.proved {
-            self.prove(index, batch, &wanted, now, window);
+        if self.plan.traffic.verifiable {
+            self.verify_records(index, batch, &wanted, now, window);
         } else if let Err(e) = self.time(batch, &wanted, now, window) {
             self.corrupt(&e);
         }
         wanted.end - wanted.start
     }
 
-    /// End-to-end latency of a batch whose first record carries the times of all.
+    /// Records the end-to-end latency of a batch whose first record carries the send times of all its records.
     fn time(
         &self,
         batch: &BatchView<'_>,
@@ -70,7 +70,7 @@ impl Share {
         let records = batch.unpack()?;
         let Some(first) = records.iter().next().transpose()? else { return Ok(()) };
         let Some(timed) = payload::read_timed(first.value) else { return Ok(()) };
-        // A replay reads a record again and again: its age then says nothing.
+        // `--replay` reads a record repeatedly, so its age is meaningless.
         if timed.run != self.plan.run || self.plan.traffic.replay {
             return Ok(());
         }
@@ -95,8 +95,8 @@ impl Share {
         Ok(())
     }
 
-    /// Checks every byte of every record, and notes which ones came.
-    fn prove(&self, index: u32, batch: &BatchView<'_>, wanted: &Range<u64>, now: u64, window: &Window) {
+    /// Verifies every byte of every record, and notes which records were received.
+    fn verify_records(&self, index: u32, batch: &BatchView<'_>, wanted: &Range<u64>, now: u64, window: &Window) {
         let mut seen = self.seen.borrow_mut();
         let placed = &self.plan.placed[index as usize];
         let place =
@@ -118,16 +118,16 @@ impl Share {
             if !wanted.contains(&(i as u64)) {
                 continue;
             }
-            match record.map(|r| payload::read_proved(r.value)) {
-                Ok(Ok(p)) if self.is_elsewhere(&p, index) => {
+            match record.map(|r| payload::read_verifiable(r.value)) {
+                Ok(Ok(p)) if self.is_misplaced(&p, index) => {
                     seen.misplaced += 1;
                     seen.example(|| format!("{}: belongs to partition index {}", place(offset), p.partition));
                 }
                 Ok(Ok(p)) => {
                     seen.note(&p, index, offset);
-                    self.time_proved(&p, now, window);
+                    self.time_verifiable(&p, now, window);
                 }
-                Ok(Err(ProofError::Foreign)) => seen.foreign += 1,
+                Ok(Err(PayloadError::Foreign)) => seen.foreign += 1,
                 Ok(Err(e)) => {
                     seen.corrupt += 1;
                     seen.example(|| format!("{}: {e:?}", place(offset)));
@@ -140,12 +140,12 @@ impl Share {
         }
     }
 
-    /// Partition indices only compare within one run.
-    fn is_elsewhere(&self, p: &payload::Proved, index: u32) -> bool {
+    /// Whether the record was written for another partition. Partition indices are comparable only within one run.
+    fn is_misplaced(&self, p: &payload::Verifiable, index: u32) -> bool {
         p.run == self.plan.run && p.partition != index
     }
 
-    fn time_proved(&self, p: &payload::Proved, now: u64, window: &Window) {
+    fn time_verifiable(&self, p: &payload::Verifiable, now: u64, window: &Window) {
         let intended = self.plan.clock.from_unix_us(p.unix_us);
         if p.run == self.plan.run && intended >= 0 && window.contains(intended as u64) {
             self.stats.borrow_mut().end_to_end.record(now.saturating_sub(intended as u64), 1);

@@ -1,4 +1,4 @@
-//! Reading requests and writing responses of the fake broker, at the versions that `run` speaks.
+//! Decodes requests and encodes responses for the fake broker, at the API versions that `run` uses.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use super::{Shared, locked, share};
 use crate::wire::decode::Decoder;
 use crate::wire::{self, WireError, error};
 
-/// A Produce of one batch, as far as the fake broker cares.
+/// The fields that the fake broker needs from a Produce request with one batch.
 #[derive(Debug)]
 pub struct Produce<'a> {
     correlation: i32,
@@ -89,7 +89,7 @@ pub fn produced(p: &Produce<'_>, outcome: Result<i64, i16>) -> Vec<u8> {
     r.finish()
 }
 
-/// Any request but Produce.
+/// Builds the response to any request except Produce.
 pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut d = Decoder::new(frame);
     let key = d.i16("api key")?;
@@ -185,7 +185,7 @@ fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), W
     Ok(())
 }
 
-/// The last broker that is up coordinates everything.
+/// The last live broker is the coordinator for every key.
 fn find_coordinator(shared: &Shared, r: &mut Reply) {
     let (broker, address) = locked(&shared.topology).listed().pop().unwrap_or((0, shared.addresses[0]));
     r.i32(0);
@@ -256,7 +256,7 @@ fn list_offsets(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Rep
     Ok(())
 }
 
-/// Grants no session. Waits for data in steps of a millisecond, as long as the request allows.
+/// Serves a Fetch without a fetch session. Polls for data every millisecond, up to the request's maximum wait.
 fn fetch(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
     d.i32("replica")?;
     let deadline = Instant::now() + Duration::from_millis(d.i32("max wait")?.max(0) as u64);

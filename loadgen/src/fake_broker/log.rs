@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use super::answer::Produce;
 use crate::batch::CRC_FROM;
 
-/// A lie that `--verify` must find out.
+/// An injected fault that `--verify` must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
-    /// Number of the Produce request that it strikes.
+    /// Number of the Produce request that the fault affects.
     pub at: u64,
 }
 
@@ -19,11 +19,11 @@ pub enum FaultKind {
     Lose,
     /// Stored twice.
     Duplicate,
-    /// Two neighbours change places.
+    /// Two adjacent batches are swapped.
     Reorder,
     /// One bit flipped.
     Corrupt,
-    /// One bit flipped, and the batch CRC made to fit.
+    /// One bit is flipped, and the batch CRC is recomputed to match.
     CorruptWithCrc,
     /// Stored in the next partition.
     Misplace,
@@ -47,9 +47,9 @@ pub(super) struct Log {
     pub end: i64,
     /// `(base offset, bytes)` in order of offsets.
     pub batches: Vec<(i64, Vec<u8>)>,
-    /// (producer id, base sequence) -> base offset, for answering duplicates as Kafka does.
+    /// (producer id, base sequence) -> base offset, to respond to duplicates as Kafka does.
     sequences: HashMap<(i64, i32), i64>,
-    /// By producer id.
+    /// The next expected sequence number, by producer id.
     next_sequences: HashMap<i64, i32>,
 }
 
@@ -101,7 +101,8 @@ impl Log {
         self.batches.push((base, bytes));
     }
 
-    /// Batches of one size change places; their offsets stay where they were.
+    /// Swaps the last two batches, but not their base offsets. This is exact only for batches with the same
+    /// record count.
     fn swap_last_two(&mut self) {
         let n = self.batches.len();
         if n < 2 {

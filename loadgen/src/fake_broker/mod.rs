@@ -1,9 +1,10 @@
-//! A broker that only acknowledges: the instrument's own test bench.
+//! A broker that only acknowledges, for testing the load generator itself.
 //!
-//! It answers the requests of `run`, on a thread per connection, with the delays and faults that a [`Script`]
-//! asks for. As a sink it throws record bytes away inside the kernel (MSG_TRUNC), so that the load generator
-//! is what is measured. With `store` it keeps batches in memory, can be read back, and damages them on
-//! demand: the canaries of `--verify`. It can pose as a cluster whose leaders change. It persists nothing; it is no Kafka broker.
+//! It serves the requests of `run`, with a thread per connection, and with the delays and faults of a
+//! [`Script`]. As a sink, it discards record bytes inside the kernel (MSG_TRUNC), so that only the load
+//! generator is measured. With `store`, it keeps batches in memory, serves fetches, and corrupts batches on
+//! demand to test `--verify`. It can simulate a cluster with leader changes. It persists nothing, and is not
+//! a real Kafka broker.
 
 mod answer;
 mod log;
@@ -29,7 +30,8 @@ pub use share::ShareScript;
 pub use topology::Change;
 use topology::{State, Topology};
 
-/// Bytes of a request read before its kind is known; holds a Produce up to its batch for usual topic names.
+/// Bytes of a request that are read before its API is known. With usual topic names, they cover a Produce up
+/// to its batch.
 const HEAD_BYTES: usize = 192;
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
@@ -40,36 +42,35 @@ pub struct Script {
     pub partitions: u32,
     /// Keep batches for Fetch.
     pub store: bool,
-    /// Once, this long after the first Produce, answer nothing for the second duration.
+    /// `(delay, length)` of a single stall without any responses; the delay counts from the first Produce.
     pub stall: Option<(Duration, Duration)>,
-    /// Delay of each Produce, taken in turn over all connections; empty for none.
+    /// Delays of Produce responses, used round-robin over all connections; empty for none.
     pub delays: Vec<Duration>,
-    /// Remember when each Produce came and was answered: see [`FakeBroker::held`].
+    /// Record when each Produce arrived and when its response was sent: see [`FakeBroker::held`].
     pub timed: bool,
-    /// What to do to the stored batches.
+    /// The fault to inject into the stored batches.
     pub fault: Option<Fault>,
-    /// Break the connection instead of answering every n-th Produce, which is
-    /// stored all the same; 0 for never.
+    /// Close the connection instead of responding to every n-th Produce, which is still stored; 0 for never.
     pub drop_every: u64,
-    /// What CreateTopics is answered with.
+    /// The error code of CreateTopics responses.
     pub creation_error: i16,
-    /// How long after that answer Metadata does not know the topics yet.
+    /// How long after CreateTopics the topics are still missing from Metadata responses.
     pub creation: Duration,
-    /// How long after its start Metadata knows no topics.
+    /// How long after startup Metadata responses list no topics.
     pub start: Duration,
     /// Brokers besides the first, on ports of their own.
     pub peers: usize,
-    /// Each happens after the Produce request of its number is stored, and before that is answered.
+    /// Each change happens after the Produce request with that number is stored, and before its response.
     pub changes: Vec<(u64, Change)>,
     /// The Produce request of this number loses its connection, and is stored after the next one. Needs `store`.
     pub late: Option<u64>,
-    /// An error code, and how many Fetch requests get it at first.
+    /// An error code, and the number of initial Fetch requests that fail with it.
     pub fetch_refusals: (i16, u64),
     /// Offer a share group. Needs `store`, one partition, and batches below 16 KiB.
     pub share: Option<ShareScript>,
 }
 
-/// A running broker; dropping the handle stops it accepting.
+/// A running fake broker. It stops accepting connections when this handle is dropped.
 #[derive(Debug)]
 pub struct FakeBroker {
     pub address: SocketAddr,
@@ -91,7 +92,7 @@ struct Shared {
     fetched: AtomicU64,
     /// The request that [`Script::late`] holds back.
     late: Mutex<Option<Vec<u8>>>,
-    /// By client.
+    /// The processing intervals of Produce requests, by client address.
     held: Mutex<HashMap<SocketAddr, Vec<Range<Instant>>>>,
     producer_ids: AtomicI64,
     created: OnceLock<Instant>,
@@ -141,12 +142,13 @@ impl FakeBroker {
         self.shared.produced.load(Ordering::Relaxed)
     }
 
-    /// For each connection in order: from after a Produce had begun to arrive until before its answer left.
+    /// For each connection, the interval of each Produce: from just after it began to arrive until just
+    /// before its response was sent.
     pub fn held(&self) -> Vec<Vec<Range<Instant>>> {
         locked(&self.shared.held).values().cloned().collect()
     }
 
-    /// Topics that it was asked to delete.
+    /// The number of topics in DeleteTopics requests so far.
     pub fn deleted(&self) -> u64 {
         self.shared.deleted.load(Ordering::Relaxed)
     }
@@ -156,7 +158,7 @@ impl Drop for FakeBroker {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::Release);
         for broker in (0..self.shared.addresses.len()).filter(|b| self.shared.state(*b) != State::Killed) {
-            // Wakes the accept loop; if it cannot be reached it has ended already.
+            // Wakes the accept loop. If the connect fails, the loop has already ended.
             let _woken = TcpStream::connect(self.shared.addresses[broker]);
         }
     }
@@ -168,7 +170,7 @@ fn accept(listener: &TcpListener, broker: usize, shared: &Arc<Shared>, cpu: Opti
         let pinned =
             set.set(cpu).and_then(|()| nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &set));
         if let Err(e) = pinned {
-            tell!("fake broker: not pinned to CPU {cpu}: {e}");
+            try_eprintln!("fake broker: not pinned to CPU {cpu}: {e}");
         }
     }
     for stream in listener.incoming() {
@@ -178,7 +180,7 @@ fn accept(listener: &TcpListener, broker: usize, shared: &Arc<Shared>, cpu: Opti
         let Ok(stream) = stream else { continue };
         let shared = shared.clone();
         thread::spawn(move || {
-            // A client that goes away ends its thread, as it should.
+            // An error means that the client disconnected, which ends its thread.
             let _gone = Session { stream, broker, shared: &shared }.serve();
         });
     }
@@ -230,7 +232,7 @@ impl Session<'_> {
         Err(io::ErrorKind::ConnectionAborted.into())
     }
 
-    /// Grows `frame` to `target` bytes, as they come.
+    /// Reads from the socket until `frame` has `target` bytes.
     fn read_to(&mut self, frame: &mut Vec<u8>, target: usize) -> io::Result<()> {
         let missing = target.saturating_sub(frame.len()) as u64;
         let got = (&mut self.stream).take(missing).read_to_end(frame)?;
@@ -271,7 +273,7 @@ impl Session<'_> {
         Ok((parsed.acks != 0).then(|| answer::produced(&parsed, outcome)))
     }
 
-    /// Drops bytes inside the kernel: TCP does not copy what MSG_TRUNC asks for (tcp(7)).
+    /// Discards bytes inside the kernel: with MSG_TRUNC, TCP does not copy them (tcp(7)).
     fn discard(&mut self, mut left: usize) -> io::Result<()> {
         let mut window = vec![0; left.min(1 << 20)];
         while left > 0 {
@@ -341,7 +343,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Holds the answer back as the script says.
+    /// Delays the response according to the script.
     fn wait(&self, number: u64, received: Instant) {
         let start = *self.first_produce.get_or_init(|| received);
         let mut due = received;

@@ -16,18 +16,18 @@ pub(super) const APIS: [Api; 4] = [
     wire::DESCRIBE_SHARE_GROUP_OFFSETS,
 ];
 const TOPIC_ID: TopicId = [1; 16];
-/// The index of the batch that a fault strikes.
+/// The index of the batch that the fault affects.
 const VICTIM: usize = 3;
 
-/// What the share group does with one of the first batches. Its start offset passes the batch in any case.
+/// The fault that the share group injects into one of the first batches. Its start offset passes the batch in any case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShareScript {
     Sound,
-    /// Never delivered.
+    /// The batch is never delivered.
     Skip,
-    /// Delivered again after its acceptance was confirmed.
+    /// The batch is delivered again after its acceptance was confirmed.
     Repeat,
-    /// Its acknowledgement is refused, and it is not delivered again.
+    /// The batch's acknowledgement is refused, and the batch is not delivered again.
     Refuse,
     /// The connection breaks before its acceptance is confirmed.
     Disconnect,
@@ -39,7 +39,7 @@ pub(super) struct Queue {
     /// The index of the batch that is delivered next, and the offset after the previous one.
     next: usize,
     start_offset: i64,
-    /// The base offset of the victim, until it has been acknowledged.
+    /// The base offset of the faulty batch, until it has been acknowledged.
     victim: Option<i64>,
     is_repeat_due: bool,
 }
@@ -49,7 +49,7 @@ impl Reply {
         parts.iter().for_each(|part| self.0.extend_from_slice(part));
     }
 
-    /// Up to 16 KiB.
+    /// Writes a compact byte string of up to 16 KiB.
     fn compact_bytes(&mut self, bytes: &[u8]) {
         let n = bytes.len() + 1;
         let (short, long) = ([n as u8], [n as u8 | 0x80, (n >> 7) as u8]);
@@ -57,7 +57,7 @@ impl Reply {
     }
 }
 
-/// Any request in the flexible encoding.
+/// Builds the response to any request that uses the flexible encoding.
 pub(super) fn answer(shared: &Shared, key: i16, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
     d.tags()?;
     r.put(&[&[0; 5]]);
@@ -106,7 +106,7 @@ fn session(shared: &Shared, is_fetch: bool, d: &mut Decoder<'_>, r: &mut Reply) 
     Ok(())
 }
 
-/// Of each acknowledgement batch.
+/// Reads the first offset of each acknowledgement batch.
 fn first_offsets(d: &mut Decoder<'_>) -> Result<Vec<i64>, WireError> {
     let batch = |d: &mut Decoder<'_>| {
         let (first, _last) = (d.i64("first offset")?, d.i64("last offset")?);

@@ -84,12 +84,12 @@ impl Topology {
         self.leaders.iter_mut().for_each(|(_, wait)| *wait = wait.saturating_sub(1));
     }
 
-    /// The error of a read from `broker`.
+    /// The error code for a read of `partition` from `broker`.
     pub fn read_error(&self, broker: usize, partition: i32) -> i16 {
         if self.leader(partition) == Some(broker) { error::NONE } else { error::NOT_LEADER_OR_FOLLOWER }
     }
 
-    /// The error of a write to `broker`.
+    /// The error code for a write of `partition` to `broker`.
     pub fn write_error(&mut self, broker: usize, partition: i32) -> i16 {
         let Some(left) = self.refusals.1.checked_sub(1) else { return self.read_error(broker, partition) };
         self.refusals.1 = left;

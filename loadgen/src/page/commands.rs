@@ -1,20 +1,20 @@
-//! Commands that measure a point again, for a shell.
+//! Shell commands that repeat the measurement of a point.
 
 use serde_json::Value;
 
 use crate::stored::Point;
 
-/// Options of a run that held for that run alone: a process that has ended, a file that was read and removed.
-const OF_ONE_RUN: [&str; 2] = ["--server-pid", "--json"];
+/// Options that are valid for one run only: the id of a process that has exited, and a temporary file.
+const PER_RUN_OPTIONS: [&str; 2] = ["--server-pid", "--json"];
 
 /// The load generator's command. `--server-pid` and `--json` are left out.
 pub fn load(point: &Point) -> String {
     let mut words = point.command.iter().map(String::as_str);
     let mut out = Vec::new();
     while let Some(word) = words.next() {
-        if OF_ONE_RUN.contains(&word) {
+        if PER_RUN_OPTIONS.contains(&word) {
             words.next();
-        } else if !OF_ONE_RUN
+        } else if !PER_RUN_OPTIONS
             .iter()
             .any(|option| word.strip_prefix(option).is_some_and(|r| r.starts_with('=')))
         {
@@ -35,7 +35,7 @@ pub fn server(point: &Point) -> String {
     }
 }
 
-/// A command that a shell takes back as it was.
+/// Joins `words` into a command line, quoted for a shell.
 fn shell<'a>(words: impl Iterator<Item = &'a str>) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     let quoted = words.map(|w| match !w.is_empty() && w.chars().all(plain) {
@@ -51,7 +51,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn commands_survive_a_shell() {
+    fn commands_are_quoted_for_a_shell() {
         assert_eq!(
             shell(["run", "--topic-config", "a=b c", "it's"].into_iter()),
             "run --topic-config 'a=b c' 'it'\\''s'"
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_held_for_one_run_is_not_repeated_and_the_broker_keeps_its_cpus() {
+    fn repeat_commands_omit_per_run_options_and_keep_the_brokers_cpus() {
         let text = "loadgen run --server-pid 17 --acks 1 --json=/tmp/x --json y --topic t";
         let point = Point {
             command: text.split(' ').map(str::to_string).collect(),

@@ -1,5 +1,5 @@
-//! What the page shows, as the JSON inside it. Percentiles come from the histograms of the runs, added up
-//! over repeats; nothing is averaged, and the page computes nothing but positions on a screen.
+//! The data of the HTML report, which is embedded as JSON. Percentiles come from the runs' histograms, merged
+//! over repeats and never averaged. The page's script computes only screen positions.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,10 +15,10 @@ use crate::report::PERCENTILES;
 use crate::stored::Point;
 use crate::sweep::search;
 use crate::sweep::store::Plan;
-use crate::warnings::Folded;
+use crate::warnings::MergedWarnings;
 use crate::{buckets, compare};
 
-/// Rows of the heat map: four to an octave.
+/// Histogram buckets per heat map row, which gives four rows per power of two.
 const SUBS_PER_ROW: usize = 8;
 /// Columns of a heat map, over all repeats.
 const COLUMNS_MAX: usize = 160;
@@ -28,7 +28,7 @@ pub struct Page {
     pub title: String,
     pub answers: Vec<Answer>,
     pub brokers: Vec<String>,
-    /// What a reader must know before believing the figures.
+    /// Warnings about the reliability of the figures.
     pub warnings: Vec<String>,
     pub hosts: Vec<Value>,
     /// Lower edge of each row of all heat maps, in microseconds.
@@ -37,12 +37,12 @@ pub struct Page {
     pub cards: Vec<Card>,
 }
 
-/// What is drawn together: one point as each broker measured it.
+/// One chart card: a single point, as measured on each broker.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Card {
     pub name: String,
-    /// Places in the page's `points`. A broker that lacks a parameter (Kafka has no `durability`) is on the card of
-    /// each of its values.
+    /// Indices into the page's `points`. A broker that lacks a parameter (Kafka has no `durability`) appears
+    /// on the card of each of its values.
     pub points: Vec<usize>,
 }
 
@@ -56,7 +56,7 @@ pub struct PointData {
     pub server_command: String,
     pub topic_config: Value,
     pub is_open_loop: bool,
-    /// Its throughput is that of its consumers.
+    /// Whether the consumers started behind. The point's throughput is then the consumers' rate.
     pub has_lag: bool,
     /// `name -> one value of each repeat`.
     pub metrics: BTreeMap<&'static str, Vec<f64>>,
@@ -64,7 +64,7 @@ pub struct PointData {
     pub latencies: BTreeMap<&'static str, Curve>,
     pub over_time: OverTime,
     pub heat: Heat,
-    /// What a search for the highest rate found.
+    /// The result of `--search-max`, as text.
     pub search: Option<String>,
 }
 
@@ -86,9 +86,9 @@ pub struct OverTime {
     pub p50_us: Vec<f64>,
     pub p99_us: Vec<f64>,
     pub max_us: Vec<f64>,
-    /// Where another repeat begins.
+    /// The times at which later repeats begin.
     pub repeats_at: Vec<f64>,
-    /// Start and end of each time in which the load waited for a leader.
+    /// Start and end of each pause in which the load waited for a leader.
     pub pauses: Vec<(f64, f64)>,
 }
 
@@ -137,10 +137,10 @@ impl Page {
     }
 }
 
-/// Those of each broker, one after the other.
+/// The warnings of all points, grouped by broker.
 fn warnings(points: &[Point], brokers: &[String]) -> Vec<String> {
     let of = |broker: &String| {
-        let mut folded = Folded::default();
+        let mut folded = MergedWarnings::default();
         for p in points.iter().filter(|p| p.label == *broker) {
             folded.add_point(&p.name());
             p.warnings().for_each(|w| folded.add(&p.name(), w));
@@ -150,9 +150,9 @@ fn warnings(points: &[Point], brokers: &[String]) -> Vec<String> {
     brokers.iter().flat_map(of).collect()
 }
 
-/// What several brokers measured of one point comes together, also where one of them lacks a parameter.
+/// Orders the points so that the same point of different brokers is adjacent, even if one broker lacks a parameter.
 fn side_by_side(points: &[Point]) -> Vec<&Point> {
-    let first_of = |p: &Point| points.iter().position(|q| compare::are_one(p, q));
+    let first_of = |p: &Point| points.iter().position(|q| compare::points_match(p, q));
     let mut sorted: Vec<&Point> = points.iter().collect();
     sorted.sort_by_key(|p| first_of(p));
     sorted
@@ -160,10 +160,10 @@ fn side_by_side(points: &[Point]) -> Vec<&Point> {
 
 impl Card {
     fn of(points: &[&Point]) -> Vec<Self> {
-        let is_part = |p: &Point, whole: &Point| p.is_part_of(whole) && compare::are_one(p, whole);
+        let is_part = |p: &Point, whole: &Point| p.is_part_of(whole) && compare::points_match(p, whole);
         let mut by_parameters: Vec<usize> = (0..points.len()).collect();
         by_parameters.sort_by_key(|at| Reverse(points[*at].varied.len()));
-        // Whatever has no card yet gets one, so that nothing is left out.
+        // Every point that is not on a card yet gets a new card, so that none is left out.
         let mut wholes: Vec<usize> = Vec::new();
         for at in by_parameters {
             if !wholes.iter().any(|whole| is_part(points[at], points[*whole])) {
@@ -180,7 +180,7 @@ impl Card {
 }
 
 fn host(p: &Point) -> Value {
-    // Of a broker that ran already nothing says where its data is.
+    // The data disk is unknown for a broker that the sweep did not start.
     let is_of_data = p.server["disk"].is_object();
     let disk = if is_of_data { &p.server["disk"] } else { &p.host["disk"] };
     json!({
@@ -223,9 +223,10 @@ impl PointData {
 impl Curve {
     pub fn of(h: &Histogram<u64>) -> Self {
         let percentiles = PERCENTILES.iter().map(|(name, p)| (*name, h.value_at_percentile(*p))).collect();
-        // Past the last sample there is nothing to tell: the axis ends at one in `count`.
+        // The axis ends at the last sample, which is the quantile 1 - 1 / count.
         let end = h.len() as f64;
-        // Each from its exponent: rounding errors that add up would ask for the sample after the 90th of 100.
+        // Compute each value from its exponent: accumulated rounding errors would select the 91st of 100
+        // samples for p90.
         let axis = (0..).map(|step| 10f64.powf(f64::from(step) / 16.0)).take_while(|x| *x < end);
         let mut points: Vec<(f64, u64)> =
             axis.map(|x| (x, h.value_at_percentile(100.0 - 100.0 / x))).collect();
@@ -249,7 +250,7 @@ fn series(p: &Point) -> (Vec<(f64, Interval)>, Vec<f64>) {
     (out, begins)
 }
 
-/// On the axis of [`series`], without the parts that lie in a warm-up or a drain.
+/// The pauses on the time axis of [`series`], without the parts that lie in a warm-up or a drain.
 fn pauses(p: &Point, (intervals, begins): &(Vec<(f64, Interval)>, Vec<f64>)) -> Vec<(f64, f64)> {
     let ends = begins.iter().skip(1).copied().chain(intervals.last().map(|(at, i)| at + i.seconds));
     let mut out = Vec::new();
@@ -299,7 +300,7 @@ impl Heat {
         out
     }
 
-    /// Counts rows from the lowest that any of them has; returns where each begins, in microseconds.
+    /// Renumbers the rows from the lowest that any heat map uses. Returns each row's lower bound in microseconds.
     fn share_rows<'h>(heats: impl Iterator<Item = &'h mut Self>) -> Vec<f64> {
         let mut heats: Vec<_> = heats.collect();
         let rows = heats.iter().flat_map(|h| &h.cells).map(|(_, row, _)| *row);
@@ -333,7 +334,7 @@ mod tests {
 
     #[test]
     fn the_curve_passes_through_the_percentiles_of_the_table() {
-        // Every sample is another value, so that its neighbour would be seen.
+        // All samples are distinct, so that an off-by-one error is visible.
         for samples in [20u64, 100, 1000, 100_000] {
             let mut h = Histogram::<u64>::new_with_bounds(1, 3_600_000_000, 5).unwrap();
             (1..=samples).for_each(|us| h.record(us).unwrap());
@@ -347,7 +348,7 @@ mod tests {
         }
     }
 
-    /// Label, what varies, and configuration.
+    /// The label, varied parameters and configuration of a point.
     type Measured<'a> = (&'a str, &'a [(&'a str, &'a str)], Value);
 
     /// Name and brokers of each card.
@@ -365,12 +366,12 @@ mod tests {
     }
 
     #[test]
-    fn a_card_has_what_compare_would_hold_against_each_other() {
+    fn a_card_groups_the_points_that_compare_would_pair() {
         let found = cards(&[
             ("thalweg", &[("acks", "all"), ("durability", "disk")], json!({ "acks": -1 })),
             ("thalweg", &[("acks", "1"), ("durability", "os")], json!({ "acks": 1 })),
             ("kafka", &[("acks", "all")], json!({ "acks": -1 })),
-            // Of a version that did not write down what it asked for.
+            // A result from an older version, which did not record its workload.
             ("old", &[("durability", "os")], json!({})),
         ]);
         let expected =
@@ -380,7 +381,7 @@ mod tests {
 
     #[test]
     fn every_measurement_is_on_a_card() {
-        // `old` goes with either of the others, which do not go together.
+        // `old` matches either of the other two, which do not match each other.
         let found = cards(&[
             ("one", &[("size", "1")], json!({ "acks": 1 })),
             ("old", &[("size", "1"), ("shards", "2")], json!({})),
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_stand_side_by_side_and_their_heat_maps_share_rows() {
+    fn brokers_are_shown_side_by_side_and_their_heat_maps_share_rows() {
         let point = |label: &str, varied: &[(&str, &str)], bucket: usize| Point {
             label: label.into(),
             varied: varied.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),

@@ -1,7 +1,7 @@
-//! `report`: one HTML file that needs nothing else, and the same summary on the terminal.
+//! `report`: writes a self-contained HTML file, and prints the same summary on the terminal.
 //!
-//! The charts are drawn by Apache ECharts, which is part of the program and of every page; the page's own
-//! script (`assets/report.js`) only says what goes where.
+//! Apache ECharts draws the charts, and is embedded in the program and in every page. The page's own script
+//! (`assets/report.js`) only does the layout.
 
 mod commands;
 pub mod data;
@@ -46,9 +46,9 @@ pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
     Ok(true)
 }
 
-/// The whole page.
+/// Renders the complete HTML page.
 pub fn html(page: &Page) -> Result<String, String> {
-    // In a script element only `</` could end it early; JSON has the same text for it.
+    // Only `</` could end a script element early, so replace `<` with its JSON escape.
     let json = serde_json::to_string(page).map_err(|e| e.to_string())?.replace('<', "\\u003c");
     let parts = [("/*STYLE*/", STYLE), ("/*ECHARTS*/", ECHARTS), ("/*SCRIPT*/", SCRIPT), ("/*DATA*/", &json)];
     let mut out = String::with_capacity(ECHARTS.len() + json.len() + 100_000);
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_holds_everything_and_asks_the_network_for_nothing() {
+    fn the_page_is_self_contained_and_loads_nothing_from_the_network() {
         let page = Page {
             title: "</script><b>".into(),
             answers: vec![],

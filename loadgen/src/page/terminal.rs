@@ -7,7 +7,7 @@ use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::{median, range};
 
-/// From one eighth of a character to all of it.
+/// Block characters, from one eighth of the height to the full height.
 pub const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const BAR_WIDTH: usize = 16;
 const SPARK_WIDTH: usize = 24;
@@ -47,7 +47,7 @@ pub fn summary(page: &Page) -> String {
     out
 }
 
-/// From the lowest to the highest repeat, as a share of their median.
+/// The range from the lowest to the highest repeat, relative to their median.
 fn spread(p: &PointData) -> String {
     let names = ["records_per_second", "consumed_records_per_second"];
     let rates = names[usize::from(p.has_lag)..]
@@ -85,7 +85,8 @@ fn bar(share: f64) -> String {
     out
 }
 
-/// The worst of each stretch, so that a spike survives; heights are logarithmic, as latencies are.
+/// Each character shows the maximum of its values, so that spikes stay visible. Heights are logarithmic,
+/// which suits latencies.
 fn sparkline(values: &[f64]) -> String {
     let step = values.len().div_ceil(SPARK_WIDTH).max(1);
     let worst: Vec<f64> = values.chunks(step).map(|c| c.iter().copied().fold(0.0, f64::max)).collect();

@@ -1,5 +1,5 @@
-//! What the sending and the receiving half of a producer share, and what outlives both when time runs out:
-//! the batches that have no answer yet, and how far the sequence of records has come.
+//! The state that a producer's sender and receivers share: the batches in flight, and the number of the next
+//! record. It outlives them when the run times out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -11,9 +11,9 @@ use crate::ledger::Acked;
 use crate::pace::Schedule;
 use crate::route::{Cause, Route};
 
-/// A batch as decided, so that it can be built again byte for byte.
+/// The parameters of a batch, from which it can be rebuilt byte for byte.
 #[derive(Debug, Clone, Copy)]
-pub struct Decided {
+pub struct BatchSpec {
     /// Index into the producer's own partitions.
     pub target: usize,
     pub first_record: u64,
@@ -24,39 +24,39 @@ pub struct Decided {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Sent {
-    pub batch: Decided,
+    pub batch: BatchSpec,
     pub sent_ns: u64,
     pub correlation: i32,
-    /// Index into the route's links.
+    /// The connection that the batch was sent on, as an index into the route's links.
     pub link: usize,
     pub bytes: usize,
 }
 
 #[derive(Default)]
-pub struct Flight {
-    /// In the order of their sending, which on each link is that of their answers.
+pub struct InFlight {
+    /// The batches in flight, in send order, which on each connection is also the response order.
     pub queue: RefCell<VecDeque<Sent>>,
-    /// Told whenever a slot became free or the connection broke.
+    /// Notified whenever an in-flight slot becomes free or the connection breaks.
     pub changed: Notify,
-    /// When the newest slot became free, for telling our own slip from the broker's.
+    /// When an in-flight slot last became free. It separates the load generator's own send delay from the broker's.
     pub freed_ns: Cell<u64>,
     pub sender_done: Cell<bool>,
-    /// None in a closed loop.
+    /// The send schedule; `None` in a closed loop.
     pub schedule: Cell<Option<Schedule>>,
     pub next_record: Cell<u64>,
-    /// Taken back from a broken route, to go again first (idempotent only).
+    /// Batches that were in flight on a broken route, and are resent first (idempotent producers only).
     pub resend: RefCell<VecDeque<Sent>>,
-    /// Acknowledged in the transaction that is open.
+    /// The batches acknowledged in the open transaction.
     pub in_transaction: RefCell<Vec<Acked>>,
 }
 
-impl Flight {
-    /// Whether nothing more is sent on this link, and everything is answered.
+impl InFlight {
+    /// Whether the sender is done, and every request on this connection has its response.
     pub fn is_over(&self, link: usize) -> bool {
         self.sender_done.get() && self.oldest(link).is_none()
     }
 
-    /// The batch that the next response on `link` answers, and its position in the queue.
+    /// The oldest batch in flight on `link`, and its position in the queue.
     pub fn oldest(&self, link: usize) -> Option<(usize, Sent)> {
         self.queue.borrow().iter().copied().enumerate().find(|(_, sent)| sent.link == link)
     }

@@ -1,10 +1,10 @@
-//! Acknowledgements as figures: every record counts from its own intended time, in the worker's exact
-//! histograms and in the counters that others read meanwhile.
+//! Records the latency of acknowledgements, in the worker's exact histograms and in the live counters. Each
+//! record's latency counts from its own scheduled send time.
 
 use std::sync::atomic::Ordering;
 
 use super::Assignment;
-use super::flight::{Decided, Sent};
+use super::flight::{BatchSpec, Sent};
 use crate::pace::Schedule;
 use crate::plan::Window;
 use crate::stats::Stats;
@@ -32,8 +32,8 @@ pub fn record_ack(assignment: &Assignment, sent: &Sent, schedule: Option<&Schedu
     record_latency(window, &mut stats, sent, schedule, now);
 }
 
-/// Puts the records of a batch that belong to the window into the histograms, with their
-/// age at `now`; returns how many.
+/// Adds a batch's records within the measurement window to the histograms, with their age at `now`. Returns
+/// their number.
 pub fn record_latency(
     window: &Window,
     stats: &mut Stats,
@@ -53,7 +53,7 @@ pub fn record_latency(
 }
 
 /// Calls `each(intended time, records)`: in a closed loop all records of a batch have the same time.
-fn each_intended(batch: &Decided, schedule: Option<&Schedule>, mut each: impl FnMut(u64, u64)) {
+fn each_intended(batch: &BatchSpec, schedule: Option<&Schedule>, mut each: impl FnMut(u64, u64)) {
     let count = u64::from(batch.count);
     match schedule {
         None => each(batch.intended_ns, count),

@@ -1,11 +1,11 @@
-//! One producer: its batches in round robin over the partitions that one broker led at the start.
+//! One producer. It sends batches round-robin to the partitions that one broker led at the start.
 //!
-//! Closed loop, a send starts as soon as an in-flight slot is free. Open loop, every record has a due time
-//! fixed beforehand; a batch goes when it is full or its oldest record has waited `linger`, and whatever
-//! holds it up (no slot, a stalled broker) counts into the latency of its records.
+//! In a closed loop, a send starts as soon as an in-flight slot is free. In an open loop, every record has a
+//! scheduled time, and a batch is sent when it is full or its oldest record has waited for `linger`. Any
+//! delay (no free slot, a stalled broker) counts toward the latency of its records.
 //!
-//! Without idempotence nothing is ever sent twice: what was in flight when a connection broke or a
-//! leader changed is `unknown`. With it, the same batches go to the current leaders in the same order, with
+//! Without idempotence nothing is resent: batches in flight when a connection breaks or a leader changes
+//! count as `unknown`. With idempotence, the same batches go to the current leaders in the same order, with
 //! the same sequence numbers, until each is acknowledged.
 
 mod flight;
@@ -24,14 +24,14 @@ use std::sync::atomic::Ordering;
 use futures_util::future::join_all;
 
 use crate::batch::{Builder, REQUEST_ROOM, Shape, Stamp};
-use crate::ledger::{Acked, Transacted};
+use crate::ledger::{Acked, TransactionEntry};
 use crate::pace::{Alarm, Schedule};
-use crate::payload::{Proved, Timed};
+use crate::payload::{Verifiable, Timed};
 use crate::plan::{Goal, Plan, ProducerId, Progress, Window};
 use crate::route::{Disruption, Route, Router};
 use crate::stats::Stats;
 use crate::wire::request::{self, ProduceHead};
-use flight::{Decided, Flight, Sent};
+use flight::{BatchSpec, InFlight, Sent};
 use latency::record_ack;
 use receiver::Receiver;
 pub use settlement::Settlement;
@@ -39,11 +39,12 @@ pub use transaction::Transactional;
 use transaction::Transactions;
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
-/// Smaller requests that are due together leave in one write, of at most [`GATHERED_BYTES_MAX`] and one more.
+/// Requests up to this size that are due together are coalesced into one write, of at most
+/// [`COALESCED_BYTES_MAX`] plus one request.
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
-const GATHERED_BYTES_MAX: usize = 64 * 1024;
+const COALESCED_BYTES_MAX: usize = 64 * 1024;
 
-/// What the worker hands to each of its producers.
+/// The partitions and shared state that the worker passes to each of its producers.
 #[derive(Clone)]
 pub struct Assignment {
     pub plan: Arc<Plan>,
@@ -55,7 +56,7 @@ pub struct Assignment {
     pub worker: usize,
     pub stats: Rc<RefCell<Stats>>,
     pub acked: Rc<RefCell<Vec<Acked>>>,
-    pub transacted: Rc<RefCell<Vec<Transacted>>>,
+    pub transacted: Rc<RefCell<Vec<TransactionEntry>>>,
     pub spun_ns: Rc<Cell<u64>>,
 }
 
@@ -82,20 +83,20 @@ pub struct Producer {
     id: ProducerId,
     builder: Builder,
     buffer: Vec<u8>,
-    /// Small requests that leave before the producer next waits for anything.
-    gathered: Vec<u8>,
-    gathered_link: usize,
+    /// Coalesced small requests, which are written before the producer next waits.
+    coalesced: Vec<u8>,
+    coalesced_link: usize,
     router: Rc<Router>,
     alarm: Alarm,
     cursor: usize,
     sequences: Vec<i32>,
     correlation: i32,
-    flight: Rc<Flight>,
+    flight: Rc<InFlight>,
     transactions: Option<Transactions>,
 }
 
 enum Next {
-    Send(Decided),
+    Send(BatchSpec),
     WaitUntil(u64),
     Finished,
 }
@@ -109,20 +110,20 @@ impl Producer {
             codec: traffic.codec,
             keys: traffic.keys,
             first_key: traffic.keys / u64::from(assignment.of) * u64::from(assignment.number),
-            proved: traffic.proved,
+            verifiable: traffic.verifiable,
             timed: traffic.consumers > 0,
         });
         let none = ProducerId { id: -1, epoch: -1 };
         let id = assignment.plan.producer_ids.get(assignment.number as usize).copied().unwrap_or(none);
         let alarm = Alarm::new(traffic.driver, assignment.plan.clock, assignment.spun_ns.clone())?;
         let cursor = assignment.partitions.len() * assignment.number as usize / assignment.of as usize;
-        let flight = Rc::new(Flight::default());
+        let flight = Rc::new(InFlight::default());
         Ok(Self {
             transactions: Transactions::new(assignment.clone(), flight.clone(), id),
             id,
             buffer: builder.buffer(),
-            gathered: Vec::new(),
-            gathered_link: 0,
+            coalesced: Vec::new(),
+            coalesced_link: 0,
             router: Rc::new(assignment.router(&assignment.partitions)),
             builder,
             alarm,
@@ -138,7 +139,7 @@ impl Producer {
         self.router.connect().await
     }
 
-    /// A handle that outlives the producer's future, for settling what was still in flight when time ran out.
+    /// A handle that outlives the producer's future, to account for the batches still in flight when the run times out.
     pub fn settlement(&self) -> Settlement {
         Settlement {
             plan: self.assignment.plan.clone(),
@@ -147,7 +148,8 @@ impl Producer {
         }
     }
 
-    /// Sends until the window ends and every answer is in. `route` was opened before the start.
+    /// Sends until the measurement window ends and every response has arrived. `route` was connected before
+    /// the run started.
     pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
         let traffic = &self.assignment.plan.traffic;
         let schedule = traffic.rate.records_per_second(traffic.record_bytes).map(|rate| {
@@ -159,13 +161,14 @@ impl Producer {
         while let Some(disruption) = self.session(route, window).await? {
             let Some(next) = self.router.reroute(disruption, || self.has_work(window)).await? else { break };
             route = next;
-            // The pause is not this program's own slip.
+            // The wait for a leader must not count as the load generator's own send delay.
             self.flight.freed_ns.set(self.assignment.plan.clock.now());
         }
         Ok(())
     }
 
-    /// A pause that outlasts the window has the drain to end in.
+    /// Whether anything is left to send or retry. A wait for a leader that outlasts the measurement window
+    /// continues in the drain.
     fn has_work(&self, window: &Window) -> bool {
         let next_ns = match self.flight.schedule.get() {
             Some(schedule) => schedule.at(self.flight.next_record.get()),
@@ -177,7 +180,7 @@ impl Producer {
             || self.transactions.as_ref().is_some_and(Transactions::is_open)
     }
 
-    /// Traffic over one route, until the work is done or a disruption leaves the producer ready for the next route.
+    /// Sends over one route until the work is done, or until a disruption requires a new route.
     async fn session(&mut self, route: Route, window: &Window) -> io::Result<Option<Disruption>> {
         let (assignment, flight, router) =
             (self.assignment.clone(), self.flight.clone(), self.router.clone());
@@ -205,7 +208,7 @@ impl Producer {
         };
         let lost: Vec<Sent> = flight.queue.borrow_mut().drain(..).collect();
         assignment.progress().settled_batches.fetch_add(lost.len() as u64, Ordering::Relaxed);
-        self.take_back(lost);
+        self.requeue_or_abandon(lost);
         received.into_iter().try_for_each(|result| result).and(sent)?;
         if !route.is_broken() {
             // Nothing is left to retry, even if this route had nothing left to send.
@@ -214,8 +217,8 @@ impl Producer {
         Ok(route.into_disruption())
     }
 
-    /// What was in flight on a route that broke.
-    fn take_back(&mut self, lost: Vec<Sent>) {
+    /// Handles the batches that were in flight on a broken route.
+    fn requeue_or_abandon(&mut self, lost: Vec<Sent>) {
         if self.assignment.plan.traffic.idempotent {
             for sent in lost.into_iter().rev() {
                 self.flight.resend.borrow_mut().push_front(sent);
@@ -226,8 +229,9 @@ impl Producer {
         }
     }
 
-    /// While it resends, one request is in flight. A new leader that rejected one batch and accepted the next would
-    /// otherwise store them out of order, if it knows no earlier sequence number of this producer.
+    /// The in-flight limit, which is 1 while the producer resends. Otherwise a new leader that knows no
+    /// earlier sequence number of this producer could reject one batch, accept the next, and so store them
+    /// out of order.
     fn in_flight_max(&self) -> usize {
         let traffic = &self.assignment.plan.traffic;
         if self.router.is_paused() { 1 } else { traffic.in_flight }
@@ -285,7 +289,7 @@ impl Producer {
         }
     }
 
-    /// Once everything in it is acknowledged. On a broken route it stays open.
+    /// Ends the transaction once all its batches are acknowledged. On a broken route it stays open.
     async fn end_transaction(&mut self, route: &Route) -> io::Result<()> {
         while !self.flight.queue.borrow().is_empty() && !route.is_broken() {
             self.flight.changed.notified().await;
@@ -301,7 +305,7 @@ impl Producer {
 
     fn decide(&self, now: u64, end: u64) -> Next {
         let batch = |count, intended_ns| {
-            Next::Send(Decided {
+            Next::Send(BatchSpec {
                 target: self.cursor,
                 first_record: self.flight.next_record.get(),
                 count,
@@ -329,14 +333,14 @@ impl Producer {
         batch(due.min(u64::from(max)) as u32, first_due)
     }
 
-    /// When the next batch should leave: full, or its first record waited for `linger`.
+    /// When the next batch is due: once it is full, or its first record has waited for `linger`.
     fn ready_at(&self, schedule: Schedule) -> u64 {
         let first = self.flight.next_record.get();
         let full = schedule.at(first + u64::from(self.builder.records_max()) - 1);
         full.min(schedule.at(first) + self.assignment.plan.traffic.linger.as_nanos() as u64)
     }
 
-    fn note_slip(&self, batch: &Decided, now: u64, window: &Window) {
+    fn note_slip(&self, batch: &BatchSpec, now: u64, window: &Window) {
         if let Some(schedule) = self.flight.schedule.get()
             && window.contains(batch.intended_ns)
         {
@@ -345,14 +349,14 @@ impl Producer {
         }
     }
 
-    fn advance(&mut self, batch: &Decided) {
+    fn advance(&mut self, batch: &BatchSpec) {
         // Sequence numbers wrap from i32::MAX to 0 (KIP-98).
         let next = (i64::from(self.sequences[self.cursor]) + i64::from(batch.count)) & i64::from(i32::MAX);
         self.sequences[self.cursor] = next as i32;
         self.cursor = (self.cursor + 1) % self.assignment.partitions.len();
     }
 
-    async fn transmit(&mut self, route: &Route, batch: Decided, sent_ns: u64) -> io::Result<()> {
+    async fn transmit(&mut self, route: &Route, batch: BatchSpec, sent_ns: u64) -> io::Result<()> {
         let plan = self.assignment.plan.clone();
         let bytes = self.builder.write(&self.stamp(&batch), &mut self.buffer)?;
         self.correlation = self.correlation.wrapping_add(1);
@@ -377,14 +381,14 @@ impl Producer {
         }
         self.assignment.progress().sent_batches.fetch_add(1, Ordering::Relaxed);
         let request = from..REQUEST_ROOM + bytes;
-        let may_gather = self.may_gather(request.len());
-        if !may_gather || link != self.gathered_link {
+        let may_coalesce = self.may_coalesce(request.len());
+        if !may_coalesce || link != self.coalesced_link {
             self.flush(route).await;
         }
-        if may_gather {
-            self.gathered_link = link;
-            self.gathered.extend_from_slice(&self.buffer[request]);
-            if self.gathered.len() >= GATHERED_BYTES_MAX {
+        if may_coalesce {
+            self.coalesced_link = link;
+            self.coalesced.extend_from_slice(&self.buffer[request]);
+            if self.coalesced.len() >= COALESCED_BYTES_MAX {
                 self.flush(route).await;
             }
             return Ok(());
@@ -399,9 +403,10 @@ impl Producer {
         Ok(())
     }
 
-    /// Whether a request may wait for others that are due now. Not where something else is waited for between two
-    /// requests, nor where one counts as answered once it has left.
-    fn may_gather(&self, request_bytes: usize) -> bool {
+    /// Whether a request may be coalesced with others that are due now. That is ruled out if the producer
+    /// must wait between two requests (one in flight, or transactions), and with `acks=0`, where a request is
+    /// complete once it is sent.
+    fn may_coalesce(&self, request_bytes: usize) -> bool {
         let traffic = &self.assignment.plan.traffic;
         request_bytes <= SMALL_REQUEST_BYTES
             && traffic.in_flight > 1
@@ -410,15 +415,15 @@ impl Producer {
     }
 
     async fn flush(&mut self, route: &Route) {
-        if self.gathered.is_empty() {
+        if self.coalesced.is_empty() {
             return;
         }
-        let (all, buffer) = (0..self.gathered.len(), std::mem::take(&mut self.gathered));
-        self.gathered = self.write(route, self.gathered_link, buffer, all).await;
-        self.gathered.clear();
+        let (all, buffer) = (0..self.coalesced.len(), std::mem::take(&mut self.coalesced));
+        self.coalesced = self.write(route, self.coalesced_link, buffer, all).await;
+        self.coalesced.clear();
     }
 
-    /// Returns the buffer. A failure breaks the route.
+    /// Writes to the connection and returns the buffer. A failure breaks the route.
     async fn write(&self, route: &Route, link: usize, buffer: Vec<u8>, range: Range<usize>) -> Vec<u8> {
         let (result, buffer) = route.links[link].connection.send(buffer, range).await;
         if let Err(error) = result {
@@ -427,7 +432,7 @@ impl Producer {
         buffer
     }
 
-    fn stamp(&self, batch: &Decided) -> Stamp {
+    fn stamp(&self, batch: &BatchSpec) -> Stamp {
         let plan = &self.assignment.plan;
         let unix_us = plan.clock.unix_us(batch.intended_ns);
         let schedule = self.flight.schedule.get();
@@ -439,7 +444,7 @@ impl Producer {
             producer_epoch: self.id.epoch,
             base_sequence: batch.base_sequence,
             timed: Timed { run: plan.run, first_unix_us: unix_us, step_ns },
-            proved: Proved {
+            verifiable: Verifiable {
                 run: plan.run,
                 producer: self.assignment.number,
                 partition: self.assignment.partitions[batch.target],

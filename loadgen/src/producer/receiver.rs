@@ -1,18 +1,18 @@
-//! The receiving half: matches answers to what was sent, in order.
+//! The receiving half of a producer: it matches responses to requests, in order.
 
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::Ordering;
 
 use super::Assignment;
-use super::flight::{Flight, Sent};
+use super::flight::{InFlight, Sent};
 use super::latency::record_ack;
 use crate::ledger::Acked;
 use crate::route::{Cause, Route, Router};
 use crate::wire::response;
 use crate::wire::{WireError, error};
 
-/// Refusals that pass by themselves, so an idempotent producer sends again (Kafka's retriable errors).
+/// Whether the error code is one of Kafka's retriable errors, after which an idempotent producer resends.
 fn is_retriable(code: i16) -> bool {
     matches!(
         code,
@@ -34,18 +34,18 @@ fn is_retriable(code: i16) -> bool {
     )
 }
 
-/// Of one connection; the next one has a receiver of its own.
+/// Receives the responses of one connection. A new connection gets a new receiver.
 pub struct Receiver<'a> {
     pub assignment: &'a Assignment,
-    pub flight: &'a Flight,
+    pub flight: &'a InFlight,
     pub router: &'a Router,
     pub route: &'a Route,
     pub link: usize,
 }
 
 impl Receiver<'_> {
-    /// Takes answers until the sender is done and has them all, or the link fails, which ends the route. After an
-    /// error another route would not help.
+    /// Receives responses until the sender is done and all have arrived, or until the connection fails, which
+    /// ends the route. A returned error is fatal: a new route would not help.
     pub async fn run(self) -> io::Result<()> {
         let result = self.receive().await;
         if result.is_err() {
@@ -62,7 +62,7 @@ impl Receiver<'_> {
         while !self.flight.is_over(self.link) {
             let frame = match frames.next().await {
                 Ok(Some(frame)) => frame,
-                // The sender closes the connection once it is done, and that may have been meanwhile.
+                // The sender closes the connection once it is done, which may have happened during the read.
                 Ok(None) if self.flight.is_over(self.link) => break,
                 ended => {
                     self.disconnect(ended.err().unwrap_or_else(|| io::ErrorKind::ConnectionReset.into()));
@@ -70,7 +70,7 @@ impl Receiver<'_> {
                 }
             };
             let now = self.assignment.plan.clock.now();
-            let outcome = self.answer(frame, now, &mut fresh);
+            let outcome = self.handle_response(frame, now, &mut fresh);
             if !matches!(outcome, Ok(Continue(()))) || !frames.has_buffered() {
                 self.keep(&mut fresh)?;
             }
@@ -87,13 +87,13 @@ impl Receiver<'_> {
         self.flight.disconnect(self.route, self.link, error, self.assignment.plan.clock.now());
     }
 
-    /// Hands acknowledgements to the ledger before any later one is waited for.
+    /// Writes acknowledgements to the ledger before the receiver waits for more responses.
     fn keep(&self, fresh: &mut Vec<Acked>) -> io::Result<()> {
         if fresh.is_empty() {
             return Ok(());
         }
         if self.assignment.plan.traffic.transaction_records > 0 {
-            // Nothing is promised before the commit.
+            // Transactional records count as acknowledged only after the commit.
             self.flight.in_transaction.borrow_mut().append(fresh);
             return Ok(());
         }
@@ -104,8 +104,8 @@ impl Receiver<'_> {
         Ok(())
     }
 
-    /// Breaks if this batch and all later ones of the link are to be sent again.
-    fn answer(&self, frame: &[u8], now: u64, fresh: &mut Vec<Acked>) -> io::Result<ControlFlow<()>> {
+    /// Handles one response. Returns `Break` if this batch and all later ones on the connection must be resent.
+    fn handle_response(&self, frame: &[u8], now: u64, fresh: &mut Vec<Acked>) -> io::Result<ControlFlow<()>> {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
         let unreadable = |e: WireError| invalid(format!("Produce response: {e}"));
         let (correlation, mut d) = response::correlation(frame).map_err(unreadable)?;
@@ -152,7 +152,7 @@ impl Receiver<'_> {
         if self.router.is_paused() && self.flight.resend.borrow().is_empty() && !self.route.is_broken() {
             self.router.resume(now);
         }
-        if self.assignment.plan.traffic.proved {
+        if self.assignment.plan.traffic.verifiable {
             fresh.push(Acked {
                 producer: self.assignment.number,
                 partition: self.assignment.partitions[sent.batch.target],

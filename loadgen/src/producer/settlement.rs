@@ -1,25 +1,25 @@
-//! What a run that ran out of time left in flight.
+//! Accounts for the records that were still in flight when a run timed out.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::flight::Flight;
+use super::flight::InFlight;
 use super::latency::record_latency;
 use crate::plan::Plan;
 use crate::stats::Stats;
 
-/// Outlives its producer's future, which is dropped where it stands.
+/// A handle that outlives its producer's future, which is cancelled when the run times out.
 pub struct Settlement {
     pub(super) plan: Arc<Plan>,
     pub(super) stats: Rc<RefCell<Stats>>,
-    pub(super) flight: Rc<Flight>,
+    pub(super) flight: Rc<InFlight>,
 }
 
 impl Settlement {
-    /// Records that were never answered enter the histograms with the age they reached: a
-    /// lower bound of their latency, so that a stall at the end cannot hide. Records that were
-    /// due and never left are counted.
+    /// Adds records without a response to the histograms with their current age. That is a lower bound of
+    /// their latency, and keeps a stall at the end visible. Also counts the records that were due but never
+    /// sent.
     pub fn settle(self) {
         let Some(window) = self.plan.window.get() else { return };
         let now = self.plan.clock.now();

@@ -1,7 +1,7 @@
-//! A producer's transactions: announced to their coordinator before the first batch, ended there when every batch is acknowledged.
+//! A producer's transactions: AddPartitionsToTxn before the first batch, and EndTxn once every batch is acknowledged.
 //!
-//! On a connection of its own, one request at a time. What is not answered is asked again, which changes nothing: a
-//! coordinator that has done it says so.
+//! The requests use a separate connection, one at a time. A request without a response is retried, which is
+//! safe because both are idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,16 +10,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Assignment;
-use super::flight::Flight;
+use super::flight::InFlight;
 use crate::connection::{Connection, Frames};
-use crate::ledger::Transacted;
+use crate::ledger::TransactionEntry;
 use crate::plan::ProducerId;
 use crate::route::{Cause, Disruption, Router};
 use crate::wire::request::{self, Member};
 use crate::wire::{error, response};
 
 const PAUSE: Duration = Duration::from_millis(20);
-/// A coordinator that has lost its power or its network closes no connection.
+/// A timeout is needed because a coordinator that loses power or its network does not close its connections.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identity and coordinator of a transactional producer.
@@ -31,22 +31,22 @@ pub struct Transactional {
 
 pub struct Transactions {
     assignment: Assignment,
-    flight: Rc<Flight>,
+    flight: Rc<InFlight>,
     transactional: Transactional,
     producer: ProducerId,
     connection: Option<(Connection, Frames)>,
-    /// Records the pauses in which the coordinator moves.
+    /// Records the pauses caused by coordinator changes.
     router: Router,
     correlation: i32,
-    /// Number of the present one.
+    /// The number of the current transaction.
     number: u64,
-    /// Which of the producer's partitions belong to it; none before it has begun.
+    /// Which of the producer's partitions are in the current transaction; none before it has begun.
     included: Vec<bool>,
     records: u64,
 }
 
 impl Transactions {
-    pub fn new(assignment: Assignment, flight: Rc<Flight>, producer: ProducerId) -> Option<Transactions> {
+    pub fn new(assignment: Assignment, flight: Rc<InFlight>, producer: ProducerId) -> Option<Transactions> {
         let transactional = assignment.plan.transactional.get(assignment.number as usize)?.clone();
         Some(Transactions {
             router: assignment.router(&[]),
@@ -83,7 +83,8 @@ impl Transactions {
         Member { transactional_id: &self.transactional.id, producer_id: id, producer_epoch: epoch }
     }
 
-    /// Announces the partition of the next batch, with those that the rest of the transaction goes to in full batches.
+    /// Adds the next batch's partition to the transaction, along with the partitions that the rest of the
+    /// transaction will reach if its batches are full.
     pub async fn include(&mut self, target: usize, batch_records: u32) -> io::Result<()> {
         let count = self.assignment.partitions.len();
         if self.included.get(target) == Some(&true) {
@@ -113,13 +114,13 @@ impl Transactions {
         Ok(())
     }
 
-    /// Commits or aborts what is acknowledged. From then on the ledger has it.
+    /// Commits or aborts the transaction, and records its acknowledged batches in the ledger.
     pub async fn end(&mut self) -> io::Result<()> {
         let traffic = &self.assignment.plan.traffic;
         let commits = traffic.abort_every == 0 || !self.number.is_multiple_of(traffic.abort_every);
         let producer = self.assignment.number;
         let batches = self.flight.in_transaction.take();
-        let mut transaction = Transacted { producer, number: self.number, committed: None, batches };
+        let mut transaction = TransactionEntry { producer, number: self.number, committed: None, batches };
         if let Some(ledger) = &self.assignment.plan.ledger {
             ledger.open_transaction(&transaction)?;
         }
@@ -139,7 +140,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Asks until there is an answer, if a broken connection is not the end of the run.
+    /// Sends a request to the coordinator, and retries it after a retriable error or a lost connection.
     async fn ask(
         &mut self,
         request: impl Fn(&Self, i32) -> Vec<u8>,
@@ -150,7 +151,7 @@ impl Transactions {
             let bytes = request(self, self.correlation);
             let since_ns = self.assignment.plan.clock.now();
             let response =
-                tokio::time::timeout(RESPONSE_TIMEOUT, self.ask_once(bytes, adds_partitions)).await;
+                tokio::time::timeout(RESPONSE_TIMEOUT, self.call_once(bytes, adds_partitions)).await;
             let code = match response.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(code) => code,
                 Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(e),
@@ -194,7 +195,7 @@ impl Transactions {
         }
     }
 
-    async fn ask_once(&mut self, request: Vec<u8>, adds_partitions: bool) -> io::Result<i16> {
+    async fn call_once(&mut self, request: Vec<u8>, adds_partitions: bool) -> io::Result<i16> {
         if self.connection.is_none() {
             let (coordinator, access) = (self.transactional.coordinator, &self.assignment.plan.access);
             let connection =

@@ -62,7 +62,7 @@ impl Phases<'_, '_, '_> {
         offsets(self.cluster, self.topics, self.placed, from)
     }
 
-    /// A phase before the measurement. It must succeed.
+    /// Runs a phase before the measurement. A failure in it ends the run.
     fn prepare(&mut self, name: &str, traffic: &Traffic, begin: Vec<i64>) -> Result<Measured, RunError> {
         match self.run(traffic, begin)? {
             measured if measured.interrupted => Err(ClusterError::Interrupted.into()),
@@ -89,7 +89,8 @@ fn warm_up(traffic: &Traffic) -> Traffic {
     }
 }
 
-/// At full speed, and acknowledged by all replicas, so that consumers can read all of it afterwards.
+/// The workload that writes the backlog: at full speed and with `acks=all`, so that consumers can read all of
+/// it afterwards.
 fn backlog(traffic: &Traffic, records: u64) -> Traffic {
     Traffic {
         goal: Goal::Backlog { records },

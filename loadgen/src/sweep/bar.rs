@@ -1,14 +1,14 @@
-//! What the user sees of a sweep while it runs, on stderr.
+//! The progress bar of a sweep, on stderr.
 
 use std::time::Instant;
 
 use crate::status_line::StatusLine;
 
-/// Characters of the bar.
+/// The width of the bar in characters.
 const WIDTH: usize = 30;
 
-/// Progress over the estimated time, with the current point; a line for each
-/// point where there is no terminal.
+/// Shows the progress through the estimated time, and the current point. Without a terminal, it prints one
+/// line per point.
 pub struct Bar {
     line: Option<StatusLine>,
     total_s: f64,
@@ -17,12 +17,12 @@ pub struct Bar {
     current: Current,
 }
 
-/// What is being measured.
+/// The measurement in progress.
 struct Current {
     number: usize,
     what: String,
     since: Instant,
-    /// Estimated seconds that are left of the sweep at its beginning, and at its end.
+    /// The sweep's estimated remaining seconds at the start and at the end of this measurement.
     left_s: [f64; 2],
 }
 
@@ -39,11 +39,11 @@ impl Bar {
         Self { line: StatusLine::open(), total_s: seconds, total, begun, current }
     }
 
-    /// `left_s`: estimated seconds that are left of the sweep now, and after `what`.
+    /// Starts the measurement `what`. `left_s` holds the sweep's estimated remaining seconds before and after it.
     pub fn begin(&mut self, done: usize, left_s: [f64; 2], what: &str) {
         self.current = Current { number: done + 1, what: what.to_string(), since: Instant::now(), left_s };
         if self.line.is_none() {
-            tell!("{:>5.0} s  {}", self.begun.elapsed().as_secs_f64(), self.text());
+            try_eprintln!("{:>5.0} s  {}", self.begun.elapsed().as_secs_f64(), self.text());
         }
         self.tick();
     }
@@ -53,7 +53,7 @@ impl Bar {
         format!("{number} of {}, about {} left: {what}", self.total, minutes(self.current.left_s()))
     }
 
-    /// Time goes on while a point is measured.
+    /// Updates the bar while a point is being measured.
     pub fn tick(&self) {
         if let Some(line) = &self.line {
             let done = (1.0 - self.current.left_s() / self.total_s.max(1.0)).clamp(0.0, 1.0);
@@ -65,7 +65,7 @@ impl Bar {
     pub fn say(&self, text: &str) {
         match &self.line {
             Some(line) => line.say(text),
-            None => tell!("{text}"),
+            None => try_eprintln!("{text}"),
         }
     }
 
@@ -76,7 +76,7 @@ impl Bar {
     }
 }
 
-/// An estimate for people.
+/// Formats an estimated duration for display.
 pub fn minutes(seconds: f64) -> String {
     match seconds {
         s if s < 90.0 => format!("{s:.0} s"),

@@ -1,5 +1,5 @@
-//! One measurement of a sweep: `run` as a child process, so that its CPU is its own and
-//! its command can be repeated.
+//! One measurement of a sweep. It executes `run` as a child process, so that its CPU time is accounted
+//! separately and its command can be repeated.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,18 +14,18 @@ use serde_json::Value;
 
 use crate::observer::Interrupts;
 
-/// What a measurement ended with.
+/// The outcome of a measurement.
 pub enum Outcome {
     Measured(Box<Value>),
     Interrupted,
-    /// A sentence for the user.
+    /// The measurement failed, with this message for the user.
     Failed(String),
 }
 
 /// A measurement to make.
 pub struct Measurement<'a> {
     pub options: Vec<String>,
-    /// Where the child leaves its document.
+    /// The file to which the child process writes its result.
     pub json: PathBuf,
     pub log: &'a Path,
 }
@@ -40,7 +40,7 @@ impl Measurement<'_> {
         out
     }
 
-    /// Runs it; `tick` is called about ten times a second.
+    /// Runs the measurement. `tick` is called about ten times a second.
     pub fn run(&self, interrupts: &Interrupts, mut tick: impl FnMut()) -> io::Result<Outcome> {
         remove(&self.json)?;
         let mut child = self.spawn()?;
@@ -51,7 +51,7 @@ impl Measurement<'_> {
             }
             if interrupts.wait(POLL)? {
                 interrupted = true;
-                // The child drains and ends by itself; one that has ended needs no signal.
+                // After SIGINT the child drains and exits. An error means that it has already exited.
                 let _ended = kill(Pid::from_raw(child.id() as i32), Signal::SIGINT);
             }
             tick();
@@ -61,7 +61,7 @@ impl Measurement<'_> {
             return Ok(Outcome::Interrupted);
         }
         if !status.success() {
-            return Ok(Outcome::Failed(format!("{status}: {}", last_words(self.log))));
+            return Ok(Outcome::Failed(format!("{status}: {}", last_error_output(self.log))));
         }
         let document: Value = serde_json::from_slice(&fs::read(&self.json)?)?;
         remove(&self.json)?;
@@ -71,7 +71,7 @@ impl Measurement<'_> {
     fn spawn(&self) -> io::Result<Child> {
         let log = File::options().create(true).append(true).open(self.log)?;
         let mut command = Command::new(std::env::current_exe()?);
-        // A process group of its own: Ctrl-C reaches it through this program alone.
+        // The child gets its own process group, so that Ctrl-C reaches it only through this program.
         command.args(self.command()).process_group(0).stdin(Stdio::null());
         command.stdout(log.try_clone()?).stderr(log).spawn()
     }
@@ -84,7 +84,7 @@ fn remove(file: &Path) -> io::Result<()> {
     }
 }
 
-fn last_words(log: &Path) -> String {
+fn last_error_output(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().filter(|l| !l.trim().is_empty()).take(3).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join("; ")

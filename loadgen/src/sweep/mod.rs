@@ -35,12 +35,12 @@ use search::Search;
 use server::{Launch, RESERVED_SETTINGS, Server};
 use store::Store;
 
-/// Beyond warm-up and window: connecting, topics, draining.
+/// The estimated seconds that a measurement needs to connect, create topics and drain.
 const OVERHEAD_S: f64 = 1.5;
 const RESTART_S: f64 = 1.5;
 const SEARCH_RUNS: f64 = 7.0;
 
-/// True if every point was measured.
+/// Runs the sweep. Returns true if every point was measured.
 pub fn sweep(options: &SweepOptions) -> Result<bool, RunError> {
     if options.list_scenarios {
         report::print(&list())?;
@@ -68,10 +68,10 @@ struct Sweep<'a> {
     out: PathBuf,
 }
 
-/// A measurement that is still to be made.
+/// A pending measurement: the repeat, and the index of the point.
 type Due = (u32, usize);
 
-/// The broker at work: started here, or given.
+/// The broker under test: started by the sweep, or already running.
 struct Broker {
     own: Option<(BTreeMap<String, String>, Server)>,
 }
@@ -128,7 +128,7 @@ impl<'a> Sweep<'a> {
         Ok(sweep)
     }
 
-    /// Every point as `run` will see it, before anything starts.
+    /// Validates the `run` options of every point, before anything starts.
     fn check_points(&self) -> Result<(), String> {
         use clap::Parser;
         for point in &self.points {
@@ -157,8 +157,8 @@ impl<'a> Sweep<'a> {
         Ok(())
     }
 
-    /// A setting of every point that a point has too: the broker would take the
-    /// one, and reports name the other.
+    /// Rejects a key that is both in `--topic-config` and in the point: the broker would use one value, and
+    /// reports would show the other.
     fn check_topic_config(&self, point: &Point) -> Result<(), String> {
         let of_point = point.topic_settings();
         let given = self.options.topic_config.iter().filter_map(|pair| Some(pair.split_once('=')?.0));
@@ -191,7 +191,7 @@ impl<'a> Sweep<'a> {
         if self.options.search_max { one * SEARCH_RUNS } else { one }
     }
 
-    /// Estimated seconds of what is left.
+    /// The estimated duration of the pending measurements, in seconds.
     fn seconds_of(&self, due: &[Due]) -> f64 {
         let restarts = match self.options.server_bin {
             _ if due.is_empty() => 0,
@@ -204,7 +204,8 @@ impl<'a> Sweep<'a> {
         due.len() as f64 * self.seconds_each() + restarts as f64 * RESTART_S
     }
 
-    /// What a sweep's results have in common: with anything of it changed they could not be told apart.
+    /// The options that all results of a sweep share. A sweep resumes only if they are unchanged, because its
+    /// results would not show the difference.
     fn identity(&self) -> Value {
         let o = self.options;
         let mut identity = json!({
@@ -217,7 +218,7 @@ impl<'a> Sweep<'a> {
             "server_config": o.server_config.as_ref().map(|p| p.display().to_string()),
             "search_max": o.search_max, "p99_max_us": o.p99_max.map(|d| d.as_micros() as u64),
         });
-        // Sweeps that were begun before there was such an option go on.
+        // The key is omitted without the option, so that sweeps stored without this key can resume.
         if let Some(file) = &o.command_config {
             identity["command_config"] = file.display().to_string().into();
         }
@@ -250,7 +251,7 @@ impl<'a> Sweep<'a> {
                 return Err(RunError::Options(refusal));
             }
         };
-        reviewed.warnings().iter().for_each(|warning| tell!("warning: {warning}"));
+        reviewed.warnings().iter().for_each(|warning| try_eprintln!("warning: {warning}"));
         let mut bar = Bar::new(self.seconds_of(&due), due.len());
         let mut interrupted = false;
         for (done, one) in due.iter().enumerate() {
@@ -314,7 +315,7 @@ impl<'a> Sweep<'a> {
         lines.join("\n") + "\n"
     }
 
-    /// Measures one point once and keeps the result. `None` when all went well.
+    /// Measures one point once and stores the result. Returns `None` on success.
     fn one(
         &self,
         store: &Store,
@@ -355,12 +356,12 @@ impl<'a> Sweep<'a> {
         let p99 = self.options.p99_max.map(|d| d.as_micros() as f64);
         let mut search = Search::new(&unbounded["result"], p99);
         while let Some(rate) = search.next() {
-            // What the last one left to do must not count against this one.
+            // Pause, so that background work from the previous measurement does not affect this one.
             if interrupts.wait(self.options.pause)? {
                 return Ok(Outcome::Interrupted);
             }
             match self.run_once(broker, point, repeat, Some(rate), interrupts, bar)? {
-                Outcome::Measured(document) => search.tell(rate, *document),
+                Outcome::Measured(document) => search.record_probe(rate, *document),
                 other => return Ok(other),
             }
         }
@@ -379,7 +380,7 @@ impl<'a> Sweep<'a> {
     ) -> Result<Outcome, RunError> {
         let bootstrap = self.bootstrap(broker);
         let pid = broker.own.as_ref().map(|(_, server)| server.pid()).or(self.options.server_pid);
-        // A topic that an interrupted run may have left is not met again.
+        // The name is unique, so that a topic left by an interrupted run is never reused.
         let topic = format!("sweep-{}-{repeat}-{:x}", point.id, crate::clock::Clock::start().unix_us(0));
         let mut options = vec!["--bootstrap-server".to_string(), bootstrap, "--topic".into(), topic];
         options.extend(["--create-topics".into(), "--delete-topics".into(), "--label".into(), self.label()]);
@@ -409,7 +410,7 @@ impl<'a> Sweep<'a> {
                     return Ok(());
                 }
                 true => server.stop()?,
-                // The measurement that it died in has failed, and said so.
+                // The broker has died. The measurement in which that happened has already reported the failure.
                 false => drop(server),
             }
         }
@@ -439,7 +440,7 @@ impl<'a> Sweep<'a> {
         Ok(made)
     }
 
-    /// What a report says of the point beside its figures.
+    /// The description of the point that is stored with its figures.
     fn about(&self, point: &Point, repeat: u32, broker: &Broker) -> Value {
         json!({
             "scenario": self.options.scenario, "point": point.id, "table": point.table, "varied": point.varied,

@@ -121,7 +121,8 @@ pub struct SweepOptions {
     pub p99_max: Option<Duration>,
 }
 
-/// The commands that a report shows work from any directory, and a program is never looked for in PATH.
+/// Makes a path absolute, so that the commands in a report work from any directory, and a program is never
+/// looked up in PATH.
 fn absolute(text: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(text)
 }
@@ -167,12 +168,12 @@ impl SweepOptions {
         self.server_cpus.as_deref().map_or(Ok(Vec::new()), units::cpus)
     }
 
-    /// The same for every start of the broker.
+    /// The broker settings that are the same at every point.
     pub fn fixed_settings(&self) -> Result<BTreeMap<String, String>, String> {
         plain_settings(&self.server_set)
     }
 
-    /// The same for every topic.
+    /// The topic settings that are the same at every point.
     pub fn fixed_topic_settings(&self) -> Result<BTreeMap<String, String>, String> {
         plain_settings(&self.topic_config)
     }

@@ -1,15 +1,15 @@
-//! In which order the points of a sweep are measured.
+//! The order in which the points of a sweep are measured.
 //!
-//! Every repeat goes over all points before the next one begins, each time in another order: what drifts (the
-//! disk's state, the machine's temperature, a neighbour) then falls on all points alike. Points of the same
-//! broker settings stay together within a repeat, since a change of them is a restart.
+//! Each repeat covers all points before the next begins, in a different order each time. Drift (the disk's
+//! state, the machine's temperature, a noisy neighbour) then affects all points equally. Points with the same
+//! broker settings stay together within a repeat, because changing those requires a restart.
 
 use std::collections::BTreeMap;
 
 use super::scenario::Point;
 use crate::payload::SplitMix;
 
-/// `(repeat from 1, index of the point)`, the same for the same points and repeats.
+/// Returns `(repeat from 1, index of the point)` in measurement order. The order is deterministic.
 pub fn order(points: &[Point], repeats: u32) -> Vec<(u32, usize)> {
     let mut out = Vec::new();
     for repeat in 1..=repeats {
@@ -40,7 +40,7 @@ mod tests {
     use crate::sweep::scenario::Scenario;
 
     #[test]
-    fn each_repeat_measures_every_point_once_and_restarts_little() {
+    fn each_repeat_measures_every_point_once_with_few_restarts() {
         let text = "[[sweep]]\nmatrix.shards = [1, 2, 4]\nmatrix.partitions = [1, 16, 64, 256]";
         let points = Scenario::parse(text).unwrap().points().unwrap();
         let order = order(&points, 5);

@@ -1,5 +1,5 @@
-//! What a sweep does about the [`review`] of its settings: an unknown key stops it, and a key without effect is a
-//! warning, because the same scenario may be meant for another broker too.
+//! Acts on the [`review`] of a sweep's settings. An unknown key stops the sweep. A key without effect is only
+//! a warning, because the same scenario may be meant for another broker too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::{Broker, Due, Sweep};
 use crate::access::Access;
 use crate::cluster::{Cluster, ClusterError};
 
-/// Of all points, by key.
+/// The findings for the settings of all points, by key.
 #[derive(Debug, Default)]
 pub struct Reviewed {
     server: Findings,
@@ -29,7 +29,7 @@ impl Reviewed {
 }
 
 impl Sweep<'_> {
-    /// Reviews each key at the first point that has it. Returns the sentence that stops the sweep, if any.
+    /// Reviews each key at the first point that has it. An error is the message with which the sweep stops.
     pub(super) fn review_settings(&self, broker: &mut Broker, due: &[Due]) -> Result<Reviewed, String> {
         let access = Arc::new(Access::of(self.options.command_config.as_deref())?);
         let mut reviewed = Reviewed::default();
@@ -37,7 +37,7 @@ impl Sweep<'_> {
         for point in due.iter().map(|(_, index)| &self.points[*index]) {
             let (server, topic) = self.settings_of(point)?;
             let is_new = (has_new_keys(&mut server_keys, &server), has_new_keys(&mut topic_keys, &topic));
-            // A broker that does not start fails its measurement, which says why.
+            // If the broker does not start, the measurement fails later and reports the reason.
             if is_new == (false, false) || self.prepare_broker(broker, point).is_err() {
                 continue;
             }
@@ -53,7 +53,8 @@ impl Sweep<'_> {
         Ok(reviewed)
     }
 
-    /// A key of `--server-set` names no point, and may be one that a plug-in reads: it stays a warning.
+    /// Fails if the point has an unknown key. A key of `--server-set` belongs to no point, and a plug-in may
+    /// read it, so it is only a warning.
     fn refuse_unknown(&self, reviewed: &Reviewed, point: &Point) -> Result<(), String> {
         const FIX: &str = "correct the name, or leave the parameter out (--without, for a scenario)";
         let is_unknown = |finding: &&Finding| matches!(finding, Finding::Unknown(_));
@@ -76,7 +77,7 @@ impl Sweep<'_> {
         of_server.chain(topic.keys().filter_map(|key| reviewed.topic.get(key))).map(text).collect()
     }
 
-    /// Of the broker and of the topic, with those that all points have.
+    /// The point's broker settings and topic settings, including those that all points share.
     fn settings_of(&self, point: &Point) -> Result<(Settings, Settings), String> {
         let (mut server, mut topic) = (self.options.fixed_settings()?, self.options.fixed_topic_settings()?);
         server.extend(point.server_settings());
@@ -91,10 +92,10 @@ fn has_new_keys(known: &mut BTreeSet<String>, settings: &Settings) -> bool {
     known.len() > before
 }
 
-/// A broker that cannot or may not describe its settings is measured all the same.
+/// A broker on which DescribeConfigs fails or is not authorized is still measured.
 fn or_note(kind: &str, findings: Result<Findings, ClusterError>) -> Findings {
     findings.unwrap_or_else(|e| {
-        tell!("warning: the {kind} settings could not be checked: {e}");
+        try_eprintln!("warning: the {kind} settings could not be checked: {e}");
         Findings::new()
     })
 }

@@ -1,7 +1,8 @@
-//! Asks the broker about a sweep's settings before anything is measured, so that no report charts noise.
+//! Checks a sweep's settings with the broker before anything is measured, so that no report charts mere noise.
 //!
-//! DescribeConfigs tells which keys a broker defines. A key that is defined and ignored shows in Thalweg's log as
-//! `event=config_warning`. A topic's keys are not logged, so for those the documentation in DescribeConfigs decides.
+//! DescribeConfigs shows which keys a broker defines. Thalweg logs a key that it defines but ignores with
+//! `event=config_warning`. Topic keys are not logged, so for those the documentation in DescribeConfigs
+//! decides.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,9 +16,9 @@ use crate::wire::{self, error};
 
 /// How Thalweg's documentation of a key begins if the broker ignores it.
 const NO_EFFECT: &str = "No effect";
-/// For a broker that has just started to register itself, and for a new topic to appear.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Edits by which a misspelt key may differ from the one that is suggested.
+/// How long to wait for a newly started broker to register, and for a new topic to appear.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum edit distance between a misspelt key and the suggested one.
 const EDITS_MAX: usize = 3;
 
 pub type Settings = BTreeMap<String, String>;
@@ -30,7 +31,7 @@ pub enum Finding {
     Warning(String),
 }
 
-/// By key.
+/// The findings, by the setting's key.
 pub type Findings = BTreeMap<String, Finding>;
 
 /// Reviews the `settings` that `server` was started with.
@@ -48,7 +49,7 @@ pub fn of_server(
 }
 
 fn broker_id(cluster: &mut Cluster<'_>, address: &str) -> Result<i32, ClusterError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + METADATA_TIMEOUT;
     loop {
         let brokers = cluster.metadata(&[])?.brokers;
         match brokers.iter().find(|broker| address.ends_with(&format!(":{}", broker.port))) {
@@ -64,7 +65,7 @@ fn server_finding(key: &str, described: &[Described], logged: &[String]) -> Opti
     if described.iter().any(|d| d.name == key && !d.has_type) && !key.starts_with("config.providers") {
         return Some(unknown("broker", key, described));
     }
-    // The keys that a warning is about come first. Its advice may name others.
+    // A warning starts with the keys that it is about. The advice after them may name other keys.
     let is_about_key = |line: &&String| {
         let subject = line.split(": ").next().unwrap_or("");
         subject.split([' ', ',', '=']).any(|word| word == key)
@@ -72,7 +73,7 @@ fn server_finding(key: &str, described: &[Described], logged: &[String]) -> Opti
     logged.iter().find(is_about_key).map(|line| Finding::Warning(format!("broker setting {line}")))
 }
 
-/// Reviews `settings` on a topic that is created for it and deleted again.
+/// Reviews `settings` on a temporary topic.
 pub fn of_topic(cluster: &mut Cluster<'_>, settings: &Settings) -> Result<Findings, ClusterError> {
     cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
     let (described, is_accepted) = match describe_new_topic(cluster, settings) {
@@ -94,7 +95,8 @@ pub fn of_topic(cluster: &mut Cluster<'_>, settings: &Settings) -> Result<Findin
     Ok(findings)
 }
 
-/// Brokers list some keys only where they are set, so an unlisted one is tried by itself.
+/// Whether the broker rejects a topic with only this setting. Brokers list some keys only where they are set,
+/// so an unlisted key may be valid.
 fn is_rejected(cluster: &mut Cluster<'_>, key: &str, value: &str) -> bool {
     let described = describe_new_topic(cluster, &[(key.to_string(), value.to_string())].into());
     matches!(described, Err(ClusterError::Refused { code: error::INVALID_CONFIG, .. }))
@@ -113,7 +115,7 @@ fn describe_new_topic(
         configs: &configs,
     }])?;
     let described = cluster
-        .placement(&topics, PATIENCE)
+        .placement(&topics, METADATA_TIMEOUT)
         .and_then(|_| cluster.describe_configs(Resource::Topic, &topics[0]));
     cluster.delete_topics(&topics).and(described)
 }
@@ -125,7 +127,7 @@ fn without_effect(described: &Described) -> Option<Finding> {
 
 fn unknown(kind: &str, key: &str, described: &[Described]) -> Finding {
     let defined = described.iter().filter(|d| d.has_type).map(|d| d.name.as_str());
-    // The broker's name of a topic setting often has `log.` in front, and is easily taken for it.
+    // Ignore the prefix `log.`: users easily confuse a topic setting with its broker default, which often has it.
     let edits =
         |name: &str| strsim::osa_distance(key.trim_start_matches("log."), name.trim_start_matches("log."));
     let closest = defined.map(|name| (edits(name), name)).min().filter(|(edits, _)| *edits <= EDITS_MAX);
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_logged_warning_is_about_the_keys_in_front_and_not_those_in_its_advice() {
+    fn a_logged_warning_applies_to_its_leading_keys_and_not_to_those_in_its_advice() {
         let logged = ["a.threads, b.threads: whatever the wording: use num.shards instead".to_string()];
         let expected = Finding::Warning(format!("broker setting {}", logged[0]));
         assert_eq!(server_finding("b.threads", &[], &logged), Some(expected));

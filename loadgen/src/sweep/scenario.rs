@@ -1,7 +1,7 @@
-//! Scenario files: which values a sweep takes, in TOML. The shipped ones are part of the program.
+//! Scenario files, which define a sweep's values in TOML. The built-in scenarios are embedded in the program.
 //!
-//! A file has a description, options that hold for every point (`fixed`), and one or more `[[sweep]]` tables.
-//! In each, `matrix` lists are crossed with each other, and the lists of `together` advance side by side.
+//! A file has a description, options that apply to every point (`fixed`), and one or more `[[sweep]]` tables.
+//! Each table takes the Cartesian product of its `matrix` lists, while its `together` lists advance in step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -82,7 +82,7 @@ pub struct Scenario {
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Axes {
-    /// Tells several tables of one file apart.
+    /// Distinguishes the tables of one file.
     #[serde(default)]
     pub name: String,
     #[serde(default)]
@@ -97,11 +97,11 @@ pub struct Axes {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     pub id: String,
-    /// Name of its table; empty for the only one.
+    /// The name of the point's table; empty if the scenario has only one.
     pub table: String,
-    /// What varies over the sweep: names the point.
+    /// The parameters that vary over the sweep, which form the point's name.
     pub varied: BTreeMap<String, String>,
-    /// Everything that is set, what varies included.
+    /// All of the point's parameters, including the varied ones.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -147,7 +147,8 @@ impl Point {
     }
 }
 
-/// Brokers take plain numbers. An invalid unit is left in place, and refused before the sweep starts.
+/// Converts a value with a unit to the plain number that brokers expect. An invalid unit is left in place,
+/// and refused before the sweep starts.
 fn plain(key: &str, value: &str) -> (String, String) {
     (key.to_string(), units::setting(key, value).unwrap_or_else(|_invalid| value.to_string()))
 }
@@ -179,7 +180,7 @@ fn text(value: &Value) -> Result<String, String> {
 }
 
 impl Scenario {
-    /// A shipped one by its name, or a file.
+    /// Loads a built-in scenario by its name, or a scenario file.
     pub fn load(name: &str) -> Result<Self, String> {
         if let Some((_, file)) = SHIPPED.iter().find(|(shipped, _)| *shipped == name) {
             return Self::parse(file).map_err(|e| format!("scenario {name}: {e}"));
@@ -189,7 +190,7 @@ impl Scenario {
             format!("scenario {name}: {e}; the built-in scenarios are {}", shipped.join(", "))
         })?;
         let scenario = Self::parse(&file).map_err(|e| format!("{name}: {e}"))?;
-        if scenario.says_nothing() {
+        if scenario.is_blank() {
             return Err(format!(
                 "{name} defines nothing to measure: add a [[sweep]] with lists like `matrix.partitions = \
                  [1, 16]`, or omit --scenario"
@@ -198,8 +199,8 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Its points would be those of no scenario at all.
-    fn says_nothing(&self) -> bool {
+    /// Whether the scenario sets nothing, so that it would be equivalent to no scenario.
+    fn is_blank(&self) -> bool {
         let is_empty =
             |axes: &Axes| axes.fixed.is_empty() && axes.matrix.is_empty() && axes.together.is_empty();
         let Self { description: _, warmup, duration, repeats, fixed, sweeps } = self;
@@ -224,7 +225,7 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Lists from the command line: they replace those of the file, or pick rows of `together`.
+    /// Applies lists from the command line: they replace the file's lists, or select rows of `together`.
     pub fn override_lists(&mut self, lists: &BTreeMap<String, Vec<String>>) -> Result<(), String> {
         if self.sweeps.is_empty() {
             self.sweeps.push(Axes::default());
@@ -242,7 +243,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Takes parameters out. Points that only they told apart are then one.
+    /// Removes parameters. Points that differed only in them are merged.
     pub fn remove(&mut self, names: &[String]) -> Result<(), String> {
         for name in names {
             check_name(name)?;
@@ -281,7 +282,7 @@ impl Scenario {
     }
 }
 
-/// A list of one value is a setting like any other.
+/// Removes parameters with a single value from the points' names.
 fn name_by_what_varies(points: &mut [Point]) {
     let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (key, value) in points.iter().flat_map(|p| &p.varied) {
@@ -293,7 +294,7 @@ fn name_by_what_varies(points: &mut [Point]) {
 }
 
 impl Axes {
-    /// Returns those of the values that there are points for now.
+    /// Replaces or filters the list `name`. Returns those of `values` that now have points.
     fn replace(&mut self, name: &str, values: &[String]) -> Result<Vec<String>, String> {
         let wanted: Vec<Value> = values.iter().cloned().map(Value::String).collect();
         let Some(column) = self.together.get(name) else {
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_cross_and_rows_advance_together() {
+    fn matrix_lists_form_a_product_and_together_lists_advance_in_step() {
         let text = "[fixed]\nproducers = 2\n[[sweep]]\ntogether.partitions = [1, 4]\n\
                     together.batch-bytes = ['64KiB', '16KiB']\nmatrix.acks = [1, 'all']\n";
         let mut scenario = Scenario::parse(text).unwrap();
@@ -392,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_does_not_know_is_taken_out_and_its_points_become_one() {
+    fn removing_a_parameter_merges_the_points_that_differ_only_in_it() {
         let mut scenario = Scenario::load("durability").unwrap();
         scenario.remove(&["durability".to_string(), "shards".to_string()]).unwrap();
         let names: Vec<String> = scenario.points().unwrap().iter().map(Point::name).collect();
@@ -402,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_the_mistake_in_the_scenario() {
         assert!(
             Scenario::parse("[[sweep]]\nmatrix.partition = [1]").is_err_and(|e| e.contains("partitions"))
         );
@@ -412,9 +413,9 @@ mod tests {
         assert!(Scenario::load("no-such").is_err_and(|e| e.contains("many-connections")));
     }
 
-    /// It was taken for a scenario of one point, with the defaults of everything.
+    /// An empty file must not be treated as a scenario with one point that uses all defaults.
     #[test]
-    fn a_file_that_says_nothing_is_refused() {
+    fn an_empty_scenario_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("mine.toml");
         let load = |text: &str| {
@@ -432,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_settings_and_topic_settings_are_told_apart() {
+    fn broker_settings_are_separated_from_topic_settings() {
         let text = "[[sweep]]\nmatrix.shards = [2]\nmatrix.segment-bytes = ['16MiB']\nmatrix.'server.cache.bytes' = [5]";
         let point = &Scenario::parse(text).unwrap().points().unwrap()[0];
         assert_eq!(point.server_settings()["num.shards"], "2");

@@ -1,8 +1,8 @@
-//! `--search-max`: the highest rate that a broker sustains. A first run without a rate says what it takes at
-//! most; then the range below is halved until it is narrow.
+//! `--search-max`: finds the highest rate that a broker sustains. A first run without a rate limit gives the
+//! upper bound for a binary search.
 //!
-//! A rate is sustained if p99, counted from when each record was due, stays under the bound, and if no
-//! backlog grows: what was acknowledged keeps up with what was due, and consumers keep up with that.
+//! A rate is sustained if p99, measured from each record's scheduled time, stays under the limit, and no
+//! backlog grows: acknowledgements keep up with the schedule, and consumers keep up with the producers.
 
 use serde_json::{Value, json};
 
@@ -10,23 +10,22 @@ use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::range;
 
-/// Share of the rate that must be acknowledged within the window. A backlog that grows
-/// takes more than this from it.
-const KEEPING_UP: f64 = 0.98;
+/// The fraction of the scheduled records that must be acknowledged within the measurement window. With a
+/// growing backlog, fewer are.
+const ACKED_FRACTION_MIN: f64 = 0.98;
 /// The search ends when the bounds are this close to each other.
-const NARROW: f64 = 0.03;
+const PRECISION: f64 = 0.03;
 const PROBES_MAX: u32 = 9;
 
-/// Probes of one point, one after the other: ask [`Search::next`] for a rate, tell the
-/// result with [`Search::tell`].
+/// The binary search for one point. Call [`Search::next`] for a rate to probe, and pass the result to [`Search::record_probe`].
 #[derive(Debug)]
 pub struct Search {
     p99_us_max: Option<f64>,
-    /// Records per second that were sustained, and that were not.
+    /// The highest rate that was sustained and the lowest that was not, in records per second.
     good: f64,
     bad: f64,
     best: Option<Value>,
-    /// The latest that was not sustained.
+    /// The result of the latest probe whose rate was not sustained.
     refused: Option<Value>,
     probes: Vec<Value>,
 }
@@ -34,18 +33,18 @@ pub struct Search {
 impl Search {
     /// `unbounded` is the result of a run without a rate.
     pub fn new(unbounded: &Value, p99_us_max: Option<f64>) -> Self {
-        // A closed loop with few requests in flight can be slower than the broker is: look above it too.
+        // A closed loop with few requests in flight may not saturate the broker, so search above its rate too.
         let top = unbounded["records_per_second"].as_f64().unwrap_or(0.0) * 1.5;
         Self { p99_us_max, good: 0.0, bad: top.max(1.0), best: None, refused: None, probes: Vec::new() }
     }
 
-    /// The next rate to try, in records per second; `None` when the answer is known.
+    /// The next rate to try, in records per second; `None` when the search is finished.
     pub fn next(&self) -> Option<f64> {
-        let open = self.probes.len() < PROBES_MAX as usize && (self.bad - self.good) / self.bad > NARROW;
+        let open = self.probes.len() < PROBES_MAX as usize && (self.bad - self.good) / self.bad > PRECISION;
         open.then_some(((self.good + self.bad) / 2.0).max(1.0).round())
     }
 
-    pub fn tell(&mut self, rate: f64, document: Value) {
+    pub fn record_probe(&mut self, rate: f64, document: Value) {
         let result = &document["result"];
         let held = self.is_sustained(rate, &document);
         self.probes.push(json!({
@@ -65,12 +64,12 @@ impl Search {
         let (config, result) = (&document["config"], &document["result"]);
         let number = |v: &Value| v.as_f64().unwrap_or(f64::NAN);
         let p99 = number(&result["latencies"]["latency"]["p99"]);
-        // Those that replay read old records beside the new ones, at a rate of their own.
+        // Consumers with `--replay` also read old records, so their rate is independent of the producers'.
         let follows = config["consumers"].as_u64().is_some_and(|n| n > 0) && config["replay"] != true;
-        let is_read = !follows || number(&result["consumed_records_per_second"]) >= rate * KEEPING_UP;
+        let is_read = !follows || number(&result["consumed_records_per_second"]) >= rate * ACKED_FRACTION_MIN;
         is_read
             && result["unread_consumers"].as_u64().unwrap_or(0) == 0
-            && number(&result["records_per_second"]) >= rate * KEEPING_UP
+            && number(&result["records_per_second"]) >= rate * ACKED_FRACTION_MIN
             && number(&result["unsent_records"]) == 0.0
             && self.p99_us_max.is_none_or(|max| p99 <= max)
     }
@@ -87,7 +86,7 @@ impl Search {
     }
 }
 
-/// The answer in words, from the `search` of each repeat; `None` if there was none.
+/// The result as text, from the `search` field of each repeat; `None` if there was no search.
 pub fn answer(searches: &[Value]) -> Option<String> {
     let sustained: Vec<f64> =
         searches.iter().filter_map(|s| s["sustained_records_per_second"].as_f64()).collect();
@@ -114,7 +113,7 @@ pub fn answer(searches: &[Value]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A broker that takes `limit` and whose p99 explodes near it.
+    /// Simulates a broker with a maximum rate of `limit`, whose p99 rises steeply near that rate.
     fn simulated(rate: f64, limit: f64) -> Value {
         let acked = rate.min(limit);
         let p99 = if rate < limit { 200.0 / (1.0 - rate / limit) } else { 1e6 };
@@ -125,7 +124,7 @@ mod tests {
     fn found(limit: f64, p99_us_max: Option<f64>) -> f64 {
         let mut search = Search::new(&simulated(f64::MAX, limit)["result"], p99_us_max);
         while let Some(rate) = search.next() {
-            search.tell(rate, simulated(rate, limit));
+            search.record_probe(rate, simulated(rate, limit));
         }
         let best = search.finish().unwrap();
         best["search"]["sustained_records_per_second"].as_f64().unwrap()
@@ -153,18 +152,18 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_on_p99_lowers_the_answer_to_where_it_is_met() {
+    fn a_p99_limit_lowers_the_result_to_a_rate_that_meets_it() {
         // 200 / (1 - x) <= 400 up to half of the limit.
         let rate = found(100_000.0, Some(400.0));
         assert!((45_000.0..=50_000.0).contains(&rate), "{rate}");
     }
 
     #[test]
-    fn the_answer_is_told_in_words_also_where_nothing_is_sustained() {
+    fn the_result_has_a_description_even_if_no_rate_is_sustained() {
         let found = |p99_us_max| {
             let mut search = Search::new(&simulated(f64::MAX, 1000.0)["result"], p99_us_max);
             while let Some(rate) = search.next() {
-                search.tell(rate, simulated(rate, 1000.0));
+                search.record_probe(rate, simulated(rate, 1000.0));
             }
             search.finish().unwrap()["search"].clone()
         };

@@ -20,12 +20,12 @@ use nix::unistd::Pid;
 use crate::cluster::Cluster;
 use crate::wire;
 
-/// The settings that each start chooses by itself.
+/// The settings that the sweep itself chooses at each start of the broker.
 pub const RESERVED_SETTINGS: [&str; 2] = ["listeners", "log.dirs"];
 const START_DEADLINE: Duration = Duration::from_secs(90);
 const STOP_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How to start it.
+/// How to start the broker.
 #[derive(Debug, Clone)]
 pub struct Launch {
     pub program: PathBuf,
@@ -39,15 +39,15 @@ pub struct Launch {
 pub struct Server {
     child: Child,
     pub bootstrap: String,
-    /// What it was started with, for reports.
+    /// The broker's command line, for reports.
     pub command: Vec<String>,
     launch: Launch,
-    /// Length of the log before it was started: earlier servers wrote there, too.
+    /// The length of the log file before this start. Earlier brokers wrote to the same file.
     log_before: usize,
 }
 
 impl Server {
-    /// Starts it and waits until it answers.
+    /// Starts the broker and waits until it responds.
     pub fn start(launch: Launch) -> Result<Self, String> {
         let failed = |e: &dyn std::fmt::Display| format!("cannot start {}: {e}", launch.program.display());
         clear(&launch.data).map_err(|e| failed(&e))?;
@@ -62,11 +62,11 @@ impl Server {
         let mut command = vec![launch.program.display().to_string()];
         command.extend(arguments);
         let mut server = Self { child, bootstrap, command, launch, log_before };
-        server.await_answer()?;
+        server.await_response()?;
         Ok(server)
     }
 
-    /// Whether it has not ended by itself.
+    /// Whether the broker process is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -75,8 +75,8 @@ impl Server {
         self.child.id() as i32
     }
 
-    /// What it has logged about its configuration since its start, without the file's name and the logger's.
-    /// Only Thalweg's lines carry this code.
+    /// The configuration warnings that the broker has logged since its start, without the file name and the
+    /// logger name. Only Thalweg's log lines carry the event code that identifies them.
     pub fn config_warnings(&self) -> Vec<String> {
         let written = fs::read(&self.launch.log).unwrap_or_default();
         let log = String::from_utf8_lossy(written.get(self.log_before..).unwrap_or_default());
@@ -86,7 +86,7 @@ impl Server {
         lines.map(|line| line.split_once(&file).map_or(line, |(_, warning)| warning).to_string()).collect()
     }
 
-    fn await_answer(&mut self) -> Result<(), String> {
+    fn await_response(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + START_DEADLINE;
         let log = self.launch.log.display().to_string();
         loop {
@@ -108,15 +108,15 @@ impl Server {
         }
     }
 
-    /// SIGTERM, and its data removed. An error if it did not end in good order.
+    /// Stops the broker with SIGTERM and removes its data. Fails unless the shutdown was clean.
     pub fn stop(mut self) -> Result<(), String> {
         let log = self.launch.log.display().to_string();
-        // One that ended by itself is told apart by its status below.
+        // If the broker has already exited, its exit status below shows that.
         let _gone = kill(Pid::from_raw(self.pid()), Signal::SIGTERM);
         let deadline = Instant::now() + STOP_DEADLINE;
         while Instant::now() < deadline {
             match self.child.try_wait() {
-                Ok(Some(status)) if is_orderly(status) => return Ok(()),
+                Ok(Some(status)) if is_clean_exit(status) => return Ok(()),
                 Ok(Some(status)) => return Err(format!("the server exited with {status}; its log is {log}")),
                 Ok(None) => std::thread::sleep(Duration::from_millis(20)),
                 Err(e) => return Err(format!("waiting for the server: {e}")),
@@ -126,7 +126,7 @@ impl Server {
     }
 
     fn discard(&mut self) {
-        // It may have ended already, which is what is wanted.
+        // An error means that the process has already exited.
         let _ended = self.child.kill();
         let _reaped = self.child.wait();
     }
@@ -138,12 +138,13 @@ impl Drop for Server {
             self.discard();
         }
         if let Err(e) = clear(&self.launch.data) {
-            tell!("{} could not be removed: {e}", self.launch.data.display());
+            try_eprintln!("{} could not be removed: {e}", self.launch.data.display());
         }
     }
 }
 
-/// `: ` and the last error that a log holds, in the form that most brokers give it, or else its last line; empty for an empty log.
+/// Returns `: ` and the log's last error, in the format that most brokers use, or else its last line. Returns
+/// nothing for an empty log.
 fn last_error(log: &[u8]) -> String {
     let text = String::from_utf8_lossy(log);
     let lines = || text.lines().rev().filter(|line| !line.trim().is_empty());
@@ -155,8 +156,8 @@ fn last_error(log: &[u8]) -> String {
         .unwrap_or_default()
 }
 
-/// Ended by itself, or by the SIGTERM that it was sent; a shell says 143 for that.
-fn is_orderly(status: ExitStatus) -> bool {
+/// Whether the broker exited cleanly, or from the SIGTERM that it was sent, which a shell reports as 143.
+fn is_clean_exit(status: ExitStatus) -> bool {
     status.success() || status.code() == Some(143) || status.signal() == Some(Signal::SIGTERM as i32)
 }
 
@@ -171,10 +172,10 @@ fn free_address() -> io::Result<String> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }
 
-/// In a process group of its own, so that Ctrl-C reaches this program alone, which then ends the server in
-/// order; and it ends with this program, however that ends (prctl(2), PR_SET_PDEATHSIG). That is told of the
-/// thread which starts it: so this one takes the server's CPUs, which are inherited, for as long as that
-/// takes, and not one that ends before.
+/// Spawns the broker in its own process group, so that Ctrl-C reaches only this program, which then stops the
+/// broker cleanly. PR_SET_PDEATHSIG (prctl(2)) stops the broker however this program ends. That signal is
+/// tied to the spawning thread, so a short-lived thread cannot be used: this thread temporarily takes the
+/// broker's CPU affinity, which the child inherits.
 fn spawn(launch: &Launch, arguments: &[String]) -> io::Result<Child> {
     let log = File::options().create(true).append(true).open(&launch.log)?;
     let errors = log.try_clone()?;
@@ -182,9 +183,9 @@ fn spawn(launch: &Launch, arguments: &[String]) -> io::Result<Child> {
     command.args(arguments).process_group(0);
     command.stdin(Stdio::null()).stdout(log).stderr(errors);
     // This program blocks the signals that it waits for, and a child inherits that.
-    let heed_signals = || Ok(SigSet::all().thread_unblock().and_then(|()| set_pdeathsig(Signal::SIGTERM))?);
-    // SAFETY: between fork and exec it makes two system calls and nothing else.
-    unsafe { command.pre_exec(heed_signals) };
+    let unblock_signals = || Ok(SigSet::all().thread_unblock().and_then(|()| set_pdeathsig(Signal::SIGTERM))?);
+    // SAFETY: between fork and exec, the closure makes two system calls and nothing else.
+    unsafe { command.pre_exec(unblock_signals) };
     if launch.cpus.is_empty() {
         return command.spawn();
     }

@@ -1,6 +1,6 @@
-//! What a sweep leaves on disk: `sweep.json` says what it is, `results/POINT-REPEAT.json`
-//! holds each measurement. A result appears whole or not at all, so a sweep that was
-//! interrupted goes on where it stopped. `results/POINT-REPEAT.failed` marks a failure until a retry succeeds.
+//! A sweep's directory: `sweep.json` holds the plan, and `results/POINT-REPEAT.json` each measurement.
+//! Results are written atomically, so an interrupted sweep resumes where it stopped.
+//! `results/POINT-REPEAT.failed` marks a failure until a retry succeeds.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,7 +25,7 @@ fn at(path: &Path) -> impl Fn(io::Error) -> String {
 }
 
 impl Store {
-    /// Opens a new or an earlier sweep; one of other points or options is refused.
+    /// Opens a new or an existing sweep. An existing one with different points or options is refused.
     pub fn open(directory: &Path, points: &[Point], identity: &Value, fresh: bool) -> Result<Self, String> {
         let plan = directory.join(PLAN_FILE);
         let results = directory.join("results");
@@ -60,7 +60,7 @@ impl Store {
         }
         let markers = files(&self.directory, FAILED).try_for_each(fs::remove_file);
         if markers.is_ok() && fs::remove_dir(self.directory.join("results")).is_ok() {
-            // If it stays, the next sweep asks for --fresh.
+            // If the removal fails, the next sweep requires --fresh.
             let _kept = fs::remove_file(self.directory.join(PLAN_FILE));
         }
     }
@@ -91,7 +91,7 @@ impl Store {
     }
 }
 
-/// What a sweep's results do not show.
+/// The facts about a sweep that its result files do not contain.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub points: Vec<Point>,
@@ -100,7 +100,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Without points for results that were copied without their plan.
+    /// Reads the plan. It has no points if the results were copied without `sweep.json`.
     pub fn read(directory: &Path) -> Self {
         let points = || {
             let mut plan: Value = serde_json::from_slice(&fs::read(directory.join(PLAN_FILE)).ok()?).ok()?;
@@ -120,7 +120,7 @@ fn files(directory: &Path, extension: &'static str) -> impl Iterator<Item = Path
     paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
 }
 
-/// Names what differs: a part of the identity, or all else.
+/// The names of the fields in which two plans differ: keys of the identity, `format` or `points`.
 fn differing<'v>(there: &'v Value, wanted: &'v Value) -> Vec<&'v str> {
     let parts = [there, wanted].into_iter().filter_map(|plan| plan["identity"].as_object()).flatten();
     let mut names: Vec<&str> = parts
@@ -133,7 +133,7 @@ fn differing<'v>(there: &'v Value, wanted: &'v Value) -> Vec<&'v str> {
     names
 }
 
-/// Beside its place first, then moved there.
+/// Writes atomically, through a temporary file and a rename.
 fn write(path: &Path, value: &Value) -> Result<(), String> {
     let part = path.with_extension("part");
     fs::write(&part, format!("{value:#}\n")).and_then(|()| fs::rename(&part, path)).map_err(at(path))
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_alone_do_not_keep_a_directory_from_a_corrected_command() {
+    fn a_directory_with_only_failures_can_be_reused_by_a_corrected_command() {
         let directory = tempfile::tempdir().unwrap();
         let points = super::super::scenario::Scenario::load("segments").unwrap().points().unwrap();
         let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_of_another_build_or_host_is_not_gone_on_with() {
+    fn a_sweep_of_another_build_or_host_is_not_resumed() {
         let directory = tempfile::tempdir().unwrap();
         let open = |identity: Value| Store::open(directory.path(), &[], &identity, false).map(drop);
         open(json!({ "host": "a", "server_build": "1" })).unwrap();

@@ -54,8 +54,8 @@ impl Encoder {
         self.i16(-1);
     }
 
-    /// Bytes that follow without being in this buffer (a record batch sent after it)
-    /// count into the frame length.
+    /// Finishes a request whose last `tail` bytes (a record batch) are sent separately. They count toward the
+    /// frame length.
     pub fn finish_with_tail(mut self, tail: usize) -> Vec<u8> {
         let length = i32::try_from(self.bytes.len() - 4 + tail).unwrap_or(i32::MAX);
         self.bytes[..4].copy_from_slice(&length.to_be_bytes());

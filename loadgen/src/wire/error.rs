@@ -14,7 +14,7 @@ macro_rules! codes {
     };
 }
 
-/// Whether the broker says that it does not lead the partition, so that fresh metadata may help.
+/// Whether the error means that the broker does not lead the partition, so that fresh metadata may help.
 pub fn is_leader_change(code: i16) -> bool {
     matches!(
         code,

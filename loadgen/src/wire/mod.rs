@@ -11,7 +11,7 @@ pub mod request;
 pub mod response;
 pub mod share;
 
-/// What a peer sent does not parse, with the field it broke at.
+/// A decoding error, with the field in which it occurred.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum WireError {
     #[error("response is truncated in {0}")]
@@ -22,7 +22,7 @@ pub enum WireError {
     Utf8(&'static str),
 }
 
-/// An API key and the one version of it that is spoken here.
+/// An API key, and the one version of it that this program uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Api {
     pub name: &'static str,
@@ -53,8 +53,8 @@ pub const DESCRIBE_SHARE_GROUP_OFFSETS: Api = Api { name: "DescribeShareGroupOff
 mod tests {
     use super::*;
 
-    /// What Redpanda serves, lowest and highest, as its request handlers declare it
-    /// (src/v/kafka/server/handlers, 2024 to 2025).
+    /// The lowest and highest version of each API that Redpanda supports, as its request handlers declare
+    /// them (src/v/kafka/server/handlers, 2024 to 2025).
     const REDPANDA: [(Api, i16, i16); 11] = [
         (FIND_COORDINATOR, 0, 3),
         (ADD_PARTITIONS_TO_TXN, 0, 1),

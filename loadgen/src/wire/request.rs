@@ -10,7 +10,7 @@ pub fn api_versions(correlation: i32) -> Vec<u8> {
     Encoder::request(API_VERSIONS, correlation).finish()
 }
 
-/// Asks about the named topics only, and never lets the broker create them.
+/// Requests metadata for the named topics only, with auto-creation disabled.
 pub fn metadata(correlation: i32, topics: &[String]) -> Vec<u8> {
     let mut e = Encoder::request(METADATA, correlation);
     e.count(topics.len());
@@ -74,7 +74,7 @@ pub fn describe_configs(correlation: i32, resource: Resource, name: &str) -> Vec
     e.finish()
 }
 
-/// A producer id; with a transactional id its next epoch.
+/// Requests a producer id, or the next epoch of a transactional id.
 pub fn init_producer_id(correlation: i32, transactional_id: Option<&str>) -> Vec<u8> {
     let mut e = Encoder::request(INIT_PRODUCER_ID, correlation);
     nullable(&mut e, transactional_id);
@@ -82,7 +82,7 @@ pub fn init_producer_id(correlation: i32, transactional_id: Option<&str>) -> Vec
     e.finish()
 }
 
-/// After this a broker aborts what nobody ends.
+/// After this timeout, the broker aborts an open transaction.
 const TRANSACTION_TIMEOUT_MS: i32 = 20_000;
 
 fn nullable(e: &mut Encoder, text: Option<&str>) {
@@ -92,7 +92,7 @@ fn nullable(e: &mut Encoder, text: Option<&str>) {
     }
 }
 
-/// Where a transactional id is looked after.
+/// Requests the coordinator of a transactional id.
 pub fn find_coordinator(correlation: i32, transactional_id: &str) -> Vec<u8> {
     let mut e = Encoder::request(FIND_COORDINATOR, correlation);
     e.string(transactional_id);
@@ -100,7 +100,7 @@ pub fn find_coordinator(correlation: i32, transactional_id: &str) -> Vec<u8> {
     e.finish()
 }
 
-/// Who is in a transaction.
+/// The identity of a transactional producer.
 #[derive(Debug, Clone, Copy)]
 pub struct Member<'a> {
     pub transactional_id: &'a str,
@@ -140,7 +140,7 @@ pub enum OffsetSpec {
     Latest,
 }
 
-/// One (topic, partitions) group per topic.
+/// `topics` has one (topic, partitions) entry per topic.
 pub fn list_offsets(correlation: i32, topics: &[(&str, Vec<i32>)], spec: OffsetSpec) -> Vec<u8> {
     let timestamp = if spec == OffsetSpec::Latest { -1 } else { -2 };
     let mut e = Encoder::request(LIST_OFFSETS, correlation);
@@ -159,7 +159,7 @@ pub fn list_offsets(correlation: i32, topics: &[(&str, Vec<i32>)], spec: OffsetS
     e.finish()
 }
 
-/// Everything of a Produce request before the record batch, for one batch to one partition.
+/// The part of a Produce request before the record batch, for one batch to one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct ProduceHead<'a> {
     pub acks: i16,
@@ -183,7 +183,8 @@ pub fn produce_head(correlation: i32, head: &ProduceHead<'_>) -> Vec<u8> {
     e.finish_with_tail(head.batch_bytes)
 }
 
-/// Fetch session (KIP-227): id 0 with epoch 0 asks for a new one, epoch -1 does without.
+/// The top-level fields of a Fetch request. For the session (KIP-227), id 0 with epoch 0 requests a new one,
+/// and epoch -1 means none.
 #[derive(Debug, Clone, Copy)]
 pub struct FetchHead {
     pub max_wait_ms: i32,
@@ -191,7 +192,7 @@ pub struct FetchHead {
     pub partition_max_bytes: i32,
     pub session_id: i32,
     pub session_epoch: i32,
-    /// Only records of committed transactions.
+    /// Whether the isolation level is `read_committed`.
     pub committed: bool,
 }
 

@@ -84,7 +84,7 @@ fn topic(d: &mut Decoder<'_>) -> Result<TopicMeta, WireError> {
     Ok(TopicMeta { error, name, partitions })
 }
 
-/// `(topic, error, the broker's words)` of each topic asked for.
+/// Returns `(topic, error code, error message)` for each requested topic.
 pub fn create_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16, String)>, WireError> {
     d.i32("throttle")?;
     let mut out = Vec::new();
@@ -95,7 +95,7 @@ pub fn create_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16, String)>, 
     Ok(out)
 }
 
-/// `(topic, error)` of each.
+/// Returns `(topic, error code)` for each requested topic.
 pub fn delete_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16)>, WireError> {
     d.i32("throttle")?;
     let mut out = Vec::new();
@@ -105,7 +105,7 @@ pub fn delete_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16)>, WireErro
     Ok(out)
 }
 
-/// What a broker says about a setting, without its value.
+/// A broker's description of a setting, without its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub name: String,
@@ -155,7 +155,7 @@ pub fn init_producer_id(d: &mut Decoder<'_>) -> Result<(i16, i64, i16), WireErro
     Ok((d.i16("error")?, d.i64("producer id")?, d.i16("producer epoch")?))
 }
 
-/// `(error, host, port)` of the broker that looks after what was asked for.
+/// Returns the error code, and the coordinator's host and port.
 pub fn find_coordinator(d: &mut Decoder<'_>) -> Result<(i16, String, i32), WireError> {
     d.i32("throttle")?;
     let error = d.i16("error")?;
@@ -200,7 +200,7 @@ pub fn list_offsets(d: &mut Decoder<'_>, mut each: impl FnMut(&str, i32, i16, i6
     Ok(())
 }
 
-/// The answer to a Produce of one batch.
+/// The response to a Produce request with one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProduceAck {
     pub partition: i32,
@@ -229,7 +229,7 @@ pub struct Fetched<'a> {
     pub partition: i32,
     pub error: i16,
     pub high_watermark: i64,
-    /// `(producer id, first offset)` of each aborted transaction that reaches into the records.
+    /// `(producer id, first offset)` of each aborted transaction that overlaps the records.
     pub aborted: Vec<(i64, i64)>,
     pub records: &'a [u8],
 }
@@ -266,7 +266,7 @@ mod tests {
     use crate::payload::SplitMix;
 
     #[test]
-    fn described_settings_are_read_and_damaged_ones_never_panic() {
+    fn describe_configs_responses_are_decoded_and_corrupt_ones_never_panic() {
         let head: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x04\0\x011\0\0\0\x01";
         let whole = [head, b"\0\x01k\xff\xff\0\x04\0\0\0\0\x01\0\x01s\0\x01v\x04\x03\0\x03doc"].concat();
         let expected = Described { name: "k".into(), has_type: true, documentation: "doc".into() };

@@ -131,7 +131,7 @@ pub struct Heartbeat {
     pub status: Status,
     pub epoch: i32,
     pub interval_ms: i32,
-    /// `None` if it has not changed.
+    /// The member's new assignment; `None` if it has not changed.
     pub assignment: Option<Vec<TopicPartition>>,
 }
 
@@ -269,7 +269,7 @@ fn acquired(d: &mut Decoder<'_>) -> Result<Acquired, WireError> {
     Ok(Acquired { offsets: first..last + 1, delivery_count: d.i16("delivery count")? })
 }
 
-/// Asks about all partitions of the group.
+/// Requests the offsets of all of the group's partitions.
 pub fn describe_offsets(correlation: i32, group: &str) -> Vec<u8> {
     let mut e = Encoder::flexible_request(DESCRIBE_SHARE_GROUP_OFFSETS, correlation);
     e.structs(&[group], |e, group| {
@@ -279,7 +279,7 @@ pub fn describe_offsets(correlation: i32, group: &str) -> Vec<u8> {
     e.finish_flexible()
 }
 
-/// How far a group is in a partition; -1 where the broker does not know.
+/// A share group's start offset and lag in a partition; -1 if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupOffset {
     pub partition: TopicPartition,
@@ -318,7 +318,8 @@ mod tests {
     /// A header with one unknown tagged field, and the throttle time.
     const HEAD: &[u8] = b"\x01\x09\x02ab\0\0\0\0";
 
-    /// `parts` must parse to what `is_expected` accepts. No prefix of them may, and no damage may cause a panic.
+    /// Checks that `parts` parse to what `is_expected` accepts, that no prefix of them parses, and that no
+    /// corruption causes a panic.
     fn check(parts: &[&[u8]], is_expected: fn(&mut Decoder<'_>) -> Result<bool, WireError>) {
         let whole = [HEAD, &parts.concat()].concat();
         assert_eq!(is_expected(&mut Decoder::new(&whole)), Ok(true));

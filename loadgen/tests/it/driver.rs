@@ -1,4 +1,4 @@
-//! The epoll driver does what the `io_uring` driver does, and a result says which one ran.
+//! The epoll driver behaves like the `io_uring` driver, and a result records which one was used.
 
 use thalweg_loadgen::fake_broker::Script;
 use thalweg_loadgen::report;

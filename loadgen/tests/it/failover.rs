@@ -1,4 +1,4 @@
-//! Producers, consumers and the verification follow leaders, and the result names the pause.
+//! Producers, consumers and the verification follow leader changes, and the result reports the pause.
 
 use clap::Parser;
 use thalweg_loadgen::cli::{Cli, Command};
@@ -71,7 +71,7 @@ fn the_bootstrap_broker_is_killed_and_a_new_broker_takes_over_after_an_election(
 }
 
 #[test]
-fn a_leader_that_hangs_with_open_connections_is_left() {
+fn clients_fail_over_from_a_leader_that_hangs_with_open_connections() {
     let m =
         run(&[Freeze(1), elect(1, 0), elect(3, 0)], &format!("{EXACT} --consumers 1").replace("60s", "200s"));
     assert_exactly_once(&m);
@@ -94,7 +94,7 @@ fn each_retriable_error_is_retried_in_order() {
 }
 
 #[test]
-fn without_idempotence_nothing_is_resent_and_what_was_in_flight_is_unknown() {
+fn without_idempotence_nothing_is_resent_and_batches_in_flight_count_as_unknown() {
     for changes in [&[elect(0, 1)][..], &[Kill(0), elect(0, 1), elect(2, 1)]] {
         let m = run(changes, "--verify --drain 60s");
         let (s, audit) = (&m.stats, m.audit.as_ref().unwrap());
@@ -148,7 +148,7 @@ fn a_producer_whose_last_requests_are_refused_resumes_in_the_drain() {
 
 #[test]
 fn a_pause_of_consumers_alone_fails_the_run_only_if_it_outlasts_the_drain() {
-    // With a backoff of 50 ms, 25 refusals outlast the window on any machine.
+    // With a backoff of 50 ms, 25 failed fetches outlast the measurement window on any machine.
     for (refusals, drain, fails) in [(25, "60s", false), (u64::MAX, "100ms", true)] {
         let fetch_refusals = (error::NOT_LEADER_OR_FOLLOWER, refusals);
         let cluster = broker(Script { partitions: 1, peers: 1, fetch_refusals, ..Script::default() });
@@ -175,7 +175,7 @@ fn a_batch_from_a_closed_connection_may_be_stored_after_a_newer_one() {
 }
 
 #[test]
-fn a_single_broker_that_denies_its_leadership_fails_a_run_that_does_not_reconnect() {
+fn a_not_leader_error_from_a_single_broker_fails_a_run_that_does_not_reconnect() {
     for code in [error::UNKNOWN_TOPIC_OR_PARTITION, error::NOT_LEADER_OR_FOLLOWER] {
         let run = |options: &str| {
             let (changes, fetch_refusals) = (vec![(20, Refuse { code, count: 1 })], (code, 1));
@@ -191,7 +191,7 @@ fn a_single_broker_that_denies_its_leadership_fails_a_run_that_does_not_reconnec
 }
 
 #[test]
-fn a_coordinator_that_hangs_is_left_and_the_pause_is_reported() {
+fn a_producer_fails_over_from_a_hung_coordinator_and_reports_the_pause() {
     let script =
         Script { partitions: 1, peers: 1, store: true, changes: vec![(20, Freeze(1))], ..Script::default() };
     let m = measure(&broker(script), &format!("{LOAD} {EXACT} --transaction 10"));
@@ -201,7 +201,7 @@ fn a_coordinator_that_hangs_is_left_and_the_pause_is_reported() {
 }
 
 #[test]
-fn the_table_the_json_and_the_page_name_the_pause() {
+fn the_table_the_json_and_the_html_report_show_the_pause() {
     let m = run(&[elect(0, 1)], EXACT);
     let table = report::table(&m, &[]);
     assert!(table.contains("t-0 (NOT_LEADER_OR_FOLLOWER)"), "{table}");

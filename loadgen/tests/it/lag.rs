@@ -41,7 +41,7 @@ fn consumers_catch_up_with_producers_that_keep_writing() {
 }
 
 #[test]
-fn consumers_that_do_not_catch_up_have_no_time_and_a_warning() {
+fn consumers_that_do_not_catch_up_get_a_warning_and_no_catch_up_time() {
     // This broker keeps no records, so its consumers never advance.
     let broker = broker(Script { partitions: 1, ..Script::default() });
     let line = "--consumers 1 --producers 0 --lag 1MB --warmup 0s --duration 50ms";
@@ -53,7 +53,7 @@ fn consumers_that_do_not_catch_up_have_no_time_and_a_warning() {
 }
 
 #[test]
-fn a_backlog_that_the_broker_does_not_take_ends_the_run() {
+fn a_failure_to_write_the_backlog_ends_the_run() {
     let broker = broker(Script { partitions: 1, delays: vec![Duration::from_secs(5)], ..Script::default() });
     let line = format!("{LAG} --lag 1MB --drain 50ms");
     let error = run::measure(&options(&broker, &line), &Arc::default(), None).unwrap_err();
@@ -61,7 +61,7 @@ fn a_backlog_that_the_broker_does_not_take_ends_the_run() {
 }
 
 #[test]
-fn a_lag_that_nobody_could_have_is_refused() {
+fn a_lag_without_consumers_or_without_a_backlog_is_refused() {
     let broker = store();
     for (line, fix) in [("--lag 1MB", "--consumers"), ("--lag 0 --consumers 1", "--from earliest")] {
         assert!(options(&broker, line).traffic().is_err_and(|error| error.contains(fix)), "{line}");

@@ -1,4 +1,4 @@
-//! Proof of the instrument, against a broker that behaves as it is told to.
+//! Tests of the load generator against a scripted fake broker.
 
 // A test may panic; the lint's exception for tests does not reach functions that tests call.
 #![allow(clippy::unwrap_used)]
@@ -9,7 +9,7 @@ mod lag;
 mod output;
 mod pauses;
 mod preparation;
-mod proof;
+mod verification;
 mod rate;
 mod share_group;
 mod stored;
@@ -29,7 +29,7 @@ fn broker(script: Script) -> FakeBroker {
     FakeBroker::start("127.0.0.1:0".parse().unwrap(), script, None).unwrap()
 }
 
-/// Those of `run`, as a command line gives them.
+/// Parses `run` options from a command line.
 fn options(broker: &FakeBroker, options: &str) -> RunOptions {
     let line = format!("thalweg-loadgen run --bootstrap-server {} {options}", broker.address);
     let Command::Run(options) = Cli::try_parse_from(line.split_whitespace()).unwrap().command else {

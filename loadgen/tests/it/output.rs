@@ -1,4 +1,4 @@
-//! A run whose words nobody can take.
+//! A run whose console output cannot be written.
 
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use thalweg_loadgen::fake_broker::Script;
 use super::broker;
 
 #[test]
-fn a_full_disk_behind_the_output_costs_neither_the_run_nor_its_file() {
+fn a_run_completes_and_writes_its_result_although_console_output_fails() {
     let broker = broker(Script { partitions: 1, ..Script::default() });
     let full = || Stdio::from(File::options().write(true).open("/dev/full").unwrap());
     let result = std::env::temp_dir().join(format!("thalweg-output-{}.json", std::process::id()));

@@ -1,4 +1,4 @@
-//! Tests of what a clock says, on machines that stand still at times.
+//! Support for timing tests on machines that occasionally stall.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use super::ms;
 
-/// A pause as long as this one may be why a reading is wrong.
+/// A stall of this length can explain a wrong time measurement.
 const NOTICEABLE: Duration = ms(5);
 const TRIES: u32 = 10;
 
-/// Runs a test that holds on any machine while that machine runs. What fails without a pause has failed; what fails
-/// with one says nothing, and is done again.
-pub fn apart_from_pauses(test: impl Fn()) {
+/// Runs a timing test that passes on any machine that does not stall. A failure without a stall is final. A
+/// failure during a stall is inconclusive, so the test is retried.
+pub fn retry_on_stall(test: impl Fn()) {
     for tries_left in (0..TRIES).rev() {
         let watch = Watch::begin();
         let outcome = catch_unwind(AssertUnwindSafe(&test));
@@ -26,7 +26,7 @@ pub fn apart_from_pauses(test: impl Fn()) {
     }
 }
 
-/// A thread that wants to run each millisecond, and notes when it could not.
+/// Detects stalls with a thread that wakes every millisecond and records when it was late.
 struct Watch {
     done: Sender<()>,
     thread: JoinHandle<Duration>,

@@ -1,4 +1,4 @@
-//! Before the first record is sent.
+//! Tests of the phase before the first record is sent.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -20,10 +20,9 @@ fn await_blocked_interrupts(pid: u32) {
     panic!("the load generator does not block SIGINT");
 }
 
-/// Ctrl-C was taken note of and not looked at before the measurement began: a topic
-/// without leaders kept it waiting.
+/// Ctrl-C must take effect before the measurement begins, even while a topic has no leaders.
 #[test]
-fn a_run_that_waits_for_leaders_ends_when_it_is_asked_to() {
+fn sigint_ends_a_run_that_waits_for_leaders() {
     let leaderless = super::broker(Script { partitions: 0, ..Script::default() });
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
     command.args([

@@ -1,11 +1,11 @@
-//! What the instrument can drive from one core, against a sink that only acknowledges.
+//! The load that the load generator can produce on one core, against a sink that only acknowledges.
 
 use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 
 use super::measure;
 
-/// The sink on CPU 1, the load generator on CPU 0. A machine that does other things fails this, as does a
-/// debug build: `cargo test --release -p thalweg-loadgen -- --ignored --nocapture one_core`.
+/// The sink runs on CPU 1, and the load generator on CPU 0. The test needs an idle machine and a release build:
+/// `cargo test --release -p thalweg-loadgen -- --ignored --nocapture one_core`.
 #[test]
 #[ignore = "needs two idle cores and a release build"]
 fn one_core_drives_the_rates_that_the_benchmarks_need() {

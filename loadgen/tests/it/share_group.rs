@@ -19,7 +19,7 @@ fn verified(share: ShareScript, more: &str) -> Measured {
 }
 
 #[test]
-fn a_sound_group_accepts_every_record_and_times_it() {
+fn a_healthy_group_accepts_every_record_and_measures_its_latency() {
     let m = verified(ShareScript::Sound, "");
     assert!(!m.has_failed(), "{:?} {:?}", m.audit, m.warnings());
     assert_eq!((m.audit.unwrap().found, m.stats.consumed_records), (400, 400));

@@ -1,4 +1,4 @@
-//! What a run stores is what took place.
+//! A stored result describes the run as it actually happened.
 
 use serde_json::Value;
 use thalweg_loadgen::fake_broker::Script;
@@ -6,8 +6,8 @@ use thalweg_loadgen::run;
 
 use super::{broker, options};
 
-/// `--partitions` is for topics that the run makes: over a topic that was there it said 1 of them whatever
-/// there were, and `compare` took runs over 1 and 16 partitions for the same workload.
+/// `--partitions` applies only to topics that the run creates. For an existing topic, the result must have
+/// the real count, or `compare` would treat runs over 1 and 16 partitions as the same workload.
 #[test]
 fn the_partitions_are_those_of_the_topic_and_not_of_the_command_line() {
     let broker = broker(Script { partitions: 3, ..Script::default() });

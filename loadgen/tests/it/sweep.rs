@@ -1,4 +1,4 @@
-//! Sweeps, and what is made of their results.
+//! Tests of sweeps, and of the reports made from their results.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 use thalweg_loadgen::page::{self, data::Page};
 use thalweg_loadgen::stored;
 
-use super::pauses::apart_from_pauses;
+use super::pauses::retry_on_stall;
 
 fn command(broker: &FakeBroker, out: &Path, options: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
@@ -26,7 +26,7 @@ fn command(broker: &FakeBroker, out: &Path, options: &str) -> Command {
     command
 }
 
-/// File name -> what the point is.
+/// Maps each result's file name to the description of its point.
 fn results(out: &Path) -> BTreeMap<String, Value> {
     let files = fs::read_dir(out.join("results")).into_iter().flatten().map(|f| f.unwrap().path());
     let json = files.filter(|f| f.extension().is_some_and(|e| e == "json"));
@@ -69,7 +69,7 @@ fn a_sweep_that_is_interrupted_and_resumed_has_the_same_points_as_one_that_was_n
     assert!(command(&broker, &parts, "").status().unwrap().success());
     assert_eq!(results(&parts), expected);
     assert_eq!(kept.keys().map(stamp).collect::<Vec<_>>(), before, "what was measured is not measured again");
-    // More repeats add to it; other points do not fit in it.
+    // More repeats extend the stored sweep, while different points are refused.
     assert!(command(&broker, &parts, "--repeats 3").status().unwrap().success());
     assert_eq!(results(&parts).len(), 12);
     assert_eq!(
@@ -78,9 +78,10 @@ fn a_sweep_that_is_interrupted_and_resumed_has_the_same_points_as_one_that_was_n
     );
 }
 
-/// `--topic-config durability=disk` beside a list of durabilities measured one of them and named all.
+/// With `--topic-config durability=disk` and a list of durabilities, every point would measure the same value
+/// under a different name.
 #[test]
-fn a_topic_setting_that_the_points_have_too_is_refused() {
+fn a_topic_setting_that_is_both_fixed_and_varied_is_refused() {
     let (broker, directory) = (sink(), tempfile::tempdir().unwrap());
     let options = "--segment-bytes 1MiB,2MiB --topic-config segment.bytes=4194304 --repeats 1";
     let done = command(&broker, directory.path(), options).stderr(Stdio::piped()).output().unwrap();
@@ -109,9 +110,9 @@ fn a_setting_with_an_invalid_unit_or_that_the_sweep_overrides_is_refused_at_once
 
 #[test]
 fn the_highest_sustained_rate_of_a_broker_is_found() {
-    apart_from_pauses(|| {
-        // One answer takes 20 ms, one request is in flight, and a request carries one
-        // record: 50 records a second.
+    retry_on_stall(|| {
+        // A response takes 20 ms, one request is in flight, and a request carries one record, which gives 50
+        // records a second.
         let broker =
             super::broker(Script { partitions: 1, delays: vec![super::ms(20)], ..Script::default() });
         let directory = tempfile::tempdir().unwrap();
@@ -127,7 +128,7 @@ fn the_highest_sustained_rate_of_a_broker_is_found() {
         let file = directory.path().join("results/001-1.json");
         let document: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
         let rate = document["search"]["sustained_records_per_second"].as_f64().unwrap();
-        // The upper bound is the script's; how near one gets to it depends on the machine's timers.
+        // The script sets the upper bound. How close the result gets to it depends on the machine's timers.
         assert!((10.0..51.5).contains(&rate), "{rate}: {}", document["search"]);
     });
 }
@@ -163,7 +164,7 @@ fn percentiles_of_the_report_are_those_of_the_raw_histograms() {
 
 /// A fake broker as a program that takes a properties file; the first one that is
 /// started is killed after a second.
-const MORTAL: &str = r#"#!/bin/sh
+const DYING_BROKER: &str = r#"#!/bin/sh
 [ "$1" = --version ] && echo mortal && exit
 for setting; do
   case $setting in listeners=*) address=${setting#listeners=PLAINTEXT://} ;; esac
@@ -174,12 +175,12 @@ if [ -e "$first" ]; then exec LOADGEN fake-broker --listen "$address"; fi
 exec timeout -s KILL 1 LOADGEN fake-broker --listen "$address"
 "#;
 
-/// A broker that died was taken for the one that the next points need as well, and every one of them failed.
+/// The next points need the same broker settings, but must not reuse the dead broker.
 #[test]
 fn a_broker_that_died_is_started_again_for_the_next_measurement() {
     let directory = tempfile::tempdir().unwrap();
     let (program, out) = (directory.path().join("mortal"), directory.path().join("out"));
-    fs::write(&program, MORTAL.replace("LOADGEN", env!("CARGO_BIN_EXE_thalweg-loadgen"))).unwrap();
+    fs::write(&program, DYING_BROKER.replace("LOADGEN", env!("CARGO_BIN_EXE_thalweg-loadgen"))).unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
     command.args(["sweep", "--server-bin"]).arg(&program).arg("--out").arg(&out);
@@ -190,13 +191,13 @@ fn a_broker_that_died_is_started_again_for_the_next_measurement() {
     assert!(results(&out).len() >= 5, "{:?}", results(&out).keys());
 }
 
-/// A broker without a handler for SIGTERM inherited the sweep's blocked signals,
-/// and was killed after a minute.
+/// A broker without a SIGTERM handler must not inherit the sweep's blocked signals, or it would only be
+/// killed after a minute.
 #[test]
-fn a_broker_that_does_nothing_for_a_signal_ends_with_the_sweep() {
+fn a_broker_without_a_signal_handler_stops_with_the_sweep() {
     let directory = tempfile::tempdir().unwrap();
     let (program, out) = (directory.path().join("plain"), directory.path().join("out"));
-    fs::write(&program, MORTAL.replace("LOADGEN", env!("CARGO_BIN_EXE_thalweg-loadgen"))).unwrap();
+    fs::write(&program, DYING_BROKER.replace("LOADGEN", env!("CARGO_BIN_EXE_thalweg-loadgen"))).unwrap();
     fs::write(directory.path().join("first"), "").unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
@@ -208,7 +209,7 @@ fn a_broker_that_does_nothing_for_a_signal_ends_with_the_sweep() {
 }
 
 #[test]
-fn a_broker_that_refuses_its_settings_is_quoted() {
+fn the_error_of_a_broker_that_rejects_its_settings_is_shown() {
     let directory = tempfile::tempdir().unwrap();
     let (program, out) = (directory.path().join("strict"), directory.path().join("out"));
     let refusal = "[2026-12-18] ERROR cache.bytes: not a number";
@@ -219,6 +220,6 @@ fn a_broker_that_refuses_its_settings_is_quoted() {
     command.args("--warmup 50ms --duration 100ms --pause 0 --repeats 1".split(' '));
     let output = command.output().unwrap();
     assert!(!output.status.success());
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.contains(refusal), "{told}");
+    let error_output = String::from_utf8_lossy(&output.stderr);
+    assert!(error_output.contains(refusal), "{error_output}");
 }

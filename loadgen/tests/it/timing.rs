@@ -1,4 +1,4 @@
-//! Latencies mean what they say.
+//! Tests that the reported latencies are accurate.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use thalweg_loadgen::fake_broker::Script;
 use thalweg_loadgen::run;
 use thalweg_loadgen::wire::error;
 
-use super::pauses::apart_from_pauses;
+use super::pauses::retry_on_stall;
 use super::{broker, measure, ms};
 
 fn stalling() -> Script {
@@ -18,7 +18,7 @@ fn stalling() -> Script {
 
 #[test]
 fn open_loop_shows_a_stall_that_closed_loop_service_time_hides() {
-    apart_from_pauses(|| {
+    retry_on_stall(|| {
         let open = measure(
             &broker(stalling()),
             "--record-size 100 --batch-bytes 100 --in-flight 1 --rate 1000/s --linger 0 --warmup 500ms --duration 3s",
@@ -26,7 +26,8 @@ fn open_loop_shows_a_stall_that_closed_loop_service_time_hides() {
         let shown = open.stats.latency.percentile(99.9);
         assert!((180_000..400_000).contains(&shown), "open loop p99.9 is {shown} us");
         assert!(open.stats.latency.percentile(100.0) >= 195_000);
-        // The stalled request is beyond p99.9 only among enough others, for which a slow machine needs longer.
+        // The stalled request lies beyond p99.9 only if there are enough other requests, which takes longer
+        // on a slow machine.
         let options = "--record-size 100 --batch-bytes 100 --in-flight 1 --rate max --warmup 500ms";
         let run = |seconds| measure(&broker(stalling()), &format!("{options} --duration {seconds}s"));
         let mut runs = [3, 12, 48].into_iter().map(run);
@@ -37,7 +38,7 @@ fn open_loop_shows_a_stall_that_closed_loop_service_time_hides() {
     });
 }
 
-/// A run whose records were all refused ended as a success, and a sweep kept its figures.
+/// A run whose records are all rejected must not succeed, or a sweep would keep its figures.
 #[test]
 fn a_run_with_refused_records_or_fetches_has_failed() {
     let script = Script { partitions: 1, ..Script::default() };
@@ -51,11 +52,12 @@ fn a_run_with_refused_records_or_fetches_has_failed() {
     assert!(unread.has_failed());
 }
 
-/// A busy machine adds to what a script asks for, so the script is no measure. With one request in flight the broker knows enough: each
-/// took longer than it was held, and less than from the answer before it to the request after it.
+/// A busy machine adds to the scripted delays, so the test takes its bounds from the broker. With one request
+/// in flight, each latency is above the broker's processing time, and below the time from the previous
+/// response to the next request.
 #[test]
-fn a_scripted_latency_distribution_comes_back_as_the_broker_saw_it() {
-    // Of 20 answers 13 take 150 ms, 5 take 300 ms and 2 take 600 ms.
+fn measured_latencies_match_the_scripted_distribution_that_the_broker_observed() {
+    // Of 20 responses, 13 take 150 ms, 5 take 300 ms and 2 take 600 ms.
     let delays = (0..20u64).map(|i| match i * 7 % 20 {
         0..13 => ms(150),
         13..18 => ms(300),
@@ -84,14 +86,14 @@ fn a_scripted_latency_distribution_comes_back_as_the_broker_saw_it() {
     for (rank, (least, most)) in least.iter().zip(&most).enumerate() {
         let p = (rank as f64 + 0.5) * 100.0 / m.stats.service.histogram().len() as f64;
         let found = m.stats.service.percentile(p);
-        // A histogram has three digits, and gives the upper end of a bucket.
+        // The histogram has three significant digits, and returns the upper end of a bucket.
         assert!((*least..=most + most / 1000).contains(&found), "p{p:.1}: {found} us, not {least} to {most}");
     }
 }
 
 #[test]
 fn an_open_loop_keeps_its_rate() {
-    apart_from_pauses(|| {
+    retry_on_stall(|| {
         let m = measure(
             &broker(Script { partitions: 2, ..Script::default() }),
             "--producers 3 --record-size 100 --batch-bytes 1KB --rate 5000/s --warmup 200ms --duration 2s",
@@ -104,8 +106,8 @@ fn an_open_loop_keeps_its_rate() {
 }
 
 #[test]
-fn a_broker_that_never_answers_again_does_not_vanish_from_the_histogram() {
-    apart_from_pauses(|| {
+fn records_without_a_response_are_included_in_the_histogram() {
+    retry_on_stall(|| {
         let script = Script { partitions: 1, stall: Some((ms(500), ms(60_000))), ..Script::default() };
         let m = measure(
             &broker(script),
@@ -119,8 +121,8 @@ fn a_broker_that_never_answers_again_does_not_vanish_from_the_histogram() {
 }
 
 #[test]
-fn consumers_see_each_record_and_its_age() {
-    apart_from_pauses(|| {
+fn consumers_receive_each_record_and_measure_its_end_to_end_latency() {
+    retry_on_stall(|| {
         let script = Script { partitions: 3, store: true, ..Script::default() };
         let m = measure(
             &broker(script),
@@ -133,11 +135,11 @@ fn consumers_see_each_record_and_its_age() {
     });
 }
 
-/// Kafka answered a creation of 2,000 partitions with REQUEST_TIMED_OUT and went on with it; the run
-/// gave up, and left them there.
+/// Kafka can respond to the creation of 2,000 partitions with REQUEST_TIMED_OUT and still create them. The
+/// run must wait for them.
 #[test]
 fn topics_that_take_long_to_create_are_waited_for() {
-    apart_from_pauses(|| {
+    retry_on_stall(|| {
         let script = Script {
             partitions: 1,
             creation_error: error::REQUEST_TIMED_OUT,
@@ -151,10 +153,10 @@ fn topics_that_take_long_to_create_are_waited_for() {
     });
 }
 
-/// A broker that had just come back to its cluster did not know its topics yet, and the run gave up.
+/// A broker that has just rejoined its cluster does not have the topic metadata yet, so the run must retry.
 #[test]
-fn a_broker_that_has_just_started_is_asked_again() {
-    apart_from_pauses(|| {
+fn metadata_requests_to_a_starting_broker_are_retried() {
+    retry_on_stall(|| {
         let young = broker(Script { partitions: 1, start: ms(300), ..Script::default() });
         assert!(
             measure(&young, "--record-size 100 --warmup 0s --duration 200ms").stats.window_acked_records > 0

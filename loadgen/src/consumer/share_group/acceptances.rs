@@ -1,4 +1,4 @@
-//! Which offsets the group has accepted, as its members saw it. Pure: it reads no network.
+//! Tracks which offsets the share group has accepted, as its members observed it. It does no I/O.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -11,11 +11,11 @@ struct Partition {
     confirmed: Ranges,
     /// Acknowledged with an unknown outcome, and not delivered since.
     in_doubt: Ranges,
-    /// The group's, as far as the broker was asked.
+    /// The group's start offset, as the broker last reported it.
     start_offset: i64,
 }
 
-/// Partitions are named by their index in the run.
+/// The accepted offsets of all partitions, by their index in the run.
 #[derive(Debug, Default)]
 pub struct Acceptances {
     partitions: Vec<Partition>,
@@ -65,9 +65,9 @@ impl Acceptances {
             .all(|(p, (begin, end))| p.confirmed.covers(p.start_offset.max(*begin)..*end))
     }
 
-    /// Reduces the deliveries in `seen` to one of each accepted record, so that an audit finds any other record lost.
+    /// Reduces `seen` to one delivery of each accepted record, so that the audit counts every other record as lost.
     pub fn keep_accepted(&self, seen: &mut Seen) {
-        // Deliveries of the same records agree in all of this.
+        // Deliveries of the same records have the same key.
         let mut delivered: HashMap<(u32, u32, u32, u64), Ranges> = HashMap::new();
         for r in seen.ranges.drain(..) {
             let key = (r.partition, r.run, r.producer, r.first_sequence.wrapping_sub(r.offset as u64));

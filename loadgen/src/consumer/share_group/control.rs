@@ -8,7 +8,7 @@ use crate::wire::share::{self, Acceptance, FetchLimits, GroupOffset, Heartbeat, 
 use crate::wire::{self, error, response};
 
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The wait gives a leader the time to load its share partitions.
+/// The limits of the fetch before the run. Its wait gives a leader time to load its share partitions.
 const FIRST_FETCH: FetchLimits = FetchLimits { max_wait_ms: 500, max_bytes: 1, max_records: 1 };
 
 pub(super) fn unsupported(detail: &ClusterError) -> ClusterError {
@@ -17,7 +17,7 @@ pub(super) fn unsupported(detail: &ClusterError) -> ClusterError {
     ))
 }
 
-/// Refuses a broker that lacks an API of share groups.
+/// Fails if the broker lacks one of the share group APIs.
 pub fn check_support(cluster: &mut Cluster<'_>) -> Result<(), ClusterError> {
     let needed = [
         wire::SHARE_GROUP_HEARTBEAT,
@@ -36,9 +36,9 @@ pub(super) fn checked(what: &str, status: &Status) -> Result<(), ClusterError> {
 }
 
 impl Cluster<'_> {
-    /// In the order of `topics`.
+    /// Returns the topic ids, in the order of `topics`.
     pub(super) fn topic_ids(&mut self, topics: &[String]) -> Result<Vec<TopicId>, ClusterError> {
-        let found = self.ask_any(|cluster, address| {
+        let found = self.call_any_broker(|cluster, address| {
             cluster.call(address, wire::METADATA_WITH_IDS, |c| share::metadata(c, topics), share::topic_ids)
         })?;
         let id_of = |topic: &String| {
@@ -55,7 +55,7 @@ impl Cluster<'_> {
         key: &str,
         value: &str,
     ) -> Result<(), ClusterError> {
-        let status = self.ask_any(|cluster, address| {
+        let status = self.call_any_broker(|cluster, address| {
             let encode = |c| share::set_group_config(c, group, key, value);
             cluster.call(address, wire::INCREMENTAL_ALTER_CONFIGS, encode, share::altered_config)
         })?;
@@ -63,7 +63,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn group_coordinator(&mut self, group: &str) -> Result<SocketAddr, ClusterError> {
-        let (code, host, port) = self.ask_any(|cluster, address| {
+        let (code, host, port) = self.call_any_broker(|cluster, address| {
             let encode = |c| share::find_group_coordinator(c, group);
             cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
         })?;

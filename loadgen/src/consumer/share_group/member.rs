@@ -17,7 +17,7 @@ use crate::route::{Cause, Disruption, Route, Router};
 const UNASSIGNED_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Member {
-    /// Its `partitions` are the assignment that the member follows now.
+    /// `share.partitions` is the member's current assignment.
     pub(super) share: Share,
     pub(super) group: Arc<ShareGroup>,
     pub(super) number: usize,
@@ -46,7 +46,8 @@ impl Member {
         }
     }
 
-    /// With producers: the group is done with their records. Without: time is up, and no pause is under way.
+    /// Whether the member is done. With producers, the group must have consumed their records. Without, the
+    /// measurement window must be over and no failover pause in progress.
     fn is_finished(&self, window: &Window, router: &Router) -> bool {
         match self.share.plan.traffic.producers {
             0 => self.share.plan.clock.now() >= window.end_ns() && !router.is_paused(),

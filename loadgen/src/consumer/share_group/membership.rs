@@ -20,23 +20,23 @@ use crate::run::RunError;
 use crate::wire::error;
 use crate::wire::share::{Acceptance, FINAL_EPOCH, Sender, TopicPartition};
 
-/// The first share group of a cluster makes it create two topics of 50 partitions.
-const JOIN_PATIENCE: Duration = Duration::from_secs(90);
-/// After this, partitions that no member of this run has are taken to belong to other members of the group.
-const COVERAGE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for the join. A cluster's first share group makes it create two topics of 50 partitions.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
+/// After this time, partitions that no member of this run has are assumed to belong to other members of the group.
+const COVERAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Duration = Duration::from_millis(100);
 
 type HeartbeatThread = JoinHandle<Result<(), ClusterError>>;
 
-/// The members leave when this is dropped.
+/// The membership of all of the run's share consumers. They leave the group when it is dropped.
 pub struct Membership {
     pub group: Arc<ShareGroup>,
     thread: Option<(mpsc::Sender<()>, HeartbeatThread)>,
 }
 
 impl Membership {
-    /// Returns once every member has its assignment, and the group's start is settled.
+    /// Returns once every member has its assignment, and the group's start offsets are initialized.
     pub fn join(
         name: &str,
         options: &RunOptions,
@@ -44,7 +44,7 @@ impl Membership {
         cluster: &mut Cluster<'_>,
     ) -> Result<Self, RunError> {
         let topics = options.topic_names();
-        let ids = patiently(cluster, |cluster| cluster.topic_ids(&topics))?;
+        let ids = with_retries(cluster, |cluster| cluster.topic_ids(&topics))?;
         if options.from == From::Earliest {
             cluster.set_group_config(name, "share.auto.offset.reset", "earliest")?;
         }
@@ -57,7 +57,7 @@ impl Membership {
             thread::Builder::new().name("heartbeat".into()).spawn(move || heartbeats.serve(&stopped))?;
         let membership = Self { group, thread: Some((stop, thread)) };
         if options.from == From::Latest {
-            patiently(cluster, |cluster| settle_start(&membership.group, &topics, placed, cluster))?;
+            with_retries(cluster, |cluster| settle_start(&membership.group, &topics, placed, cluster))?;
         }
         Ok(membership)
     }
@@ -96,7 +96,8 @@ fn new_group(name: &str, options: &RunOptions, partitions: Vec<TopicPartition>) 
     }
 }
 
-/// A leader resolves `latest` at the first fetch, so the group would skip what is produced before that.
+/// Fetches once before the run. A leader resolves `latest` at the first fetch, so the group would skip
+/// records produced before that.
 fn settle_start(
     group: &ShareGroup,
     topics: &[String],
@@ -118,11 +119,11 @@ fn is_transient(failure: &ClusterError) -> bool {
     matches!(failure, ClusterError::Refused { code, .. } if error::is_transient_for_share_group(*code))
 }
 
-fn patiently<T>(
+fn with_retries<T>(
     cluster: &mut Cluster<'_>,
     mut ask: impl FnMut(&mut Cluster<'_>) -> Result<T, ClusterError>,
 ) -> Result<T, ClusterError> {
-    let deadline = Instant::now() + JOIN_PATIENCE;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         match ask(cluster) {
             Err(e) if is_transient(&e) && Instant::now() < deadline => cluster.pause(BACKOFF)?,
@@ -136,7 +137,7 @@ struct Heartbeats {
     group: Arc<ShareGroup>,
     topics: Vec<String>,
     coordinator: Option<SocketAddr>,
-    /// Of each member; 0 until it has joined.
+    /// The member epoch of each member; 0 until it has joined.
     epochs: Vec<i32>,
     interval: Duration,
 }
@@ -148,11 +149,11 @@ impl Heartbeats {
         Self { cluster, group, topics, coordinator: None, epochs, interval: BACKOFF }
     }
 
-    /// Sends heartbeats faster than the broker asks for, so that the run starts soon.
+    /// Sends heartbeats more often than the heartbeat interval, so that the run starts soon.
     fn await_assignments(&mut self, control: &mut Cluster<'_>) -> Result<(), ClusterError> {
         let (began, mut assigned_since) = (Instant::now(), None);
-        while began.elapsed() < JOIN_PATIENCE {
-            patiently(control, |_| self.round()).map_err(|e| match e {
+        while began.elapsed() < JOIN_TIMEOUT {
+            with_retries(control, |_| self.round()).map_err(|e| match e {
                 ClusterError::Refused { code: error::UNSUPPORTED_VERSION, .. } => unsupported(&e),
                 e => e,
             })?;
@@ -161,7 +162,7 @@ impl Heartbeats {
             if !assignments.iter().any(Vec::is_empty) && self.epochs.iter().all(|e| *e == self.epochs[0]) {
                 let covered = assignments.iter().flatten().collect::<HashSet<_>>().len();
                 let waited = assigned_since.get_or_insert_with(Instant::now).elapsed();
-                if covered == self.group.partitions.len() || waited > COVERAGE_PATIENCE {
+                if covered == self.group.partitions.len() || waited > COVERAGE_TIMEOUT {
                     return Ok(());
                 }
             }
@@ -169,7 +170,7 @@ impl Heartbeats {
         }
         let name = &self.group.name;
         Err(ClusterError::Topic(format!(
-            "share group {name} has members without partitions after {JOIN_PATIENCE:?}; check that the broker can \
+            "share group {name} has members without partitions after {JOIN_TIMEOUT:?}; check that the broker can \
              create __share_group_state (share.coordinator.state.topic.replication.factor)"
         )))
     }
@@ -208,7 +209,7 @@ impl Heartbeats {
         (self.coordinator, self.epochs[member]) = (Some(coordinator), response.epoch);
         self.interval = Duration::from_millis(response.interval_ms.max(1) as u64);
         if let Some(assignment) = response.assignment {
-            // Partitions that were added during the run are not part of it.
+            // Partitions that were added during the run are ignored.
             let mut indices: Vec<u32> =
                 assignment.iter().filter_map(|p| group.indices.get(p).copied()).collect();
             indices.sort_unstable();
@@ -221,7 +222,7 @@ impl Heartbeats {
 impl Drop for Heartbeats {
     fn drop(&mut self) {
         let joined: Vec<usize> = (0..self.epochs.len()).filter(|member| self.epochs[*member] > 0).collect();
-        // The broker removes a member that could not leave when its session times out.
+        // If leaving fails, the broker removes the member when its session times out.
         let _unreachable = joined.into_iter().try_for_each(|member| self.send(member, FINAL_EPOCH));
     }
 }

@@ -23,16 +23,16 @@ pub use control::check_support;
 pub use member::Member;
 pub use membership::Membership;
 
-/// What the workers, the heartbeat thread and the run share about the group.
+/// The share group's state that the workers, the heartbeat thread and the main thread share.
 #[derive(Debug)]
 pub struct ShareGroup {
     name: String,
     max_records: i32,
     member_ids: Vec<String>,
-    /// By index into the run's partitions.
+    /// The topic id and partition number for each partition index of the run.
     partitions: Vec<TopicPartition>,
     indices: HashMap<TopicPartition, u32>,
-    /// Of each member: ascending indices into the run's partitions.
+    /// Each member's assignment, as ascending indices into the run's partitions.
     assignments: Vec<Mutex<Vec<u32>>>,
     acceptances: Mutex<Acceptances>,
     is_drained: AtomicBool,
@@ -50,10 +50,10 @@ impl ShareGroup {
     /// Lets the members stop once the group is done with the records from `begin` to `ends`, the end of each log.
     pub fn check_drained(&self, cluster: &mut Cluster<'_>, begin: &[i64], ends: &[i64]) {
         if !self.acceptances().is_complete(begin, ends) {
-            // A broker that does not respond is asked again, until the drain ends.
+            // A failed request is retried by the next call, until the drain ends.
             for offset in cluster.share_group_offsets(&self.name).unwrap_or_default() {
                 let Some(&index) = self.indices.get(&offset.partition) else { continue };
-                // Kafka's stored start offset trails the last acknowledgement, and its lag does not.
+                // Kafka's stored start offset trails the last acknowledgement, but the reported lag is current.
                 let start = if offset.lag == 0 { ends[index as usize] } else { offset.start_offset };
                 self.acceptances().note_start_offset(index, start);
             }
@@ -64,14 +64,14 @@ impl ShareGroup {
     }
 }
 
-/// What only share consumers count, in records and over the whole run.
+/// Counters specific to share consumers, in records and over the whole run.
 #[derive(Debug, Clone, Default)]
 pub struct ShareStats {
-    /// Acquired with a delivery count above 1.
+    /// Records acquired with a delivery count above 1.
     pub redelivered: u64,
-    /// Acknowledged on a connection that was lost before the response.
+    /// Records acknowledged on a connection that was lost before the response.
     pub unconfirmed: u64,
-    /// By Kafka error code.
+    /// Records whose acknowledgement failed, by Kafka error code.
     pub acknowledge_errors: BTreeMap<i16, u64>,
     /// Whether an acknowledgement failed in a run that expects neither a restart nor a leader change.
     pub has_failed: bool,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Start to end of ranges that neither overlap nor touch.
+/// Maps the start of each range to its end. The ranges neither overlap nor touch.
 #[derive(Debug, Clone, Default)]
 pub struct Ranges(BTreeMap<i64, i64>);
 

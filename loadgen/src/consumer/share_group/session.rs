@@ -15,11 +15,11 @@ use crate::route::{Cause, Link, Route, Router};
 use crate::wire::share::{self, Acceptance, FetchLimits, PartitionResponse, Sender, SessionResponse};
 use crate::wire::{WireError, error, response};
 
-/// How long a broker may hold a request that has nothing to return; also how fast a member notices the end.
+/// The `max_wait_ms` of a fetch. It also bounds how long a member takes to notice the end of the run.
 const MAX_WAIT_MS: i32 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What one response acquired in one partition.
+/// The records that one response acquired in one partition.
 #[derive(Default)]
 struct Held {
     offsets: Vec<Range<i64>>,
@@ -34,10 +34,10 @@ pub struct Session<'a> {
     window: &'a Window,
     /// When the request that is in flight was sent.
     requested_ns: &'a Cell<Option<u64>>,
-    /// 0 while no session is open.
+    /// The share session epoch; 0 while no session is open.
     epoch: i32,
     correlation: i32,
-    /// By index into the run's partitions, until the response to its acknowledgement.
+    /// Acquired records by partition index, kept until the response to their acknowledgement arrives.
     held: BTreeMap<u32, Held>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// One request and its response; true if that held no fetch error.
+    /// Sends one request and processes its response. Returns true if the response had no fetch error.
     async fn exchange(&mut self, frames: &mut Frames) -> io::Result<bool> {
         self.requested_ns.set(Some(self.now()));
         let request = self.request();
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
     }
 
     fn note_acknowledge_error(&self, index: u32, held: &Held, code: i16) {
-        // After a transient error, such as a timeout of the state's write, the acceptance may still be stored.
+        // After a transient error, such as a timeout of the share state write, the acceptance may still be stored.
         if !error::is_transient_for_share_group(code) && code != error::UNKNOWN_SERVER_ERROR {
             held.offsets
                 .iter()
@@ -156,7 +156,7 @@ impl<'a> Session<'a> {
         });
     }
 
-    /// Takes in what the response acquired; true if it held no fetch error.
+    /// Processes the acquired records. Returns true if the response had no fetch error.
     fn take(&mut self, response: &SessionResponse<'_>) -> bool {
         match response.status.code {
             error::NONE => self.epoch = self.epoch.checked_add(1).unwrap_or(1),

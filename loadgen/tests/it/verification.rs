@@ -1,29 +1,29 @@
-//! `--verify` finds every fault it is there for (canaries), and none in a log that has none.
+//! `--verify` detects every injected fault, and reports none for an intact log.
 
 use clap::Parser;
 
-use super::pauses::apart_from_pauses;
+use super::pauses::retry_on_stall;
 use super::{broker, measure, ms};
 use thalweg_loadgen::audit::Audit;
 use thalweg_loadgen::cli::{Cli, Command};
 use thalweg_loadgen::fake_broker::{Fault, FaultKind, Script};
 use thalweg_loadgen::verify;
 
-const PROVED: &str = "--verify --acks 1 --record-size 100 --batch-bytes 1KB --in-flight 1 --rate 2000/s --linger 2ms \
+const VERIFIED: &str = "--verify --acks 1 --record-size 100 --batch-bytes 1KB --in-flight 1 --rate 2000/s --linger 2ms \
                       --warmup 0s --duration 300ms";
 
 fn script(fault: Option<Fault>) -> Script {
     Script { partitions: 2, store: true, fault, ..Script::default() }
 }
 
-/// The verdict with consumers alongside, or with the log read back afterwards.
+/// The verification result, from concurrent consumers or from reading the log back afterwards.
 fn verdict(kind: Option<FaultKind>, more: &str) -> Audit {
     let fault = kind.map(|k| Fault::new(k, 20));
-    measure(&broker(script(fault)), &format!("{PROVED} {more}")).audit.unwrap()
+    measure(&broker(script(fault)), &format!("{VERIFIED} {more}")).audit.unwrap()
 }
 
 #[test]
-fn a_sound_log_is_clean_with_every_codec_and_by_both_ways() {
+fn an_intact_log_verifies_with_every_codec_with_and_without_consumers() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         for consumers in [0, 2] {
             let a = verdict(None, &format!("--compression {codec} --consumers {consumers}"));
@@ -44,21 +44,21 @@ fn each_injected_fault_is_found_and_named() {
     }
 }
 
-/// Of several repeats the last verdict alone was shown, and a fault in the first one was not.
+/// A fault in the first of several repeats must show in the final result.
 #[test]
-fn the_verdicts_of_all_repeats_are_added_up() {
+fn the_verification_results_of_all_repeats_are_summed() {
     let sound = verdict(None, "--repeats 2");
     assert!(sound.is_clean() && sound.found == 1200, "{sound:?}");
     let faulty = verdict(Some(FaultKind::Lose), "--repeats 2");
     assert!(faulty.lost > 0 && faulty.acknowledged == 1200, "{faulty:?}");
 }
 
-/// One record to a batch: on a slow machine batches differed in size, and of two such ones that change places
-/// the offsets overlap, which loses records as well.
+/// Each batch has one record. On a slow machine batch sizes would otherwise differ, and swapping two such
+/// batches makes their offsets overlap, which also loses records.
 #[test]
-fn two_batches_that_changed_places_are_found() {
+fn two_swapped_batches_are_detected() {
     let script = Script { partitions: 1, ..script(Some(Fault::new(FaultKind::Reorder, 20))) };
-    let a = measure(&broker(script), &PROVED.replace("1KB", "200B")).audit.unwrap();
+    let a = measure(&broker(script), &VERIFIED.replace("1KB", "200B")).audit.unwrap();
     assert!(a.reordered > 0 && a.moved > 0 && a.lost == 0, "{a:?}");
 }
 
@@ -69,8 +69,8 @@ fn a_ledger_is_checked_after_the_run() {
     let clean = |fault| {
         let _absent_at_first = std::fs::remove_file(&ledger);
         let b = broker(script(fault));
-        let line = format!("{} --ledger {}", PROVED.replace("--verify ", ""), ledger.display());
-        // Two runs into one ledger: what is proved must hold over both.
+        let line = format!("{} --ledger {}", VERIFIED.replace("--verify ", ""), ledger.display());
+        // Two runs write to one ledger, and the verification must cover both.
         measure(&b, &line);
         measure(&b, &line);
         let args =
@@ -85,11 +85,11 @@ fn a_ledger_is_checked_after_the_run() {
 }
 
 #[test]
-fn idempotent_producers_send_again_over_broken_connections_and_nothing_doubles() {
+fn idempotent_producers_resend_after_disconnects_without_duplicates() {
     let script = Script { drop_every: 7, ..script(None) };
     let m = measure(
         &broker(script),
-        &format!("{PROVED} --acks all --idempotent --duration 1s --drain 30s")
+        &format!("{VERIFIED} --acks all --idempotent --duration 1s --drain 30s")
             .replace("--acks 1 ", "")
             .replace("--duration 300ms", ""),
     );
@@ -100,9 +100,9 @@ fn idempotent_producers_send_again_over_broken_connections_and_nothing_doubles()
 
 #[test]
 fn without_idempotence_nothing_is_sent_twice() {
-    apart_from_pauses(|| {
+    retry_on_stall(|| {
         let script = Script { drop_every: 7, delays: vec![ms(1)], ..script(None) };
-        let m = measure(&broker(script), &format!("{PROVED} --reconnect"));
+        let m = measure(&broker(script), &format!("{VERIFIED} --reconnect"));
         let a = m.audit.clone().unwrap();
         assert!(m.stats.unknown_records > 0 && m.stats.reconnects > 0);
         assert!(a.is_clean() && a.unacknowledged_present == m.stats.unknown_records, "{a:?}");
