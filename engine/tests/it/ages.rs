@@ -1,4 +1,5 @@
-//! The age of a segment comes from its records. Restarts and copies change the times of its files.
+//! A segment's age comes from its record timestamps, because restarts and copies change the modification
+//! times of its files.
 
 use thalweg_engine::canary::Canary;
 use thalweg_engine::io::sim::{DiskImage, SimOptions, SimWorld};
@@ -18,7 +19,7 @@ fn stopped(stop: Stop, ages: &[i64]) -> DiskImage {
     stop.image_of(replica)
 }
 
-/// With a retention of ten hours, after the files were copied `files_age` hours ago.
+/// The log start offset after a retention of ten hours is applied to files that were copied `files_age` hours ago.
 fn log_start_after_retention(image: &DiskImage, files_age: i64) -> i64 {
     let world = SimWorld::new(SimOptions::new(2));
     world.step_wall_clock(-files_age * HOUR_MS);
@@ -48,7 +49,7 @@ fn the_active_segment_expires_by_its_records_after_a_restart() {
 }
 
 #[test]
-fn an_age_from_the_file_time_is_found_out() {
+fn the_canary_that_takes_the_age_from_the_file_time_is_detected() {
     let image = stopped(Stop::Clean, &[20, 15, 12]);
     Canary::AgeFromFileTime.activate();
     assert_eq!(log_start_after_retention(&image, 0) == 0, Canary::ARE_BUILT_IN);
@@ -65,7 +66,7 @@ fn a_truncated_time_index_does_not_make_a_segment_expire() {
     }
 }
 
-/// They have no other age than their file's, as in Kafka.
+/// As in Kafka, the age of such records is the modification time of their file.
 #[test]
 fn a_shutdown_does_not_renew_the_age_of_records_without_timestamps() {
     let options = || LogOptions { retention_ms: Some(10 * HOUR_MS as u64), ..indexed() };

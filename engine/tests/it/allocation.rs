@@ -1,4 +1,4 @@
-//! How far a segment's file is allocated ahead of its records.
+//! How much of a segment file is preallocated beyond its records.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,16 +29,16 @@ fn second_segment_bytes(filling: Duration) -> u64 {
     entries.iter().find(|entry| entry.name == "00000000000000000010.log").unwrap().len
 }
 
-/// Each segment of a busy partition began with 64 KiB, and its producers waited for eleven allocations.
+/// If each segment of a busy partition started at 64 KiB, its producers would wait for eleven allocations.
 #[test]
-fn a_segment_is_allocated_at_once_only_after_one_that_filled_quickly() {
+fn a_segment_is_fully_preallocated_only_if_the_previous_one_filled_quickly() {
     assert!(second_segment_bytes(Duration::from_secs(1)) > 1_000_000);
     assert!(second_segment_bytes(Duration::from_secs(60)) < 250_000);
 }
 
-/// Each shard counted only its own records, and each preallocated whatever fitted by itself.
+/// The free-space check must count the records and preallocations of all shards together.
 #[test]
-fn shards_and_log_directories_together_leave_the_reserve_alone() {
+fn shards_and_log_directories_together_do_not_use_up_the_disk_reserve() {
     const DISK_BYTES: u64 = 100 << 20;
     for (seed, preallocate) in [(1, false), (2, true)] {
         let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(seed) });
@@ -60,7 +60,7 @@ fn shards_and_log_directories_together_leave_the_reserve_alone() {
             server.runner.io(server.home(id)).spawn("producer", producer).detach();
         }
         server.runner.run_for(Duration::from_secs(20)).unwrap();
-        // The last batch may reach into it, and indexes and checkpoints are paid from it.
+        // The last batch may use part of the reserve, as do indexes and checkpoints.
         assert!(free() > total / 50 / 2 && free() < 10 << 20, "{} of {total} bytes are free", free());
     }
 }

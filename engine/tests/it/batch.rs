@@ -1,4 +1,4 @@
-//! Batches that can be told apart: each carries a number of its own in its first record.
+//! Distinguishable test batches: each carries a unique number in its first record.
 
 use std::sync::OnceLock;
 
@@ -12,10 +12,10 @@ use thalweg_protocol::message_set::{Message, Messages, push_message};
 /// Largest value that `build` makes, bytes.
 const VALUE_BYTES_MAX: usize = 300 << 10;
 
-/// Names a batch among all of a test.
+/// The unique number of a batch within a test.
 pub type BatchId = u64;
 
-/// An idempotent producer's part of a batch.
+/// The header fields of an idempotent producer's batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Sequenced {
     pub producer_id: i64,
@@ -71,7 +71,7 @@ pub fn old(id: BatchId, format: i8, offset: i64, value_bytes: usize) -> Bytes {
     message.into()
 }
 
-/// Length and last offset of the batch, of whatever format, that `stored` begins with.
+/// The length and last offset of the first batch in `stored`, in any record format.
 ///
 /// # Panics
 /// If there is none, or its checksum is wrong.
@@ -89,7 +89,7 @@ pub fn measure(stored: &[u8]) -> (usize, i64) {
 /// The number that `build` gave a batch.
 ///
 /// # Panics
-/// If these are not the bytes of one of its batches.
+/// If the batch was not made by `build`.
 pub fn id_of(view: &BatchView<'_>) -> BatchId {
     let Some(Ok(first)) = Records::new(view.body(), view.count()).next() else { panic!("no record") };
     let value = first.value.unwrap();
@@ -101,7 +101,7 @@ pub fn unstamped(batch: &[u8]) -> &[u8] {
     &batch[ATTRIBUTES_AT..]
 }
 
-/// How large the next batch is: mostly small, now and then far larger than a page, a chunk or a segment.
+/// A random value size: mostly small, and occasionally far larger than a page, a chunk or a segment.
 pub fn value_bytes(prng: &mut Prng) -> usize {
     let most = prng.pick(&[100, 100, 100, 1_000, 1_000, 5_000, 5_000, 20_000, 70_000, 300_000]);
     usize::try_from(prng.between(10, most)).unwrap()

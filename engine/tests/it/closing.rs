@@ -1,4 +1,4 @@
-//! Segments are closed beside appends.
+//! Closing a segment does not block appends.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn os_options() -> LogOptions {
     LogOptions { durability: Durability::Os, ..small_options() }
 }
 
-/// On a disk that lags, the index of a closed segment may take seconds until it is durable.
+/// On a slow disk, it may take seconds until the index of a closed segment is durable.
 #[test]
 fn a_log_does_not_wait_for_the_index_of_a_closed_segment() {
     let world = SimWorld::new(SimOptions::new(7));
@@ -27,7 +27,7 @@ fn a_log_does_not_wait_for_the_index_of_a_closed_segment() {
     server.set_options(id, os_options());
     let begun = world.now();
     world.inject(Fault::stall(Duration::from_secs(600)).on(OpKind::Sync).path("index.tmp"));
-    // Many times what the cached journal holds, and hundreds of segments.
+    // Append many times the capacity of the cached journal, which makes hundreds of segments.
     for number in 1..=4_000 {
         append(&server, id, numbered(number, 5_000)).unwrap();
     }
@@ -44,9 +44,9 @@ fn offset_at(server: &Server, id: PartitionId, timestamp_ms: i64) -> Option<i64>
     found.unwrap().unwrap().map(|found| found.offset)
 }
 
-/// A clean stop leaves an index of the open segment. It says nothing of what was appended later, and of its time.
+/// A clean shutdown leaves an index of the active segment. It lacks the offsets and timestamps of later appends.
 #[test]
-fn an_index_from_before_the_segment_was_full_is_not_believed() {
+fn a_stale_index_from_before_the_segment_was_full_is_not_trusted() {
     const EARLY: i64 = 1_700_000_000_000;
     const LATE: i64 = EARLY + 1_000_000;
     let world = SimWorld::new(SimOptions::new(8));
@@ -65,7 +65,7 @@ fn an_index_from_before_the_segment_was_full_is_not_believed() {
     for number in 1..=30 {
         append(&server, id, batch::build(number, 1, 5_000, LATE, None)).unwrap();
     }
-    // Syncs and checkpoints come due meanwhile.
+    // Syncs and checkpoints become due during this time.
     server.runner.run_for(Duration::from_secs(30)).unwrap();
     assert_eq!(offset_at(&server, id, LATE), Some(1));
     drop(server);
@@ -74,7 +74,7 @@ fn an_index_from_before_the_segment_was_full_is_not_believed() {
 }
 
 #[test]
-fn logs_whose_indexes_cannot_be_written_do_not_keep_others_from_theirs() {
+fn index_write_failures_in_some_logs_do_not_block_the_indexes_of_others() {
     const FAILING: u128 = SEGMENT_CLOSINGS_MAX as u128;
     let world = SimWorld::new(SimOptions::new(9));
     let server = Server::start(&world, &engine_options(1));
@@ -82,7 +82,7 @@ fn logs_whose_indexes_cannot_be_written_do_not_keep_others_from_theirs() {
         let id = create(&server, topic);
         server.set_options(id, os_options());
         if topic <= FAILING {
-            // Only indexes are renamed there.
+            // Indexes are the only files that are renamed in a partition's directory.
             world.inject(Fault::error(Errno::EIO).on(OpKind::Rename).path(&format!("/topic{topic}-0/")));
         }
         for number in 1..=30 {
@@ -100,16 +100,17 @@ fn logs_whose_indexes_cannot_be_written_do_not_keep_others_from_theirs() {
     assert!((1..=FAILING).all(has_index), "they are tried again");
 }
 
-/// Otherwise the journal fills up meanwhile, and producers wait for it.
+/// If the checkpoint did not finish, the journal would fill up and block the producers.
 #[test]
 fn a_checkpoint_ends_although_segments_are_rolled_faster_than_closed() {
-    // In most runs the wait includes the rest of a checkpoint that is under way.
+    // In most runs the wait includes the rest of a checkpoint that is already in progress.
     let least = (0..8).map(bytes_appended_during_a_checkpoint).min().unwrap();
     assert!(least < 8 << 20, "the checkpoint took {least} bytes of appends");
 }
 
 fn bytes_appended_during_a_checkpoint(seed: u64) -> u64 {
-    // With faster appends than these, the segments that it finds are already enough for that.
+    // With faster appends, the segments that are pending at the start of the checkpoint would already exceed
+    // the test's limit.
     let world = SimWorld::new(SimOptions { seed, is_crowded: false, ..SimOptions::varied(0) });
     let server = Server::start(&world, &engine_options(1));
     let logs = [1, 2, 3].map(|topic| create(&server, topic));

@@ -27,7 +27,7 @@ fn keeping() -> LogOptions {
     LogOptions { retention_ms: None, ..small_options() }
 }
 
-/// One record. All have the same key, and three fill a segment.
+/// A batch of one record. All batches have the same key, and three fill a segment.
 fn batch(offset: i64) -> Vec<u8> {
     let mut batch = BatchBuilder::new().base_offset(offset).leader_epoch(0);
     batch.push(1_700_000_000_000, Some(b"key"), Some(&[7; 20_000]), &[]);
@@ -58,7 +58,7 @@ fn batches_after_a_while(server: &Server, id: PartitionId) -> i64 {
     server.read_all(id).unwrap().unwrap().len() as i64
 }
 
-/// Options under which a log loses records: by size, and by key.
+/// Options under which a log deletes records: retention by size, and compaction.
 fn losing() -> [LogOptions; 2] {
     [LogOptions { retention_bytes: Some(1), ..keeping() }, LogOptions { compact: true, ..keeping() }]
 }
@@ -78,7 +78,7 @@ fn nothing_is_deleted_or_compacted_by_the_brokers_defaults() {
 }
 
 #[test]
-fn creating_a_log_that_exists_gives_it_the_topics_options() {
+fn creating_an_existing_log_applies_the_topics_options() {
     for options in losing() {
         let (world, id) = stopped(BATCHES);
         let server = Server::start(&world, &member(keeping()));
@@ -108,7 +108,7 @@ fn put_offset(world: &SimWorld, file_name: &str, offset: i64) {
 }
 
 #[test]
-fn a_directory_of_kafkas_begins_at_its_stored_high_watermark() {
+fn a_directory_written_by_kafka_starts_with_its_checkpointed_high_watermark() {
     for (in_cluster, stored, expected) in [(true, 2, 2), (true, 99, 3), (false, 2, 3)] {
         let (world, id) = (SimWorld::new(SimOptions::new(2)), partition(1));
         world.make_dirs("/data/topic1-0").unwrap();
@@ -121,7 +121,7 @@ fn a_directory_of_kafkas_begins_at_its_stored_high_watermark() {
 }
 
 #[test]
-fn the_high_watermark_that_kafka_stored_in_between_counts() {
+fn the_high_watermark_that_kafka_stored_between_two_starts_is_used() {
     let (world, id) = stopped(5);
     world.put_file(segment(BATCHES), &[BATCHES, BATCHES + 1].map(batch).concat()).unwrap();
     put_offset(&world, RECOVERY_POINT_FILE_NAME, BATCHES + 2);

@@ -1,4 +1,4 @@
-//! Readers of old records beside producers: they give way, and catch up all the same. All times are simulated ones.
+//! Cold readers (readers of old records) yield to producers, but still catch up. All times are simulated.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ fn with_old_records(cold_read_rate: Option<u64>) -> (Server, PartitionId) {
     with_cache(cold_read_rate, CACHE_BYTES)
 }
 
-/// Half of the cache is for old records.
+/// Half of the cache is available for cold reads.
 fn with_cache(cold_read_rate: Option<u64>, cache_bytes: usize) -> (Server, PartitionId) {
     // A slow commit would interrupt the producers, and with them the throttling.
     let world = SimWorld::new(SimOptions { slow: 0.0, ..SimOptions::new(1) });
@@ -59,7 +59,7 @@ fn another_log(server: &Server, uses_reserve: bool) -> PartitionId {
     id
 }
 
-/// From now on, and for a while before anything else happens.
+/// Starts a background producer, and lets it run for a while before returning.
 fn produce(server: &Server, id: PartitionId, bytes_per_second: u64) {
     let (io, log) = (server.runner.io(0).clone(), server.log(id).unwrap());
     let appends = async move {
@@ -73,7 +73,7 @@ fn produce(server: &Server, id: PartitionId, bytes_per_second: u64) {
     server.runner.run_for(Duration::from_millis(300)).unwrap();
 }
 
-/// What the slowest of some readers gets, each at a place of its own, as a multiple of [`RATE`].
+/// The rate of the slowest of `readers` readers, which start at different offsets, as a multiple of [`RATE`].
 fn replay(server: &Server, id: PartitionId, readers: u64, isolation: Isolation) -> f64 {
     let start = |reader| {
         let (log, bytes) = (server.log(id).unwrap(), Rc::new(Cell::new(0)));
@@ -95,7 +95,7 @@ fn replay(server: &Server, id: PartitionId, readers: u64, isolation: Isolation) 
 }
 
 #[test]
-fn beside_producers_a_replay_gets_the_rate_that_is_set() {
+fn cold_reads_are_throttled_to_the_configured_rate_while_producers_write() {
     let (server, id) = with_old_records(Some(RATE));
     assert!(replay(&server, id, 1, Isolation::Uncommitted) > 5.0, "nobody produces");
     produce(&server, another_log(&server, false), RATE / 100);
@@ -108,7 +108,7 @@ fn beside_producers_a_replay_gets_the_rate_that_is_set() {
 }
 
 #[test]
-fn nothing_waits_without_a_rate_or_for_committed_offsets() {
+fn cold_reads_are_not_throttled_without_a_rate_or_by_offset_commits() {
     for (rate, uses_reserve) in [(None, false), (Some(RATE), true)] {
         let (server, id) = with_old_records(rate);
         produce(&server, another_log(&server, uses_reserve), RATE / 100);
@@ -117,7 +117,7 @@ fn nothing_waits_without_a_rate_or_for_committed_offsets() {
 }
 
 #[test]
-fn a_replay_gets_more_than_the_shard_takes() {
+fn cold_reads_may_exceed_the_shards_append_rate() {
     let (server, id) = with_old_records(Some(RATE));
     produce(&server, another_log(&server, false), RATE * 2);
     let got = replay(&server, id, 1, Isolation::Uncommitted);
@@ -125,17 +125,17 @@ fn a_replay_gets_more_than_the_shard_takes() {
 }
 
 #[test]
-fn each_of_many_readers_gains_on_its_log() {
+fn each_of_many_cold_readers_reads_faster_than_its_log_grows() {
     let (server, id) = with_old_records(Some(RATE));
     produce(&server, id, RATE);
     let got = replay(&server, id, 4, Isolation::Uncommitted);
     assert!(got > 2.0, "{got}");
 }
 
-/// A response's batches were checked, and then taken from the cache once more. What that had dropped meanwhile was read again from
-/// the disk, and left unchecked.
+/// Batches must not be fetched from the cache again after their validation: evicted ones would be reread from
+/// disk and served unchecked.
 #[test]
-fn what_leaves_is_what_was_checked_however_little_the_cache_holds() {
+fn only_validated_bytes_are_served_even_with_a_tiny_cache() {
     let (server, id) = with_old_records(None);
     let log = server.log(id).unwrap();
     let request = ReadRequest { offset: 0, max_bytes: 2 * CACHE_BYTES, at_least_one: true, once: false };
@@ -149,7 +149,7 @@ fn what_leaves_is_what_was_checked_however_little_the_cache_holds() {
 }
 
 #[test]
-fn the_cache_grows_only_for_readers_that_come_back_to_what_it_can_hold() {
+fn the_cache_grows_only_for_repeated_reads_of_data_that_fits_in_it() {
     let log_bytes = BATCHES as usize * BATCH_BYTES;
     for (cache_bytes, is_of_use) in [(4 * log_bytes, true), (log_bytes, false)] {
         let (server, id) = with_cache(None, cache_bytes);
@@ -157,7 +157,7 @@ fn the_cache_grows_only_for_readers_that_come_back_to_what_it_can_hold() {
         let read_all = || {
             let before = storage.cache_hits_and_misses().1;
             assert_eq!(server.read_all(id).unwrap().unwrap().len() as u64, BATCHES);
-            // Without the few blocks of indexes.
+            // Rounding down excludes the few cached index blocks.
             (
                 storage.cache_bytes() / COLD_CHUNK_BYTES * COLD_CHUNK_BYTES,
                 storage.cache_hits_and_misses().1 - before,
@@ -173,7 +173,7 @@ fn the_cache_grows_only_for_readers_that_come_back_to_what_it_can_hold() {
     }
 }
 
-/// Starts a reader that goes from `offset` to the end of the log. It returns the bytes that it got.
+/// Starts a task that reads from `offset` to the end of the log, and returns the number of bytes read.
 fn read_to_end(server: &Server, id: PartitionId, mut offset: i64, max_bytes: usize) -> Task<usize> {
     let log = server.log(id).unwrap();
     server.runner.io(server.home(id)).spawn("reader", async move {
@@ -205,7 +205,7 @@ fn readers_of_the_same_range_share_one_disk_read_and_one_checksum_pass() {
     );
 }
 
-/// A batch spans two chunks. The first stays in the cache, validated; the second is evicted, and damaged on the disk.
+/// A batch spans two chunks. The first stays in the cache, validated; the second is evicted, and corrupted on disk.
 #[test]
 fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
     let (server, id) = with_old_records(None);
@@ -229,7 +229,8 @@ fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
     assert!(matches!(read(spanning), Err(ReadError::Corrupt(_))));
 }
 
-/// A read has seen the next batch's header. Before its reader continues, that batch's base offset, which no CRC covers, is damaged.
+/// A read has seen the next batch's header. Before the reader continues, that batch's base offset, which no
+/// CRC covers, is corrupted.
 #[test]
 fn a_reader_that_continues_does_not_trust_the_header_at_its_position() {
     let (server, id) = with_old_records(None);
@@ -245,7 +246,7 @@ fn a_reader_that_continues_does_not_trust_the_header_at_its_position() {
     assert!(matches!(read(1), Err(ReadError::Corrupt(_))));
 }
 
-/// Readers at different places of the log.
+/// Starts readers at different offsets of the log.
 fn many_readers(server: &Server, id: PartitionId) -> Vec<Task<usize>> {
     (0..BATCHES as i64).step_by(25).map(|offset| read_to_end(server, id, offset, 4 << 20)).collect()
 }
@@ -285,7 +286,8 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
     assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "the disk is slow");
 }
 
-/// A reader has found a large batch and waits for memory. Meanwhile the header's chunk is evicted, and its CRC field damaged.
+/// A reader has located a large batch and waits for memory. Meanwhile the header's chunk is evicted, and its
+/// CRC field is corrupted.
 #[test]
 fn a_header_that_is_damaged_after_it_was_found_is_not_served() {
     let (server, id) = with_old_records(None);
@@ -330,7 +332,7 @@ fn queued_reads_are_paced_once_producers_have_returned() {
         append(&server, other, numbered(1, 100)).unwrap();
         server.runner.run_for(Duration::from_millis(1)).unwrap();
     }
-    // Those in flight, and two at the rate.
+    // Allow the reads that were in flight, plus two at the throttled rate.
     let chunks = chunks_read() - before;
     assert!(chunks <= COLD_READS_MAX as u64 + 2, "{chunks}");
 }

@@ -1,5 +1,5 @@
-//! A compacted log against a map: whatever is written, cleaned, restarted or cut off, the last record of
-//! every key is there, no record that was never written is, and offsets never change.
+//! Compares a compacted log with a map. After any appends, cleaning, restarts or crashes, the last record of
+//! every key is present, the log has only records that were written, and offsets never change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -16,12 +16,12 @@ use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Records};
 use uuid::Uuid;
 
-use crate::harness::{NoStart, Server, engine_options, small_options, split};
+use crate::harness::{StartFailure, Server, engine_options, small_options, split};
 use crate::seeds;
 
 const ID: PartitionId = PartitionId { topic: Uuid::from_u128(9), index: 0 };
 
-/// Long after anything that a test's clock shows.
+/// A duration longer than any test's simulated time.
 const NEVER_MS: u64 = 1 << 50;
 
 type Key = Vec<u8>;
@@ -34,7 +34,7 @@ struct Sent {
     value: Value,
 }
 
-/// What is known of the log.
+/// A simulated broker with one compacted log, and the expected contents of that log.
 struct Machine {
     world: SimWorld,
     server: Server,
@@ -46,7 +46,8 @@ struct Machine {
     end: i64,
     next_value: u64,
     sequences: HashMap<i64, i32>,
-    /// Crashes so far: after each the producers are others, as the end of a sequence may be lost.
+    /// The number of crashes so far. Each crash switches to new producer ids, because the last sequence
+    /// numbers may be lost.
     crashes: i64,
 }
 
@@ -131,7 +132,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Everything in the log by offset; checks offsets, and that it was sent.
+    /// Reads the whole log into a map by offset. Checks the offsets, and that each record was sent.
     fn read(&self) -> Result<BTreeMap<i64, Sent>, RunError> {
         let batches = self.server.read_all(ID)?.unwrap();
         let (mut found, mut end) = (BTreeMap::new(), 0);
@@ -149,7 +150,7 @@ impl Machine {
         Ok(found)
     }
 
-    /// The last record of every key is there; with `tombstones` those without a value, too.
+    /// Checks that the last record of every key is present; with `tombstones`, even if it is a tombstone.
     fn check(&self, tombstones: bool) -> Result<(), RunError> {
         let found = self.read()?;
         for (offset, record) in &found {
@@ -193,7 +194,7 @@ impl Machine {
     }
 }
 
-/// Offsets inside a gap, too, return what comes next.
+/// Reads at a random offset. An offset inside a gap must return the next batch.
 fn read_somewhere(machine: &mut Machine) {
     let offset = machine.prng.below(machine.end.unsigned_abs() + 1) as i64;
     let log = machine.server.log(ID).unwrap();
@@ -205,11 +206,11 @@ fn read_somewhere(machine: &mut Machine) {
     assert!(slice.next_offset > offset || offset == machine.end, "a read at {offset} does not move on");
 }
 
-/// With the cold cache, the indexes and lookups by time in use all along.
+/// Runs a random history that uses the cold cache, the indexes and timestamp lookups throughout.
 fn live(seed: u64) -> usize {
     let mut machine = Machine::new(SimOptions::varied(seed), compacted(), engine_options(1));
     if machine.prng.chance(0.3) {
-        // A map that the keys do not fit: several passes.
+        // The keys do not fit in this offset map, so compaction needs several passes.
         machine.engine.cleaner.dedupe_buffer_bytes = 24 * 8;
         let world = machine.server.runner.world().process_kill();
         machine.restart(world);
@@ -243,17 +244,17 @@ fn live(seed: u64) -> usize {
 }
 
 #[test]
-fn a_compacted_log_holds_what_a_map_does() {
+fn a_compacted_log_has_the_same_contents_as_a_map() {
     let dropped = AtomicUsize::new(0);
-    seeds::run("compaction::a_compacted_log_holds_what_a_map_does", 120, |seed| {
+    seeds::run("compaction::a_compacted_log_has_the_same_contents_as_a_map", 120, |seed| {
         dropped.fetch_add(live(seed), Ordering::Relaxed);
     });
     assert!(dropped.into_inner() > 0, "nothing was ever compacted");
 }
 
-/// Commits wait behind a device that is told of many freed blocks at once.
+/// Freeing many blocks at once keeps the device busy with discards, which delays commits.
 #[test]
-fn replaced_segments_give_back_their_space_little_by_little() {
+fn replaced_segments_free_their_disk_space_in_small_steps() {
     const SEGMENT_BYTES: u32 = 4 << 20;
     let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..compacted() };
     let machine = Machine::new(SimOptions::new(5), options, engine_options(1));
@@ -271,7 +272,7 @@ fn replaced_segments_give_back_their_space_little_by_little() {
     assert!(freed <= thalweg_engine::bounds::DISCARD_STEP_BYTES, "{freed} bytes at once");
 }
 
-/// Appends while the cleaner works, until the machine goes down.
+/// Appends while the cleaner runs, until the machine crashes.
 fn work(machine: &mut Machine, point: Option<CrashPoint>) -> Result<(), RunError> {
     for round in 0..4 {
         for _ in 0..30 {
@@ -291,7 +292,7 @@ fn crash_machine(seed: u64) -> Machine {
     Machine::new(SimOptions::new(seed), compacted(), engine_options(1))
 }
 
-/// Every boundary of a sync from the first cleaning on.
+/// Covers every sync boundary from the first compaction on.
 #[test]
 fn power_loss_at_every_sync_boundary_of_a_compaction_loses_nothing() {
     let mut machine = crash_machine(3);
@@ -315,7 +316,7 @@ fn power_loss_at_every_sync_boundary_of_a_compaction_loses_nothing() {
     });
 }
 
-/// What was not acknowledged may be there as well.
+/// Checks the log after a crash. Unacknowledged records may be present too.
 fn check_after_crash(machine: &mut Machine) {
     machine.check(true).unwrap();
     machine.end = machine.server.log(ID).unwrap().end();
@@ -327,9 +328,9 @@ fn check_after_crash(machine: &mut Machine) {
     assert!(machine.segments() >= 1);
 }
 
-/// At any operation, several times over, also while it recovers. `decays`: then a bit of
-/// the shard's checkpoint flips.
-fn crash(seed: u64, decays: bool) {
+/// Crashes several times at random operations, also during recovery. With `corrupts_checkpoint`, a bit of the shard's
+/// checkpoint is then flipped.
+fn crash(seed: u64, corrupts_checkpoint: bool) {
     let mut machine = Machine::new(SimOptions::varied(seed), compacted(), engine_options(1));
     for _ in 0..machine.prng.between(1, 3) {
         let ahead = machine.prng.pick(&[50, 300, 1_000, 3_000]);
@@ -342,13 +343,13 @@ fn crash(seed: u64, decays: bool) {
         if machine.prng.chance(0.5) {
             world.crash_at(CrashPoint::OpIssued(world.ops_issued() + 1 + machine.prng.below(60)));
             match Server::try_start(&world, &machine.engine) {
-                Ok(_) | Err(NoStart::Run(RunError::Crashed { .. })) => (),
+                Ok(_) | Err(StartFailure::Run(RunError::Crashed { .. })) => (),
                 Err(error) => assert!(world.is_dead(), "{error:?}"),
             }
             world = strike(&world, machine.prng.chance(0.7));
         }
-        if decays {
-            // There is none yet, or it is not of the last generation: then nothing depends on it.
+        if corrupts_checkpoint {
+            // If the checkpoint does not exist yet or is of an older generation, nothing depends on it.
             let _ = world.corrupt("/data/thalweg-checkpoint.0", 30, 1);
         }
         machine.restart(world);
@@ -363,23 +364,22 @@ fn a_crash_at_any_moment_of_a_compaction_loses_nothing() {
     });
 }
 
-/// What its checkpoint spoke of has been compacted since, and segments no longer end
-/// where the next one begins.
+/// The segments that the checkpoint describes have been compacted since, so they do not end where the next one begins.
 #[test]
-fn a_damaged_checkpoint_of_a_compacted_log_costs_nothing() {
-    seeds::run("compaction::a_damaged_checkpoint_of_a_compacted_log_costs_nothing", 100, |seed| {
+fn a_corrupt_checkpoint_of_a_compacted_log_loses_no_records() {
+    seeds::run("compaction::a_corrupt_checkpoint_of_a_compacted_log_loses_no_records", 100, |seed| {
         crash(seed, true)
     });
 }
 
 #[test]
-fn tombstones_go_once_their_time_has_passed_and_nothing_comes_back() {
+fn expired_tombstones_are_removed_and_deleted_keys_do_not_reappear() {
     let options = LogOptions { delete_retention_ms: 10_000, ..compacted() };
     let mut machine = Machine::new(SimOptions::new(5), options, engine_options(1));
     work(&mut machine, None).unwrap();
     machine.check(false).unwrap();
     machine.rest(Duration::from_secs(20)).unwrap();
-    // The next pass finds the horizons passed.
+    // By the next pass, the tombstones' delete horizons have expired.
     work(&mut machine, None).unwrap();
     machine.check(false).unwrap();
     let found = machine.read().unwrap();
@@ -389,7 +389,7 @@ fn tombstones_go_once_their_time_has_passed_and_nothing_comes_back() {
 }
 
 #[test]
-fn young_records_and_disabled_cleaners_leave_all_as_it_is() {
+fn compaction_respects_its_lags_the_dirty_ratio_and_a_disabled_cleaner() {
     let young = LogOptions { min_compaction_lag_ms: NEVER_MS, ..compacted() };
     let disabled = EngineOptions {
         cleaner: CleanerOptions { enabled: false, ..CleanerOptions::default() },
@@ -402,7 +402,7 @@ fn young_records_and_disabled_cleaners_leave_all_as_it_is() {
         work(&mut machine, None).unwrap();
         assert!(machine.read().unwrap() == machine.sent);
     }
-    // Records of 1970 are older than any lag.
+    // Records with timestamps from 1970 exceed any maximum compaction lag.
     let overdue = LogOptions { max_compaction_lag_ms: 1_000, ..lazy };
     let mut machine = Machine::new(SimOptions::new(6), overdue, engine_options(1));
     work(&mut machine, None).unwrap();
@@ -410,9 +410,9 @@ fn young_records_and_disabled_cleaners_leave_all_as_it_is() {
     machine.check(true).unwrap();
 }
 
-/// A pass that was slowed down to days kept a stop waiting as long, and options that came meanwhile as well.
+/// A pass that is throttled to take days must delay neither a shutdown nor new cleaner options.
 #[test]
-fn a_pass_and_a_rest_end_when_the_cleaner_gets_other_options_or_the_server_stops() {
+fn new_options_or_a_shutdown_interrupt_a_cleaner_pass_and_its_backoff() {
     let quick = engine_options(1).cleaner;
     let crawling = CleanerOptions { io_bytes_per_second: Some(0.1), ..quick.clone() };
     let idle = CleanerOptions { backoff: Duration::from_secs(1 << 30), ..quick.clone() };
@@ -426,7 +426,7 @@ fn a_pass_and_a_rest_end_when_the_cleaner_gets_other_options_or_the_server_stops
         machine.rest(Duration::from_secs(20)).unwrap();
         assert!(machine.read().unwrap().len() < machine.sent.len(), "the new options are in force");
         machine.check(true).unwrap();
-        // Once, this kept the shard for itself.
+        // A cleaner without a backoff must not monopolize the shard.
         let restless = CleanerOptions { backoff: Duration::ZERO, ..quick.clone() };
         machine.server.storage_of(ID).set_cleaner_options(restless);
         machine.rest(Duration::from_secs(1)).unwrap();
@@ -436,10 +436,10 @@ fn a_pass_and_a_rest_end_when_the_cleaner_gets_other_options_or_the_server_stops
     }
 }
 
-/// The batch with its last sequence stays, emptied: a retry of it is still known for what
-/// it is, after a restart too.
+/// The batch with the producer's last sequence stays as an empty batch, so a retry is still detected as a
+/// duplicate, even after a restart.
 #[test]
-fn a_producer_is_known_by_a_batch_of_which_no_record_is_left() {
+fn an_emptied_batch_preserves_its_producers_state() {
     let mut machine = Machine::new(SimOptions::new(8), compacted(), engine_options(1));
     let send = |machine: &Machine, batch: Vec<u8>| {
         let log = machine.server.log(ID).unwrap();
@@ -460,10 +460,10 @@ fn a_producer_is_known_by_a_batch_of_which_no_record_is_left() {
     assert!(again.duplicate && again.base_offset == first.base_offset, "{again:?}");
 }
 
-/// A base offset is outside a batch's CRC: one that cannot be right stops the cleaner
-/// before anything is dropped.
+/// A batch's CRC does not cover its base offset. An impossible base offset must stop the cleaner before it
+/// drops any record.
 #[test]
-fn a_flipped_bit_in_a_base_offset_is_found_before_it_costs_a_record() {
+fn a_flipped_bit_in_a_base_offset_is_detected_before_compaction_drops_a_record() {
     let disabled = CleanerOptions { enabled: false, ..CleanerOptions::default() };
     let engine = EngineOptions { cleaner: disabled, ..engine_options(1) };
     let mut machine = Machine::new(SimOptions::new(14), compacted(), engine);

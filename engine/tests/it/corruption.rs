@@ -1,10 +1,9 @@
-//! A decaying medium: one flipped bit anywhere in a stopped server's files, and what
-//! the next start makes of it.
+//! Bit rot: flips one bit anywhere in a stopped server's files, and checks the next start.
 //!
-//! Every acknowledged batch comes back byte for byte, or something names the loss: the start, its
-//! report, a read, or the torn end of the journal that was kept. `partition.metadata` is left out: it is
-//! Kafka's text without a checksum, so a flipped bit of the topic id makes it another topic's, which
-//! nothing on the disk can contradict.
+//! Every acknowledged batch must be returned byte for byte, or the loss must be reported: by the start, its
+//! recovery report, a read error, or a preserved torn end of the journal. `partition.metadata` is excluded.
+//! It is Kafka's text file without a checksum, so a flipped bit turns its topic id into another valid one,
+//! which cannot be detected.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,16 +18,16 @@ use thalweg_protocol::batch::{ATTRIBUTES_AT, BatchView};
 use uuid::Uuid;
 
 use crate::batch::{self, BatchId};
-use crate::harness::{NoStart, Server, engine_options};
+use crate::harness::{StartFailure, Server, engine_options};
 use crate::seeds;
 
-/// Zeros in a row of which only some bytes are flipped: padding, and what was never written.
+/// In a run of at least this many zeros (padding or unwritten space), only some bytes are flipped.
 const ZEROS_MIN: usize = 32;
-/// Distance of the flipped bytes among zeros.
+/// The distance between flipped bytes in a run of zeros.
 const ZEROS_STRIDE: usize = 509;
-/// ... and past what a file uses at its beginning, where whole sectors are alike.
+/// The distance between flipped bytes after a file's last non-zero byte, where all sectors are alike.
 const BLANK_STRIDE: usize = 64 << 10;
-/// Flips that share one loaded image.
+/// The number of flips that are tested on one loaded disk image.
 const FLIPS_PER_IMAGE: usize = 256;
 
 type Batches = BTreeMap<i64, Vec<u8>>;
@@ -37,7 +36,7 @@ type Batches = BTreeMap<i64, Vec<u8>>;
 struct Stopped {
     image: DiskImage,
     acked: BTreeMap<PartitionId, Batches>,
-    /// The batch of the last commit: no later one attests it.
+    /// The batch of the last commit. No later commit proves that it was complete.
     last: Option<(PartitionId, i64)>,
 }
 
@@ -92,7 +91,7 @@ fn by_offset(batches: Vec<Vec<u8>>) -> Batches {
     batches.into_iter().map(|batch| (base_offset(&batch), batch)).collect()
 }
 
-/// The bytes to flip: each that is not among zeros, and some of those.
+/// The positions to flip: every byte outside long runs of zeros, and a sample within them.
 fn positions(contents: &[u8]) -> Vec<usize> {
     let used = contents.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let mut positions = Vec::new();
@@ -111,7 +110,7 @@ fn positions(contents: &[u8]) -> Vec<usize> {
     positions
 }
 
-/// What the start after a flip is held against.
+/// One flipped bit, and the expected state that the next start is checked against.
 struct Flip<'a> {
     stopped: &'a Stopped,
     path: &'a Path,
@@ -120,12 +119,12 @@ struct Flip<'a> {
 
 impl Flip<'_> {
     /// # Errors
-    /// What was silently wrong.
+    /// A description of the corruption that went unreported.
     fn check(&self, world: &SimWorld) -> Result<(), String> {
         let server = match Server::try_start(world, &options()) {
             Ok(server) => server,
-            Err(NoStart::Refused(error)) => return self.is_named(&error.to_string()),
-            Err(NoStart::Run(error)) => return Err(format!("the start does not end: {error:?}")),
+            Err(StartFailure::Refused(error)) => return self.is_named(&error.to_string()),
+            Err(StartFailure::Run(error)) => return Err(format!("the start does not end: {error:?}")),
         };
         for (id, acked) in &self.stopped.acked {
             let is_refused =
@@ -174,7 +173,7 @@ impl Flip<'_> {
     }
 }
 
-/// A reader may resume at any offset. A damaged header that its search steps over must not pass for a gap that compaction left.
+/// A reader may resume at any offset. A corrupt header that the search skips must not be mistaken for a compaction gap.
 fn read_each_offset(server: &Server, id: PartitionId, acked: Batches) -> Result<(), String> {
     let log = server.log(id).ok_or("there is no such partition")?;
     let reads = server.run(id, async move {
@@ -195,8 +194,8 @@ fn read_each_offset(server: &Server, id: PartitionId, acked: Batches) -> Result<
 /// A file, a byte of it, and the bit to flip.
 type Place = (PathBuf, usize, u8);
 
-/// One bit of each byte; all of them in what no batch's CRC covers: the low bytes of an offset are where
-/// a small change looks right.
+/// Lists one bit of each byte, and every bit of the bytes that no batch CRC covers, because a small change to
+/// an offset's low bytes looks plausible.
 fn flips(image: &DiskImage) -> Vec<Place> {
     let swept = image.iter().filter(|(path, _)| !path.ends_with("partition.metadata"));
     let bits = |path: &Path, contents: &[u8], at: usize| {

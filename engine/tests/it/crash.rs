@@ -1,5 +1,5 @@
-//! Random workloads that end at a random moment, by power loss or SIGKILL; then recovery,
-//! perhaps cut short as well.
+//! Random workloads that end at a random moment with a power loss or SIGKILL, followed by a recovery that may
+//! crash too.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use thalweg_engine::log::Durability;
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_engine::volume::SharedSyncs;
 
-use crate::harness::{LIMIT, NoStart, Server, engine_options};
+use crate::harness::{LIMIT, StartFailure, Server, engine_options};
 use crate::oracle::{Known, Oracle, Survival};
 use crate::seeds;
 use crate::workload::{Clients, Mix};
@@ -41,34 +41,34 @@ fn crash_point(world: &SimWorld, prng: &mut Prng) -> CrashPoint {
     }
 }
 
-/// A life of one machine: the world, what its clients know, and how it ended last.
-struct Life {
+/// One simulated machine across its restarts: its world, the clients' expectations, and how it last stopped.
+struct CrashRun {
     world: SimWorld,
     oracle: Rc<RefCell<Oracle>>,
     prng: Prng,
     durability: Durability,
-    /// One log directory, or several.
+    /// The number of log directories.
     dirs: u64,
-    /// Batches from which on a log leaves the journal.
+    /// The size from which a log bypasses the journal and writes directly to its segment.
     direct_bytes_min: u64,
     shared_syncs: SharedSyncs,
-    /// Whether the power went since the last check.
+    /// Whether a power loss has occurred since the last check.
     power_lost: bool,
-    /// A bit of some checkpoint flips whenever the machine goes down.
-    decays: bool,
-    /// A partition was refused for that, and says so.
+    /// Whether each crash also flips a bit in a checkpoint.
+    corrupts_checkpoint: bool,
+    /// Whether recovery has reported a refused partition because of a flipped bit.
     reported: bool,
 }
 
-impl Life {
-    fn new(options: SimOptions) -> Life {
+impl CrashRun {
+    fn new(options: SimOptions) -> CrashRun {
         let mut prng = Prng::new(options.seed ^ 0xC0FF_EE00);
         let dirs = prng.pick(&[1, 1, 2, 3]);
         let direct_bytes_min = prng.pick(&[1, 1_500, u64::MAX]);
         let shared_syncs = prng.pick(&[SharedSyncs::Always, SharedSyncs::Never]);
         let world = SimWorld::new(options);
         let oracle = Rc::new(RefCell::new(Oracle::default()));
-        Life {
+        CrashRun {
             world,
             oracle,
             prng,
@@ -77,14 +77,14 @@ impl Life {
             direct_bytes_min,
             shared_syncs,
             power_lost: false,
-            decays: false,
+            corrupts_checkpoint: false,
             reported: false,
         }
     }
 
     fn options(&self, shards: u16) -> EngineOptions {
         let dirs = (0..self.dirs).map(|number| format!("/data{number}").into()).collect();
-        let Life { direct_bytes_min, shared_syncs, .. } = *self;
+        let CrashRun { direct_bytes_min, shared_syncs, .. } = *self;
         EngineOptions { dirs, direct_bytes_min, shared_syncs, ..engine_options(shards) }
     }
 
@@ -92,7 +92,7 @@ impl Life {
         let ending = self.prng.pick(&[Ending::PowerLoss, Ending::PowerLoss, Ending::ProcessKill]);
         self.power_lost |= ending == Ending::PowerLoss;
         self.world = ending.strike(&self.world);
-        if self.decays {
+        if self.corrupts_checkpoint {
             self.damage_a_checkpoint();
         }
     }
@@ -115,7 +115,7 @@ impl Life {
         }
     }
 
-    /// Starts a server; up to twice the machine goes down meanwhile.
+    /// Starts a server. The machine crashes up to twice during the start.
     fn start(&mut self, shards: u16) -> Server {
         for _ in 0..2 {
             if self.prng.chance(0.35) {
@@ -134,21 +134,21 @@ impl Life {
     fn start_and_check(&mut self, shards: u16) -> Result<Server, RunError> {
         let server = match Server::try_start(&self.world, &self.options(shards)) {
             Ok(server) => server,
-            Err(NoStart::Run(error)) => return Err(error),
-            // The machine went down; what recovery made of it in its last moment is of no interest.
-            Err(NoStart::Refused(_)) if self.world.is_dead() => {
+            Err(StartFailure::Run(error)) => return Err(error),
+            // The machine crashed, so the error that recovery returned at that moment is irrelevant.
+            Err(StartFailure::Refused(_)) if self.world.is_dead() => {
                 return Err(RunError::Crashed { seed: self.world.seed() });
             }
-            Err(NoStart::Refused(error)) => panic!("no start: {error}"),
+            Err(StartFailure::Refused(error)) => panic!("no start: {error}"),
         };
-        self.reported = self.decays && !server.report.refused.is_empty();
+        self.reported = self.corrupts_checkpoint && !server.report.refused.is_empty();
         if self.reported {
             return Ok(server);
         }
         let weak = self.durability == Durability::Os && self.power_lost;
         let survival = |_: &Known| if weak { Survival::Prefix } else { Survival::All };
         self.oracle.borrow_mut().check(&server, survival)?;
-        // A crash point that is still ahead belongs to nobody now.
+        // Disarm a crash point that was not reached.
         self.world.crash_at(CrashPoint::OpIssued(0));
         self.power_lost = false;
         Ok(server)
@@ -166,13 +166,13 @@ impl Life {
 }
 
 fn live_and_crash(seed: u64, sim: SimOptions) {
-    let mut life = Life::new(sim);
+    let mut life = CrashRun::new(sim);
     let mix = Mix::random(&mut life.prng);
     life.durability = mix.durability;
-    crash_and_go_on(seed, &mut life, mix);
+    crash_and_continue(seed, &mut life, mix);
 }
 
-fn crash_and_go_on(seed: u64, life: &mut Life, mix: Mix) {
+fn crash_and_continue(seed: u64, life: &mut CrashRun, mix: Mix) {
     let mut shards = life.prng.pick(&[1, 1, 2, 4]);
     for _ in 0..life.prng.between(1, 3) {
         let server = life.start(shards);
@@ -193,8 +193,8 @@ fn crash_and_go_on(seed: u64, life: &mut Life, mix: Mix) {
     }
 }
 
-/// Ends with a clean stop, after which nothing is left to recover.
-fn stop_and_start(life: &mut Life, server: Server, mix: Mix) {
+/// Shuts down cleanly and restarts. The start must find nothing to recover.
+fn stop_and_start(life: &mut CrashRun, server: Server, mix: Mix) {
     let clients = Clients::new(&server, &life.oracle, mix);
     clients.start(&mut life.prng);
     server.runner.run_for(Duration::from_millis(20)).unwrap();
@@ -204,7 +204,7 @@ fn stop_and_start(life: &mut Life, server: Server, mix: Mix) {
     drop(clients);
     let shards = server.storages.len() as u16;
     drop(server);
-    life.decays = false;
+    life.corrupts_checkpoint = false;
     life.end();
     life.power_lost = false;
     let server = life.start_and_check(shards).unwrap();
@@ -218,17 +218,17 @@ fn crash_at_any_moment_loses_nothing_acknowledged_or_fetched() {
     });
 }
 
-/// Once, after a single flipped bit in the checkpoint of a server whose journal had gone round, all was
-/// refused; and once a log came back empty, because a power loss had brought back an empty segment of its
-/// deleted beginning. Now nothing is lost, or, in rare lives, a partition is refused by name.
+/// A flipped bit in a checkpoint must not cause all partitions to be refused once the journal has wrapped
+/// around. Nor may a log come back empty because a power loss restored an empty segment below its log start.
+/// Either nothing is lost or, rarely, a partition is refused and reported.
 #[test]
 fn a_damaged_checkpoint_after_a_crash_is_harmless_or_reported() {
     let (lives, reported) = (AtomicU32::new(0), AtomicU32::new(0));
     seeds::run_numbered("crash::a_damaged_checkpoint_after_a_crash_is_harmless_or_reported", 200, |seed| {
-        let mut life = Life::new(SimOptions::varied(seed));
+        let mut life = CrashRun::new(SimOptions::varied(seed));
         let mix = Mix { durability: Durability::Disk, ..Mix::random(&mut life.prng) };
-        life.decays = true;
-        crash_and_go_on(seed, &mut life, mix);
+        life.corrupts_checkpoint = true;
+        crash_and_continue(seed, &mut life, mix);
         lives.fetch_add(1, Ordering::Relaxed);
         reported.fetch_add(u32::from(life.reported), Ordering::Relaxed);
     });
@@ -236,7 +236,7 @@ fn a_damaged_checkpoint_after_a_crash_is_harmless_or_reported() {
     assert!(reported <= 1 + lives / 100, "{reported} of {lives} lives had a partition refused");
 }
 
-/// Proves that the check above can fail: on a disk that acknowledges syncs without doing them, it does.
+/// Proves that the check above can fail, with a disk that acknowledges fsyncs without performing them.
 #[test]
 fn a_disk_that_lies_about_its_syncs_is_caught() {
     let lie = |seed| {

@@ -1,4 +1,4 @@
-//! One fixed workload, with the power cut at every sync boundary of it.
+//! One fixed workload, with a power loss at each of its sync boundaries.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,22 +7,22 @@ use std::time::Duration;
 use thalweg_engine::io::sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine::log::Durability;
 
-use crate::harness::{NoStart, Server, engine_options};
+use crate::harness::{StartFailure, Server, engine_options};
 use crate::oracle::{Oracle, Survival};
 use crate::seeds;
 use crate::workload::{Clients, Mix};
 
 const SEED: u64 = 7;
-const MIX: Mix = Mix { slots: 2, durability: Durability::Disk, unrest: true, pause_us: 2_000 };
+const MIX: Mix = Mix { slots: 2, durability: Durability::Disk, has_admin_operations: true, pause_us: 2_000 };
 
-/// The workload on a fresh machine, which `point` may end. What the clients know,
-/// and whether it was cut short.
+/// Runs the workload on a new machine, which crashes at `point`. Returns the clients' expectations, and
+/// whether it crashed.
 fn run(world: &SimWorld, point: Option<CrashPoint>) -> (Rc<RefCell<Oracle>>, bool) {
     let oracle = Rc::new(RefCell::new(Oracle::default()));
     point.into_iter().for_each(|point| world.crash_at(point));
     let server = match Server::try_start(world, &engine_options(1)) {
         Ok(server) => server,
-        Err(NoStart::Run(RunError::Crashed { .. })) => return (oracle, true),
+        Err(StartFailure::Run(RunError::Crashed { .. })) => return (oracle, true),
         Err(error) => {
             assert!(world.is_dead(), "no start: {error:?}");
             return (oracle, true);

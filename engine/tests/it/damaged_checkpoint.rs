@@ -1,5 +1,5 @@
-//! A checkpoint with a flipped bit in a server that has run for long: its journal went
-//! round, segments were deleted.
+//! A flipped bit in the checkpoint of a long-running server, whose journal has wrapped around and whose old
+//! segments were deleted.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -24,9 +24,9 @@ fn append_all(server: &Server, id: PartitionId, numbers: RangeInclusive<u64>, by
     }
 }
 
-/// The journal is 16 MiB: what is appended goes round in it.
+/// The journal has 16 MiB, so the appends wrap around it.
 #[test]
-fn a_damaged_checkpoint_costs_nothing_once_the_journal_went_round() {
+fn a_corrupt_checkpoint_loses_no_records_after_the_journal_wrapped_around() {
     for name in ["thalweg-checkpoint", "thalweg-checkpoint.0"] {
         let world = SimWorld::new(SimOptions::new(31));
         let server = Server::start(&world, &engine_options(1));
@@ -47,7 +47,7 @@ fn a_damaged_checkpoint_costs_nothing_once_the_journal_went_round() {
 }
 
 #[test]
-fn a_damaged_checkpoint_costs_nothing_once_segments_were_deleted() {
+fn a_corrupt_checkpoint_loses_no_records_after_segments_were_deleted() {
     for name in ["thalweg-checkpoint", "thalweg-checkpoint.0"] {
         let world = SimWorld::new(SimOptions::new(32));
         let server = Server::start(&world, &engine_options(1));
@@ -55,7 +55,7 @@ fn a_damaged_checkpoint_costs_nothing_once_segments_were_deleted() {
         append_all(&server, id, 1..=5, 30_000);
         drop(server);
         let world = world.power_loss();
-        // The base checkpoint speaks of segments that are deleted while its generation lasts.
+        // The base checkpoint refers to segments that are deleted during its generation.
         let server = Server::start(&world, &engine_options(1));
         append_all(&server, id, 6..=40, 30_000);
         let log = server.log(id).unwrap();
@@ -73,11 +73,11 @@ fn a_damaged_checkpoint_costs_nothing_once_segments_were_deleted() {
     }
 }
 
-/// A power loss may take the names of new segments, and what others have grown by. The journal has all of it, which was taken for
-/// deleted or compacted where a later segment was still there.
+/// A power loss may lose new segment files and the growth of others. The journal has those records, and they
+/// must not be mistaken for deleted or compacted ones because a later segment survived.
 #[test]
-fn what_segments_lost_with_the_power_comes_from_the_journal() {
-    let test = "damaged_checkpoint::what_segments_lost_with_the_power_comes_from_the_journal";
+fn segment_data_lost_in_a_power_loss_is_replayed_from_the_journal() {
+    let test = "damaged_checkpoint::segment_data_lost_in_a_power_loss_is_replayed_from_the_journal";
     seeds::run(test, 100, |seed| {
         let mut prng = Prng::new(seed);
         let mut world = SimWorld::new(SimOptions::varied(seed));
@@ -98,10 +98,9 @@ fn what_segments_lost_with_the_power_comes_from_the_journal() {
     });
 }
 
-/// Nothing was appended since the start, so there is no running checkpoint, and the
-/// journals are those of before.
+/// Nothing was appended since the start, so there is no running checkpoint, and the journals are from the previous run.
 #[test]
-fn a_damaged_base_checkpoint_of_an_idle_server_costs_nothing() {
+fn a_corrupt_base_checkpoint_of_an_idle_server_loses_no_records() {
     let world = SimWorld::new(SimOptions::new(33));
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
@@ -119,11 +118,11 @@ fn a_damaged_base_checkpoint_of_an_idle_server_costs_nothing() {
     assert_eq!(ids(&server, id), all);
 }
 
-/// A start does not know the size of a topic's segments, so it may write into one what had been in two; and it is cut off, when
-/// both are there.
+/// Recovery does not know a topic's segment size, so it may replay the records of two segments into one. The
+/// test crashes it while both versions exist.
 #[test]
-fn a_start_that_was_cut_off_leaves_no_segment_that_is_taken_twice() {
-    let name = "damaged_checkpoint::a_start_that_was_cut_off_leaves_no_segment_that_is_taken_twice";
+fn an_interrupted_recovery_does_not_duplicate_the_records_of_a_segment() {
+    let name = "damaged_checkpoint::an_interrupted_recovery_does_not_duplicate_the_records_of_a_segment";
     seeds::run_numbered(name, 360, |case| {
         let durability = [Durability::Disk, Durability::Os][case as usize % 2];
         let (is_damaged, operation) = (case / 2 % 2 == 0, case / 4);
@@ -141,7 +140,7 @@ fn a_start_that_was_cut_off_leaves_no_segment_that_is_taken_twice() {
         drop(Server::try_start(&world, &engine_options(1)));
         let world = world.process_kill();
         if is_damaged {
-            // It is gone where the start had come to its end.
+            // The checkpoint is gone if the interrupted start had already finished recovery.
             let _ = world.corrupt("/data/thalweg-checkpoint.0", 20, 1);
         }
         let server = Server::start(&world, &engine_options(1));

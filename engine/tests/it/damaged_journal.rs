@@ -1,4 +1,4 @@
-//! One flipped bit in the header of a commit that later ones attest.
+//! One flipped bit in the header of a journal commit that later commits prove to be complete.
 
 use std::path::PathBuf;
 
@@ -11,10 +11,10 @@ use crate::seeds;
 const HEADER_BYTES: u64 = 96;
 const PAGE_BYTES: usize = 4096;
 
-/// Once it was not known any more whom the commit had concerned, and all partitions
-/// of the shard were refused.
+/// A corrupt header must not make recovery lose track of the commit's partitions and refuse all partitions of
+/// the shard.
 #[test]
-fn a_flipped_bit_in_a_commit_header_costs_nothing() {
+fn a_flipped_bit_in_a_commit_header_loses_no_records() {
     let world = SimWorld::new(SimOptions::new(41));
     let server = Server::start(&world, &engine_options(1));
     let partitions = [1, 2, 3].map(|topic| create(&server, topic));
@@ -23,7 +23,7 @@ fn a_flipped_bit_in_a_commit_header_costs_nothing() {
             append(&server, *id, numbered(n, 3_000)).unwrap();
         }
     }
-    // After this one nothing is written to the first two.
+    // From here on, nothing is written to the first two partitions.
     append(&server, partitions[2], numbered(5, 9_000)).unwrap();
     append(&server, partitions[2], numbered(6, 100)).unwrap();
     drop(server);
@@ -36,9 +36,9 @@ fn a_flipped_bit_in_a_commit_header_costs_nothing() {
         .map(|(page, _)| (page * PAGE_BYTES) as u64)
         .collect();
     assert!(commits.len() >= 14, "{commits:?}");
-    // Of the first one it is not known where it began, and the last ones are not attested.
+    // Skip the first commit, whose start is unknown, and the last ones, which no later commit proves complete.
     let attested = &commits[1..commits.len() - 2];
-    let name = "damaged_journal::a_flipped_bit_in_a_commit_header_costs_nothing";
+    let name = "damaged_journal::a_flipped_bit_in_a_commit_header_loses_no_records";
     seeds::run_numbered(name, attested.len() as u64 * HEADER_BYTES, |case| {
         let disk = SimWorld::load_image(SimOptions::new(42), &image).unwrap();
         let (commit, byte) = (attested[(case / HEADER_BYTES) as usize], case % HEADER_BYTES);

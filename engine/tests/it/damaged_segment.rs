@@ -1,4 +1,5 @@
-//! A damaged block of a segment costs the batches that it touches, and its readers are told. All others are served.
+//! A corrupt block in a segment loses only the batches that overlap it. Reads of those fail, and all other
+//! batches are served.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -49,7 +50,7 @@ fn check_damage(seed: u64) {
     // After a crash of Kafka, a hole in the last segment is a torn write.
     let base = PER_SEGMENT * prng.below(if stop == Stop::KafkaCrashed { 2 } else { 3 }) as i64;
     let (size, is_active) = (batch(0).len(), base + PER_SEGMENT == END);
-    // The end of the active segment is recovery's concern.
+    // Spare the end of the active segment, which recovery handles.
     let bytes = (PER_SEGMENT as usize - if is_active { 2 } else { 0 }) * size;
     let from = prng.below(bytes as u64 / 512) as usize * 512;
     let block = from..bytes.min(from + prng.pick(&[512, 4096]));
@@ -76,10 +77,10 @@ fn check_damage(seed: u64) {
             Err(error) => panic!("at {offset}: {error}: {story}"),
         }
         match replica.run(async move |log| log.offset_for_timestamp(NOW_MS + offset).await) {
-            // A rebuilt index does not know the times of lost records.
+            // A rebuilt index lacks the timestamps of lost records.
             Ok(found) if lost.contains(&offset) => assert_eq!(found.map(|at| at.offset), Some(lost.end)),
             Ok(found) => assert_eq!(found.map(|at| at.offset), Some(offset), "{story}"),
-            // The time index leads to some batches before the record.
+            // A time index lookup starts a few batches before the record, so it may hit the corrupt block.
             Err(ReadError::Corrupt(_)) if (lost.start..lost.end + 8).contains(&offset) => (),
             Err(error) => panic!("at the time of {offset}: {error}: {story}"),
         }
@@ -87,18 +88,18 @@ fn check_damage(seed: u64) {
 }
 
 #[test]
-fn records_behind_a_damaged_block_are_served() {
-    seeds::run("damaged_segment::records_behind_a_damaged_block_are_served", 100, check_damage);
+fn records_after_a_corrupt_block_are_served() {
+    seeds::run("damaged_segment::records_after_a_corrupt_block_are_served", 100, check_damage);
 }
 
 #[test]
-fn a_read_that_stops_at_zeros_is_found_out() {
+fn the_canary_that_ends_a_segment_at_a_zeroed_block_is_detected() {
     Canary::ZeroedBlockEndsSegment.activate();
     let fails = |seed| catch_unwind(AssertUnwindSafe(|| check_damage(seed))).is_err();
     assert_eq!((0..10).any(fails), Canary::ARE_BUILT_IN);
 }
 
-/// Kafka may leave them with `log.preallocate=true`.
+/// Kafka may leave trailing zeros with `log.preallocate=true`.
 #[test]
 fn zeros_after_the_last_offset_of_a_segment_are_no_damage() {
     let mut image = stopped(Stop::KafkaClean);
@@ -107,7 +108,7 @@ fn zeros_after_the_last_offset_of_a_segment_are_no_damage() {
     assert_eq!(start_on(&image, options()).stored(), (0..END).map(batch).collect::<Vec<_>>());
 }
 
-/// A topic may carry the batches of another one as values.
+/// A record's value may itself contain a batch of another topic.
 #[test]
 fn a_batch_inside_a_damaged_one_is_not_served() {
     let outer =
@@ -122,9 +123,10 @@ fn a_batch_inside_a_damaged_one_is_not_served() {
     assert_eq!(read(&replica, 2).unwrap(), batch(2));
 }
 
-/// By the records before the damage alone, the segment would be expired; and a compacted copy would end there.
+/// Judged only by the records before the corruption, the segment would be expired, and its compacted copy
+/// would end there.
 #[test]
-fn retention_and_compaction_keep_the_records_behind_a_zeroed_block() {
+fn retention_and_compaction_keep_the_records_after_a_zeroed_block() {
     let old_ms = NOW_MS - 100_000_000;
     let replica = Replica::new(options());
     let now_ms = replica.server.runner.io(0).wall_clock_ms();

@@ -1,4 +1,5 @@
-//! Indexes, producer snapshots and Kafka's checkpoint files can be deleted or damaged: the log gives the same answers afterwards.
+//! Indexes, producer snapshots and Kafka's checkpoint files can be deleted or corrupted without changing any
+//! result that the log returns.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -15,14 +16,14 @@ use crate::seeds;
 
 const DERIVED: [&str; 5] = [".txnindex", ".index", ".timeindex", ".snapshot", "leader-epoch-checkpoint"];
 
-/// How a broker has ended.
+/// How a broker stopped.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Stop {
     Clean,
     Killed,
-    /// Cleanly, and the directory has only the files that Kafka writes.
+    /// A clean shutdown that leaves only the files that Kafka writes.
     KafkaClean,
-    /// The same without the marker of a clean shutdown.
+    /// Like `KafkaClean`, but without the clean shutdown marker.
     KafkaCrashed,
 }
 
@@ -46,7 +47,7 @@ impl Stop {
     }
 }
 
-/// A replica on these files whose consumers may see everything.
+/// Starts a replica on these files, with all records visible to consumers.
 pub fn start_on(image: &DiskImage, options: LogOptions) -> Replica {
     let replica = Replica::start(SimWorld::load_image(SimOptions::new(2), image).unwrap(), options);
     replica.commit();
@@ -61,23 +62,23 @@ pub fn indexed() -> LogOptions {
     LogOptions { segment_bytes: 2_000, index_interval_bytes: 200, ..keeping() }
 }
 
-/// All that a client can learn from derived state.
+/// Every result that depends on derived state and is visible to a client.
 #[derive(Debug, PartialEq)]
-struct Answers {
+struct DerivedResults {
     aborted: Vec<AbortedTransaction>,
     last_stable: i64,
-    /// By id: the epoch and the last batch. A snapshot has neither earlier batches nor the last one's time.
+    /// Each producer's id, epoch and last batch. A snapshot has neither earlier batches nor the last batch's timestamp.
     producers: Vec<(i64, i16, Option<ProducedBatch>)>,
     epochs: Vec<i32>,
     offsets_by_time: Vec<Option<i64>>,
 }
 
-impl Answers {
-    fn of(replica: &Replica) -> Answers {
+impl DerivedResults {
+    fn of(replica: &Replica) -> DerivedResults {
         let log = &replica.log;
         let untimed = |batch: &ProducedBatch| ProducedBatch { timestamp_ms: 0, ..*batch };
         let producers = log.active_producers();
-        Answers {
+        DerivedResults {
             aborted: log.aborted_in(0..i64::MAX),
             last_stable: log.last_stable(),
             producers: producers
@@ -97,7 +98,8 @@ impl Answers {
     }
 }
 
-/// Overlapping transactions, idempotent producers that fall silent, several leader epochs, and times that rise unevenly.
+/// A log with overlapping transactions, idempotent producers that become idle, several leader epochs, and
+/// unevenly rising timestamps.
 fn random_log(prng: &mut Prng) -> Replica {
     let replica = Replica::new(indexed());
     let (mut sequences, mut epoch) = ([0; 16], 1);
@@ -123,7 +125,7 @@ fn random_log(prng: &mut Prng) -> Replica {
 }
 
 /// Deletes, truncates, zeroes or flips a bit of all or some files of some kinds.
-fn mistreat(image: &mut DiskImage, prng: &mut Prng) {
+fn damage_files(image: &mut DiskImage, prng: &mut Prng) {
     let kinds: Vec<&str> = DERIVED.into_iter().filter(|_| prng.below(2) == 0).collect();
     let (how, one_in) = (prng.below(6), prng.between(1, 2));
     image.retain(|path, bytes| {
@@ -135,7 +137,7 @@ fn mistreat(image: &mut DiskImage, prng: &mut Prng) {
             0 => bytes.truncate(at),
             1 => bytes.truncate(bytes.len().saturating_sub(if is_kind(path, ".txnindex") { 34 } else { 24 })),
             2 => bytes.fill(0),
-            // Nothing tells one digit of that text from another.
+            // Kafka's checkpoint files are text without a checksum, so a changed digit cannot be detected.
             3 if !bytes.is_empty() && !is_kind(path, "checkpoint") => bytes[at] ^= 1 << prng.below(8),
             _ => return false,
         }
@@ -151,25 +153,25 @@ fn transaction_indexes(image: &DiskImage) -> Vec<AbortedTransaction> {
 fn check_same_answers(seed: u64) {
     let mut prng = Prng::new(seed);
     let replica = random_log(&mut prng);
-    let expected = Answers::of(&replica);
+    let expected = DerivedResults::of(&replica);
     let stop = Stop::ALL[seed as usize % 4];
     let mut image = stop.image_of(replica);
-    mistreat(&mut image, &mut prng);
+    damage_files(&mut image, &mut prng);
     let replica = start_on(&image, indexed());
-    assert_eq!(Answers::of(&replica), expected, "{stop:?}");
+    assert_eq!(DerivedResults::of(&replica), expected, "{stop:?}");
 
     let image = Stop::KafkaClean.image_of(replica);
     assert_eq!(transaction_indexes(&image), expected.aborted, "Kafka finds them, {stop:?}");
-    assert_eq!(Answers::of(&start_on(&image, indexed())), expected, "from Kafka's files alone, {stop:?}");
+    assert_eq!(DerivedResults::of(&start_on(&image, indexed())), expected, "from Kafka's files alone, {stop:?}");
 }
 
 #[test]
-fn the_answers_are_the_same_without_derived_files() {
-    seeds::run("derived_files::the_answers_are_the_same_without_derived_files", 120, check_same_answers);
+fn reads_and_lookups_are_unchanged_without_derived_files() {
+    seeds::run("derived_files::reads_and_lookups_are_unchanged_without_derived_files", 120, check_same_answers);
 }
 
 #[test]
-fn without_the_rebuild_the_answers_differ() {
+fn the_canary_that_skips_rebuilding_derived_files_is_detected() {
     Canary::DerivedFilesNotRebuilt.activate();
     let fails = |seed| catch_unwind(AssertUnwindSafe(|| check_same_answers(seed))).is_err();
     assert_eq!((0..40).any(fails), Canary::ARE_BUILT_IN);
@@ -212,7 +214,8 @@ fn the_checkpoint_shows_a_deleted_transaction_index_after_its_producer_has_expir
     }
 }
 
-/// Without the index, the aborted record would count as the newest of its key, and replace the committed one for good.
+/// Without the index, the aborted record would count as the newest of its key, and permanently replace the
+/// committed one.
 #[test]
 fn compaction_keeps_the_committed_record_without_transaction_indexes() {
     let keyed = |offset, builder: BatchBuilder, key: &[u8]| {

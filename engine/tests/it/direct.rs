@@ -21,7 +21,7 @@ fn options() -> EngineOptions {
     EngineOptions { direct_bytes_min: LARGE as u64, ..engine_options(1) }
 }
 
-/// A log that has left the journal, with the batches from 1 to `last`.
+/// A log with the batches 1 to `last` that bypasses the journal.
 fn written_directly(world: &SimWorld, last: u64) -> (Server, PartitionId) {
     written_directly_with(world, &options(), last)
 }
@@ -43,7 +43,7 @@ fn journaled_bytes(server: &Server, id: PartitionId) -> usize {
 }
 
 #[test]
-fn large_batches_leave_the_journal_and_small_ones_come_back() {
+fn large_batches_bypass_the_journal_and_small_ones_use_it_again() {
     let world = SimWorld::new(SimOptions::new(1));
     let (server, id) = written_directly(&world, 40);
     let before = journaled_bytes(&server, id);
@@ -61,9 +61,9 @@ fn large_batches_leave_the_journal_and_small_ones_come_back() {
     assert_eq!(ids(&server, id), (1..=140).collect::<Vec<_>>());
 }
 
-/// What counts is what is on its way together: a disk would have to take each of these bytes twice, too.
+/// The total size in flight decides, because the journal would make the disk write all of these bytes twice as well.
 #[test]
-fn batches_that_are_large_together_leave_the_journal() {
+fn concurrent_batches_with_a_large_total_size_bypass_the_journal() {
     let world = SimWorld::new(SimOptions::new(3));
     let server = Server::start(&world, &options());
     let id = create(&server, 1);
@@ -98,8 +98,8 @@ fn batches_that_are_large_together_leave_the_journal() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_loss_at_any_moment() {
-    seeds::run("direct::what_was_acknowledged_survives_a_power_loss_at_any_moment", 60, |seed| {
+fn acknowledged_direct_writes_survive_a_power_loss_at_any_moment() {
+    seeds::run("direct::acknowledged_direct_writes_survive_a_power_loss_at_any_moment", 60, |seed| {
         let mut world = SimWorld::new(SimOptions::varied(seed));
         let mut prng = Prng::new(seed);
         let (mut acked, mut next) = (Vec::new(), 1);
@@ -115,7 +115,7 @@ fn what_was_acknowledged_survives_a_power_loss_at_any_moment() {
                 acked.push(next);
                 next += 1;
             }
-            // One more is on its way when the power goes.
+            // One more batch is in flight at the power loss.
             let log = server.log(id).unwrap();
             let last = numbered(next, LARGE);
             next += 1;
@@ -130,7 +130,7 @@ fn what_was_acknowledged_survives_a_power_loss_at_any_moment() {
 }
 
 #[test]
-fn what_a_segment_does_not_take_goes_to_the_journal() {
+fn a_failed_direct_write_falls_back_to_the_journal() {
     let full_and_broken = [Errno::ENOSPC, Errno::EIO];
     let together_or_not = [SharedSyncs::Never, SharedSyncs::Always];
     for (errno, shared_syncs) in full_and_broken.into_iter().flat_map(|e| together_or_not.map(|s| (e, s))) {
@@ -159,7 +159,7 @@ fn what_a_segment_does_not_take_goes_to_the_journal() {
     }
 }
 
-/// Nothing is known then of what it covered.
+/// After a failed fsync, it is unknown which of the data that it covered is durable.
 #[test]
 fn a_shared_sync_that_fails_acknowledges_nothing() {
     let world = SimWorld::new(SimOptions::new(2));
@@ -173,10 +173,10 @@ fn a_shared_sync_that_fails_acknowledges_nothing() {
     assert!(found == (1..=60).collect::<Vec<_>>() || found == (1..=61).collect::<Vec<_>>(), "{found:?}");
 }
 
-/// A log that wanted to leave the journal a second time, and could not be written then, forgot where it had been: the next
-/// checkpoint no longer sent a start to what was in segments alone.
+/// A log switches to direct writes a second time, and they fail. The next checkpoint must still point
+/// recovery to the data from the first time, which is only in segments.
 #[test]
-fn a_second_try_that_fails_gives_up_nothing_of_the_first() {
+fn a_failed_second_switch_to_direct_writes_keeps_the_data_of_the_first() {
     let world = SimWorld::new(SimOptions::new(5));
     let (server, id) = written_directly(&world, 40);
     for number in 41..=80 {
@@ -194,10 +194,10 @@ fn a_second_try_that_fails_gives_up_nothing_of_the_first() {
     assert_eq!(ids(&Server::start(&world, &options()), id), (1..=140).collect::<Vec<_>>());
 }
 
-/// Logs that share their syncs, on a disk whose power goes at any moment.
+/// Several logs share their fsyncs, and the power fails at a random moment.
 #[test]
-fn what_shares_a_sync_survives_a_power_loss_at_any_moment() {
-    seeds::run("direct::what_shares_a_sync_survives_a_power_loss_at_any_moment", 60, |seed| {
+fn appends_that_share_a_sync_survive_a_power_loss_at_any_moment() {
+    seeds::run("direct::appends_that_share_a_sync_survive_a_power_loss_at_any_moment", 60, |seed| {
         let options = EngineOptions { shared_syncs: SharedSyncs::Always, ..options() };
         let world = SimWorld::new(SimOptions::varied(seed));
         let mut prng = Prng::new(seed);

@@ -1,7 +1,7 @@
-//! A topic's `durability` is changed while it is appended to; then the power goes.
+//! A topic's `durability` changes during appends, and then the power fails.
 //!
-//! Once, a log that was changed from `os` to `disk` under load went on in the unsynced journal for as long as
-//! batches kept coming, and acknowledged them as if they were on stable storage.
+//! A log that changes from `os` to `disk` under load must leave the unsynced journal even while batches keep
+//! arriving. Otherwise it would acknowledge them as durable although they are not.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,18 +24,18 @@ use crate::{faults, seeds};
 
 const ID: PartitionId = PartitionId { topic: Uuid::from_u128(6), index: 0 };
 
-/// What the clients know.
+/// The clients' view of the log.
 #[derive(Default)]
 struct Known {
     next_id: Cell<BatchId>,
-    /// Acknowledged while `disk` was in force for all the time between the request and its answer.
+    /// Batches for which the durability was `disk` from the request until its acknowledgement.
     promised: RefCell<BTreeMap<i64, BatchId>>,
-    /// `disk` is in force.
+    /// Whether the durability is currently `disk`.
     durable: Cell<bool>,
     acked: Cell<usize>,
 }
 
-/// Records are kept, however old they are: retention checks come every second.
+/// Options that keep records of any age, because retention is checked every second.
 fn options(durability: Durability) -> Arc<LogOptions> {
     Arc::new(LogOptions { durability, retention_ms: None, ..small_options() })
 }
@@ -54,7 +54,7 @@ async fn produce(io: Io, log: Rc<Log>, known: Rc<Known>, mut prng: Prng) {
     }
 }
 
-/// Changes the durability to and fro.
+/// Switches the durability back and forth.
 async fn administer(io: Io, server: Rc<thalweg_engine::storage::Storage>, known: Rc<Known>, mut prng: Prng) {
     loop {
         io.sleep(Duration::from_micros(prng.between(2_000, 40_000))).await;
@@ -67,7 +67,7 @@ async fn administer(io: Io, server: Rc<thalweg_engine::storage::Storage>, known:
     }
 }
 
-/// Returns how many promises were put to the test.
+/// Returns the number of durable acknowledgements that were checked.
 fn change_and_crash(seed: u64) -> usize {
     let world = SimWorld::new(SimOptions::varied(seed));
     let mut prng = Prng::new(seed);
@@ -107,9 +107,9 @@ fn identify(batch: &[u8]) -> (i64, BatchId) {
     (view.base_offset(), id_of(&view))
 }
 
-/// A checkpoint says that records were deleted which the power loss takes with the journal. What is appended in their
-/// place is not deleted with them when the process is killed before its next checkpoint. Returns whether the power
-/// loss took that much.
+/// A checkpoint records a deletion of records that a power loss then removes from the journal. New records at
+/// the same offsets must survive a kill before the next checkpoint. Returns whether the power loss removed
+/// that many records.
 fn delete_and_lose(seed: u64) -> bool {
     let world = SimWorld::new(SimOptions::new(seed));
     let mut prng = Prng::new(seed);
@@ -121,7 +121,7 @@ fn delete_and_lose(seed: u64) -> bool {
         faults::append(&server, id, faults::numbered(number, 1_000)).unwrap();
         faults::append(&server, slow, faults::numbered(number, 1_000)).unwrap();
     }
-    // The checkpoint is done with one log and waits for the other.
+    // The checkpoint has finished one log and waits for the other.
     let fault = world.inject(Fault::stall(Duration::from_secs(4)).on(OpKind::Sync).path("topic2-0"));
     server.runner.run_for(Duration::from_secs(7)).unwrap();
     for number in 6..=10 {
@@ -147,28 +147,28 @@ fn delete_and_lose(seed: u64) -> bool {
 }
 
 #[test]
-fn a_deletion_takes_nothing_that_came_after_a_power_loss() {
+fn an_old_deletion_does_not_remove_records_appended_after_a_power_loss() {
     let cut = AtomicUsize::new(0);
-    seeds::run("durability::a_deletion_takes_nothing_that_came_after_a_power_loss", 100, |seed| {
+    seeds::run("durability::an_old_deletion_does_not_remove_records_appended_after_a_power_loss", 100, |seed| {
         cut.fetch_add(usize::from(delete_and_lose(seed)), Ordering::Relaxed);
     });
     assert!(cut.into_inner() > 0, "no power loss took what was deleted");
 }
 
 #[test]
-fn what_is_acknowledged_after_a_change_to_disk_survives_power_loss() {
+fn records_acknowledged_after_a_change_to_disk_durability_survive_a_power_loss() {
     let tested = AtomicUsize::new(0);
-    seeds::run("durability::what_is_acknowledged_after_a_change_to_disk_survives_power_loss", 200, |seed| {
+    seeds::run("durability::records_acknowledged_after_a_change_to_disk_durability_survive_a_power_loss", 200, |seed| {
         tested.fetch_add(change_and_crash(seed), Ordering::Relaxed);
     });
     assert!(tested.into_inner() > 0, "no promise was put to the test");
 }
 
-/// The checkpoint that a removal asks for gave up the partition's commits before its directory had its new name: a power
-/// loss brought the old name back, without them.
+/// The checkpoint that a removal triggers must not release the partition's commits before the directory's
+/// rename is durable. A power loss would restore the old name without the records.
 #[test]
-fn a_power_loss_in_a_removal_takes_the_partition_back_whole() {
-    // The new name may have come to the disk all the same: then the partition is gone.
+fn a_power_loss_during_a_removal_restores_the_partition_with_all_its_records() {
+    // The rename may have reached the disk anyway, in which case the partition is gone.
     let is_back = (1..=10).filter(|seed| {
         let world = SimWorld::new(SimOptions::new(*seed));
         let server = Server::start(&world, &engine_options(1));

@@ -1,5 +1,4 @@
-//! Directories and files that fail one by one: only what lies there suffers, and it is all
-//! there once they work again.
+//! Failures of single directories and files affect only the data in them, and no data is lost once they work again.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use thalweg_engine::log::{LogOptions, ReadRequest};
 use thalweg_engine::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, ids_of, numbered, partition};
-use crate::harness::{NoStart, Server, engine_options, small_options};
+use crate::harness::{StartFailure, Server, engine_options, small_options};
 use crate::seeds;
 
 const CHANGES: [OpKind; 9] = [
@@ -30,8 +29,8 @@ pub fn two_dirs(shards: u16) -> EngineOptions {
     EngineOptions { dirs: vec!["/one".into(), "/two".into()], ..engine_options(shards) }
 }
 
-/// The partitions that lie in this directory.
-fn living_in(server: &Server, dir: &str, partitions: &[PartitionId]) -> Vec<PartitionId> {
+/// The partitions in this log directory.
+fn partitions_in(server: &Server, dir: &str, partitions: &[PartitionId]) -> Vec<PartitionId> {
     let is_there = |id: &&PartitionId| server.log(**id).is_some_and(|log| log.directory().starts_with(dir));
     partitions.iter().filter(is_there).copied().collect()
 }
@@ -45,13 +44,13 @@ fn filled(world: &SimWorld, options: &EngineOptions) -> (Server, Vec<PartitionId
             append(&server, *id, numbered(n, 20_000)).unwrap();
         });
     }
-    let (one, two) = (living_in(&server, "/one", &all), living_in(&server, "/two", &all));
+    let (one, two) = (partitions_in(&server, "/one", &all), partitions_in(&server, "/two", &all));
     assert!(!one.is_empty() && !two.is_empty(), "{one:?} {two:?}");
     (server, one, two)
 }
 
 #[test]
-fn a_directory_that_fails_while_it_serves_takes_only_its_partitions() {
+fn a_directory_that_fails_at_runtime_affects_only_its_own_partitions() {
     let world = SimWorld::new(SimOptions::new(11));
     let (server, one, two) = filled(&world, &two_dirs(2));
     world.inject(Fault::error(Errno::EIO).path("/two/"));
@@ -59,14 +58,14 @@ fn a_directory_that_fails_while_it_serves_takes_only_its_partitions() {
         assert!(matches!(append(&server, *id, numbered(6, 100)), Err(AppendError::Io(_))));
         assert!(matches!(append(&server, *id, numbered(6, 100)), Err(AppendError::Fenced { .. })));
     }
-    // Long enough for checkpoints, which fail there and must not fail here.
+    // Long enough for checkpoints, which fail in the broken directory and must succeed in the healthy one.
     server.runner.run_for(Duration::from_secs(20)).unwrap();
     for id in &one {
         append(&server, *id, numbered(6, 100)).unwrap();
         assert_eq!(ids(&server, *id), [1, 2, 3, 4, 5, 6]);
     }
-    // On the shard that has met the failure, and on the other one, where the
-    // directory might still seem to work.
+    // Create a partition on the shard that has seen the failure, and on the other shard, where the directory
+    // might still seem to work.
     let fresh: Vec<_> = [0, 1]
         .map(|shard| {
             let lives_there = |topic: &u128| server.home(partition(*topic)) == shard;
@@ -91,10 +90,10 @@ fn a_directory_that_fails_while_it_serves_takes_only_its_partitions() {
     }
 }
 
-/// At whichever operation a directory fails in a start after a crash, the start goes on without it. The next
-/// start, with the directory mended, has everything.
+/// A directory fails at any operation of the recovery after a crash, and the start continues without it. Once
+/// the directory is repaired, the next start has all records.
 #[test]
-fn a_directory_that_fails_anywhere_in_a_start_is_left_out_and_comes_back_whole() {
+fn a_directory_that_fails_during_startup_goes_offline_and_later_recovers_fully() {
     let (mut nth, mut left_out) = (0, 0);
     loop {
         nth += 1;
@@ -102,7 +101,7 @@ fn a_directory_that_fails_anywhere_in_a_start_is_left_out_and_comes_back_whole()
         let (server, one, two) = filled(&world, &two_dirs(2));
         drop(server);
         let world = world.process_kill();
-        // From that operation on it does not come back: a disk that fell out.
+        // Every operation from that one on fails, as on a disconnected disk.
         let failing = Fault::error(Errno::EIO).path("/two").from(nth);
         let fault = world.inject(failing);
         let server = Server::start(&world, &two_dirs(2));
@@ -135,12 +134,12 @@ fn a_directory_that_fails_anywhere_in_a_start_is_left_out_and_comes_back_whole()
 }
 
 #[test]
-fn without_any_working_directory_the_start_is_refused_by_name() {
+fn startup_fails_and_names_the_directory_if_no_directory_works() {
     let world = SimWorld::new(SimOptions::new(13));
     drop(filled(&world, &two_dirs(1)));
     world.inject(Fault::error(Errno::EIO));
     match Server::try_start(&world, &two_dirs(1)) {
-        Err(NoStart::Refused(error)) => {
+        Err(StartFailure::Refused(error)) => {
             let text = error.to_string();
             assert!(text.contains("/one") && text.contains("/two"), "{text}");
         }
@@ -150,7 +149,7 @@ fn without_any_working_directory_the_start_is_refused_by_name() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_written_is_tried_again() {
+fn a_failed_segment_write_is_retried() {
     let world = SimWorld::new(SimOptions::new(14));
     let server = Server::start(&world, &engine_options(1));
     let (id, other) = (create(&server, 1), create(&server, 2));
@@ -196,7 +195,7 @@ fn a_failed_sync_of_a_segment_stops_acknowledgements_and_loses_nothing() {
 }
 
 #[test]
-fn a_cold_read_that_fails_names_its_file_and_others_go_on() {
+fn a_failed_cold_read_names_its_file_and_other_reads_continue() {
     let world = SimWorld::new(SimOptions::new(16));
     let server = Server::start(&world, &engine_options(1));
     let (id, other) = (create(&server, 1), create(&server, 2));
@@ -227,7 +226,7 @@ fn a_cold_read_that_fails_names_its_file_and_others_go_on() {
 }
 
 #[test]
-fn too_many_open_files_refuse_clearly_and_pass() {
+fn running_out_of_file_descriptors_gives_a_clear_error_and_is_recoverable() {
     let world = SimWorld::new(SimOptions::new(17));
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
@@ -242,11 +241,11 @@ fn too_many_open_files_refuse_clearly_and_pass() {
     let made = server.run(more, async move { storage.create(&name, more, options).await.map(drop) }).unwrap();
     let refused = made.unwrap_err().to_string();
     assert!(refused.contains("more-0") && refused.contains("Too many open files"), "{refused}");
-    // The journal is open, so what exists goes on while segments wait for a descriptor.
+    // The journal is already open, so existing logs accept appends while their segments wait for a file descriptor.
     for n in 6..=20 {
         append(&server, id, numbered(n, 30_000)).unwrap();
     }
-    // Checkpoints come due meanwhile, and have new names to sync.
+    // Checkpoints become due during this time, and have new directory entries to sync.
     server.runner.run_for(Duration::from_secs(30)).unwrap();
     append(&server, id, numbered(21, 100)).unwrap();
     world.set_open_files_max(10_000);
@@ -259,14 +258,14 @@ fn too_many_open_files_refuse_clearly_and_pass() {
     assert_eq!(ids(&server, id), (1..=21).collect::<Vec<_>>());
 }
 
-/// A checkpoint syncs what it has open, and then the directory, for which it needs a descriptor: without one the
-/// disk was taken for broken.
+/// A checkpoint syncs its open files and then the directory, which needs a file descriptor. Lacking one must
+/// not count as a disk failure.
 #[test]
 fn a_directory_that_waits_for_a_descriptor_is_not_a_broken_disk() {
     let world = SimWorld::new(SimOptions::new(19));
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
-    // One segment that stays open, large enough to be written before its checkpoint.
+    // One segment that stays active, and is large enough to be flushed before its checkpoint.
     server.log(id).unwrap().set_options(LogOptions { segment_bytes: 64 << 20, ..small_options() }.into());
     for n in 1..=5 {
         append(&server, id, numbered(n, 300_000)).unwrap();
@@ -282,9 +281,9 @@ fn a_directory_that_waits_for_a_descriptor_is_not_a_broken_disk() {
     server.shutdown().unwrap();
 }
 
-/// The disk fills up under data that is acknowledged and only in the journal yet.
+/// The disk fills up while acknowledged data is still only in the journal.
 #[test]
-fn a_disk_that_fills_up_under_acknowledged_data_keeps_it() {
+fn acknowledged_data_survives_when_the_disk_fills_up() {
     let world = SimWorld::new(SimOptions::new(18));
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
@@ -296,7 +295,7 @@ fn a_disk_that_fills_up_under_acknowledged_data_keeps_it() {
             Err(refused) => assert!(matches!(refused, AppendError::NoSpace { .. }), "{refused}"),
         }
         if n == 4 {
-            // Somebody else takes all that is left.
+            // Another program uses up the remaining space.
             world.set_disk_bytes(1 << 20);
         }
     }
@@ -307,10 +306,10 @@ fn a_disk_that_fills_up_under_acknowledged_data_keeps_it() {
     assert!(refused.to_string().contains("/data"), "{refused}");
     assert_eq!(ids(&server, id), acked, "reads go on");
     drop(server);
-    // A start needs room for what it replays, and says so; nothing is lost by trying.
+    // Recovery needs space for the replay, and reports that. The failed attempt loses nothing.
     let world = world.process_kill();
     match Server::try_start(&world, &engine_options(1)) {
-        Err(NoStart::Refused(error)) => assert!(error.to_string().contains("No space left"), "{error}"),
+        Err(StartFailure::Refused(error)) => assert!(error.to_string().contains("No space left"), "{error}"),
         Err(error) => panic!("{error:?}"),
         Ok(server) => assert_eq!(ids(&server, id), acked),
     }
@@ -325,7 +324,7 @@ fn a_disk_that_fills_up_under_acknowledged_data_keeps_it() {
     assert_eq!(ids(&Server::start(&world.power_loss(), &engine_options(1)), id), acked);
 }
 
-/// One operation of a life fails, whichever it is: what was acknowledged is there after the next start.
+/// Any single I/O operation of a run fails. All acknowledged records must be present after the next start.
 #[test]
 fn an_error_of_any_single_operation_loses_nothing_acknowledged() {
     const EACH: u64 = 60;
@@ -348,7 +347,7 @@ fn live_through(kind: OpKind, fault: Fault) {
     let (id, name) =
         (partition(1), thalweg_engine::id::TopicPartition { topic: "topic1".into(), partition: 0 });
     for _ in 0..2 {
-        // A start that is refused is tried again, as an operator does.
+        // Retry a failed start, as an operator would.
         let started = Server::try_start(&world, &options).or_else(|_| Server::try_start(&world, &options));
         let server = started.unwrap_or_else(|error| panic!("one error refuses two starts: {error:?}"));
         if let Some(log) = server.log(id) {
@@ -369,14 +368,15 @@ fn live_through(kind: OpKind, fault: Fault) {
         }
         server.runner.run_for(Duration::from_secs(8)).unwrap();
         if server.log(id).is_some() {
-            // Its outcome does not matter: it may meet the error, the second may not.
+            // The first read may hit the injected error, so its result is ignored. The second must not.
             let _ = server.read_all(id).unwrap();
             match server.read_all(id).unwrap() {
                 Ok(batches) => {
                     let served = ids_of(&batches);
                     assert!(acked.iter().all(|n| served.contains(n)), "{served:?} lacks some of {acked:?}");
                 }
-                // What a sync left out is read from the journal, by the next start.
+                // After a failed fsync, the affected records are unreadable until the next start replays them
+                // from the journal.
                 Err(error) => {
                     assert!(error.starts_with("failed to sync ") && kind == OpKind::Sync, "{error}")
                 }

@@ -36,7 +36,7 @@ fn is_fenced(server: &Server, id: PartitionId) -> bool {
     server.log(id).unwrap().volume().failure().is_some()
 }
 
-/// What the server asks before a leader hands over.
+/// Whether the partition's disk has free space, by the check before a leadership handover and by the check for writes.
 fn has_room(server: &Server, id: PartitionId) -> [bool; 2] {
     let volume = server.log(id).unwrap().volume();
     [volume.room.check().is_ok(), volume.check_writable(Claim::Spare, 0).is_ok()]
@@ -52,7 +52,7 @@ fn a_commit_with_durability_os_that_fails_fences_its_directory() {
 }
 
 #[test]
-fn a_directory_that_takes_no_more_checkpoints_is_fenced() {
+fn a_directory_in_which_checkpoints_keep_failing_is_fenced() {
     for (errno, seconds) in [(Errno::EROFS, 6), (Errno::EIO, 20)] {
         let (world, server, [sound, failing]) = started(Durability::Disk);
         world.inject(Fault::error(errno).on(OpKind::Write).path("/two/thalweg-checkpoint"));
@@ -83,7 +83,7 @@ fn a_frozen_directory_stops_only_its_writers() {
 }
 
 #[test]
-fn reads_that_hang_in_one_directory_hold_up_none_in_another() {
+fn reads_that_hang_in_one_directory_do_not_block_reads_in_another() {
     let (world, server, [sound, hung]) = started(Durability::Disk);
     server.shutdown().unwrap();
     drop(server);
@@ -102,9 +102,9 @@ fn reads_that_hang_in_one_directory_hold_up_none_in_another() {
     assert!(world.now().since(began) < Duration::from_secs(200));
 }
 
-/// btrfs needs room even to overwrite the journal.
+/// btrfs needs free space even to overwrite the journal.
 #[test]
-fn a_commit_that_finds_no_room_waits_for_it() {
+fn a_commit_on_a_full_disk_waits_for_free_space() {
     for durability in [Durability::Disk, Durability::Os] {
         let (world, server, [_, id]) = started(durability);
         let full = world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Write).path("/two/thalweg-journal"));
@@ -121,7 +121,7 @@ fn a_commit_that_finds_no_room_waits_for_it() {
 }
 
 #[test]
-fn a_full_disk_has_room_again_without_an_append() {
+fn freed_disk_space_is_noticed_without_an_append() {
     for durability in [Durability::Disk, Durability::Os] {
         let (world, server, [_, id]) = started(durability);
         world.set_disk_bytes(1 << 20);
@@ -144,7 +144,7 @@ fn a_disk_does_not_count_as_full_for_ever_when_no_write_is_left_to_retry() {
 }
 
 #[test]
-fn a_follower_on_a_full_disk_is_not_fenced_and_goes_on_when_there_is_room() {
+fn a_follower_on_a_full_disk_is_not_fenced_and_resumes_when_space_is_freed() {
     let world = SimWorld::new(SimOptions::new(2));
     let server = Server::start(&world, &EngineOptions { in_cluster: true, ..engine_options(1) });
     let id = create(&server, 1);

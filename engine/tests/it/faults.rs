@@ -1,4 +1,4 @@
-//! Disks that fail: what is refused, what goes on, and that nothing acknowledged is lost.
+//! Failing disks: which operations fail, which continue, and that no acknowledged record is lost.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::batch;
 use crate::harness::{Server, engine_options, small_options};
 
-/// Partition 0 of a topic; none of them is the metadata log, whose topic id is 1.
+/// Partition 0 of a topic. It is never the metadata log, whose topic id is 1.
 pub fn partition(topic: u128) -> PartitionId {
     PartitionId { topic: Uuid::from_u128(1_000 + topic), index: 0 }
 }
@@ -39,7 +39,7 @@ pub fn append(server: &Server, id: PartitionId, batch: Bytes) -> Result<Appended
     server.run(id, async move { log.append(batch).await }).unwrap()
 }
 
-/// Appends one batch after the other until one is refused. Returns how many were acknowledged so far.
+/// Appends batches in the background until one is refused. Returns a live counter of the acknowledged ones.
 pub fn keep_appending(server: &Server, id: PartitionId, bytes: usize) -> Rc<Cell<u64>> {
     let (log, acked) = (server.log(id).unwrap(), Rc::new(Cell::new(0)));
     let count = Rc::clone(&acked);
@@ -66,7 +66,7 @@ pub fn ids_of(batches: &[Vec<u8>]) -> Vec<u64> {
 }
 
 #[test]
-fn a_failed_journal_write_fences_the_directory_and_reads_go_on() {
+fn a_failed_journal_write_fences_the_directory_and_reads_continue() {
     let world = SimWorld::new(SimOptions::new(1));
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
@@ -84,7 +84,7 @@ fn a_failed_journal_write_fences_the_directory_and_reads_go_on() {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_and_goes_on_when_there_is_room() {
+fn a_full_disk_refuses_appends_until_space_is_freed() {
     let world = SimWorld::new(SimOptions { disk_bytes: 12 << 20, ..SimOptions::new(2) });
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
@@ -106,10 +106,10 @@ fn a_full_disk_refuses_appends_and_goes_on_when_there_is_room() {
     assert_eq!(ids(&Server::start(&world.power_loss(), &engine_options(1)), id), acked);
 }
 
-/// Its commits stay in the journal. Everybody else's become segments, are checkpointed, and can be
-/// deleted, which takes a checkpoint.
+/// The failing log's commits stay in the journal. The other logs are flushed and checkpointed, and can delete
+/// records, which requires a checkpoint.
 #[test]
-fn a_log_that_cannot_be_written_holds_up_no_other() {
+fn an_unwritable_log_does_not_block_other_logs() {
     let world = SimWorld::new(SimOptions::new(3));
     let server = Server::start(&world, &engine_options(1));
     let (failing, sound) = (create(&server, 1), create(&server, 2));
@@ -136,9 +136,9 @@ fn a_log_that_cannot_be_written_holds_up_no_other() {
     assert_eq!(ids(&server, sound), (41..=50).collect::<Vec<u64>>());
 }
 
-/// Its full chunks have to stay in memory. Once, those of all others that were sealed later stayed as well.
+/// The failing log's full chunks must stay in memory, but they must not pin the chunks that other logs sealed later.
 #[test]
-fn a_log_that_cannot_be_written_keeps_no_memory_of_others() {
+fn an_unwritable_log_does_not_pin_the_memory_of_other_logs() {
     let world = SimWorld::new(SimOptions::new(6));
     let server = Server::start(&world, &engine_options(1));
     let (failing, sound) = (create(&server, 1), create(&server, 2));
@@ -153,10 +153,10 @@ fn a_log_that_cannot_be_written_keeps_no_memory_of_others() {
     assert!((held as u64) < 2 * engine_options(1).cache_bytes, "{held} bytes of a log that is written");
 }
 
-/// One log can be written nowhere but to the journal, until that is full: a client hears of it while its
-/// commit stays queued, a stop ends, and nothing is there twice or not at all.
+/// One log can be written only to the journal, which fills up. A client then gets an error while its commit
+/// stays queued, a shutdown still finishes, and no record is duplicated or lost.
 #[test]
-fn clients_are_told_of_a_commit_that_finds_no_place() {
+fn clients_get_an_error_when_the_journal_has_no_space_for_their_commit() {
     for ends in [false, true] {
         let world = SimWorld::new(SimOptions::new(4));
         let server = Server::start(&world, &engine_options(1));
@@ -166,7 +166,7 @@ fn clients_are_told_of_a_commit_that_finds_no_place() {
         }
         append(&server, failing, numbered(1, 100)).unwrap();
         let mut placed = Vec::new();
-        let told = loop {
+        let waited_for_error = loop {
             let n = placed.len() as u64 + 1;
             assert!(n < 1_000, "the journal is never full");
             let begun = world.now();
@@ -176,7 +176,7 @@ fn clients_are_told_of_a_commit_that_finds_no_place() {
                 break world.now().since(begun);
             }
         };
-        assert!(told < std::time::Duration::from_secs(25), "told after {told:?}");
+        assert!(waited_for_error < std::time::Duration::from_secs(25), "told after {waited_for_error:?}");
         let again = append(&server, id, numbered(2_000, 100)).unwrap_err();
         assert!(matches!(again, AppendError::Io(_)), "refused at once: {again:?}");
         if ends {
@@ -195,7 +195,7 @@ fn clients_are_told_of_a_commit_that_finds_no_place() {
     }
 }
 
-/// Removing what fills a disk makes room, also when nothing is left to write that could find out.
+/// Removing the topic that fills a disk frees space, which must be noticed even if no write is left to retry.
 #[test]
 fn a_full_disk_has_room_once_its_topic_is_removed() {
     let world = SimWorld::new(SimOptions { disk_bytes: 12 << 20, ..SimOptions::new(5) });
@@ -210,10 +210,10 @@ fn a_full_disk_has_room_once_its_topic_is_removed() {
     append(&server, other, numbered(1, 100)).unwrap();
 }
 
-/// Kafka cuts the topic's name and not the partition's number where `-delete` would make a
-/// directory's name too long.
+/// If the `-delete` suffix would make a directory name too long, Kafka truncates the topic name and not the
+/// partition number.
 #[test]
-fn partitions_of_the_longest_topic_name_are_removed_side_by_side() {
+fn partitions_of_a_topic_with_the_longest_name_are_removed_without_name_collisions() {
     let world = SimWorld::new(SimOptions::new(8));
     let server = Server::start(&world, &engine_options(1));
     let topic = partition(1).topic;
@@ -231,7 +231,7 @@ fn partitions_of_the_longest_topic_name_are_removed_side_by_side() {
     }
 }
 
-/// After the kill, the kernel shows a file whose name is not on the disk yet.
+/// After the kill, the kernel shows a file whose directory entry is not durable yet.
 #[test]
 fn a_segment_that_a_killed_process_created_survives_a_later_power_loss() {
     let wait = |server: &Server| server.runner.run_for(std::time::Duration::from_secs(12)).unwrap();

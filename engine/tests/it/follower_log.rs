@@ -1,4 +1,5 @@
-//! What a follower's log takes from its leader without validating it, what it refuses, and what its high watermark protects.
+//! What a follower's log accepts from its leader without validation, what it refuses, and what its high
+//! watermark protects.
 
 use std::ops::Range;
 
@@ -47,7 +48,7 @@ fn a_partial_batch_at_the_end_of_a_response_is_left_for_the_next_fetch() {
 
 /// DeleteRecords has left the leader's log start offset inside a batch.
 #[test]
-fn an_empty_log_takes_a_first_batch_that_begins_below_its_start() {
+fn an_empty_log_accepts_a_first_batch_that_begins_below_its_log_start_offset() {
     let follower = Replica::new(keeping());
     follower.run(async |log| log.begin_at(5).await).unwrap();
     assert_eq!(follower.try_copy(batch(0..2)).unwrap(), 5, "it lies wholly below");
@@ -78,16 +79,17 @@ fn compaction_stops_at_the_high_watermark() {
     assert!((6..24).all(|offset| batches.contains(&batch(offset..offset + 1))));
 }
 
-/// No checksum covers a base offset. Behind one that is too high, the leader's next batches would be skipped as known.
+/// No checksum covers a base offset. After one that is too high, the leader's next batches would be skipped
+/// as duplicates.
 #[test]
-fn a_response_whose_offsets_go_back_is_refused_whole() {
+fn a_response_with_decreasing_offsets_is_refused_entirely() {
     let follower = Replica::new(keeping());
     let refused = follower.try_copy([0, 1, 66, 3, 4].map(|offset| Batch::Plain.at(offset, 1)).concat());
     assert!(matches!(refused, Err(AppendError::Rejected(Rejection::Unreadable { .. }))), "{refused:?}");
     assert_eq!(follower.log.end(), 0);
 }
 
-/// Such a message does not say which leader wrote it, so the epoch before it proves no agreement with the next leader.
+/// Such a message has no leader epoch, so the preceding epoch cannot prove that the log matches the next leader's.
 #[test]
 fn a_message_of_an_old_format_clears_the_leader_epochs() {
     let follower = Replica::with(&[Batch::Plain]);

@@ -1,4 +1,5 @@
-//! Log directories that pass between Thalweg and a Kafka broker in KRaft mode: the guard, the broker epoch, stale state and strays.
+//! Log directories that pass between Thalweg and a Kafka broker in KRaft mode: the guard that stops Kafka
+//! from starting, the broker epoch, stale state and stray logs.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -62,7 +63,7 @@ fn kill(world: &SimWorld, server: Server) -> SimWorld {
     world.power_loss()
 }
 
-/// Registered in epoch 29, with the batches 1 to 3 in `/data/topic1-0`.
+/// A server registered with broker epoch 29, with the batches 1 to 3 in `/data/topic1-0`.
 fn running() -> (SimWorld, Server) {
     let world = SimWorld::new(SimOptions::new(5));
     let server = start(&world);
@@ -91,7 +92,7 @@ fn stored_epochs(world: &SimWorld) -> [Option<i64>; 2] {
     DIRS.map(|dir| Some(clean_shutdown::decode(&world.read_file(format!("{dir}/{MARKER}"))?)?.broker_epoch))
 }
 
-/// As `rm -r`.
+/// Removes a path recursively, like `rm -r`.
 fn remove(world: &SimWorld, path: String) {
     let runner = SimRunner::new(world, 1);
     let io = runner.io(0).clone();
@@ -137,15 +138,15 @@ fn after_a_crash_there_is_no_epoch_and_kafka_cannot_start() {
         DIRS.iter().all(|dir| has(&world, dir, GUARD_NAME))
             && PartitionDirectory::parse(GUARD_NAME).is_none()
     );
-    // A Kafka that the guard has stopped has created its checkpoint files by then.
+    // Kafka creates its checkpoint files before the guard stops its start.
     put_recovery_point(&world, 0);
     let server = start(&world);
     assert_eq!((previous_epochs(&server), ids(&server, partition(1))), ([-1; 2], vec![1, 2, 3, 4]));
 }
 
-/// KAFKA-15375.
+/// The case of Kafka's bug KAFKA-15375.
 #[test]
-fn a_start_that_never_registers_neither_loses_an_epoch_nor_makes_one_up() {
+fn a_start_that_never_registers_neither_loses_nor_invents_a_broker_epoch() {
     let world = stopped();
     let world = kill(&world, start(&world));
     assert_eq!(stored_epochs(&stop(&world, start(&world))), [Some(29); 2]);
@@ -156,7 +157,7 @@ fn a_start_that_never_registers_neither_loses_an_epoch_nor_makes_one_up() {
 }
 
 #[test]
-fn a_failed_directory_prevents_the_marker_in_all() {
+fn a_failed_directory_prevents_the_clean_shutdown_marker_in_all_directories() {
     let (world, server) = running();
     world.inject(Fault::error(Errno::EIO).on(OpKind::Write).path("journal").nth(1));
     assert!(append(&server, partition(1), numbered(4, 100)).is_err());
@@ -165,9 +166,10 @@ fn a_failed_directory_prevents_the_marker_in_all() {
     assert!(server.storages[0].clean_stop().is_none());
 }
 
-/// A follower's log after a change of leaders. It has the size that the checkpoint expects, or less.
+/// Kafka truncates and refetches a follower's log after a leader change. Its size is then at most what the
+/// checkpoint expects.
 #[test]
-fn what_kafka_has_truncated_and_refetched_replaces_the_checkpoint() {
+fn a_log_that_kafka_truncated_and_refetched_overrides_the_checkpoint() {
     for (numbers, marker) in
         [(&[1, 2, 7][..], Some(KAFKAS_MARKER)), (&[1], Some(KAFKAS_MARKER)), (&[1, 7], None)]
     {
@@ -195,7 +197,7 @@ fn forced() -> SimWorld {
 }
 
 #[test]
-fn a_journal_that_kafka_has_overtaken_is_kept_and_not_replayed() {
+fn a_journal_made_stale_by_a_kafka_run_is_kept_but_not_replayed() {
     let world = forced();
     assert_eq!(ids(&start(&world), partition(1)), [7]);
     assert!(names(&world, "/data").iter().any(|name| name.ends_with(".stale")));
@@ -248,7 +250,7 @@ fn the_journal_of_a_crashed_zookeeper_member_is_replayed() {
 }
 
 #[test]
-fn a_first_start_that_never_registers_leaves_the_way_back_to_zookeeper_open() {
+fn a_first_start_that_never_registers_still_allows_a_rollback_to_zookeeper() {
     let world = SimWorld::new(SimOptions::new(5));
     let world = stop(&world, Server::start(&world, &options()));
     let world = stop(&world, start(&world));
@@ -258,7 +260,7 @@ fn a_first_start_that_never_registers_leaves_the_way_back_to_zookeeper_open() {
 }
 
 #[test]
-fn a_directory_that_leaves_its_cluster_keeps_its_records_and_loses_its_marks() {
+fn a_directory_that_leaves_its_cluster_keeps_its_records_and_loses_its_marker_files() {
     let (world, server) = running();
     let world = kill(&world, server);
     assert_eq!(ids(&Server::start(&world, &options()), partition(1)), [1, 2, 3]);
@@ -285,7 +287,7 @@ fn kafkas_metadata_log_is_not_opened() {
     );
 }
 
-/// KAFKA-16814.
+/// The case of Kafka's bug KAFKA-16814.
 #[test]
 fn a_log_without_a_topic_id_does_not_take_that_of_its_siblings() {
     let world = stopped();
@@ -312,7 +314,7 @@ fn a_topic_id_that_comes_from_the_name_is_stored_for_kafka() {
 }
 
 #[test]
-fn a_stray_keeps_its_records_and_frees_its_name_and_id() {
+fn a_stray_log_keeps_its_records_and_frees_its_name_and_id() {
     let (world, server) = running();
     let world = kill(&world, server);
     let (server, id) = (start(&world), partition(1));
@@ -328,7 +330,7 @@ fn a_stray_keeps_its_records_and_frees_its_name_and_id() {
 }
 
 #[test]
-fn a_stray_that_cannot_be_renamed_stays_as_it_is() {
+fn a_stray_log_that_cannot_be_renamed_is_left_unchanged() {
     let world = stopped();
     let (server, id) = (start(&world), partition(1));
     world.inject(Fault::error(Errno::EACCES).on(OpKind::Rename).path("topic1-0"));
@@ -346,7 +348,7 @@ fn a_future_log_without_its_original_becomes_a_stray() {
     assert_eq!(world.read_file(format!("{future}-stray/00000000000000000000.log")), Some(batches(&[1])));
 }
 
-/// Its copy has caught up, and waits.
+/// A server that is moving a log to another directory. The future log has caught up, and waits for approval.
 fn moving() -> (SimWorld, Server) {
     let (world, server) = running();
     let storage = Rc::clone(&server.storages[0]);
@@ -359,7 +361,7 @@ fn moving() -> (SimWorld, Server) {
 }
 
 #[test]
-fn a_copy_takes_over_only_after_its_approval() {
+fn a_future_log_replaces_the_current_log_only_after_approval() {
     let (_world, server) = moving();
     let log = server.log(partition(1)).unwrap();
     append(&server, log.id(), numbered(4, 1_000)).unwrap();
@@ -370,7 +372,7 @@ fn a_copy_takes_over_only_after_its_approval() {
     assert_eq!(ids(&server, log.id()), [1, 2, 3, 4]);
 }
 
-/// Kafka replaces a log with its future log if the controller has the replica in that one's directory.
+/// Kafka replaces a log with its future log if the controller has assigned the replica to the future log's directory.
 #[test]
 fn a_shutdown_leaves_no_future_log_that_the_controller_may_know_of() {
     let (world, server) = moving();

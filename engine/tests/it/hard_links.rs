@@ -1,4 +1,4 @@
-//! A copy of a log directory made with `cp -al`: neither broker changes what the other one has.
+//! After a log directory is copied with `cp -al`, neither broker modifies the other's files.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub fn stop(server: Server, world: &SimWorld, is_clean: bool) -> SimWorld {
     world.process_kill()
 }
 
-/// Passes `test` without the canary, and fails it with it.
+/// Checks that `test` passes without the canary (an injected bug), and fails with it.
 pub fn catches(canary: Canary, test: fn()) {
     let run = |canary: Option<Canary>| {
         std::thread::spawn(move || {
@@ -67,7 +67,7 @@ fn brokers_take_turns() {
     for seed in 0..8 {
         let durability = if seed & 1 == 0 { Durability::Disk } else { Durability::Os };
         let mut world = stopped_with_copy(seed, durability, seed & 2 == 0);
-        // The first run of the original only recovers and stops.
+        // The first run on the original directory only recovers and stops.
         for (dir, other, numbers) in
             [("/data", "/copy", 0..0), ("/data", "/copy", 10..13), ("/copy", "/data", 20..22)]
         {
@@ -107,7 +107,7 @@ fn a_file_that_is_written_again_does_not_change_its_other_link() {
     });
 }
 
-/// The link is made while the broker runs, so it goes on in the same segment.
+/// The link is made while the broker runs, so the broker keeps appending to the same segment.
 #[test]
 fn a_linked_index_is_not_extended_in_place() {
     let world = stopped_with_copy(1, Durability::Disk, true);
@@ -169,7 +169,7 @@ fn a_copy_of_a_running_broker_stays_a_valid_log() {
     }
 }
 
-/// With retention, with the topic, and by a follower's truncation.
+/// Covers removal by retention, by topic deletion, and by a follower's truncation.
 #[test]
 fn removed_records_stay_in_a_segment_that_is_linked_or_open() {
     catches(Canary::SharedFileTruncated, || {
@@ -207,7 +207,7 @@ fn removed_records_stay_in_a_segment_that_is_linked_or_open() {
     });
 }
 
-/// The test for other users must not take the broker's own descriptors for theirs.
+/// The check for other users of a file must not count the broker's own file descriptors.
 #[test]
 fn a_segment_that_only_the_broker_has_read_is_still_freed_in_steps() {
     let world = SimWorld::new(SimOptions::new(1));

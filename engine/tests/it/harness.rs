@@ -1,4 +1,4 @@
-//! A server without its network: recovery, then one storage per shard, on a simulated machine.
+//! A server without networking: recovery, then one `Storage` per shard, on a simulated machine.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -18,10 +18,10 @@ use thalweg_engine::volume::SharedSyncs;
 
 use crate::batch;
 
-/// Virtual time that anything may take.
+/// The limit on simulated time for any operation.
 pub const LIMIT: Duration = Duration::from_secs(600);
 
-/// Small files, so that rolls, checkpoints and journal laps happen within a short run.
+/// Small files, so that segment rolls, checkpoints and journal wraparounds happen within a short run.
 pub fn small_options() -> LogOptions {
     LogOptions {
         segment_bytes: 64 << 10,
@@ -37,7 +37,7 @@ pub fn engine_options(shards: u16) -> EngineOptions {
         dirs: vec![PathBuf::from("/data")],
         shards,
         journal_bytes_max: 16 << 20,
-        // A cached journal that goes round within a short run.
+        // A cached journal that wraps around within a short run.
         write_behind_bytes: Some(1 << 20),
         direct_bytes_min: u64::MAX,
         shared_syncs: SharedSyncs::Never,
@@ -53,14 +53,14 @@ pub fn engine_options(shards: u16) -> EngineOptions {
 
 /// Why a server did not start.
 #[derive(Debug)]
-pub enum NoStart {
+pub enum StartFailure {
     Run(RunError),
     Refused(StartError),
 }
 
-impl From<RunError> for NoStart {
-    fn from(error: RunError) -> NoStart {
-        NoStart::Run(error)
+impl From<RunError> for StartFailure {
+    fn from(error: RunError) -> StartFailure {
+        StartFailure::Run(error)
     }
 }
 
@@ -78,8 +78,8 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Recovers and opens.
-    pub fn try_start(world: &SimWorld, options: &EngineOptions) -> Result<Server, NoStart> {
+    /// Runs recovery and opens the storage.
+    pub fn try_start(world: &SimWorld, options: &EngineOptions) -> Result<Server, StartFailure> {
         Server::try_start_with(world, options, Handover::Plain)
     }
 
@@ -87,12 +87,12 @@ impl Server {
         world: &SimWorld,
         options: &EngineOptions,
         handover: Handover,
-    ) -> Result<Server, NoStart> {
+    ) -> Result<Server, StartFailure> {
         options.dirs.iter().for_each(|dir| world.make_dirs(dir).unwrap());
         let starter = SimRunner::new(world, 1);
         let io = starter.io(0).clone();
-        // None to speak of: everything is written as it comes. A chunk for some of
-        // the logs. More than there is.
+        // Recovery's memory limit: almost none, so that everything is written at once; a chunk for some of
+        // the logs; or more than enough.
         let memory_bytes_max = [1, 48 << 10, 2 << 20][io.random() as usize % 3];
         let recovery = RecoveryOptions {
             dirs: options.dirs.clone(),
@@ -103,7 +103,7 @@ impl Server {
         };
         let recovered = starter.run(0, LIMIT, async move { recover_with(&io, &recovery, handover).await });
         starter.io(0).shutdown();
-        let recovered = recovered?.map_err(NoStart::Refused)?;
+        let recovered = recovered?.map_err(StartFailure::Refused)?;
         tracing::debug!("recovered: {:?}", recovered.report);
         let mut server = Server {
             runner: SimRunner::new(world, usize::from(options.shards)),
@@ -114,7 +114,7 @@ impl Server {
             let io = server.runner.io(shard).clone();
             let opened = server.runner.run(shard, LIMIT, async move { Storage::open(&io, seed).await });
             tracing::debug!("shard {shard} is open");
-            let storage = opened?.map_err(|failure| NoStart::Refused(failure.into()))?;
+            let storage = opened?.map_err(|failure| StartFailure::Refused(failure.into()))?;
             storage.maintain();
             server.storages.push(storage);
         }
@@ -167,7 +167,7 @@ impl Server {
         Ok(())
     }
 
-    /// Everything between the log's ends, batch by batch; an error of a read ends it.
+    /// Reads all batches of the log, up to the first read error.
     pub fn read_all(&self, id: PartitionId) -> Result<Result<Vec<Vec<u8>>, String>, RunError> {
         let Some(log) = self.log(id) else { return Ok(Err("there is no such partition".into())) };
         tracing::debug!("reading {} from {} to {}", log.name(), log.log_start(), log.high_watermark());
@@ -186,10 +186,10 @@ impl Server {
     }
 }
 
-/// Cuts a run of whole batches into batches.
+/// Splits concatenated batches.
 ///
 /// # Panics
-/// If it is none.
+/// If `bytes` does not consist of whole batches.
 pub fn split(bytes: &[u8]) -> Vec<Vec<u8>> {
     let (mut batches, mut at) = (Vec::new(), 0);
     while at < bytes.len() {

@@ -1,4 +1,4 @@
-//! Indexes take a bounded part of the cache, and give the same answers from files as from memory.
+//! Indexes use a bounded part of the cache, and return the same results from files as from memory.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{seeds, shutdown};
 
 const CACHE_BYTES: usize = 8 << 10;
 
-/// Every batch has an entry.
+/// Options that give every batch an index entry.
 fn dense(segment_bytes: u32) -> LogOptions {
     LogOptions { segment_bytes, index_interval_bytes: 1, ..keeping() }
 }
@@ -50,8 +50,8 @@ fn check(server: &Server, id: PartitionId, times: &[i64], prng: &mut Prng) {
 }
 
 #[test]
-fn spilled_indexes_give_the_same_answers_after_every_end() {
-    seeds::run("index_memory::spilled_indexes_give_the_same_answers_after_every_end", 40, |seed| {
+fn spilled_indexes_return_the_same_results_after_any_kind_of_stop() {
+    seeds::run("index_memory::spilled_indexes_return_the_same_results_after_any_kind_of_stop", 40, |seed| {
         let mut prng = Prng::new(seed);
         let durability = prng.pick(&[Durability::Disk, Durability::Os]);
         let options = LogOptions { durability, ..dense(prng.pick(&[15_000, 1 << 20])) };
@@ -103,7 +103,7 @@ fn idle_logs_keep_their_indexes_within_the_cache() {
     rest(&server, 30);
     let in_logs: usize = ids.iter().map(|id| server.log(*id).unwrap().memory_bytes()).sum();
     assert!(in_logs <= CACHE_BYTES / 8, "{in_logs} bytes");
-    // The rest is a few spans.
+    // The cache's remaining bytes describe a few spans.
     assert!((in_logs..in_logs + 1_000).contains(&server.storages[0].cache_bytes()));
     ids.iter().for_each(|id| check(&server, *id, &times, &mut Prng::new(1)));
     rest(&server, 30);

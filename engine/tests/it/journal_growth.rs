@@ -1,4 +1,4 @@
-//! A journal gets its files while it is in use.
+//! A journal creates its files on demand, while it is in use.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,10 +23,9 @@ fn journal_mib(server: &Server) -> Vec<u64> {
     files.into_iter().map(|(_, mib)| mib).collect()
 }
 
-/// The second file had 64 MiB of zeros to write while the first one, of 8, was in use: all
-/// commits waited behind them.
+/// A second file of 64 MiB after a first one of 8 MiB would make all commits wait while it is zero-filled.
 #[test]
-fn a_journal_grows_by_as_much_as_it_has() {
+fn a_journal_grows_by_doubling() {
     let options = EngineOptions { journal_bytes_max: 256 << 20, ..engine_options(1) };
     let server = Server::start(&SimWorld::new(SimOptions::new(3)), &options);
     let id = create(&server, 1);
@@ -37,7 +36,7 @@ fn a_journal_grows_by_as_much_as_it_has() {
     }
 }
 
-/// Appends until so much was appended in all.
+/// Appends until the log has received `mib` MiB in total.
 fn fill(server: &Server, id: PartitionId, mib: u64) {
     for number in server.log(id).unwrap().end() as u64 + 1..=(mib << 20) / 50_000 {
         append(server, id, numbered(number, 50_000)).unwrap();
@@ -45,10 +44,9 @@ fn fill(server: &Server, id: PartitionId, mib: u64) {
     server.runner.run_for(Duration::from_millis(700)).unwrap();
 }
 
-/// The journal had its size, and waited for a checkpoint to free a file large
-/// enough, of which there was none.
+/// A journal at its size limit must not wait for a checkpoint to free a large enough file if none exists.
 #[test]
-fn a_batch_that_no_file_can_hold_gets_one() {
+fn a_batch_larger_than_every_journal_file_gets_a_new_file() {
     let options = EngineOptions { journal_bytes_max: 64 << 20, ..engine_options(1) };
     let server = Server::start(&SimWorld::new(SimOptions::new(4)), &options);
     let id = create(&server, 1);
@@ -61,9 +59,9 @@ fn a_batch_that_no_file_can_hold_gets_one() {
     assert_eq!(journal_mib(&server), [8, 8, 16, 32, 38]);
 }
 
-/// Under heavy load the zeros took the device's bandwidth, and commits waited for the last of them.
+/// Under heavy load, zero-filling a file would take the device's bandwidth, and commits would wait for it to finish.
 #[test]
-fn no_commit_waits_for_zeros_and_the_file_is_durable_without_them() {
+fn commits_do_not_wait_for_zero_filling_and_are_durable_without_it() {
     let options = EngineOptions { journal_bytes_max: 64 << 20, ..engine_options(1) };
     let world = SimWorld::new(SimOptions { keep_trace: true, ..SimOptions::new(5) });
     let server = Server::start(&world, &options);

@@ -1,5 +1,4 @@
-//! Kafka serves a directory between two of our starts: what it rolled, compacted or
-//! deleted is its good right.
+//! Kafka runs on a directory between two Thalweg starts. Thalweg must accept whatever it rolled, compacted or deleted.
 
 use thalweg_engine::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
 use thalweg_engine::id::PartitionId;
@@ -31,7 +30,7 @@ fn put_segment(world: &SimWorld, numbers: &[u64], offset: i64) {
     let mut contents = Vec::new();
     for (offset, number) in (offset..).zip(numbers) {
         let mut batch = numbered(*number, 20_000).to_vec();
-        // Kafka raises the epoch, but does not change that of what it compacts.
+        // Kafka bumps the leader epoch for new batches, but compaction keeps the epoch of old ones.
         stamp(&mut batch, offset, i32::from(offset >= 8));
         contents.extend(batch);
     }
@@ -46,7 +45,7 @@ fn remove_segment(world: &SimWorld, base_offset: i64) {
     runner.io(0).shutdown();
 }
 
-/// What Kafka says at its stop.
+/// Writes the recovery point checkpoint that Kafka leaves at shutdown.
 pub fn put_recovery_point(world: &SimWorld, offset: i64) {
     let all = [PartitionOffset { topic: "topic1".into(), partition: 0, offset }];
     world.put_file(format!("/data/{RECOVERY_POINT_FILE_NAME}"), &encode(&all)).unwrap();
@@ -59,7 +58,7 @@ fn check(world: &SimWorld, id: PartitionId, mut expected: Vec<u64>) {
     assert_eq!(append(&server, id, numbered(11, 100)).unwrap().base_offset, 10);
     expected.push(11);
     drop(server);
-    // Its checkpoints are ours again.
+    // This start uses Thalweg's own checkpoints again.
     let server = Server::start(&world.power_loss(), &engine_options(1));
     assert_eq!(ids(&server, id), expected);
     let batches = server.read_all(id).unwrap().unwrap();
@@ -67,7 +66,7 @@ fn check(world: &SimWorld, id: PartitionId, mut expected: Vec<u64>) {
 }
 
 #[test]
-fn what_it_appended_is_there() {
+fn records_that_kafka_appended_are_served() {
     let (world, id) = stopped();
     put_segment(&world, &[9, 10], 8);
     put_recovery_point(&world, 10);
@@ -75,7 +74,7 @@ fn what_it_appended_is_there() {
 }
 
 #[test]
-fn our_last_segment_may_be_shorter_or_gone() {
+fn kafka_may_shorten_or_delete_the_last_segment() {
     let (world, id) = stopped();
     // Offset 7 was compacted away.
     put_segment(&world, &[7], 6);
@@ -90,9 +89,10 @@ fn our_last_segment_may_be_shorter_or_gone() {
     check(&world, id, vec![9, 10]);
 }
 
-/// The last base checkpoint still had it: what Kafka wrote was held against that, and refused.
+/// The last base checkpoint still lists the removed partition. Kafka's new log must not be checked against it
+/// and refused.
 #[test]
-fn a_partition_that_was_removed_here_and_made_anew_there_is_served() {
+fn a_partition_removed_by_thalweg_and_recreated_by_kafka_is_served() {
     let (world, id) = stopped();
     let server = Server::start(&world, &engine_options(1));
     let storage = server.storage_of(id).clone();

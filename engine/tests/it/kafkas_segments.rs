@@ -1,5 +1,6 @@
-//! What Kafka's segments hold is served, whatever its version and its past: old record formats, epochs that went
-//! back, damage that no crash explains. Only what a crash has torn is cut, and all of it is kept.
+//! Segments from any Kafka version are served, including old record formats, decreasing leader epochs, and
+//! corruption that no crash explains. Only data torn by a crash is truncated, and all truncated bytes are
+//! kept in a file.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ use crate::faults::{append, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};
 
 const NOW_MS: i64 = 1_700_000_000_000;
-/// A key and its value, by offset.
+/// A record's offset, key and value.
 type Record<'a> = (i64, &'a [u8], Option<&'a [u8]>);
 
 fn message(format: i8, (offset, key, value): Record<'_>) -> Vec<u8> {
@@ -31,7 +32,7 @@ fn message(format: i8, (offset, key, value): Record<'_>) -> Vec<u8> {
     set
 }
 
-/// Those records in one compressed message. In format 1 they count from 0.
+/// Wraps the records in one compressed message. In format 1, the inner offsets are relative and start at 0.
 fn packed(format: i8, records: &[Record<'_>]) -> Vec<u8> {
     let (first, last) = (records[0].0, records[records.len() - 1].0);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
@@ -79,7 +80,7 @@ fn segment(base_offset: i64) -> PathBuf {
     format!("/data/topic1-0/{base_offset:020}.log").into()
 }
 
-/// All that is stored from `offset` on, read `max_bytes` at a time.
+/// Reads all stored bytes from `offset` on, `max_bytes` at a time.
 fn stored_from(server: &Server, id: PartitionId, offset: i64, max_bytes: usize) -> Result<Vec<u8>, String> {
     let log = server.log(id).unwrap();
     let read = async move {
@@ -106,7 +107,7 @@ fn old_segments() -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn old_record_formats_are_served_as_they_are_and_gone_on_behind() {
+fn old_record_formats_are_served_unchanged_and_appends_continue_after_them() {
     for cleanly in [true, false] {
         let [first, last] = old_segments();
         let (world, id) = left_by_kafka(&[(0, &first), (5, &last)], cleanly);
@@ -134,7 +135,7 @@ fn old_record_formats_are_served_as_they_are_and_gone_on_behind() {
 }
 
 #[test]
-fn records_of_old_formats_are_found_by_their_time() {
+fn timestamp_lookups_find_records_in_old_formats() {
     let [first, last] = old_segments();
     let (world, id) = left_by_kafka(&[(0, &first), (5, &last)], true);
     let server = Server::start(&world, &engine_options(1));
@@ -151,7 +152,7 @@ fn records_of_old_formats_are_found_by_their_time() {
     assert_eq!(at(NOW_MS + 10), found(10, 0));
     assert_eq!(at(NOW_MS + 12), None);
 
-    // Deleted up to the middle of a compressed message: it stays, and its first records are not found any more.
+    // Delete up to the middle of a compressed message. The message stays, but lookups do not find its deleted records.
     let log = server.log(id).unwrap();
     assert_eq!(server.run(id, async move { log.delete_records(7).await }).unwrap().unwrap(), 7);
     assert_eq!(at(0), found(7, -1));
@@ -179,7 +180,7 @@ fn a_log_with_old_formats_moves_to_another_directory() {
 }
 
 #[test]
-fn compaction_takes_old_records_out_of_old_formats() {
+fn compaction_removes_superseded_records_from_old_formats() {
     let v: Option<&[u8]> = Some(b"value");
     for format in [0, 1] {
         let first = [
@@ -225,9 +226,9 @@ fn compaction_takes_old_records_out_of_old_formats() {
     }
 }
 
-/// Whoever counts epochs may have begun anew, and the log has what each leader wrote.
+/// Leader epochs may have been reset, and the log keeps the epoch that each leader wrote.
 #[test]
-fn batches_whose_epochs_went_back_are_served() {
+fn batches_with_decreasing_leader_epochs_are_served() {
     let batches = [(0, 0), (100, 3), (200, 57), (300, 5)].map(|(offset, epoch)| batch(offset, epoch, 100));
     let all = batches.concat();
     let segments: [&[(i64, &[u8])]; 2] = [&[(0, &all)], &[(0, &batches[..3].concat()), (300, &batches[3])]];
@@ -250,9 +251,9 @@ fn batches_whose_epochs_went_back_are_served() {
     }
 }
 
-/// More than one batch can have.
+/// The torn tail is larger than any batch can be.
 #[test]
-fn all_that_a_crash_has_torn_is_kept() {
+fn a_torn_tail_is_saved_completely_in_a_separate_file() {
     let (whole, torn_bytes) = (batch(0, 0, 2), 70 << 20);
     let mut torn = vec![0; torn_bytes];
     torn[..20].copy_from_slice(&batch(2, 0, 2)[..20]);
@@ -266,9 +267,9 @@ fn all_that_a_crash_has_torn_is_kept() {
     assert!(*kept.1 == torn, "{} bytes are kept of {torn_bytes}", kept.1.len());
 }
 
-/// A clean stop leaves nothing unfinished, and a crash no batch of a format that is to come.
+/// A clean shutdown leaves no partial batch, and a crash leaves no batch with an unknown, newer format.
 #[test]
-fn what_no_crash_explains_is_refused_as_it_is() {
+fn a_log_with_corruption_that_no_crash_explains_is_refused_and_left_unchanged() {
     let mut later = batch(2, 0, 2);
     later[16] = 3;
     for (behind, cleanly) in [(&b"nothing that is known"[..], true), (&later, true), (&later, false)] {
@@ -284,7 +285,7 @@ fn what_no_crash_explains_is_refused_as_it_is() {
 }
 
 #[test]
-fn one_damaged_batch_does_not_take_the_others_with_it() {
+fn one_corrupt_batch_does_not_lose_the_other_batches() {
     let mut damaged = batch(2, 0, 2);
     *damaged.last_mut().unwrap() ^= 1;
     for (behind, cleanly) in [(batch(4, 0, 2), true), (batch(4, 0, 2), false), (Vec::new(), true)] {
@@ -297,7 +298,7 @@ fn one_damaged_batch_does_not_take_the_others_with_it() {
     }
 }
 
-/// The server is restarted more often than `segment.ms` passes.
+/// The server restarts at intervals shorter than `segment.ms`.
 #[test]
 fn the_age_of_a_segment_is_that_of_its_first_batch() {
     let (world, id) = left_by_kafka(&[(0, &batch(0, 0, 1))], true);
@@ -333,7 +334,7 @@ fn a_segment_whose_offsets_overflow_its_index_is_served() {
     assert_eq!(found.unwrap().unwrap().offset, far);
 }
 
-/// Consumers have committed offsets up to there, and would skip new records that reuse them.
+/// Consumers have committed offsets up to the log start offset, and would skip new records that reuse lower ones.
 #[test]
 fn a_partition_without_segments_begins_at_its_stored_log_start_offset() {
     let (world, id) = left_by_kafka(&[], true);

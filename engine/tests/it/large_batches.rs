@@ -1,4 +1,4 @@
-//! Batches that are larger than everything else: what Kafka stored, and the largest that is appended.
+//! Very large batches: those that Kafka has stored, and the largest that can be appended.
 
 use bytes::Bytes;
 use thalweg_engine::bounds::{BATCH_BYTES_MAX, LARGE_BATCH_BYTES};
@@ -11,7 +11,7 @@ use crate::faults::{append, ids, numbered};
 use crate::harness::{Server, engine_options, small_options};
 use crate::kafka_in_between::{put_recovery_point, segment, stopped};
 
-/// A batch of `bytes` bytes with a number of its own.
+/// A batch of `bytes` bytes that is identified by `number`.
 pub fn sized(number: u64, bytes: usize) -> Vec<u8> {
     let batch_of = |filling: usize| {
         let value = [&number.to_le_bytes()[..], &vec![7; filling]].concat();
@@ -21,7 +21,7 @@ pub fn sized(number: u64, bytes: usize) -> Vec<u8> {
     batch_of(bytes - more_than_value)
 }
 
-/// Kafka appended these batches to the eight that there were, in a segment of their own.
+/// A log of eight batches, to which Kafka has appended `batches` in a new segment.
 fn with_kafkas(batches: Vec<Vec<u8>>) -> (SimWorld, PartitionId) {
     let (world, id) = stopped();
     let mut contents = Vec::new();
@@ -36,10 +36,10 @@ fn with_kafkas(batches: Vec<Vec<u8>>) -> (SimWorld, PartitionId) {
     (world, id)
 }
 
-/// A start took a batch of more than 60 MiB for the torn end of its log: it was cut, and all behind it was in no file
-/// any more. And `message.max.bytes=104857600`, which many have, was refused.
+/// Recovery must not mistake a batch above 60 MiB for a torn tail and truncate the log there. The common
+/// setting `message.max.bytes=104857600` must work too.
 #[test]
-fn what_kafka_stored_is_served_whatever_its_size_and_the_largest_append_survives_a_kill() {
+fn kafkas_batches_of_any_size_are_served_and_the_largest_append_survives_a_kill() {
     let (world, id) = with_kafkas(vec![sized(9, BATCH_BYTES_MAX + 1), numbered(10, 100).to_vec()]);
     let server = Server::start(&world, &engine_options(1));
     let message_bytes_max = u32::try_from(BATCH_BYTES_MAX).unwrap();
@@ -52,10 +52,10 @@ fn what_kafka_stored_is_served_whatever_its_size_and_the_largest_append_survives
     assert_eq!(ids(&server, id), (1..=12).collect::<Vec<_>>());
 }
 
-/// It leaves as one, so all of it is in memory: a consumer that came back for it again and again would have
-/// ended the server as often.
+/// A batch is served whole, so it must fit in memory. Otherwise each retry of the consumer would crash the
+/// server again.
 #[test]
-fn a_batch_without_the_memory_for_it_is_refused_and_stays() {
+fn reading_a_batch_that_does_not_fit_in_memory_fails_and_keeps_the_batch() {
     let (world, id) = with_kafkas(vec![sized(9, LARGE_BATCH_BYTES + 1), numbered(10, 100).to_vec()]);
     world.set_memory_bytes(LARGE_BATCH_BYTES as u64);
     let server = Server::start(&world, &engine_options(1));

@@ -129,7 +129,7 @@ fn a_linked_partition_moves_to_another_log_directory() {
     server.run(id, async move { storage.relocate(id, Path::new("/second")).await }).unwrap().unwrap();
     server.runner.run_for(Duration::from_secs(20)).unwrap();
     assert!(files_below(&world, "/other").is_empty());
-    // The disk that it has left no longer counts.
+    // Free space on the partition's former disk is irrelevant now.
     world.mount("/other", 0).unwrap();
     server.runner.run_for(Duration::from_secs(1)).unwrap();
     append_all(&server, id, [4], 3_000);
@@ -151,7 +151,8 @@ fn a_linked_partition_keeps_the_reserve_of_its_own_disk() {
     assert!(ids(&Server::start(&world, &engine_options(1)), id).into_iter().eq(1..refused));
 }
 
-/// Its records stayed in the journal, which then had no room for any partition, and the next start refused the log directory.
+/// The partition's records must not stay in the journal and fill it for all partitions, nor make the next
+/// start refuse the log directory.
 #[test]
 fn a_full_or_failing_other_disk_loses_nothing_and_stops_no_other_partition() {
     for errno in [Errno::ENOSPC, Errno::EIO] {

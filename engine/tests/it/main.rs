@@ -10,11 +10,11 @@ mod closing;
 mod cluster_start;
 mod cold_readers;
 mod compaction;
-mod copies;
+mod replication;
 mod corruption;
 mod crash;
 mod crash_points;
-mod crowded;
+mod cpu_contention;
 mod damaged_checkpoint;
 mod damaged_journal;
 mod damaged_segment;
@@ -39,7 +39,7 @@ mod offset_gaps;
 mod operator;
 mod options;
 mod oracle;
-mod overtaken;
+mod races;
 mod placement;
 mod producers;
 mod reads;
@@ -50,7 +50,7 @@ mod replica;
 mod retention;
 mod seeds;
 mod send_file;
-mod set_aside;
+mod spill;
 mod shard_panic;
 mod shards;
 mod shortage;
@@ -64,6 +64,6 @@ mod workload;
 mod write_behind;
 mod zero_copy;
 
-/// The server's. Simulated disks are many pages that come and go.
+/// The same allocator as the server's. Simulated disks allocate and free many pages.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,4 +1,4 @@
-//! One log against a plain list of batches: random operations, and every answer is what the list says.
+//! Applies random operations to one log and to a plain list of batches, and checks that all results match.
 
 use bytes::Bytes;
 use thalweg_engine::error::ReadError;
@@ -60,7 +60,7 @@ impl Model {
         let id = self.next_id;
         self.next_id += 1;
         let records = self.prng.between(1, 5) as usize;
-        // Not in order: an earlier record may be the younger one.
+        // Timestamps are out of order: a lower offset may have a later timestamp.
         let time_ms = 1_700_000_000_000 + id as i64 * 10 + self.prng.below(200) as i64;
         let bytes = batch::build(id, records, batch::value_bytes(&mut self.prng).min(20_000), time_ms, None);
         let log = self.server.log(ID).unwrap();
@@ -118,8 +118,8 @@ impl Model {
         records.find(|(offset, time_ms)| *offset >= self.log_start && *time_ms >= timestamp_ms)
     }
 
-    /// After a restart too. Once, a segment that was opened anew in its middle and then rolled kept the
-    /// greatest timestamp of its later part only, and a lookup passed over the earlier one (seed 5).
+    /// Checks a timestamp lookup, also after restarts. A segment that is reopened in its middle and then
+    /// rolled must keep the maximum timestamp of its earlier part (seed 5 covers this).
     fn look_up_time(&mut self) {
         let timestamp_ms = 1_700_000_000_000 + self.prng.below(self.next_id * 10 + 300) as i64;
         let log = self.server.log(ID).unwrap();
@@ -134,7 +134,7 @@ impl Model {
         );
     }
 
-    /// Clean stops keep the epoch: all of the log was written in it.
+    /// A clean shutdown keeps the leader epoch, so the whole log has the same epoch.
     fn end_of_epoch(&mut self) {
         let log = self.server.log(ID).unwrap();
         let epoch = log.leader_epoch();
@@ -167,8 +167,8 @@ impl Model {
 }
 
 #[test]
-fn a_log_answers_as_a_list_of_batches_does() {
-    seeds::run("model::a_log_answers_as_a_list_of_batches_does", 1_000, |seed| {
+fn a_log_behaves_like_a_list_of_batches() {
+    seeds::run("model::a_log_behaves_like_a_list_of_batches", 1_000, |seed| {
         let mut model = Model::new(seed);
         (0..OPERATIONS).for_each(|_| model.step());
     });

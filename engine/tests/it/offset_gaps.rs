@@ -14,7 +14,7 @@ fn batches(offsets: &[i64]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_batch_behind_a_wide_gap_begins_a_segment_at_its_own_offset() {
+fn a_batch_after_a_wide_offset_gap_starts_a_segment_at_its_own_offset() {
     let cases: [(&[i64], &[i64]); 4] = [
         (&[0, WIDE - 1], &[0]),
         (&[0, WIDE + 1, WIDE + 2], &[0, WIDE + 1]),
@@ -68,7 +68,7 @@ fn a_power_loss_while_a_wide_gap_is_crossed_loses_nothing() {
 }
 
 #[test]
-fn nothing_is_appended_behind_a_wide_gap_until_a_checkpoint_succeeds() {
+fn nothing_is_appended_after_a_wide_offset_gap_until_a_checkpoint_succeeds() {
     let all = batches(&[0, 5 * WIDE]);
     let replica = Replica::new(keeping());
     replica.try_copy(all[0].clone()).unwrap();

@@ -60,7 +60,7 @@ impl Topic {
         self.server.runner.run_for(Duration::from_millis(ms)).unwrap();
     }
 
-    /// Names of the log's files that end so, with their sizes.
+    /// The names and sizes of the log's files that end in `suffix`.
     fn files(&self, suffix: &str) -> Vec<(String, u64)> {
         let log = self.server.log(ID).unwrap();
         let entries = self.server.runner.io(0).driver().list_dir(&log.directory()).unwrap();
@@ -96,7 +96,7 @@ fn plain() -> LogOptions {
 }
 
 #[test]
-fn segment_bytes_closes_a_segment_and_counts_at_once() {
+fn segment_bytes_rolls_a_segment_and_changes_apply_immediately() {
     let mut topic = Topic::new(LogOptions { segment_bytes: 10_000, ..plain() });
     for _ in 0..4 {
         topic.append(4_000, NOW_MS);
@@ -110,7 +110,7 @@ fn segment_bytes_closes_a_segment_and_counts_at_once() {
 }
 
 #[test]
-fn segment_ms_counts_by_the_records_time_and_jitter_shortens_it() {
+fn segment_ms_uses_record_timestamps_and_jitter_shortens_it() {
     let mut topic = Topic::new(LogOptions { segment_ms: 1_000, ..plain() });
     for time_ms in [0, 1_000, 1_001] {
         topic.append(10, NOW_MS + time_ms);
@@ -120,13 +120,13 @@ fn segment_ms_counts_by_the_records_time_and_jitter_shortens_it() {
     for n in 0..50 {
         topic.append(10, NOW_MS + n * 100_000);
     }
-    // Without jitter every eleventh record would open one.
+    // Without jitter, every eleventh record would start a new segment.
     assert!(topic.segments().len() > 5, "{:?}", topic.segments());
 }
 
 #[test]
 fn segment_index_bytes_and_index_interval_bytes_bound_the_index() {
-    // Room for two entries of the time index, of which it keeps one for its last, as Kafka's does.
+    // The time index has space for two entries. As in Kafka, one is reserved for the final entry.
     let options = LogOptions { segment_index_bytes: 24, index_interval_bytes: 1_000, ..plain() };
     let mut topic = Topic::new(options);
     for _ in 0..10 {
@@ -138,7 +138,7 @@ fn segment_index_bytes_and_index_interval_bytes_bound_the_index() {
         topic.append(900, NOW_MS + n);
     }
     assert!(topic.segments().len() == 2);
-    // One entry of eight bytes for every four batches of about 980.
+    // One index entry of 8 bytes for every four batches of about 980 bytes.
     assert_eq!(topic.files(".index")[0].1, 32);
 }
 
@@ -158,7 +158,7 @@ fn preallocate_gives_a_segment_its_whole_size_until_it_is_closed() {
 }
 
 #[test]
-fn max_message_bytes_counts_at_once() {
+fn a_change_of_max_message_bytes_applies_immediately() {
     let mut topic = Topic::new(LogOptions { message_bytes_max: 1_000, ..plain() });
     let large = batch::build(1, 1, 2_000, NOW_MS, None);
     assert!(matches!(
@@ -171,12 +171,12 @@ fn max_message_bytes_counts_at_once() {
 }
 
 #[test]
-fn timestamps_are_the_producers_within_bounds_or_the_brokers() {
+fn create_time_is_checked_against_its_bounds_and_log_append_time_is_set_by_the_broker() {
     let topic = Topic::new(LogOptions { timestamp_difference_max_ms: 60_000, ..plain() });
     let at = |time_ms| batch::build(1, 1, 10, time_ms, None);
     let now_ms = topic.now_ms();
     topic.try_append(at(now_ms - 59_000)).unwrap();
-    // One of three records, and neither the first nor the last: the batch's header says nothing of it.
+    // The middle one of three records has the invalid timestamp, so the batch header does not reveal it.
     let mixed = BatchBuilder::new()
         .record(now_ms, None, Some(b"a"))
         .record(now_ms - 61_000, None, Some(b"b"))
@@ -195,9 +195,9 @@ fn timestamps_are_the_producers_within_bounds_or_the_brokers() {
     assert!(view.crc_ok() && appended.log_append_time_ms >= now_ms);
 }
 
-/// A client sought to what such a lookup said, and was told that the offset is out of range.
+/// A client that seeks to a deleted offset from such a lookup would get OFFSET_OUT_OF_RANGE.
 #[test]
-fn a_lookup_by_time_passes_over_deleted_records_of_a_batch() {
+fn a_timestamp_lookup_skips_deleted_records_of_a_batch() {
     let topic = Topic::new(plain());
     topic.try_append(batch::build(1, 10, 10, NOW_MS, None)).unwrap();
     let log = topic.server.log(ID).unwrap();
@@ -209,7 +209,7 @@ fn a_lookup_by_time_passes_over_deleted_records_of_a_batch() {
 }
 
 #[test]
-fn retention_by_time_takes_whole_segments_and_their_offsets_are_out_of_range() {
+fn retention_by_time_deletes_whole_segments_and_their_offsets_are_out_of_range() {
     let mut topic = Topic::new(LogOptions {
         segment_bytes: 5_000,
         retention_ms: Some(30_000),
@@ -226,7 +226,7 @@ fn retention_by_time_takes_whole_segments_and_their_offsets_are_out_of_range() {
     assert!(matches!(topic.read(0), Err(ReadError::OutOfRange { log_start: 1, .. })));
     assert!(topic.read(1).is_ok());
     topic.rest(60_000);
-    // All are old, also the active one: it was closed for that, and an empty one is left.
+    // All segments have expired. The active one was rolled and deleted too, which leaves an empty segment.
     assert_eq!(topic.server.log(ID).unwrap().log_start(), 4);
     topic.rest(20_000);
     assert_eq!(topic.files(".deleted"), []);
@@ -251,7 +251,7 @@ fn deleted_files_stay_for_file_delete_delay_ms() {
 }
 
 #[test]
-fn compression_type_packs_anew_what_comes_otherwise() {
+fn compression_type_recompresses_batches_that_use_another_codec() {
     let text = b"all work and no play ".repeat(100);
     let batch = BatchBuilder::new()
         .producer(7, 0, 0)
@@ -263,7 +263,7 @@ fn compression_type_packs_anew_what_comes_otherwise() {
     let mut sequence = 0;
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd, Codec::None] {
         topic.set(LogOptions { compression: Some(codec), ..plain() });
-        // What the last codec made of it comes as if from a producer.
+        // Send the previous codec's output as the producer's batch.
         let mut sent = previous.clone();
         sequence += 2;
         renumber(&mut sent, sequence - 2);
@@ -280,7 +280,7 @@ fn compression_type_packs_anew_what_comes_otherwise() {
         previous[thalweg_protocol::batch::HEADER_BYTES..],
         batch[thalweg_protocol::batch::HEADER_BYTES..]
     );
-    // Unpacked it is larger than the topic allows.
+    // The decompressed batch is larger than the topic allows.
     topic.set(LogOptions { compression: Some(Codec::Gzip), ..plain() });
     renumber(&mut previous, sequence);
     let appended = topic.try_append(previous).unwrap();
@@ -292,7 +292,7 @@ fn compression_type_packs_anew_what_comes_otherwise() {
     assert!(matches!(topic.try_append(packed), Err(AppendError::Rejected(Rejection::TooLarge { .. }))));
 }
 
-/// As another batch of the same producer, without offsets.
+/// Turns the batch into a new one from the same producer, with `sequence` and without offsets.
 fn renumber(batch: &mut [u8], sequence: i32) {
     use thalweg_protocol::batch::{ATTRIBUTES_AT, BASE_SEQUENCE_AT, CRC_AT, stamp};
     stamp(batch, 0, -1);
@@ -302,7 +302,7 @@ fn renumber(batch: &mut [u8], sequence: i32) {
 }
 
 #[test]
-fn a_compacted_topic_takes_no_record_without_a_key() {
+fn a_compacted_topic_rejects_records_without_a_key() {
     let topic = Topic::new(LogOptions { compact: true, ..plain() });
     let batch = BatchBuilder::new()
         .record(NOW_MS, Some(b"k"), Some(b"v"))
@@ -319,7 +319,7 @@ fn a_compacted_topic_takes_no_record_without_a_key() {
 }
 
 #[test]
-fn records_that_cannot_be_read_are_refused_where_they_have_to_be() {
+fn malformed_records_are_rejected_when_the_batch_must_be_decoded() {
     let topic = Topic::new(LogOptions { compression: Some(Codec::Zstd), ..plain() });
     let mut batch = BatchBuilder::new().record(NOW_MS, None, Some(&[7; 200])).build();
     batch[thalweg_protocol::batch::HEADER_BYTES] = 0xFF;
@@ -327,9 +327,9 @@ fn records_that_cannot_be_read_are_refused_where_they_have_to_be() {
     assert!(matches!(topic.try_append(batch), Err(AppendError::Rejected(Rejection::Unreadable { .. }))));
 }
 
-/// `flush.messages` and `flush.ms` turn a log that would not be synced into one whose every answer is.
+/// `flush.messages` and `flush.ms` make every acknowledgement durable in a log that would otherwise not be synced.
 #[test]
-fn flush_settings_make_answers_durable() {
+fn flush_settings_make_acknowledgements_durable() {
     for flush in [LogOptions { flush_ms: 1_000, ..plain() }, LogOptions { flush_messages: 1, ..plain() }] {
         let mut topic = Topic::new(LogOptions { durability: Durability::Memory, ..plain() });
         topic.append(10, NOW_MS);
@@ -341,7 +341,7 @@ fn flush_settings_make_answers_durable() {
     }
 }
 
-/// As Sarama before 1.45.1 sends it.
+/// Clears the header's maximum timestamp, as Sarama before 1.45.1 does.
 fn without_max_timestamp(mut batch: Vec<u8>) -> Vec<u8> {
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&(-1i64).to_be_bytes());
     let crc = BatchView::parse(&batch).unwrap().computed_crc();
@@ -350,7 +350,7 @@ fn without_max_timestamp(mut batch: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn the_greatest_timestamp_is_found_out_where_the_producer_did_not_say() {
+fn the_max_timestamp_is_computed_if_the_producer_omitted_it() {
     for compression in [None, Some(Codec::Gzip)] {
         let topic = Topic::new(LogOptions { compression, ..plain() });
         let times = [NOW_MS, NOW_MS + 5, NOW_MS + 2];
@@ -367,7 +367,7 @@ fn the_greatest_timestamp_is_found_out_where_the_producer_did_not_say() {
 }
 
 #[test]
-fn records_without_a_timestamp_go_by_the_age_of_their_file() {
+fn records_without_a_timestamp_expire_by_the_age_of_their_file() {
     let topic = Topic::new(LogOptions { segment_bytes: 10_000, retention_ms: Some(60_000), ..plain() });
     for _ in 0..6 {
         topic.try_append(BatchBuilder::new().record(-1, None, Some(&[1; 4_000])).build()).unwrap();
@@ -383,9 +383,9 @@ fn records_without_a_timestamp_go_by_the_age_of_their_file() {
     assert_eq!((log.log_start(), log.end()), (6, 6));
 }
 
-/// While a topic is written its newest record is nearly always on its way.
+/// While a topic is being written, its newest record is nearly always uncommitted.
 #[test]
-fn the_greatest_timestamp_waits_for_its_record() {
+fn a_max_timestamp_lookup_waits_until_its_record_is_committed() {
     let topic = Topic::new(plain());
     topic.try_append(batch::build(1, 1, 10, NOW_MS, None)).unwrap();
     let log = topic.server.log(ID).unwrap();
@@ -425,7 +425,7 @@ fn a_record_may_not_exceed_the_limit_after_decompression_unless_it_came_uncompre
 }
 
 #[test]
-fn a_trusted_header_spares_decoding_only_while_its_timestamp_is_within_the_limit() {
+fn a_trusted_header_avoids_decoding_only_if_its_timestamp_is_within_the_limit() {
     const HOUR_MS: i64 = 3_600_000;
     let topic = Topic::new(plain());
     let append = |batch: Vec<u8>, trusts_max_timestamp| {

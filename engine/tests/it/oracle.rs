@@ -1,5 +1,4 @@
-//! What the clients know: what they sent, what was acknowledged, what they fetched; and the
-//! check of a server against it.
+//! The test oracle: it records what the clients sent, had acknowledged and fetched, and checks a server against that.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use thalweg_protocol::batch::BatchView;
 use crate::batch::{BatchId, id_of, unstamped};
 use crate::harness::Server;
 
-/// How far a partition's life is, as its owner knows it.
+/// A partition's lifecycle stage, as seen by the task that owns it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
     Creating,
@@ -22,9 +21,9 @@ pub enum Stage {
     Removed,
 }
 
-/// A batch that a producer sent and has no answer to.
+/// A batch that a producer has sent and that is not acknowledged yet.
 #[derive(Clone, Debug)]
-pub struct Unanswered {
+pub struct Unacked {
     pub id: BatchId,
 }
 
@@ -33,11 +32,11 @@ pub struct Unanswered {
 pub struct Producer {
     pub producer_id: i64,
     pub next_sequence: i32,
-    /// In order.
-    pub unanswered: Vec<Unanswered>,
+    /// The unacknowledged batches, in send order.
+    pub unacked: Vec<Unacked>,
 }
 
-/// A partition as its clients know it.
+/// The clients' view of a partition.
 #[derive(Clone, Debug)]
 pub struct Known {
     pub name: TopicPartition,
@@ -49,10 +48,10 @@ pub struct Known {
     /// Base offset of every batch that a reader got.
     pub fetched: BTreeMap<i64, BatchId>,
     pub producers: Vec<Producer>,
-    /// Offset below which deletion was acknowledged, and below which it was asked for.
+    /// The offset below which deletion was acknowledged, and the offset below which it was requested.
     pub deleted: i64,
     pub deletion_asked: i64,
-    /// Some of what was deleted below this offset may be back: the checkpoint that said so was damaged.
+    /// Deleted records below this offset may reappear, because the checkpoint that recorded the deletion was corrupt.
     pub forgotten: i64,
 }
 
@@ -104,16 +103,16 @@ impl Known {
     }
 }
 
-/// What must have survived.
+/// Which records must survive a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Survival {
-    /// All that was acknowledged or fetched.
+    /// All records that were acknowledged or fetched.
     All,
-    /// A prefix of it, without holes.
+    /// A gap-free prefix of those records.
     Prefix,
 }
 
-/// All that the clients of a server know.
+/// The combined view of all clients of a server.
 #[derive(Default)]
 pub struct Oracle {
     pub partitions: BTreeMap<PartitionId, Known>,
@@ -130,25 +129,25 @@ impl Oracle {
     }
 
     /// # Panics
-    /// Without such a partition.
+    /// If the partition is unknown.
     pub fn known(&mut self, id: PartitionId) -> &mut Known {
         self.partitions.get_mut(&id).unwrap()
     }
 
-    /// Holds a freshly started server against what the clients know; then what it has is what they know.
+    /// Checks a newly started server against the clients' view, and then updates that view to the server's contents.
     ///
     /// # Errors
-    /// When the machine crashes meanwhile.
+    /// If the machine crashes during the check.
     ///
     /// # Panics
-    /// When it is not as promised.
+    /// If the server has broken a guarantee.
     pub fn check(&mut self, server: &Server, survival: impl Fn(&Known) -> Survival) -> Result<(), RunError> {
         assert!(server.report.refused.is_empty(), "refused: {:?}", server.report.refused);
         assert!(server.report.failed_dirs.is_empty(), "failed: {:?}", server.report.failed_dirs);
         for (id, known) in &mut self.partitions {
             let log = server.log(*id);
-            // Its owner had decided, durably, that it goes: a checkpoint may already have left it out, and
-            // whoever decided finishes the removal. What is left of it is still a log.
+            // The partition's removal was durably decided, so a checkpoint may already omit it, and its owner
+            // finishes the removal. Whatever is left of it must still be a valid log.
             let goes = known.stage == Stage::Removing;
             match (known.stage, &log) {
                 (Stage::Live, None) => panic!("{} {id} is gone", known.name),
@@ -176,7 +175,7 @@ impl Known {
             self.deleted = 0;
             self.deletion_asked = self.deletion_asked.max(self.forgotten);
         }
-        // A log that lost its first segment with the power starts later, as Kafka's does.
+        // As in Kafka, a log that lost its first segment in a power loss has a higher log start offset.
         assert!(
             survival == Survival::Prefix
                 || (self.deleted..=self.deletion_asked.max(self.deleted)).contains(&log_start),
@@ -209,7 +208,7 @@ impl Known {
             }
         }
         if self.acked.keys().any(|base| *base >= end) {
-            // What was lost leaves a hole in their sequences: they start anew.
+            // Lost batches leave a gap in the producers' sequence numbers, so use new producers.
             self.producers.clear();
         }
         self.deleted = log_start;

@@ -16,7 +16,7 @@ fn spread(shards: u16, dirs: usize, partitions: i32) -> Vec<usize> {
     spread_with_cordons(shards, dirs, partitions, 0)
 }
 
-/// The same while the first `cordoned` directories are cordoned.
+/// Like `spread`, but the first `cordoned` directories are cordoned.
 fn spread_with_cordons(shards: u16, dirs: usize, partitions: i32, cordoned: usize) -> Vec<usize> {
     let dirs: Vec<PathBuf> = (0..dirs).map(|number| format!("/disk{number}").into()).collect();
     let options = EngineOptions { dirs: dirs.clone(), journal_bytes_max: 1 << 20, ..engine_options(shards) };

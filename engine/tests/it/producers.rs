@@ -1,4 +1,5 @@
-//! What a log knows of producers and their coordinators: from its own appends, from a leader's batches, and after a restart.
+//! A log's state about producers and their coordinators: built from its own appends, from a leader's batches,
+//! and after a restart.
 
 use nix::errno::Errno;
 use thalweg_engine::error::Rejection;
@@ -11,7 +12,7 @@ use thalweg_protocol::batch::{
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};
 
 #[test]
-fn a_new_leader_validates_against_the_batches_that_it_has_copied() {
+fn a_new_leader_validates_sequences_against_the_batches_it_has_replicated() {
     let abort = |epoch, coordinator_epoch| Batch::Marker { id: 4, epoch, coordinator_epoch, commits: false };
     let bumped = |sequence| Batch::Idempotent { id: 2, epoch: 3, sequence };
     let copied = [idempotent(1, 0), bumped(0), idempotent(1, 1), bumped(1), abort(5, 7)];
@@ -36,7 +37,7 @@ fn a_new_leader_validates_against_the_batches_that_it_has_copied() {
     }
 }
 
-/// What compaction leaves of a producer's last batch: its header.
+/// Reduces a batch to its header, as compaction does with a producer's last batch.
 fn emptied(mut batch: Vec<u8>) -> Vec<u8> {
     batch.truncate(HEADER_BYTES);
     let length = (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32;
@@ -48,7 +49,7 @@ fn emptied(mut batch: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn a_compacted_batch_counts_with_the_sequences_that_it_had() {
+fn a_compacted_batch_keeps_its_original_sequence_range() {
     let mut thinned = BatchBuilder::new().base_offset(20).leader_epoch(1).producer(1, 0, 0);
     thinned.push_at(3, NOW_MS, Some(b"k"), None, &[]);
     let thinned = thinned.build();
@@ -57,7 +58,7 @@ fn a_compacted_batch_counts_with_the_sequences_that_it_had() {
         replica.try_copy(batch).unwrap();
         let expects_4 = Err(Rejection::OutOfOrderSequence { producer_id: 1, expected: 4, got: 1 });
         assert_eq!(replica.produce(idempotent(1, 1)), expects_4);
-        // So many that the truncation has to read the compacted batch again.
+        // Append so many batches that the truncation has to read the compacted batch again.
         (4..10).for_each(|sequence| assert!(replica.produce(idempotent(1, sequence)).is_ok()));
         replica.truncate(24);
         assert_eq!(replica.restart().produce(idempotent(1, 1)), expects_4);

@@ -1,4 +1,4 @@
-//! Which batches a read or a lookup by time finds: the same from memory and from segments.
+//! Reads and timestamp lookups find the same batches in memory as in segments.
 
 use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
 use thalweg_protocol::batch::BatchBuilder;
@@ -13,7 +13,7 @@ fn warm_and_cold(replica: Replica, check: impl Fn(&Replica)) {
 }
 
 #[test]
-fn each_kind_of_reader_gets_the_batches_below_its_bound_and_nothing_from_there_on() {
+fn each_isolation_level_reads_exactly_the_batches_below_its_offset_bound() {
     let mut batches = [Batch::Plain; 12];
     (batches[3], batches[6], batches[8]) = (transactional(1, 0), transactional(2, 0), marker(1, true));
     batches[10] = marker(2, false);
@@ -21,7 +21,7 @@ fn each_kind_of_reader_gets_the_batches_below_its_bound_and_nothing_from_there_o
     for idle_seconds in [0, 20] {
         let replica = Replica::with(&batches);
         replica.wait(idle_seconds);
-        // An ended transaction holds readers back until its marker is below the high watermark.
+        // A finished transaction holds back the last stable offset until its marker is below the high watermark.
         for (high_watermark, last_stable) in
             [(0, 0), (2, 2), (5, 3), (8, 3), (9, 6), (10, 6), (11, 11), (12, 12)]
         {
@@ -46,7 +46,7 @@ fn each_kind_of_reader_gets_the_batches_below_its_bound_and_nothing_from_there_o
 }
 
 #[test]
-fn a_read_in_a_gap_gets_the_next_batch_if_that_fits_or_one_is_due() {
+fn a_read_in_a_gap_returns_the_next_batch_if_it_fits_or_at_least_one_is_required() {
     // There is a gap at the start, inside a segment, and between two segments.
     let offsets = [2, 3, 9, 10, 11, 20, 27];
     let replica = Replica::new(keeping());
@@ -70,7 +70,7 @@ fn a_read_in_a_gap_gets_the_next_batch_if_that_fits_or_one_is_due() {
 }
 
 #[test]
-fn a_lookup_by_time_finds_copied_records_with_their_epochs() {
+fn a_timestamp_lookup_finds_replicated_records_with_their_leader_epochs() {
     let replica = Replica::new(LogOptions { index_interval_bytes: 1, ..keeping() });
     assert_eq!(replica.run(async |log| log.offset_for_timestamp(0).await).unwrap(), None);
     assert_eq!(replica.run(async |log| log.max_timestamp().await).unwrap(), None);
@@ -79,7 +79,7 @@ fn a_lookup_by_time_finds_copied_records_with_their_epochs() {
     replica.try_copy(stored.flatten().collect()).unwrap();
     warm_and_cold(replica, |replica| {
         replica.commit();
-        // Without a timestamp, the first record with the greatest one.
+        // Without a timestamp, the lookup finds the first record with the maximum timestamp.
         for (wanted, expected) in [
             (Some(0), Some((100, 0, 0))),
             (Some(31), Some((104, 40, 1))),

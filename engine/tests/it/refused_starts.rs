@@ -1,4 +1,4 @@
-//! Starts that cannot go on: what they find out without writing, and what they leave behind.
+//! Starts that must fail: what they detect without writing, and what state they leave behind.
 
 use std::path::PathBuf;
 
@@ -11,13 +11,13 @@ use thalweg_engine::recovery::preview::{self, PreviewDepth};
 use thalweg_engine::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, ids_of, numbered};
-use crate::harness::{LIMIT, NoStart, Server, engine_options};
+use crate::harness::{LIMIT, StartFailure, Server, engine_options};
 
 const FIRST_SEGMENT: &str = "/data/topic1-0/00000000000000000000.log";
 
 fn refusal(world: &SimWorld, options: &EngineOptions) -> String {
     match Server::try_start(world, options) {
-        Err(NoStart::Refused(error)) => error.to_string(),
+        Err(StartFailure::Refused(error)) => error.to_string(),
         other => panic!("not refused: {:?}", other.err()),
     }
 }
@@ -30,14 +30,14 @@ fn stopped() -> (SimWorld, PartitionId) {
     for number in 1..=10 {
         append(&server, id, numbered(number, 20_000)).unwrap();
     }
-    // A reserve file that is still being allocated outlasts the shutdown, and would give the next start room.
+    // A reserve file that is still being allocated outlasts the shutdown, and would give the next start free space.
     server.runner.run_for(std::time::Duration::from_secs(6)).unwrap();
     server.shutdown().unwrap();
     drop(server);
     (world.power_loss(), id)
 }
 
-/// The same after a kill, with batch 11 in the journal alone.
+/// Like `stopped`, but after a kill, with batch 11 only in the journal.
 fn killed() -> (SimWorld, PartitionId) {
     let (world, id) = stopped();
     let server = Server::start(&world, &engine_options(1));
@@ -46,7 +46,7 @@ fn killed() -> (SimWorld, PartitionId) {
     (world.process_kill(), id)
 }
 
-/// The batches that the preview has, and whether they are all. It must not write.
+/// Returns the batches in the log's preview, and whether the preview is complete. Checks that it writes nothing.
 fn previewed(
     world: &SimWorld,
     id: PartitionId,
@@ -90,7 +90,7 @@ fn an_unfinished_creation_in_another_directory_is_no_duplicate() {
 }
 
 #[test]
-fn a_preview_is_complete_only_with_all_that_recovery_finds() {
+fn a_preview_is_complete_only_if_it_has_every_batch_that_recovery_finds() {
     let up_to = |last: u64, is_complete| Ok(Some(((1..=last).collect(), is_complete)));
     let (world, id) = stopped();
     assert_eq!(previewed(&world, id, PreviewDepth::Segments), up_to(10, true));
@@ -121,9 +121,9 @@ fn a_preview_finds_damage_only_above_the_log_start() {
     assert!(previewed(&world, id, PreviewDepth::Segments).is_err(), "a truncated segment");
 }
 
-/// After a clean shutdown there is no reserve file, and others may have taken its room.
+/// After a clean shutdown there is no reserve file, and other programs may have used its space.
 #[test]
-fn a_start_on_a_full_disk_says_so_and_loses_nothing() {
+fn a_start_on_a_full_disk_reports_it_and_loses_nothing() {
     let (world, id) = stopped();
     let (free, total) = world.driver().disk_space("/data".as_ref()).unwrap();
     world.set_disk_bytes(total - free);
@@ -136,7 +136,7 @@ fn a_start_on_a_full_disk_says_so_and_loses_nothing() {
 }
 
 #[test]
-fn a_start_goes_on_without_a_directory_that_has_no_room_to_recover() {
+fn a_start_continues_without_a_directory_that_lacks_space_for_recovery() {
     let (world, id) = killed();
     let options = EngineOptions { dirs: vec!["/data".into(), "/other".into()], ..engine_options(1) };
     world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Write).path("/data"));

@@ -1,4 +1,4 @@
-//! Partitions that change their log directory while they are written and read.
+//! Partitions that move to another log directory while they are written and read.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,16 +15,16 @@ use thalweg_protocol::batch::BatchView;
 
 use crate::failing_disks::two_dirs;
 use crate::faults::{append, create, ids, numbered};
-use crate::harness::{LIMIT, NoStart, Server, split};
+use crate::harness::{LIMIT, StartFailure, Server, split};
 use crate::oracle::{Oracle, Survival};
 use crate::seeds;
 use crate::workload::{Clients, Mix};
 
 const SEED: u64 = 21;
-const MIX: Mix = Mix { slots: 2, durability: Durability::Disk, unrest: false, pause_us: 30_000 };
+const MIX: Mix = Mix { slots: 2, durability: Durability::Disk, has_admin_operations: false, pause_us: 30_000 };
 
-/// Asks for the directory that the partition is not in.
-async fn to_the_other(storage: &Rc<Storage>, log: &Rc<Log>) {
+/// Requests a move to the log directory that the partition is not in.
+async fn move_to_other_dir(storage: &Rc<Storage>, log: &Rc<Log>) {
     let here = log.volume();
     let Some(other) = storage.volumes().iter().find(|volume| !Rc::ptr_eq(volume, &here)) else {
         panic!("one directory")
@@ -32,12 +32,12 @@ async fn to_the_other(storage: &Rc<Storage>, log: &Rc<Log>) {
     storage.relocate(log.id(), other.dir()).await.unwrap();
 }
 
-/// Moves every partition of a shard to and fro, and counts how often one arrived.
+/// Moves every partition of a shard back and forth, and counts the completed moves.
 async fn keep_moving(io: Io, storage: Rc<Storage>, moves: Rc<Cell<u64>>) {
     loop {
         for log in storage.logs() {
             let before = log.volume();
-            to_the_other(&storage, &log).await;
+            move_to_other_dir(&storage, &log).await;
             while log.relocation().is_some() {
                 io.sleep(Duration::from_millis(1)).await;
             }
@@ -47,13 +47,13 @@ async fn keep_moving(io: Io, storage: Rc<Storage>, moves: Rc<Cell<u64>>) {
     }
 }
 
-/// The workload with moving partitions on a fresh machine, which `point` may end.
+/// Runs the workload with moving partitions on a new machine, which crashes at `point`.
 fn run(world: &SimWorld, point: Option<CrashPoint>) -> (Rc<RefCell<Oracle>>, u64, bool) {
     let (oracle, moves) = (Rc::new(RefCell::new(Oracle::default())), Rc::new(Cell::new(0)));
     point.into_iter().for_each(|point| world.crash_at(point));
     let server = match Server::try_start(world, &two_dirs(1)) {
         Ok(server) => server,
-        Err(NoStart::Run(RunError::Crashed { .. })) => return (oracle, 0, true),
+        Err(StartFailure::Run(RunError::Crashed { .. })) => return (oracle, 0, true),
         Err(error) => {
             assert!(world.is_dead(), "no start: {error:?}");
             return (oracle, 0, true);
@@ -118,7 +118,7 @@ fn readers_get_every_offset_while_the_log_moves() {
         while sent.len() < 100 || moves.get() < 3 || rounds.get() < 3 {
             let n = sent.len() as u64 + 1;
             append(&server, id, numbered(n, 5_000)).unwrap();
-            // Then slower than any disk copies.
+            // After 100 batches, append more slowly than any disk copies, so that the moves can finish.
             server.runner.run_for(Duration::from_millis(if n < 100 { 10 } else { 100 })).unwrap();
             sent.push(n);
             assert!(n < 2_000, "{} moves, {} rounds", moves.get(), rounds.get());
@@ -138,7 +138,7 @@ fn filled(world: &SimWorld, batches: u64) -> (Server, PartitionId) {
 
 fn ask(server: &Server, id: PartitionId) {
     let (storage, log) = (Rc::clone(server.storage_of(id)), server.log(id).unwrap());
-    server.run(id, async move { to_the_other(&storage, &log).await }).unwrap();
+    server.run(id, async move { move_to_other_dir(&storage, &log).await }).unwrap();
 }
 
 fn copies(server: &Server) -> usize {
@@ -147,7 +147,7 @@ fn copies(server: &Server) -> usize {
     all.filter(|entry| entry.name.ends_with("-future")).count()
 }
 
-/// Either disk falls out at any operation of a move: what was acknowledged is there once it works again.
+/// Either disk fails at any operation of a move. All acknowledged records must be present once it works again.
 #[test]
 fn a_directory_that_fails_anywhere_in_a_move_loses_nothing() {
     for failing in ["/one", "/two"] {
@@ -163,7 +163,7 @@ fn a_directory_that_fails_anywhere_in_a_move_loses_nothing() {
             let other =
                 storage.volumes().iter().map(|v| v.dir().to_path_buf()).find(|dir| *dir != before).unwrap();
             drop(server.run(id, async move { storage.relocate(moved.id(), &other).await }).unwrap());
-            // One that got stuck between the directories stays so.
+            // A move that is stuck between the directories never ends, so a timeout is acceptable.
             let ended = server.runner.run_until(Duration::from_secs(1), || log.relocation().is_none());
             assert!(matches!(ended, Ok(()) | Err(RunError::TimeLimit { .. })));
             let acked = append(&server, id, numbered(5, 100)).is_ok();
@@ -180,7 +180,7 @@ fn a_directory_that_fails_anywhere_in_a_move_loses_nothing() {
 }
 
 #[test]
-fn a_move_is_called_off_by_asking_for_the_present_directory() {
+fn a_move_is_cancelled_by_requesting_the_current_directory() {
     let world = SimWorld::new(SimOptions::new(32));
     let (server, id) = filled(&world, 40);
     let log = server.log(id).unwrap();
@@ -196,7 +196,7 @@ fn a_move_is_called_off_by_asking_for_the_present_directory() {
 }
 
 #[test]
-fn a_move_that_was_called_off_does_not_begin_again_after_a_restart() {
+fn a_cancelled_move_does_not_resume_after_a_restart() {
     for is_clean in [true, false] {
         let world = SimWorld::new(SimOptions::new(37));
         let (server, id) = filled(&world, 40);
@@ -214,9 +214,9 @@ fn a_move_that_was_called_off_does_not_begin_again_after_a_restart() {
     }
 }
 
-/// A clean stop leaves an empty copy, a crash some part of one.
+/// A clean shutdown leaves an empty future log, and a crash leaves a partial one.
 #[test]
-fn a_move_goes_on_after_a_restart() {
+fn a_move_resumes_after_a_restart() {
     for is_clean in [true, false] {
         let world = SimWorld::new(SimOptions::new(33));
         let (server, id) = filled(&world, 40);
@@ -241,15 +241,15 @@ fn other_dir(server: &Server, id: PartitionId) -> String {
     if here.ends_with("one") { "/two".to_owned() } else { "/one".to_owned() }
 }
 
-/// The copy cannot get its name, for ever: appends go on where the log was, and nothing is lost.
+/// The rename of the future log fails permanently. Appends continue in the old directory, and nothing is lost.
 #[test]
-fn a_log_stays_where_it_was_if_its_copy_gets_no_name() {
+fn a_log_stays_in_its_directory_if_the_future_log_cannot_be_renamed() {
     let world = SimWorld::new(SimOptions::new(34));
     let (server, id) = filled(&world, 4);
     let (log, other) = (server.log(id).unwrap(), other_dir(&server, id));
     let before = log.volume().dir().to_path_buf();
     ask(&server, id);
-    // Renames within the copy come before: the fault is to hit the last one.
+    // Inject the fault late, so that it hits the final rename and not the earlier ones inside the future log.
     let arrives = |server: &Server| {
         let entries = server.runner.io(0).driver().list_dir(&before).unwrap();
         entries.iter().any(|entry| entry.name.ends_with("-delete"))
@@ -284,8 +284,8 @@ fn a_log_does_not_move_to_where_a_deleted_topic_left_its_directory() {
     assert_eq!(ids(&server, id), [1, 2, 3, 4, 5]);
 }
 
-/// Power fails when only the copy is left, and then its note of what it holds is damaged or a
-/// directory cannot be read once.
+/// The power fails when only the future log is left. Then the file that describes its contents is corrupted,
+/// or a directory listing fails once.
 #[test]
 fn the_only_copy_is_never_removed() {
     let names = |world: &SimWorld, dir: &str| -> Vec<String> {

@@ -1,4 +1,4 @@
-//! A partition that is removed and created again with the same id, as a replica that is reassigned away and back.
+//! A partition that is removed and created again with the same id, like a replica that is reassigned away and back.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ fn a_start_finds_nothing_of_the_removed_log_in_the_new_one() {
             world = world.process_kill();
             server = Server::start(&world, &engine_options(1));
         }
-        // It keeps the journal from moving past the removed log's commits.
+        // This append keeps the journal from releasing the removed log's commits.
         append(&server, other, numbered(2, 100)).unwrap();
         append(&server, id, numbered(3, 100)).unwrap();
         world.inject(Fault::stall(Duration::from_secs(1)).on(OpKind::Rename).path("checkpoint"));
@@ -68,7 +68,8 @@ fn a_removal_fails_until_the_directory_is_gone() {
     assert!(Server::start(&world.process_kill(), &engine_options(1)).log(id).is_none());
 }
 
-/// Both replicas were to get the same name, and the second removal failed for as long as the first one's files were being deleted.
+/// Both removed directories must get different names, or the second removal would fail until the first one's
+/// files are deleted.
 #[test]
 fn a_partition_is_removed_again_while_its_earlier_files_are_still_being_deleted() {
     let world = SimWorld::new(SimOptions::new(3));

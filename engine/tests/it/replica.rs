@@ -10,13 +10,13 @@ use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 
 use crate::batch::measure;
-use crate::copies::all_of;
+use crate::replication::all_of;
 use crate::faults::{create, partition};
 use crate::harness::{Server, engine_options, small_options, split};
 
 pub const NOW_MS: i64 = 1_700_000_000_000;
 
-/// A batch with one record. Producers have the epoch 0 unless another one is given.
+/// A batch with one record. Producers have epoch 0 unless another is given.
 #[derive(Clone, Copy, Debug)]
 pub enum Batch {
     Plain,
@@ -55,7 +55,7 @@ impl Batch {
         builder.record(time_ms, None, Some(&[7; 100])).build()
     }
 
-    /// As a leader has stored it.
+    /// The batch's bytes as a leader has stored them.
     pub fn at(self, offset: i64, leader_epoch: i32) -> Vec<u8> {
         let mut bytes = self.bytes();
         stamp(&mut bytes, offset, leader_epoch);
@@ -63,7 +63,7 @@ impl Batch {
     }
 }
 
-/// Five batches of records fill a segment, and retention deletes nothing.
+/// Options under which five batches fill a segment, and retention deletes nothing.
 pub fn keeping() -> LogOptions {
     LogOptions { retention_ms: None, segment_bytes: 1_000, ..small_options() }
 }
@@ -92,7 +92,7 @@ impl Replica {
         replica
     }
 
-    /// After a power loss. All records are then read from segments.
+    /// Restarts the replica after a power loss. All records are then read from segments.
     pub fn restart(self) -> Replica {
         let (world, options) = (self.world.power_loss(), LogOptions::clone(&self.log.options()));
         drop(self);
@@ -112,7 +112,7 @@ impl Replica {
         self.run(async |log| log.append_copies(response.into()).await)
     }
 
-    /// From a leader with the epoch 1.
+    /// Appends batches as a follower of a leader with epoch 1.
     pub fn copy(&self, batches: &[Batch]) {
         let stamped = batches.iter().zip(self.log.end()..).flat_map(|(batch, offset)| batch.at(offset, 1));
         self.try_copy(stamped.collect()).unwrap();
@@ -131,7 +131,7 @@ impl Replica {
         assert_eq!(self.run(async move |log| log.delete_records(before).await).unwrap(), before);
     }
 
-    /// As the next leader. Returns the batch's offset.
+    /// Appends a producer's batch as the next leader, and returns its offset.
     pub fn produce(&self, batch: Batch) -> Result<i64, Rejection> {
         self.log.begin_epoch(2, true);
         let origin = match batch {

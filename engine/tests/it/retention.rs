@@ -1,4 +1,4 @@
-//! Which segments retention and DeleteRecords take, and what the log knows afterwards.
+//! Which segments retention and DeleteRecords delete, and the log's state afterwards.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::replica::{Batch, Replica, idempotent, keeping, marker, transactional}
 const HOUR_MS: i64 = 3_600_000;
 
 #[test]
-fn segments_go_from_the_front_by_size_by_age_and_below_the_log_start() {
+fn the_oldest_segments_are_deleted_by_size_by_age_and_below_the_log_start() {
     let segment_bytes = 5 * Batch::Plain.bytes().len() as u64;
     let by_size = |bytes| LogOptions { retention_bytes: Some(bytes), ..keeping() };
     let by_age = || LogOptions { retention_ms: Some(HOUR_MS as u64), ..keeping() };
@@ -66,7 +66,7 @@ fn leader_epochs_begin_no_earlier_than_the_log() {
 }
 
 #[test]
-fn a_producer_outlives_its_segment_and_a_snapshot_does_not() {
+fn producer_state_outlives_its_segment_but_the_snapshot_file_does_not() {
     let mut batches = [Batch::Plain; 17];
     batches[0] = idempotent(1, 0);
     let replica = Replica::with(&batches);
@@ -84,7 +84,7 @@ fn the_last_stable_offset_follows_the_log_start_into_an_open_transaction() {
     let mut batches = [Batch::Plain; 12];
     batches[1] = transactional(1, 0);
     let mut replica = Replica::with(&batches);
-    // Inside the first segment, and behind it.
+    // Log start offsets inside the first segment, and after it.
     for log_start in [3, 7] {
         replica.commit();
         replica.delete_records(log_start);

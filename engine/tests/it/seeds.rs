@@ -1,9 +1,9 @@
-//! Runs one test body over many seeds on two threads, and says how to replay the one that failed.
+//! Runs one test body over many seeds on two threads, and prints how to replay a seed that fails.
 //!
-//! `THALWEG_SEED=x` runs only that one, with the engine's log on stderr. `THALWEG_SEEDS=N` runs N seeds of each
-//! test, and `THALWEG_SEEDS=20x` twenty times as many as each test asks for. `THALWEG_FIRST_SEED=N` begins there
-//! instead of at 0: `scripts/check` takes another one each time. Cases that are numbered and not drawn then take turns, a third
-//! each time; they all run without it, and with `20x`.
+//! `THALWEG_SEED=x` runs only seed x, with the engine's log on stderr. `THALWEG_SEEDS=N` runs N seeds of each
+//! test, and `THALWEG_SEEDS=20x` twenty times each test's default. `THALWEG_FIRST_SEED=N` starts at seed N
+//! instead of 0; `scripts/check` passes a different N each time. With that variable, tests with enumerated
+//! (not random) cases run a rotating third of them, except with a multiplier such as `20x`.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,12 +20,12 @@ pub fn run(test: &str, count: u64, body: impl Fn(u64) + Sync) {
     run_range(test, first..first + count, 1, body);
 }
 
-/// As `run`, for cases that are numbered and not drawn, from 0 to `count`.
+/// Like `run`, but for enumerated cases from 0 to `count` instead of random seeds.
 pub fn run_numbered(test: &str, count: u64, body: impl Fn(u64) + Sync) {
     const TURNS: u64 = 3;
     let whole = std::env::var("THALWEG_SEEDS").is_ok_and(|wanted| wanted.ends_with('x'));
     match from_env("THALWEG_FIRST_SEED").filter(|_| !whole) {
-        // In the check it is a multiple of many numbers.
+        // Divide first, because the first seed that `scripts/check` passes is a round number.
         Some(first) => run_range(test, first / 100_000 % TURNS..count, TURNS, body),
         None => run_range(test, 0..count, 1, body),
     }
@@ -85,7 +85,7 @@ fn the_environment_sets_or_multiplies_how_many_seeds_run() {
     assert_eq!([seeds_of(400, "50"), seeds_of(400, "20x")], [50, 8000]);
 }
 
-/// What a panic said.
+/// The message of a panic.
 pub fn message_of(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string)).unwrap_or_default()

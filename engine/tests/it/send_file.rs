@@ -1,4 +1,4 @@
-//! Fetches from the page cache: what is validated when, and what a slow reader gets while its segment changes.
+//! Fetches from the page cache: when data is validated, and what a slow reader receives while its segment changes.
 
 use std::io;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ const BATCHES: i64 = 200;
 const VALUE_BYTES: usize = 20_000;
 const FETCH_BYTES: usize = 1 << 20;
 const SEGMENT_NAME: &str = "00000000000000000000.log";
-/// For the tail to be written and dropped.
+/// Long enough for the in-memory tail to be flushed and dropped.
 const SETTLE: Duration = Duration::from_secs(60);
 
 struct Rig {
@@ -44,7 +44,7 @@ fn log_options() -> LogOptions {
 }
 
 impl Rig {
-    /// A log that was written while its consumer was away.
+    /// A log that was written while its consumer was not fetching.
     fn new(seed: u64, durability: Durability, direct_bytes_min: u64) -> Rig {
         let world = SimWorld::new(SimOptions::new(seed));
         let default_log_options = LogOptions { durability, ..log_options() };
@@ -93,7 +93,7 @@ impl Rig {
         self.world().read_file(self.log().directory().join(SEGMENT_NAME)).unwrap()
     }
 
-    /// Also drops the file from the page cache.
+    /// Corrupts the segment at `position`, and drops the file from the page cache.
     fn damage(&self, position: usize) {
         self.world().corrupt(self.log().directory().join(SEGMENT_NAME), position as u64, 1).unwrap();
     }
@@ -129,7 +129,7 @@ impl Rig {
         received
     }
 
-    /// What a consumer gets from `offset` until the end of the log or the first error.
+    /// The bytes that a consumer receives from `offset` until the end of the log or the first error.
     fn consume(&self, mut offset: i64) -> (Vec<u8>, Option<ReadError>) {
         let mut received = Vec::new();
         while offset < self.log().high_watermark() {
@@ -148,7 +148,7 @@ impl Rig {
     }
 }
 
-/// Whether the test fails on a thread that has the canary.
+/// Whether `test` fails on a thread where the canary (an injected bug) is active.
 fn finds(canary: Canary, test: fn()) -> bool {
     let run = move || {
         canary.activate();
@@ -171,7 +171,7 @@ fn records_written_for_a_lagging_consumer_are_sent_without_a_read_or_a_validatio
     }
 }
 
-/// Several of them start in the page that two chunks of the tail share.
+/// Several of the batches start in the page that two chunks of the tail share.
 #[test]
 fn small_batches_are_sent_from_their_file_too() {
     let rig = Rig::usual();
@@ -197,7 +197,7 @@ fn a_fetch_from_any_offset_starts_with_its_batch() {
 #[test]
 fn records_from_the_disk_are_validated_once_and_then_sent_from_the_page_cache() {
     let mut rig = Rig::usual();
-    // Or read-ahead is evicted before its use, and read again from the page cache.
+    // With a smaller cache, read-ahead data is evicted before its use, and read again from the page cache.
     rig.options.cache_bytes = 32 << 20;
     let rig = rig.restarted();
     rig.world().drop_page_cache();
@@ -223,7 +223,7 @@ fn cached_records_are_validated_again_after_ten_minutes() {
     assert_eq!((totals.validated_bytes, totals.fetched_from_disk_bytes), (bytes, 0));
 }
 
-/// Readahead brings the damaged page back before a fetch asks for it, so that it looks as if it had never left.
+/// Readahead reloads the corrupt page before a fetch needs it, so the page looks as if it had never been evicted.
 #[test]
 fn damage_on_the_disk_is_not_served_after_the_page_cache_was_dropped() {
     for position in (500..3_000_000).step_by(330_000) {
@@ -246,7 +246,7 @@ fn damage_on_the_disk_is_not_served_after_the_page_cache_was_dropped() {
 
 #[test]
 fn a_response_that_is_evicted_and_damaged_while_it_is_sent_ends_before_the_damage() {
-    // In the payload, and in the offset and epoch of the batch, which no CRC covers.
+    // Corrupt the payload, and the batch's offset and epoch, which no CRC covers.
     for within_batch in [1_000, 7, 15] {
         for is_read_by_another in [false, true] {
             let rig = Rig::usual();
@@ -298,7 +298,7 @@ enum Change {
     Move,
 }
 
-/// A client reads nothing until the change is complete. The socket has all of its response by then, or a part.
+/// A client reads nothing until the change is complete. By then, the socket buffer holds all or part of its response.
 fn change_while_sending(seed: u64, change: Change, send_buffer_bytes: usize) {
     let prng = &mut Prng::new(seed);
     let rig = Rig::new(seed, prng.pick(&[Durability::Disk, Durability::Os]), u64::MAX);
@@ -350,10 +350,10 @@ fn a_segment_that_changes_while_it_is_sent_yields_the_bytes_that_were_fetched() 
 }
 
 #[test]
-fn the_tests_find_each_fault_when_its_fix_is_taken_out() {
+fn the_tests_detect_each_bug_when_its_fix_is_disabled() {
     if !Canary::ARE_BUILT_IN {
         return println!(
-            "skipped the_tests_find_each_fault_when_its_fix_is_taken_out: canaries need debug assertions"
+            "skipped the_tests_detect_each_bug_when_its_fix_is_disabled: canaries need debug assertions"
         );
     }
     assert!(finds(

@@ -1,4 +1,4 @@
-//! A panic of one shard, on the real ring: the process ends at once, and it was an ordinary crash.
+//! A panic in one shard, on real `io_uring`: the process exits at once, and recovers as after any other crash.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ fn a_panic_of_one_shard_ends_the_process_and_loses_nothing() {
     assert_eq!(recovered(dir.path()), BATCHES);
 }
 
-/// In a process of its own: the first shard acknowledges, then the second one panics.
+/// Runs in a child process: the first shard acknowledges appends, and then the second one panics.
 fn panicking(dir: &Path) {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let acknowledged = Arc::new(Mutex::new(false));

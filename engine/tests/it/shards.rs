@@ -1,4 +1,4 @@
-//! What each of many shards takes of the disk, and what shards share.
+//! How much disk space each of many shards uses, and what the shards share.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,9 +42,9 @@ fn taken(server: &Server, shard: u16) -> (u64, u64) {
     (bytes(format!("thalweg-journal.{shard}.")), bytes(format!("thalweg-ballast.{shard}")))
 }
 
-/// An empty broker with 64 shards took 641 MB of disk.
+/// If space were taken at startup, an empty broker with 64 shards would use 641 MB of disk.
 #[test]
-fn a_shard_takes_disk_space_with_its_first_partition() {
+fn a_shard_uses_disk_space_only_once_it_has_a_partition() {
     let (used, unused) = ((JOURNAL_FIRST_FILE_BYTES, BALLAST_BYTES), (0, BALLAST_UNUSED_BYTES));
     let server = start(&SimWorld::new(SimOptions::new(1)));
     assert_eq!([0, 3, 4].map(|shard| taken(&server, shard)), [used, unused, unused]);
@@ -84,7 +84,7 @@ fn a_first_partition_is_refused_until_its_journal_can_be_made_and_then_survives_
 }
 
 #[test]
-fn a_first_partition_on_a_nearly_full_disk_gets_a_small_journal_that_goes_round() {
+fn a_first_partition_on_a_nearly_full_disk_gets_a_small_journal_that_wraps_around() {
     let world = SimWorld::new(SimOptions { disk_bytes: 18 << 20, ..SimOptions::new(4) });
     let server = start(&world);
     let id = create(&server, topic_on(3));
@@ -101,12 +101,12 @@ fn shards_without_partitions_stop_cleanly_on_a_full_disk() {
     let server = start(&world);
     let (free, total) = world.driver().disk_space(Path::new("/data")).unwrap();
     world.set_disk_bytes(total - free);
-    // Before shard 0 releases its reserve file.
+    // Shut this shard down before shard 0 releases its reserve file.
     let storage = server.storages[5].clone();
     server.runner.run(5, crate::harness::LIMIT, async move { storage.shutdown().await }).unwrap().unwrap();
 }
 
-/// Every append on every shard wrote to the reference count of the topic's options.
+/// With shared options, every append on every shard would contend for their reference count.
 #[test]
 fn shards_keep_their_own_copy_of_a_topics_options() {
     let server = start(&SimWorld::new(SimOptions::new(6)));
@@ -118,7 +118,7 @@ fn shards_keep_their_own_copy_of_a_topics_options() {
     assert!(!Arc::ptr_eq(&logs[0].options(), &logs[1].options()));
 }
 
-/// The start insisted on a file of 8 MiB, so nobody could delete a topic to make room.
+/// If the start required a journal file of 8 MiB, nobody could delete a topic to free space.
 #[test]
 fn a_shard_with_a_partition_and_no_journal_starts_on_a_nearly_full_disk() {
     let world = SimWorld::new(SimOptions::new(6));

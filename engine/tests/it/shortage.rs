@@ -1,4 +1,5 @@
-//! Shortages: disks filled by the server itself and by others, a directory that is gone, no descriptor left.
+//! Resource shortages: disks filled by the server or by other programs, a removed directory, and exhausted
+//! file descriptors.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use thalweg_protocol::batch::BatchBuilder;
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};
 
-/// What was appended to each log until the disk was full.
+/// Appends to each log until the disk is full, and returns each log's acknowledged batches.
 fn fill(server: &Server, logs: &[PartitionId]) -> Vec<Vec<u64>> {
     let mut acked = vec![Vec::new(); logs.len()];
     for number in 1..5_000 {
@@ -29,10 +30,10 @@ fn fill(server: &Server, logs: &[PartitionId]) -> Vec<Vec<u64>> {
     panic!("the disk never became full");
 }
 
-/// The journal's growth and the segments' allocation ahead of need took the reserve: the stop failed,
-/// and so did the next start. And no consumer group could form on a full disk, nor commit what it had read.
+/// Journal growth and segment preallocation must not use the reserve. Shutdown and the next start need it,
+/// and so do consumer groups, to form and to commit offsets on a full disk.
 #[test]
-fn a_disk_that_it_filled_itself_lets_groups_work_and_it_stop_and_start() {
+fn a_broker_that_filled_its_disk_still_serves_groups_and_restarts() {
     for (seed, killed) in [(1, false), (2, true)] {
         let world = SimWorld::new(SimOptions { disk_bytes: 150 << 20, ..SimOptions::new(seed) });
         let options = engine_options(1);
@@ -65,7 +66,7 @@ fn a_disk_that_it_filled_itself_lets_groups_work_and_it_stop_and_start() {
 
 /// Free space is sampled, and this producer writes more than the reserve between two samples.
 #[test]
-fn a_fast_producer_leaves_groups_their_half_of_the_reserve() {
+fn a_fast_producer_does_not_use_the_half_of_the_disk_reserve_that_is_for_groups() {
     for seed in 0..6 {
         let disk_bytes = (100 + seed) << 20;
         let world = SimWorld::new(SimOptions { disk_bytes, ..SimOptions::new(seed) });
@@ -101,7 +102,7 @@ fn a_segment_is_not_preallocated_from_the_reserve() {
     assert!(free_bytes() > 2 << 20, "{} bytes are free", free_bytes());
 }
 
-/// A deletion takes a checkpoint, and a checkpoint takes room: lower retention freed nothing.
+/// A deletion needs a checkpoint, which needs disk space. Lowering the retention must free space even so.
 #[test]
 fn records_can_be_deleted_on_a_disk_that_others_filled() {
     let world = SimWorld::new(SimOptions { disk_bytes: 1 << 30, ..SimOptions::new(3) });
@@ -128,7 +129,7 @@ fn records_can_be_deleted_on_a_disk_that_others_filled() {
     assert!(segments() < before / 2, "{} of {before} segments are left", segments());
 }
 
-/// What is written there nobody will find again.
+/// Records written to a removed directory could never be recovered.
 #[test]
 fn nothing_is_acknowledged_in_a_directory_that_was_removed() {
     let world = SimWorld::new(SimOptions::new(4));
@@ -143,10 +144,10 @@ fn nothing_is_acknowledged_in_a_directory_that_was_removed() {
     assert!(matches!(refused, Err(AppendError::Fenced { .. })), "{refused:?}");
 }
 
-/// Tried again, it went to whichever directory had fewer partitions by then, and the next start
-/// found it in two and ended.
+/// If the retry chose the directory with the fewest partitions again, the next start could find the partition
+/// in two directories and fail.
 #[test]
-fn a_creation_that_failed_half_way_goes_on_where_it_began() {
+fn a_partially_failed_creation_is_retried_in_the_same_directory() {
     let world = SimWorld::new(SimOptions::new(5));
     let options = EngineOptions { dirs: vec!["/a".into(), "/b".into()], ..engine_options(1) };
     let server = Server::start(&world, &options);
@@ -170,10 +171,10 @@ fn a_creation_that_failed_half_way_goes_on_where_it_began() {
     assert_eq!(ids(&Server::start(&world.power_loss(), &options), id), [1]);
 }
 
-/// The journal had no file of that size, and no room for one: every partition of the directory stood still until
-/// the next start.
+/// The journal has no file of the batch's size, and no space for one. That must not block the directory's
+/// other partitions until the next start.
 #[test]
-fn a_batch_that_waits_for_a_larger_journal_takes_nobody_with_it() {
+fn a_batch_that_waits_for_a_larger_journal_does_not_block_other_partitions_permanently() {
     let world = SimWorld::new(SimOptions::new(6));
     let server = Server::start(&world, &engine_options(1));
     let (large, other) = (create(&server, 1), create(&server, 2));
@@ -191,9 +192,10 @@ fn a_batch_that_waits_for_a_larger_journal_takes_nobody_with_it() {
     assert_eq!(ids(&server, other), [1, 2]);
 }
 
-/// The start that found the rest of a removed partition began to delete it, and was over before it had.
+/// Recovery finds the remains of a removed partition, but ends before they are deleted. The running server
+/// must finish that.
 #[test]
-fn what_a_stop_left_of_a_removed_partition_goes_once_the_server_runs() {
+fn leftover_files_of_a_removed_partition_are_deleted_after_startup() {
     let world = SimWorld::new(SimOptions::new(7));
     let options = engine_options(1);
     let server = Server::start(&world, &options);
@@ -216,10 +218,10 @@ fn what_a_stop_left_of_a_removed_partition_goes_once_the_server_runs() {
     assert!(!is_left());
 }
 
-/// Others had filled the disk, a topic was deleted to make room, and the server was killed before it had freed
-/// any: no start had the room to replay its journals, and none freed what was deleted.
+/// Other programs fill the disk, a topic is deleted to free space, and the server is killed before it frees
+/// any. The next start must free the deleted files to get the space to replay its journals.
 #[test]
-fn what_was_deleted_makes_room_for_the_start_that_needs_it() {
+fn a_start_on_a_full_disk_frees_the_files_of_deleted_topics() {
     let world = SimWorld::new(SimOptions { disk_bytes: 1 << 30, ..SimOptions::new(9) });
     let options = engine_options(1);
     let server = Server::start(&world, &options);
@@ -243,7 +245,7 @@ fn what_was_deleted_makes_room_for_the_start_that_needs_it() {
 }
 
 #[test]
-fn clean_stops_leave_one_snapshot_of_the_producers_behind() {
+fn repeated_clean_shutdowns_leave_only_one_producer_snapshot() {
     let mut world = SimWorld::new(SimOptions::new(8));
     let id = partition(1);
     for number in 1..=5 {

@@ -1,4 +1,4 @@
-//! A clean shutdown reads no segment, closes its logs side by side, and leaves no index that Kafka would be misled by.
+//! A clean shutdown reads no segment, closes its logs concurrently, and leaves no index that would mislead Kafka.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::faults::{append, create, numbered};
 use crate::harness::{Server, engine_options, split};
 use crate::replica::{Batch, NOW_MS, Replica};
 
-/// Each segment has no offset index, which makes Kafka rebuild all of them, or indexes whose entries are true.
+/// Checks that each segment has either correct indexes or no offset index, which makes Kafka rebuild all of
+/// its indexes.
 pub fn check_index_files(image: &DiskImage) {
     for (path, bytes) in image.iter().filter(|(path, _)| is_kind(path, ".log")) {
         let Some(offsets) = image.get(&path.with_extension("index")) else { continue };
@@ -45,7 +46,7 @@ fn timed(deltas: impl Iterator<Item = i64>) -> Vec<Batch> {
 #[test]
 fn a_shutdown_reads_no_segment() {
     for stop in Stop::ALL {
-        // The last of them rolls the segment just before the shutdown.
+        // With the largest count, the segment rolls just before the shutdown.
         for appended in [0, 3, 8] {
             let replica = Replica::new(indexed());
             replica.copy(&timed(10..16));
@@ -68,9 +69,9 @@ fn a_shutdown_reads_no_segment() {
     }
 }
 
-/// On the simulated clock, with a disk that takes 10 ms for each sync. One log after the other would need 4 s.
+/// Uses the simulated clock and a disk that takes 10 ms per sync. Closing the logs sequentially would take 4 s.
 #[test]
-fn a_shutdown_closes_logs_side_by_side() {
+fn a_shutdown_closes_logs_concurrently() {
     let world = SimWorld::new(SimOptions::new(1));
     let server = Server::start(&world, &engine_options(1));
     for topic in 1..=100 {
@@ -82,7 +83,7 @@ fn a_shutdown_closes_logs_side_by_side() {
     assert!(world.now().since(begun) < Duration::from_millis(500), "{:?}", world.now().since(begun));
 }
 
-/// Otherwise only Kafka's offset checkpoints would have it, and those may be deleted.
+/// Otherwise the end offset would only be in Kafka's offset checkpoint files, which may be deleted.
 #[test]
 fn a_log_without_records_keeps_its_end_offset_in_a_segment_name() {
     let replica = Replica::new(LogOptions { retention_bytes: Some(0), ..indexed() });

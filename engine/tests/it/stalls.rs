@@ -1,4 +1,4 @@
-//! A disk that stalls delays no producer with `durability=os`, and the closing of segments delays none at all.
+//! A disk stall delays no producer with `durability=os`, and closing segments delays no producer at all.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const STALL: Duration = Duration::from_secs(100);
 /// The cached journal has a quarter of this, and up to half during a stall.
 const WRITE_BEHIND_BYTES: u64 = 4 << 20;
 const USUAL_BATCHES: u64 = WRITE_BEHIND_BYTES / 4 / BATCH_BYTES as u64;
-/// What a flush can wait for.
+/// The operations on which a flush can stall.
 const FLUSH_STEPS: [OpKind; 4] = [OpKind::Write, OpKind::Allocate, OpKind::Truncate, OpKind::SyncDir];
 
 fn options() -> EngineOptions {
@@ -30,7 +30,7 @@ fn os_options() -> LogOptions {
     LogOptions { durability: Durability::Os, ..small_options() }
 }
 
-/// A log with the batches 1 to 10, which a checkpoint has.
+/// A log with the batches 1 to 10, which a checkpoint covers.
 fn started(world: &SimWorld, log_options: LogOptions) -> (Server, PartitionId) {
     let server = Server::start(world, &options());
     let id = create(&server, 1);
@@ -65,7 +65,7 @@ fn direct_options() -> EngineOptions {
 }
 
 #[test]
-fn appends_go_on_during_a_stall_and_survive_a_kill() {
+fn appends_continue_during_a_disk_stall_and_survive_a_kill() {
     for step in FLUSH_STEPS {
         let world = SimWorld::new(SimOptions::new(1));
         let (server, id) = started(&world, os_options());
@@ -96,7 +96,7 @@ fn a_long_stall_stops_appends_and_the_journal_shrinks_after_it() {
     assert_eq!(ids(&server, id), Vec::from_iter(1..=4 * USUAL_BATCHES));
 }
 
-/// On ext4, a sync of the directory that the stall holds would block the creation of the next journal file.
+/// On ext4, a directory sync during the stall would block the creation of the next journal file.
 #[test]
 fn journal_files_are_recorded_as_expected_only_after_a_stall() {
     let world = SimWorld::new(SimOptions::new(6));
@@ -110,7 +110,7 @@ fn journal_files_are_recorded_as_expected_only_after_a_stall() {
     assert_eq!(unrecorded(), 0);
 }
 
-/// The kernel would write a large journal again and again, with bandwidth that the segments need.
+/// The kernel would write a large journal back repeatedly, using bandwidth that the segments need.
 #[test]
 fn the_journal_does_not_overflow_on_a_disk_that_is_too_slow() {
     let world = SimWorld::new(SimOptions::new(3));
@@ -125,8 +125,8 @@ fn the_journal_does_not_overflow_on_a_disk_that_is_too_slow() {
 }
 
 #[test]
-fn a_crash_around_a_stall_leaves_what_os_promises() {
-    seeds::run("stalls::a_crash_around_a_stall_leaves_what_os_promises", 10, |seed| {
+fn a_crash_around_a_disk_stall_keeps_the_guarantees_of_os_durability() {
+    seeds::run("stalls::a_crash_around_a_disk_stall_keeps_the_guarantees_of_os_durability", 10, |seed| {
         let (world, mut prng) = (SimWorld::new(SimOptions::varied(seed)), Prng::new(seed));
         let retention_bytes = prng.pick(&[None, Some(200_000)]);
         let (server, id) = started(&world, LogOptions { retention_bytes, ..os_options() });
@@ -152,7 +152,8 @@ fn a_crash_around_a_stall_leaves_what_os_promises() {
     });
 }
 
-/// Retention deletes the segment that the last checkpoint names. A start still finds its file, so the journal need not keep anything.
+/// Retention deletes the segment that the last checkpoint refers to. Recovery still finds its file, so the
+/// journal need not keep its records.
 #[test]
 fn retention_does_not_make_appends_wait_for_a_checkpoint() {
     let world = SimWorld::new(SimOptions::new(4));
@@ -204,10 +205,10 @@ fn small_segments_are_closed_in_groups() {
     assert_eq!(count(".snapshot"), count(".log") - 1);
 }
 
-/// Appends run beside the checkpoint's syncs of earlier segments, one of which may fail.
+/// Appends run concurrently with the checkpoint's syncs of earlier segments, one of which may fail.
 #[test]
-fn direct_appends_beside_a_slow_checkpoint_survive_a_power_loss() {
-    seeds::run("stalls::direct_appends_beside_a_slow_checkpoint_survive_a_power_loss", 10, |seed| {
+fn direct_appends_during_a_slow_checkpoint_survive_a_power_loss() {
+    seeds::run("stalls::direct_appends_during_a_slow_checkpoint_survive_a_power_loss", 10, |seed| {
         let (world, mut prng) = (SimWorld::new(SimOptions::varied(seed)), Prng::new(seed));
         let shared_syncs = prng.pick(&[SharedSyncs::Never, SharedSyncs::Always]);
         let options = EngineOptions { shared_syncs, ..direct_options() };

@@ -1,4 +1,5 @@
-//! Directories of a Kafka that gives topics no ids: each topic has one here, and no file that Kafka would trip over.
+//! Directories from a Kafka without topic ids: Thalweg gives each topic an id, but writes no file that Kafka
+//! would reject.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use crate::harness::{Server, engine_options, small_options};
 
 const DRAWN: Uuid = Uuid::from_u128(0x9029_7e6a_a3ab_4131_bf2d_8a54_8ed1_9d11);
 
-/// `t` with a partition in each of two log directories, both with one record.
+/// Topic `t` with one partition in each of two log directories, both with one record.
 fn world() -> SimWorld {
     let world = SimWorld::new(SimOptions::new(51));
     for (place, directory) in ["/data/t-0", "/other/t-1"].into_iter().enumerate() {
@@ -36,7 +37,7 @@ fn partition(topic: Uuid, index: i32) -> PartitionId {
     PartitionId { topic, index }
 }
 
-/// The files of a partition that say a topic id.
+/// The files in these partition directories that contain a topic id.
 fn marks(world: &SimWorld, directories: &[&str]) -> Vec<String> {
     let is_marked = |directory: &&&str| {
         let entries = world.driver().list_dir(Path::new(directory)).unwrap();
@@ -45,9 +46,9 @@ fn marks(world: &SimWorld, directories: &[&str]) -> Vec<String> {
     directories.iter().filter(is_marked).map(|directory| (*directory).to_owned()).collect()
 }
 
-/// Each partition got another id, and a file with it: the server did not start, and Kafka refused the topic.
+/// If each partition got its own id and a file for it, the server would not start, and Kafka would refuse the topic.
 #[test]
-fn a_topic_without_an_id_has_one_in_all_directories_and_stays_kafkas() {
+fn a_topic_without_an_id_gets_the_same_id_in_all_directories_and_stays_usable_by_kafka() {
     let world = world();
     let topic = topic_id::of_name("t");
     let server = Server::start(&world, &options());
@@ -72,9 +73,9 @@ fn a_topic_without_an_id_has_one_in_all_directories_and_stays_kafkas() {
     assert_eq!(marks(&world, &["/data/t-0", "/other/t-1", added.unwrap()]), [""; 0]);
 }
 
-/// Kafka gives its partitions the topic's new id one after the other, and ended in between.
+/// Kafka writes a topic's new id to its partitions one at a time, and may stop in between.
 #[test]
-fn partitions_that_have_no_id_yet_get_that_of_the_others() {
+fn partitions_without_a_topic_id_get_that_of_the_topics_other_partitions() {
     let world = world();
     world.put_file("/other/t-1/partition.metadata", &partition_metadata::encode(DRAWN)).unwrap();
     let server = Server::start(&world, &options());
@@ -82,9 +83,9 @@ fn partitions_that_have_no_id_yet_get_that_of_the_others() {
     assert_eq!(marks(&world, &["/data/t-0"]).len(), 1);
 }
 
-/// What the first version made of such a topic.
+/// Thalweg's first version generated a different id for each partition of such a topic.
 #[test]
-fn ids_that_were_made_up_for_each_partition_are_taken_back() {
+fn topic_ids_that_were_generated_per_partition_are_removed() {
     let world = world();
     for (directory, id) in [("/data/t-0", 0x77), ("/other/t-1", 0x78)] {
         let id = Uuid::from_u128(id << 100 | 0xff);
@@ -96,7 +97,7 @@ fn ids_that_were_made_up_for_each_partition_are_taken_back() {
     assert_eq!(marks(&world, &["/data/t-0", "/other/t-1"]), [""; 0]);
 }
 
-/// They were emptied and removed.
+/// A foreign directory whose name looks like a partition's must not be emptied and removed.
 #[test]
 fn directories_without_segments_are_left_alone_unless_they_are_empty() {
     let world = world();
@@ -110,9 +111,9 @@ fn directories_without_segments_are_left_alone_unless_they_are_empty() {
     assert_eq!(world.driver().list_dir(Path::new("/data/photos-2024")).unwrap().len(), 1);
 }
 
-/// It got another topic's id, and that one's records.
+/// Otherwise the directory would get the new topic's id, and the new topic its records.
 #[test]
-fn a_directory_of_another_topic_is_not_taken_for_a_new_partition() {
+fn a_directory_of_another_topic_is_not_reused_for_a_new_partition() {
     let world = world();
     let server = Server::start(&world, &engine_options(1));
     let id = partition(DRAWN, 0);

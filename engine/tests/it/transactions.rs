@@ -1,4 +1,5 @@
-//! Transactions in a log: what readers of committed records see is the same after every end, and nothing of it goes back.
+//! Transactions in a log: `read_committed` consumers see the same records after any kind of stop, and their
+//! view never regresses.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -58,7 +59,7 @@ fn end(server: &Server, producer_id: i64, epoch: i16, commits: bool) -> Result<A
     server.run(ID, async move { log.end_transaction(marker).await }).unwrap()
 }
 
-/// What a consumer of committed records gets, reading as Kafka's does.
+/// The batches that a `read_committed` consumer gets, filtered as Kafka's consumer does it.
 fn committed(server: &Server, from: i64, max_bytes: usize) -> Vec<u64> {
     let log = server.log(ID).unwrap();
     let read = async move {
@@ -93,13 +94,13 @@ fn committed(server: &Server, from: i64, max_bytes: usize) -> Vec<u64> {
     server.run(ID, read).unwrap()
 }
 
-/// What was done to the log.
+/// The expected state of the log.
 #[derive(Default)]
 struct Model {
-    /// By offset: number, and the transaction that decides on it.
+    /// By offset: the batch's number, and its transaction, if any.
     batches: BTreeMap<i64, (u64, Option<u64>)>,
     aborted: HashSet<u64>,
-    /// By producer: transaction and its first offset.
+    /// By producer: the open transaction and its first offset.
     open: BTreeMap<i64, (u64, i64)>,
     sequences: BTreeMap<i64, i32>,
     next: u64,
@@ -149,8 +150,8 @@ impl Model {
 }
 
 #[test]
-fn committed_readers_see_the_same_after_every_end() {
-    seeds::run("transactions::committed_readers_see_the_same_after_every_end", 150, |seed| {
+fn read_committed_consumers_see_the_same_records_after_any_kind_of_stop() {
+    seeds::run("transactions::read_committed_consumers_see_the_same_records_after_any_kind_of_stop", 150, |seed| {
         let mut prng = Prng::new(seed);
         let mut world = SimWorld::new(SimOptions::new(seed));
         let shards = prng.between(1, 2) as u16;
@@ -178,7 +179,7 @@ fn committed_readers_see_the_same_after_every_end() {
 }
 
 #[test]
-fn a_transaction_begins_only_with_a_pass_and_a_late_batch_is_in_none() {
+fn a_transaction_begins_only_with_a_verification_guard_and_a_late_batch_is_rejected() {
     let server = Server::start(&SimWorld::new(SimOptions::new(1)), &engine_options(1));
     create(&server, options());
     let refused = |outcome: Result<Appended, AppendError>| match outcome.unwrap_err() {
@@ -208,7 +209,7 @@ fn a_transaction_begins_only_with_a_pass_and_a_late_batch_is_in_none() {
 }
 
 #[test]
-fn compaction_takes_aborted_records_at_once_and_markers_later() {
+fn compaction_removes_aborted_records_at_once_and_markers_later() {
     let options = LogOptions {
         compact: true,
         min_cleanable_dirty_ratio: 0.01,
@@ -225,7 +226,7 @@ fn compaction_takes_aborted_records_at_once_and_markers_later() {
         append(&server, batch(round as u64, &key, Some((9, 0, round))), true).unwrap();
         end(&server, 9, 0, round % 2 == 0).unwrap();
     }
-    // Newer records of all keys, and an open transaction that is left alone.
+    // Append newer records for all keys, and an open transaction that compaction must not touch.
     for round in 0..3_u64 {
         append(&server, batch(10 + round, &[b'a' + 2 * round as u8], None), false).unwrap();
     }
@@ -248,7 +249,7 @@ fn compaction_takes_aborted_records_at_once_and_markers_later() {
         batches(server).iter().filter(|batch| BatchView::parse(batch).unwrap().is_control()).count()
     };
     assert_eq!(markers(&server), 6, "readers may be in the middle of a transaction");
-    // A pass needs something to do.
+    // Append more records, because a compaction pass runs only if the log is dirty.
     for step in 2..5 {
         end(&server, 77, 0, true).unwrap();
         fill(100 * step..100 * step + 10);

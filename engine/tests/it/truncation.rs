@@ -10,7 +10,7 @@ use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transa
 use crate::seeds;
 
 impl Replica {
-    /// Raises the high watermark to the log end offset.
+    /// The producer and transaction state, after raising the high watermark to the log end offset.
     fn state(&self) -> State {
         self.commit();
         let log = &self.log;
@@ -28,22 +28,22 @@ impl Replica {
     }
 }
 
-/// Ids are below this. In a random history the even ones are transactional.
+/// Producer ids are below this. In a random history, the even ones are transactional.
 const PRODUCERS: i64 = 6;
 
 #[derive(Debug, Default, PartialEq)]
 struct State {
-    /// Sequence and offset, by producer.
+    /// The sequence and offset of each producer's last batch.
     last_batches: BTreeMap<i64, (i32, i64)>,
-    /// The first offset, by producer.
+    /// The first offset of each producer's open transaction.
     open: BTreeMap<i64, i64>,
-    /// Producer, first offset, and the marker's offset.
+    /// The producer id, first offset and marker offset of each aborted transaction.
     aborted: Vec<(i64, i64, i64)>,
     last_stable: i64,
 }
 
 impl State {
-    /// Of a log that never had other batches.
+    /// The expected state of a log that has only ever had these batches.
     fn of(batches: &[Batch]) -> State {
         let mut state = State::default();
         for (batch, offset) in batches.iter().zip(0..) {
@@ -67,7 +67,8 @@ impl State {
     }
 }
 
-/// A batch that may follow `history`. Producers with high ids are rare, so that their state lies far back.
+/// A random batch that may follow `history`. Producers with high ids are rare, so that their last batches lie
+/// far back in the log.
 fn next_batch(history: &[Batch], prng: &mut Prng) -> Batch {
     let id = prng.below(PRODUCERS as u64).min(prng.below(PRODUCERS as u64)) as i64;
     let sequence = State::of(history).last_batches.get(&id).map_or(0, |(last, _)| last + 1);
@@ -89,7 +90,8 @@ fn the_state_is_that_of_a_log_that_never_had_the_truncated_batches() {
             (0..prng.between(1, 60)).for_each(|_| history.push(next_batch(&history, &mut prng)));
             follower.copy(&history[copied..]);
             if prng.chance(0.5) {
-                // A replicated marker is forgotten at the next checkpoint, and an unclean election truncates below it.
+                // The log drops a replicated marker from memory at the next checkpoint, and an unclean
+                // election truncates below it.
                 assert_eq!(follower.state(), State::of(&history), "round {round}, before");
                 follower.wait(5);
             }
@@ -106,9 +108,9 @@ fn the_state_is_that_of_a_log_that_never_had_the_truncated_batches() {
     });
 }
 
-/// Memory has only a producer's last five batches.
+/// Only a producer's last five batches are kept in memory.
 #[test]
-fn a_producer_that_loses_many_batches_goes_on_after_the_last_one_that_is_left() {
+fn a_producer_with_many_truncated_batches_continues_after_its_last_remaining_one() {
     let mut batches = vec![idempotent(1, 0), idempotent(1, 1)];
     batches.extend([Batch::Plain; 100]);
     batches.extend((2..10).map(|sequence| idempotent(1, sequence)));
@@ -158,13 +160,13 @@ fn a_truncated_abort_does_not_hide_the_records_that_take_its_offsets() {
     follower.truncate(1);
     let batches = [Batch::Plain, transactional(2, 0), marker(2, true)];
     follower.copy(&batches[1..]);
-    // The first start replays the journal, and only the second one believes the indexes for these offsets.
+    // The first start replays the journal, and only the second one relies on the indexes for these offsets.
     assert_eq!(follower.restart().restart().state(), State::of(&batches));
 }
 
-/// The replay put the marker into an earlier segment, and left the index of the segment that had it.
+/// The replay puts the marker into an earlier segment, and leaves the index of the marker's original segment behind.
 #[test]
-fn a_truncated_abort_is_also_taken_out_of_an_index_that_a_replay_has_left_behind() {
+fn a_truncated_abort_is_also_removed_from_an_index_that_a_replay_left_behind() {
     let batches = [Batch::Plain, Batch::Plain, transactional(2, 0), marker(2, false)];
     let follower = Replica::with(&batches);
     let abort = AbortedTransaction { producer_id: 2, first_offset: 2, last_offset: 3, last_stable_offset: 4 };
@@ -194,7 +196,7 @@ fn a_producer_whose_new_epoch_is_truncated_begins_it_again() {
 }
 
 #[test]
-fn a_log_that_begins_again_at_its_leaders_start_has_no_state() {
+fn a_full_truncation_clears_the_producer_and_transaction_state() {
     let follower =
         Replica::with(&[idempotent(1, 0), transactional(2, 0), marker(2, false), transactional(4, 0)]);
     follower.run(async |log| log.begin_at(9).await).unwrap();
@@ -217,7 +219,7 @@ fn a_truncation_lowers_the_high_watermark_and_drops_later_epochs() {
     assert_eq!((log.end(), log.last_epoch()), (2, 1));
 }
 
-/// The checkpoint says where the log ends before the indexes do.
+/// The checkpoint records the new log end before the indexes are truncated.
 #[test]
 fn a_crash_during_a_truncation_leaves_no_abort_behind() {
     let mut batches = vec![Batch::Plain, transactional(2, 0), marker(2, false)];
@@ -237,7 +239,7 @@ fn a_crash_during_a_truncation_leaves_no_abort_behind() {
 }
 
 #[test]
-fn a_truncation_takes_bytes_and_segments_and_the_last_one_left_fills_up_again() {
+fn a_truncation_removes_bytes_and_segments_and_the_last_remaining_segment_is_reused() {
     let follower = Replica::with(&[Batch::Plain; 12]);
     let batch_bytes = Batch::Plain.bytes().len() as u64;
     for (target, end, segments) in
@@ -277,7 +279,7 @@ fn a_truncation_at_or_above_the_log_end_drops_an_epoch_without_records() {
 }
 
 #[test]
-fn a_truncated_timestamp_is_not_the_greatest_any_more() {
+fn a_truncated_record_does_not_count_for_the_max_timestamp() {
     let follower = Replica::with(&[1, 3, 2, 9].map(|ms| Batch::Timed(NOW_MS + ms)));
     follower.truncate(3);
     follower.commit();

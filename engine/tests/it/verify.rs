@@ -1,4 +1,5 @@
-//! `verify` on real files that simulated brokers wrote: silent after any crash, and precise about damage.
+//! Runs `verify` on real files that simulated brokers wrote. It must report nothing after any crash, and
+//! locate corruption precisely.
 
 use std::cell::RefCell;
 use std::fs;
@@ -19,7 +20,7 @@ use crate::faults::{append, create, numbered};
 use crate::harness::{LIMIT, Server, engine_options, small_options, split};
 use crate::oracle::{Oracle, Survival};
 use crate::workload::{Clients, Mix};
-use crate::{batch, seeds, set_aside};
+use crate::{batch, seeds, spill};
 
 /// A copy of a simulated disk in the file system.
 struct Exported {
@@ -69,7 +70,7 @@ impl Exported {
         files
     }
 
-    /// The damage while a file has other content.
+    /// The corrupt offset ranges that `verify` reports while `change` is applied to a file.
     fn with(&self, file: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Vec<Option<RangeInclusive<i64>>> {
         let original = fs::read(file).unwrap();
         let mut changed = original.clone();
@@ -141,9 +142,9 @@ fn base_of(segment: &Path) -> i64 {
 }
 
 #[test]
-fn no_crash_and_no_clean_shutdown_leaves_damage() {
-    seeds::run("verify::no_crash_and_no_clean_shutdown_leaves_damage", 12, |seed| {
-        // Only a whole sector of zeros shows that a file was torn, and not damaged later.
+fn no_corruption_is_reported_after_any_crash_or_clean_shutdown() {
+    seeds::run("verify::no_corruption_is_reported_after_any_crash_or_clean_shutdown", 12, |seed| {
+        // Only a whole sector of zeros shows that a file was torn by a crash, and not corrupted later.
         let sim = SimOptions { tear_within_sectors: false, short_file_io: 0.0, ..SimOptions::varied(seed) };
         let (mut world, mut prng) = (SimWorld::new(sim), Prng::new(seed));
         let (mix, oracle) = (Mix::random(&mut prng), Rc::new(RefCell::new(Oracle::default())));
@@ -172,7 +173,7 @@ fn no_crash_and_no_clean_shutdown_leaves_damage() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_segment_names_exactly_its_batch() {
+fn a_flipped_bit_in_a_segment_is_reported_for_exactly_its_batch() {
     let exported = stopped();
     let segments = exported.files(".log");
     for segment in [&segments[0], &segments[1], segments.last().unwrap()] {
@@ -211,7 +212,8 @@ fn a_flipped_bit_is_found_in_every_other_kind_of_file() {
     for file in files {
         let name = file.file_name().unwrap().to_str().unwrap();
         for at in 0..fs::metadata(&file).unwrap().len().min(100) as usize {
-            // Nothing contradicts a last stable offset that no other transaction bounds, or an entry for another partition.
+            // A change is undetectable in a last stable offset that no other transaction bounds, or in an
+            // entry for another partition.
             if name.ends_with(".txnindex") && at % 34 >= 26
                 || name.starts_with("log-start") && (4..12).contains(&at)
             {
@@ -324,7 +326,7 @@ fn a_flipped_bit_in_the_journal_is_damage_and_a_torn_last_commit_is_not() {
 #[test]
 fn a_flipped_bit_in_a_spill_file_is_damage() {
     let world = SimWorld::new(SimOptions::new(1));
-    drop(set_aside::beside_a_failing_log(&world));
+    drop(spill::beside_a_failing_log(&world));
     let exported = Exported::of(&world.process_kill());
     let spill = files_in(&exported.path(""))
         .into_iter()

@@ -16,19 +16,19 @@ use uuid::Uuid;
 
 use crate::batch::{self, BatchId, Sequenced};
 use crate::harness::{Server, small_options, split};
-use crate::oracle::{Known, Oracle, Producer, Stage, Unanswered};
+use crate::oracle::{Known, Oracle, Producer, Stage, Unacked};
 
-/// Bounds a round of a workload that never pauses.
+/// The most batches per round, which bounds a workload that never pauses.
 const BATCHES_PER_ROUND: usize = 40;
 
-/// What the clients do.
+/// The mix of operations that the clients perform.
 #[derive(Clone, Copy, Debug)]
 pub struct Mix {
     pub slots: usize,
     pub durability: Durability,
-    /// Topics are removed and created again, records deleted, checkpoints forced, partitions
-    /// moved to another directory.
-    pub unrest: bool,
+    /// Whether topics are removed and recreated, records deleted, checkpoints forced, and partitions moved to
+    /// another directory.
+    pub has_admin_operations: bool,
     /// Longest pause between two batches of a producer, microseconds.
     pub pause_us: u64,
 }
@@ -38,7 +38,7 @@ impl Mix {
         Mix {
             slots: usize::try_from(prng.between(1, 5)).unwrap(),
             durability: prng.pick(&[Durability::Disk, Durability::Disk, Durability::Os]),
-            unrest: prng.chance(0.7),
+            has_admin_operations: prng.chance(0.7),
             pause_us: prng.pick(&[0, 500, 5_000, 50_000]),
         }
     }
@@ -88,7 +88,7 @@ impl Clients {
         self.shard(id).io.spawn("client", counted).detach();
     }
 
-    /// Starts the clients of what exists and of what is to be created.
+    /// Starts the clients for existing partitions, and for those that are still to be created.
     pub fn start(&self, prng: &mut Prng) {
         for slot in 0..self.mix.slots {
             let name = TopicPartition { topic: format!("topic{slot}"), partition: 0 };
@@ -127,7 +127,7 @@ impl Clients {
         self.oracle.borrow_mut().known(id).options = options;
     }
 
-    /// Lets every client end once it has its answers.
+    /// Makes every client stop once it has received its responses.
     pub fn stop(&self) {
         self.stopping.set(true);
     }
@@ -136,7 +136,7 @@ impl Clients {
         self.running.get() == 0
     }
 
-    /// One partition's owner: creates it, lets others use it, and now and then removes it and starts anew.
+    /// The task that owns one partition: it creates it, starts its clients, and occasionally removes and recreates it.
     async fn own(self, name: TopicPartition, first: PartitionId, mut create: bool, mut prng: Prng) {
         let mut id = first;
         loop {
@@ -145,7 +145,7 @@ impl Clients {
             }
             let Some(log) = self.shard(id).storage.log(id) else { panic!("{name} is not there") };
             self.start_users(id, &log, &mut prng);
-            let gone = self.trouble(id, &log, &mut prng).await;
+            let gone = self.run_admin_operations(id, &log, &mut prng).await;
             if !gone {
                 return;
             }
@@ -180,9 +180,9 @@ impl Clients {
         self.spawn(id, async move { clients.consume(id, log, prng).await });
     }
 
-    /// Deletes records, checkpoints, and in the end perhaps removes the partition. True when it did.
-    async fn trouble(&self, id: PartitionId, log: &Rc<Log>, prng: &mut Prng) -> bool {
-        if !self.mix.unrest {
+    /// Deletes records, forces checkpoints, and finally may remove the partition. Returns true if it did.
+    async fn run_admin_operations(&self, id: PartitionId, log: &Rc<Log>, prng: &mut Prng) -> bool {
+        if !self.mix.has_admin_operations {
             return false;
         }
         let (io, storage) = (self.shard(id).io.clone(), Rc::clone(&self.shard(id).storage));
@@ -236,16 +236,16 @@ impl Clients {
         self.oracle.borrow_mut().known(id).deleted = reached;
     }
 
-    /// One producer: first what it has no answer to, then new batches, several in flight.
+    /// One producer: it retries its unacknowledged batches, and then sends new ones, with several in flight.
     async fn produce(self, id: PartitionId, log: Rc<Log>, index: usize, mut prng: Prng) {
         let io = self.shard(id).io.clone();
         let producer_id = self.oracle.borrow_mut().known(id).producers[index].producer_id;
         let retries = {
             let mut oracle = self.oracle.borrow_mut();
             let producer = &mut oracle.known(id).producers[index];
-            // Without a sequence a retry could be a second copy: such a producer gives up on it.
-            producer.unanswered.retain(|_| producer_id >= 0);
-            producer.unanswered.clone()
+            // Without a sequence number a retry could create a duplicate, so a non-idempotent producer does not retry.
+            producer.unacked.retain(|_| producer_id >= 0);
+            producer.unacked.clone()
         };
         let mut flying: Vec<Task<bool>> = Vec::new();
         for retry in retries {
@@ -289,13 +289,13 @@ impl Clients {
         let base_sequence = producer.next_sequence;
         producer.next_sequence += records as i32;
         let sequenced = (producer_id >= 0).then_some(Sequenced { producer_id, base_sequence });
-        producer.unanswered.push(Unanswered { id });
+        producer.unacked.push(Unacked { id });
         let bytes = batch::build(id, records, batch::value_bytes(prng), now_ms, sequenced);
         known.sent.insert(id, bytes);
         id
     }
 
-    /// Resolves to whether the partition still takes batches.
+    /// Sends a batch. The task returns whether the partition still accepts batches.
     fn send(&self, io: &Io, id: PartitionId, log: &Rc<Log>, index: usize, batch: BatchId) -> Task<bool> {
         let (oracle, log) = (Rc::clone(&self.oracle), Rc::clone(log));
         let bytes: Bytes = oracle.borrow_mut().known(id).sent[&batch].clone();
@@ -307,7 +307,7 @@ impl Clients {
             match answer {
                 Ok(appended) => {
                     known.note_acked(appended.base_offset, batch);
-                    known.producers[index].unanswered.retain(|waiting| waiting.id != batch);
+                    known.producers[index].unacked.retain(|waiting| waiting.id != batch);
                     true
                 }
                 Err(AppendError::Removed) if matches!(known.stage, Stage::Removing | Stage::Removed) => false,
@@ -316,7 +316,7 @@ impl Clients {
         })
     }
 
-    /// One reader: from somewhere on to the end, again and again.
+    /// One reader: it repeatedly reads from a random offset to the end of the log.
     async fn consume(self, id: PartitionId, log: Rc<Log>, mut prng: Prng) {
         let io = self.shard(id).io.clone();
         let mut offset = log.log_start();
@@ -337,7 +337,7 @@ impl Clients {
 }
 
 impl Clients {
-    /// Takes down what a reader was given. Returns where it goes on; None when the partition is gone.
+    /// Records the result of a read. Returns the next offset, or `None` if the partition is gone.
     fn note_read(
         &self,
         id: PartitionId,
@@ -361,10 +361,10 @@ impl Clients {
     }
 }
 
-/// A checkpoint of a log's directory.
+/// Forces a checkpoint of a log's directory.
 async fn checkpoint(storage: Rc<Storage>, log: Rc<Log>) {
     let volume = log.volume();
-    // One that fails because a partition goes away under it is made again by the storage's own task.
+    // If the checkpoint fails because a partition is removed meanwhile, the storage's background task retries it.
     let mut failures = Vec::new();
     while failures.len() < 20 {
         match storage.checkpoint(&volume, false).await {

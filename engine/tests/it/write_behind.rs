@@ -1,4 +1,5 @@
-//! Logs that do not wait for the disk: what is acknowledged outlives the process, and a power loss leaves a whole prefix.
+//! Logs that do not wait for the disk: acknowledged records survive a process crash, and a power loss leaves
+//! a gap-free prefix.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,7 +21,7 @@ fn create_os(server: &Server, topic: u128) -> PartitionId {
     id
 }
 
-/// Appends many times what the cached journal holds.
+/// Appends the batches `numbers`. The tests use it to fill the cached journal many times over.
 fn fill(server: &Server, id: PartitionId, numbers: std::ops::RangeInclusive<u64>) {
     for number in numbers {
         append(server, id, numbered(number, 5_000)).unwrap();
@@ -28,9 +29,9 @@ fn fill(server: &Server, id: PartitionId, numbers: std::ops::RangeInclusive<u64>
 }
 
 #[test]
-fn the_end_of_the_process_takes_nothing_although_the_journal_went_round() {
+fn a_process_crash_loses_nothing_after_the_journal_wrapped_around() {
     seeds::run(
-        "write_behind::the_end_of_the_process_takes_nothing_although_the_journal_went_round",
+        "write_behind::a_process_crash_loses_nothing_after_the_journal_wrapped_around",
         20,
         |seed| {
             let world = SimWorld::new(SimOptions::varied(seed));
@@ -46,12 +47,12 @@ fn the_end_of_the_process_takes_nothing_although_the_journal_went_round() {
 
 /// A log on a disk that takes 300 ms for a write.
 fn on_a_slow_disk(seed: u64) -> (SimWorld, Server, PartitionId) {
-    with_room_behind(seed, 1 << 20)
+    with_write_behind_bytes(seed, 1 << 20)
 }
 
-fn with_room_behind(seed: u64, bytes: u64) -> (SimWorld, Server, PartitionId) {
+fn with_write_behind_bytes(seed: u64, bytes: u64) -> (SimWorld, Server, PartitionId) {
     let world = SimWorld::new(SimOptions::new(seed));
-    // Not the journal's writes: the simulation cannot tell that those end in the page cache.
+    // Do not stall journal writes: the simulation does not model that they only reach the page cache.
     world.inject(Fault::stall(Duration::from_millis(300)).on(OpKind::Write).path("/topic"));
     let options = EngineOptions { write_behind_bytes: Some(bytes), ..engine_options(1) };
     let server = Server::start(&world, &options);
@@ -60,7 +61,7 @@ fn with_room_behind(seed: u64, bytes: u64) -> (SimWorld, Server, PartitionId) {
     (world, server, id)
 }
 
-/// From now on each log stays in one segment.
+/// Sets a segment size that keeps each log in one segment from now on.
 fn in_one_file(server: &Server, logs: &[PartitionId]) {
     for id in logs {
         let options = LogOptions { durability: Durability::Os, segment_bytes: 1 << 30, ..small_options() };
@@ -69,7 +70,7 @@ fn in_one_file(server: &Server, logs: &[PartitionId]) {
     server.runner.run_for(Duration::from_secs(6)).unwrap();
 }
 
-/// A disk too slow for what is appended: the kernel takes it, and readers get it from there.
+/// The disk is slower than the appends. The page cache absorbs the data, and readers get it from there.
 #[test]
 fn a_burst_does_not_wait_for_the_disk() {
     let (world, server, id) = on_a_slow_disk(3);
@@ -82,9 +83,9 @@ fn a_burst_does_not_wait_for_the_disk() {
     assert_eq!(ids(&server, id), (1..=100).collect::<Vec<_>>());
 }
 
-/// The kernel may write one file after the other: room is free as soon as any of them is written.
+/// The kernel may write back one file at a time. Journal space must become free as soon as any file is written.
 #[test]
-fn what_waits_for_one_file_does_not_wait_for_all() {
+fn stalled_writeback_of_one_file_does_not_block_appends_to_another() {
     let (world, server, first) = on_a_slow_disk(5);
     let second = create_os(&server, 2);
     in_one_file(&server, &[first, second]);
@@ -101,10 +102,10 @@ fn what_waits_for_one_file_does_not_wait_for_all() {
     assert_eq!(ids(&server, second), (1..=600).collect::<Vec<_>>());
 }
 
-/// However many writes of a file the kernel has, it is open once.
+/// A file is opened only once, however many of its writes are pending in the kernel.
 #[test]
-fn a_burst_opens_no_file_for_each_write() {
-    let (world, server, id) = with_room_behind(6, 64 << 20);
+fn a_burst_does_not_open_a_file_for_each_write() {
+    let (world, server, id) = with_write_behind_bytes(6, 64 << 20);
     in_one_file(&server, &[id]);
     fill(&server, id, 1..=10);
     world.set_open_files_max(40);
@@ -113,11 +114,11 @@ fn a_burst_opens_no_file_for_each_write() {
     assert_eq!(ids(&server, id), (1..=6_000).collect::<Vec<_>>());
 }
 
-/// Behind a long queue of the disk each wait for a range takes as long, whatever its size. Producers must not get room for one small
-/// write at a time.
+/// Behind a long disk queue, each wait for writeback takes equally long, whatever the size of its range. So
+/// producers must not get space for only one small write per wait.
 #[test]
-fn ranges_that_follow_on_are_waited_for_together() {
-    let (world, server, id) = with_room_behind(10, 8 << 20);
+fn adjacent_ranges_share_one_wait_for_writeback() {
+    let (world, server, id) = with_write_behind_bytes(10, 8 << 20);
     in_one_file(&server, &[id]);
     let wait = Duration::from_secs(10);
     world.inject(Fault::stall(wait).on(OpKind::WriteBack));
@@ -130,7 +131,7 @@ fn ranges_that_follow_on_are_waited_for_together() {
     assert_eq!(ids(&server, id).last(), Some(&8_000));
 }
 
-/// The kernel may have something of a topic's files when another of its name is made.
+/// The kernel may still be writing a deleted topic's files when a new topic with the same name is created.
 #[test]
 fn a_topic_does_not_get_the_files_of_one_that_was_deleted() {
     let (world, server, first) = on_a_slow_disk(7);
@@ -148,7 +149,7 @@ fn a_topic_does_not_get_the_files_of_one_that_was_deleted() {
     assert_eq!(ids(&server, second), (1_001..=1_060).collect::<Vec<_>>());
 }
 
-/// Segments may take over more slowly than the journal. What they have not is in memory, which is not endless.
+/// Segments may be flushed more slowly than the journal is written. The unflushed data is in memory, which is limited.
 #[test]
 fn memory_is_bounded_while_the_disk_lags() {
     let world = SimWorld::new(SimOptions::new(8));
@@ -169,7 +170,7 @@ fn memory_is_bounded_while_the_disk_lags() {
     assert_eq!(ids(&server, id), (1..=120).collect::<Vec<_>>());
 }
 
-/// What the kernel could not write may be lost: nothing is acknowledged after that.
+/// Data that the kernel failed to write back may be lost, so nothing is acknowledged afterwards.
 #[test]
 fn a_failed_write_back_fences_the_directory() {
     let (world, server, id) = on_a_slow_disk(4);
@@ -178,8 +179,8 @@ fn a_failed_write_back_fences_the_directory() {
     assert!(refused.is_some(), "appends went on");
 }
 
-/// Returns whether the power loss left something behind the end of the log.
-fn lose_power_and_go_on(seed: u64) -> bool {
+/// Returns whether the power loss left torn data after the end of the log.
+fn lose_power_and_continue(seed: u64) -> bool {
     let world = SimWorld::new(SimOptions::varied(seed));
     let mut prng = Prng::new(seed);
     let server = Server::start(&world, &engine_options(1));
@@ -193,7 +194,7 @@ fn lose_power_and_go_on(seed: u64) -> bool {
     let server = Server::start(&world, &engine_options(1));
     let left = ids(&server, id);
     let was_cut = world.live_image().keys().any(|path| path.to_string_lossy().ends_with(".torn"));
-    // As long as what was lost: what lies behind would follow on.
+    // The new batches are as large as the lost ones, so stale data after them would look like a valid continuation.
     fill(&server, id, 2_001..=2_003);
     drop(server);
     let server = Server::start(&world.process_kill(), &engine_options(1));
@@ -202,9 +203,10 @@ fn lose_power_and_go_on(seed: u64) -> bool {
     was_cut
 }
 
-/// The second power loss leaves a new batch in the segment alone, which ends where the batches that were set aside begin.
+/// After the second power loss, a new batch is only in the segment, and it ends where the batches dropped
+/// after the first one begin.
 #[test]
-fn what_one_power_loss_took_does_not_come_back_after_the_next() {
+fn records_lost_in_one_power_loss_do_not_reappear_after_the_next() {
     let world = SimWorld::new(SimOptions::new(1));
     let server = Server::start(&world, &engine_options(1));
     let id = create_os(&server, 1);
@@ -225,7 +227,7 @@ fn what_one_power_loss_took_does_not_come_back_after_the_next() {
     let server = Server::start(&world, &engine_options(1));
     assert_eq!(ids(&server, id), [1, 2, 3]);
     let epoch = server.log(id).unwrap().leader_epoch();
-    // So that there is a cached journal.
+    // Append with `durability=os`, so that a cached journal exists.
     fill(&server, create_os(&server, 2), 1..=1);
     drop(server);
     let (world, mut new) = (world.process_kill(), numbered(100, 5_000).to_vec());
@@ -236,17 +238,17 @@ fn what_one_power_loss_took_does_not_come_back_after_the_next() {
 }
 
 #[test]
-fn what_a_power_loss_took_does_not_come_back_behind_what_follows() {
+fn records_lost_in_a_power_loss_do_not_reappear_after_new_records() {
     let cut = AtomicUsize::new(0);
-    seeds::run("write_behind::what_a_power_loss_took_does_not_come_back_behind_what_follows", 60, |seed| {
-        cut.fetch_add(usize::from(lose_power_and_go_on(seed)), Ordering::Relaxed);
+    seeds::run("write_behind::records_lost_in_a_power_loss_do_not_reappear_after_new_records", 60, |seed| {
+        cut.fetch_add(usize::from(lose_power_and_continue(seed)), Ordering::Relaxed);
     });
     assert!(cut.into_inner() > 0, "no power loss left a hole");
 }
 
-/// Those to the other directories find their share of the memory.
+/// Producers to the other directories still get their share of the memory.
 #[test]
-fn a_directory_that_lags_holds_up_its_own_producers_alone() {
+fn a_slow_directory_blocks_only_its_own_producers() {
     let world = SimWorld::new(SimOptions::new(9));
     let dirs = vec!["/data0".into(), "/data1".into()];
     let options = EngineOptions { dirs, journal_bytes_max: 1 << 30, ..engine_options(1) };

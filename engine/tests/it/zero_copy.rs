@@ -65,7 +65,7 @@ impl Rig {
         Rig { runner, client, freed }
     }
 
-    /// Reads to the end in random steps. `check` sees the bytes so far after each.
+    /// Reads to the end in random steps. After each step, `check` gets the number of bytes received so far.
     fn read_slowly(&self, check: impl Fn(usize)) -> ZeroCopyStats {
         let mut received = Vec::new();
         while !self.client.is_at_end() {
@@ -135,8 +135,8 @@ fn short_sends_and_fallbacks_lose_no_byte() {
 }
 
 #[test]
-fn a_reset_releases_everything_and_is_no_refusal() {
-    seeds::run("zero_copy::a_reset_releases_everything_and_is_no_refusal", 5, |seed| {
+fn a_connection_reset_releases_all_buffers_and_does_not_count_as_a_zero_copy_refusal() {
+    seeds::run("zero_copy::a_connection_reset_releases_all_buffers_and_does_not_count_as_a_zero_copy_refusal", 5, |seed| {
         let rig = Rig::new(whole_sends(seed), ZeroCopyMode::Pins, 2 * RESPONSE_BYTES);
         assert_eq!(rig.freed(), 0);
         rig.client.reset();

@@ -31,7 +31,7 @@ pub enum Action {
     RestoreLogDir,
     CopyOverLogDir,
     RunKafka,
-    /// Not an operator's doing, but a disk's.
+    /// A disk fault, rather than an operator's action.
     ZeroBlock,
 }
 
@@ -62,7 +62,7 @@ impl Action {
         ZeroBlock,
     ];
 
-    /// It takes no record away, so the broker has to serve all of them and refuse nothing.
+    /// Whether the action removes no record, so that the broker must serve all records and refuse nothing.
     pub fn is_harmless(self) -> bool {
         matches!(
             self,
@@ -79,12 +79,12 @@ impl Action {
         matches!(self, RemoveSegments | RestorePartition | CopyOverPartition | RestoreSegment)
     }
 
-    /// It overwrites or removes journal files.
+    /// Whether the action overwrites or removes journal files.
     pub fn takes_journals(self) -> bool {
         matches!(self, RemoveJournals | RemoveOwnFiles) || self.restores_log_dir()
     }
 
-    /// It puts an earlier state in place of all that would show a later one.
+    /// Whether the action restores an earlier state of a log directory, which replaces all evidence of a later state.
     pub fn restores_log_dir(self) -> bool {
         matches!(self, RestoreLogDir | CopyOverLogDir)
     }
@@ -95,7 +95,7 @@ impl Action {
 pub struct Operator {
     /// Each path that was changed, and where its previous content is.
     undo: Vec<(PathBuf, Option<PathBuf>)>,
-    /// Directories outside the log directories that have a copy with hard links.
+    /// Backups made with hard links, outside the log directories.
     pub backups: Vec<PathBuf>,
     /// Segments that were put back below the start of their log.
     pub restored: Vec<PathBuf>,
@@ -114,7 +114,7 @@ impl Operator {
         }
     }
 
-    /// Moves a file or directory out of the way. Returns where it is.
+    /// Moves a file or directory out of the way, and returns its new path.
     fn take(&mut self, world: &SimWorld, path: &Path, prng: &mut Prng) -> PathBuf {
         let kept = elsewhere(world, path, prng);
         let is_there = exists(world, path);
@@ -125,7 +125,7 @@ impl Operator {
         kept
     }
 
-    /// As `take`, and leaves a copy in its place.
+    /// Like `take`, but leaves a copy at the original path.
     fn save(&mut self, world: &SimWorld, dir: &Path, prng: &mut Prng) {
         let now = Copy::of(world, &[dir.to_path_buf()], true);
         self.take(world, dir, prng);
@@ -136,7 +136,7 @@ impl Operator {
         paths.into_iter().for_each(|path| drop(self.take(world, &path, prng)));
     }
 
-    /// It does nothing where it has nothing to act on.
+    /// Applies `action`. It does nothing if the files that it needs do not exist.
     pub fn apply(&mut self, action: Action, machine: &Machine, earlier: &Copy, prng: &mut Prng) {
         let (world, dirs) = (&machine.world, &machine.options.dirs);
         let dir = dirs[prng.below(dirs.len() as u64) as usize].clone();
@@ -161,7 +161,7 @@ impl Operator {
                 let is_derived = |path: &PathBuf| {
                     name_of(path).ends_with(pattern) && !name_of(path).starts_with("thalweg")
                 };
-                // Not to be undone: the start has made new ones.
+                // This removal is never undone, because the start rebuilds these files.
                 files(world, &dir)
                     .iter()
                     .filter(|path| is_derived(path))
@@ -270,7 +270,8 @@ impl Operator {
             }
             (RestoreDeletedSegments, _) => {
                 let first = now.first().map_or(0, |first| base_offset(first));
-                // Only those that were complete, and so are what the log has deleted.
+                // Restore only segments that were complete in the old copy, so that they equal those that the
+                // log deleted.
                 for pair in old_segments.windows(2).filter(|pair| base_offset(&pair[1]) <= first) {
                     let path = directory.join(name_of(&pair[0]));
                     put(world, &path, &earlier.0[&pair[0]]);
@@ -282,7 +283,7 @@ impl Operator {
     }
 }
 
-/// All of them, or one.
+/// Randomly picks either all of the paths, or one.
 fn some_of(all: Vec<PathBuf>, prng: &mut Prng) -> Vec<PathBuf> {
     if all.is_empty() || prng.chance(0.4) {
         all

@@ -7,12 +7,12 @@ use thalweg_engine::io::Driver;
 use thalweg_engine::io::sim::SimWorld;
 use thalweg_protocol::batch::BatchView;
 
-/// A stored batch. No two that a test sends have the same CRC, as far as chance allows.
+/// A stored batch. Its CRC identifies it within a test, barring a collision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Batch {
     pub offset: i64,
     pub crc: u32,
-    /// The offset after it.
+    /// The offset after the batch's last record.
     pub end: i64,
 }
 
@@ -37,7 +37,7 @@ pub fn name_of(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// The entries of a directory in order, each with whether it is one itself. None if it does not exist.
+/// The sorted entries of a directory, each with whether it is a directory. Empty if `dir` does not exist.
 pub fn entries(world: &SimWorld, dir: &Path) -> Vec<(PathBuf, bool)> {
     let listed = world.driver().list_dir(dir).unwrap_or_default();
     let mut entries = Vec::from_iter(listed.into_iter().map(|entry| (dir.join(entry.name), entry.is_dir)));
@@ -69,8 +69,8 @@ pub fn batches_in(world: &SimWorld, files: &[PathBuf]) -> BTreeSet<Batch> {
     files.iter().flat_map(|path| valid_prefix(&world.read_file(path).unwrap_or_default()).0).collect()
 }
 
-/// The batches of a partition that an offset leads to. A segment from before a rewind of the log may have others, at or above the
-/// base offset of the next. Kafka neither serves nor keeps those.
+/// The batches of a partition that a read by offset can reach. A segment from before a truncation may have
+/// others, at or above the next segment's base offset. Kafka neither serves nor keeps those.
 pub fn reachable_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> {
     let all = segments(world, directory);
     let ends = all.iter().skip(1).map(|next| base_offset(next)).chain([i64::MAX]);
@@ -80,19 +80,19 @@ pub fn reachable_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> 
     all.iter().zip(ends).flat_map(of_segment).collect()
 }
 
-/// The other batches of a partition.
+/// The batches of a partition that no read by offset can reach.
 pub fn shadowed_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> {
     &batches_in(world, &segments(world, directory)) - &reachable_batches(world, directory)
 }
 
-/// The batches in all segments below a directory, and in what was moved aside of them.
+/// The batches in all segments below a directory, including segment data that was moved aside.
 pub fn batches_below(world: &SimWorld, dir: &Path) -> BTreeSet<Batch> {
     let mut files = files(world, dir);
     files.retain(|path| name_of(path).contains(".log"));
     batches_in(world, &files)
 }
 
-/// The same without what lies behind a symbolic link, of which a copy has only the link.
+/// Like `batches_below`, but does not follow symbolic links, because a copy has only the link.
 pub fn own_batches(world: &SimWorld, dir: &Path) -> BTreeSet<Batch> {
     let mut files = segments(world, dir);
     files.retain(|path| path.ancestors().all(|above| world.read_link(above).is_none()));
@@ -104,14 +104,14 @@ pub fn own_batches(world: &SimWorld, dir: &Path) -> BTreeSet<Batch> {
 pub struct Copy(pub BTreeMap<PathBuf, Vec<u8>>);
 
 impl Copy {
-    /// `is_whole`: with the journal files, which are large.
+    /// Copies the files of `dirs`. The journal files, which are large, are included only with `is_whole`.
     pub fn of(world: &SimWorld, dirs: &[PathBuf], is_whole: bool) -> Copy {
         let all = dirs.iter().flat_map(|dir| files(world, dir));
         let wanted = all.filter(|path| is_whole || !name_of(path).starts_with("thalweg-journal."));
         Copy(wanted.filter_map(|path| Some((path.clone(), world.read_file(&path)?))).collect())
     }
 
-    /// Writes what it has below `from` to the same names below `to`.
+    /// Writes the copied files below `from` to the same relative paths below `to`.
     pub fn restore(&self, world: &SimWorld, from: &Path, to: &Path) {
         for (path, content) in self.0.iter().filter(|(path, _)| path.starts_with(from)) {
             let below = path.strip_prefix(from).unwrap();
@@ -124,7 +124,7 @@ impl Copy {
     }
 }
 
-/// Replaces a file, without changing what its other hard links have.
+/// Replaces a file, without changing the content of its other hard links.
 pub fn put(world: &SimWorld, path: &Path, content: &[u8]) {
     let _ = world.remove(path);
     world.put_file(path, content).unwrap();

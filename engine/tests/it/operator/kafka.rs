@@ -11,10 +11,10 @@ use thalweg_protocol::batch::stamp;
 use super::files::{base_offset, entries, name_of, put, segments, valid_prefix};
 use crate::faults::numbered;
 
-/// Above every epoch of Thalweg's.
+/// Kafka's leader epoch, which is above every epoch that Thalweg uses.
 const EPOCH: i32 = 1_000;
 
-/// The operator removes the guard first, if there is one.
+/// Simulates a Kafka run. The operator first removes Thalweg's guard against that, if there is one.
 pub fn run(world: &SimWorld, dir: &Path, handover: Handover, prng: &mut Prng) {
     for name in [GUARD_NAME, PLAIN_GUARD_NAME, ".kafka_cleanshutdown"] {
         let _ = world.remove(dir.join(name));

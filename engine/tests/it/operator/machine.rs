@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::files::{Batch, exists, valid_prefix};
 use crate::batch;
-use crate::harness::{LIMIT, NoStart, Server, engine_options, small_options};
+use crate::harness::{LIMIT, StartFailure, Server, engine_options, small_options};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
@@ -31,22 +31,22 @@ pub struct Topic {
     pub id: PartitionId,
     pub name: TopicPartition,
     pub durability: Durability,
-    /// A client has asked to delete the records below this offset.
+    /// A client has requested the deletion of records below this offset.
     pub deleted_below: i64,
 }
 
-/// What a consumer gets of a partition.
+/// What a consumer can read from a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Served {
     pub batches: BTreeSet<Batch>,
     /// Offsets at which a read fails.
     pub failures: BTreeSet<i64>,
-    /// Producer id, first and last offset.
+    /// The producer id, first offset and last offset of each aborted transaction.
     pub aborted: Vec<(i64, i64, i64)>,
     pub end: i64,
 }
 
-/// By partition. One that is offline is absent.
+/// The readable records of each partition. Offline partitions are absent.
 pub type Contents = BTreeMap<PartitionId, Served>;
 
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub struct Machine {
     pub world: SimWorld,
     pub options: EngineOptions,
     pub handover: Handover,
-    /// Segments are large enough to be deleted in steps.
+    /// Whether segments are large enough to be deleted in steps.
     pub is_large: bool,
     pub topics: Vec<Topic>,
 }
@@ -79,15 +79,16 @@ impl Machine {
         self.options.dirs.iter().map(|dir| dir.join(name)).find(|path| exists(&self.world, path))
     }
 
-    /// Starts as a standalone broker does: with all log directories online, it creates the logs that are missing. None: it refuses.
+    /// Starts like a standalone broker: if all log directories are online, it creates the missing logs.
+    /// Returns `None` if the start is refused.
     pub fn start(&self) -> Option<Server> {
         let server = match Server::try_start_with(&self.world, &self.options, self.handover) {
             Ok(server) => server,
-            Err(NoStart::Refused(error)) => {
+            Err(StartFailure::Refused(error)) => {
                 tracing::debug!("the start is refused: {error}");
                 return None;
             }
-            Err(NoStart::Run(error)) => panic!("the start does not end: {error:?}"),
+            Err(StartFailure::Run(error)) => panic!("the start does not end: {error:?}"),
         };
         let is_complete = server.report.failed_dirs.is_empty();
         for topic in self.topics.iter().filter(|topic| is_complete || server.log(topic.id).is_some()) {
@@ -96,7 +97,7 @@ impl Machine {
         Some(server)
     }
 
-    /// A refusal shows in the contents.
+    /// Creates a topic's log. A failure is ignored here, and shows later as a missing partition.
     fn create(&self, server: &Server, topic: &Topic) {
         let (storage, Topic { id, name, durability, .. }) =
             (Rc::clone(server.storage_of(topic.id)), topic.clone());
@@ -125,7 +126,7 @@ impl Machine {
             if stop == Stop::PowerLoss { self.world.power_loss() } else { self.world.process_kill() };
     }
 
-    /// Runs a tool.
+    /// Runs an offline tool on the machine's files.
     pub fn run<T: 'static>(&self, tool: impl AsyncFnOnce(Io) -> T + 'static) -> T {
         let runner = SimRunner::new(&self.world, 1);
         let io = runner.io(0).clone();
@@ -143,7 +144,7 @@ impl Machine {
         online.map(|log| (log.id(), server.run(log.id(), consume(log)).unwrap())).collect()
     }
 
-    /// One thing that a client does.
+    /// Performs one random client operation.
     pub fn step(&mut self, server: &Server, prng: &mut Prng) {
         let at = prng.below(self.topics.len() as u64) as usize;
         let id = self.topics[at].id;
@@ -220,7 +221,7 @@ async fn transaction(log: Rc<Log>, mut prng: Prng) {
     log.end_transaction(marker).await.unwrap();
 }
 
-/// After an error the consumer goes on at the next offset.
+/// Reads the whole log. After an error, the consumer continues at the next offset.
 async fn consume(log: Rc<Log>) -> Served {
     let (mut offset, end) = (log.log_start(), log.high_watermark());
     let aborted = log.aborted_in(offset..end).into_iter().filter(|it| it.last_offset >= offset);

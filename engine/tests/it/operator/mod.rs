@@ -16,14 +16,15 @@ use action::Action;
 #[test]
 fn no_operator_action_loses_data() {
     let (name, search) = ("operator::no_operator_action_loses_data", |seed| search::run(seed, None));
-    // One of several thousand new seeds reaches a case that the requirements do not decide, so those run only on request.
+    // About one in several thousand new seeds reaches a case that the requirements leave open, so new seeds
+    // run only on request.
     match std::env::var_os("THALWEG_SEEDS") {
         Some(_) => seeds::run(name, 300, search),
         None => seeds::run_numbered(name, 900, search),
     }
 }
 
-/// Cases that a search of 20,000 seeds has found, and that few seeds reach.
+/// Rare cases that a search of 20,000 seeds found.
 #[test]
 fn rare_operator_actions_lose_no_data() {
     for seed in [586, 5616, 6589, 9926, 14291, 15907, 17664] {
@@ -32,7 +33,7 @@ fn rare_operator_actions_lose_no_data() {
     search::run(586, Some(Action::RestoreCheckpoints));
 }
 
-/// Each fix, and the action with which the search has to fail when the fix is taken out.
+/// Canaries, which each disable one fix, and the action with which the search must then fail.
 const CANARIES: &[(Canary, Action)] = &[
     (Canary::AnchorNotCompared, Action::RestorePartition),
     (Canary::SegmentsNotCompared, Action::RunKafka),
@@ -52,14 +53,14 @@ const CANARIES: &[(Canary, Action)] = &[
 ];
 
 #[test]
-fn the_search_finds_each_fault_when_its_fix_is_taken_out() {
+fn the_search_detects_each_bug_when_its_fix_is_disabled() {
     if !Canary::ARE_BUILT_IN {
         return println!(
-            "skipped the_search_finds_each_fault_when_its_fix_is_taken_out: canaries need debug assertions"
+            "skipped the_search_detects_each_bug_when_its_fix_is_disabled: canaries need debug assertions"
         );
     }
     for (canary, action) in CANARIES.iter().copied() {
-        // A canary is active on one thread.
+        // A canary is active only on the thread that activates it.
         let fails = |seed| {
             let search = move || {
                 canary.activate();

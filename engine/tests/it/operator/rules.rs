@@ -1,4 +1,4 @@
-//! The rules for files that operators handle, one case each.
+//! The rules for files that operators modify, with one test for each.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -57,7 +57,7 @@ fn crashed() -> Machine {
     machine
 }
 
-/// Starts and stops the broker. None: the partition is offline.
+/// Starts and stops the broker, and returns the batches that it served; `None` if the partition is offline.
 fn served(machine: &mut Machine) -> Option<Vec<u64>> {
     let server = machine.start().unwrap();
     let served = server.log(id()).filter(|log| log.corruption().is_none()).map(|_| ids(&server, id()));
@@ -121,7 +121,7 @@ fn keeping_the_journal_keeps_the_records_that_both_sides_share() {
 }
 
 #[test]
-fn a_choice_of_the_directory_can_be_revised() {
+fn choosing_the_directory_over_the_journal_can_be_reversed() {
     let mut machine = crashed();
     put_segment(&machine, &[1, 2, 13]);
     assert_eq!(served(&mut machine), None);
@@ -139,7 +139,7 @@ fn a_directory_that_has_the_journals_records_and_more_is_served() {
 }
 
 #[test]
-fn an_older_copy_is_served_with_a_warning_if_it_hides_nothing() {
+fn an_older_copy_is_served_with_a_warning_if_it_hides_no_records() {
     let (mut machine, events) = (machine(), Events::collect());
     produce(&mut machine, &[1, 2, 3], Stop::Clean);
     put_segment(&machine, &[1]);
@@ -167,7 +167,7 @@ fn a_cluster_member_remembers_an_older_copy_until_it_is_accepted() {
 }
 
 #[test]
-fn a_segment_that_ends_within_a_batch_is_offline_until_it_is_whole_again() {
+fn a_partition_with_a_segment_truncated_mid_batch_is_offline_until_it_is_restored() {
     let mut machine = machine();
     produce(&mut machine, &[1, 2, 3], Stop::Clean);
     let whole = machine.world.read_file(SEGMENT).unwrap();
@@ -205,7 +205,7 @@ fn the_records_of_a_missing_directory_survive_a_power_loss_at_any_step_of_two_st
 }
 
 #[test]
-fn held_records_prevent_an_empty_log_and_go_with_their_topic() {
+fn held_records_prevent_creating_an_empty_log_and_are_deleted_with_their_topic() {
     let mut machine = crashed();
     machine.world.remove(DIRECTORY).unwrap();
     assert_eq!(served(&mut machine), None);
@@ -252,7 +252,7 @@ fn no_flipped_bit_in_a_held_file_is_applied() {
 }
 
 #[test]
-fn a_partition_that_is_moved_to_another_log_directory_gets_its_journal() {
+fn the_journal_is_replayed_into_a_partition_moved_to_another_log_directory() {
     let mut machine = crashed();
     machine.options.dirs.insert(0, "/new".into());
     machine.world.make_dirs("/new").unwrap();
@@ -261,7 +261,7 @@ fn a_partition_that_is_moved_to_another_log_directory_gets_its_journal() {
 }
 
 #[test]
-fn a_directory_without_its_topic_id_gets_its_journal() {
+fn the_journal_is_replayed_into_a_directory_that_lost_its_topic_id() {
     let mut machine = crashed();
     machine.world.remove("/data/orders-0/partition.metadata").unwrap();
     assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
@@ -269,7 +269,7 @@ fn a_directory_without_its_topic_id_gets_its_journal() {
 
 /// The topic's configuration is stored under its id.
 #[test]
-fn a_directory_without_its_topic_id_keeps_it_after_a_clean_shutdown() {
+fn a_directory_that_lost_its_topic_id_file_keeps_the_id_after_a_clean_shutdown() {
     let mut machine = machine();
     produce(&mut machine, &[1, 2], Stop::Clean);
     machine.world.remove("/data/orders-0/partition.metadata").unwrap();
@@ -277,7 +277,7 @@ fn a_directory_without_its_topic_id_keeps_it_after_a_clean_shutdown() {
     assert!(exists(&machine.world, Path::new("/data/orders-0/partition.metadata")));
 }
 
-/// The retention of the old topic must not apply to it.
+/// The old topic's retention must not apply to the new topic.
 #[test]
 fn a_topic_that_a_kafka_without_topic_ids_has_recreated_gets_another_id() {
     let mut machine = machine();
@@ -297,7 +297,8 @@ fn the_metadata_log_keeps_its_id_without_any_file_that_has_it() {
     assert_eq!(ids(&Server::start(&machine.world, &machine.options), id), [1]);
 }
 
-/// The checkpoint still has the removed topic, and the next one with its name has only a directory when the broker is killed.
+/// The checkpoint still lists the removed topic. A new topic with its name has only a directory when the
+/// broker is killed.
 #[test]
 fn an_unfinished_creation_does_not_bring_a_removed_topic_back() {
     let mut machine = machine();
@@ -335,7 +336,7 @@ fn missing_checkpoints_are_reported_and_lose_nothing() {
 }
 
 #[test]
-fn a_restored_checkpoint_does_not_bring_a_generation_back() {
+fn a_restored_checkpoint_does_not_cause_a_generation_to_be_reused() {
     let generation = |machine: &Machine| {
         let expected = files_named(machine, "thalweg.expects.");
         name_of(&expected[0]).split('.').nth(2).unwrap().parse::<u64>().unwrap()
@@ -363,9 +364,9 @@ fn kafka_is_kept_from_starting_until_a_clean_shutdown() {
     assert_eq!(files_named(&machine, "thalweg."), [] as [PathBuf; 0]);
 }
 
-/// The procedure that the manual of an earlier release gives.
+/// Follows the restore procedure from the manual of an earlier release.
 #[test]
-fn a_directory_that_returns_as_refused_gets_nothing_of_the_log_that_replaced_it() {
+fn a_restored_directory_marked_as_refused_gets_no_records_of_the_log_that_replaced_it() {
     for stop in [Stop::Clean, Stop::Kill] {
         let mut machine = machine();
         produce(&mut machine, &[1, 2, 3], Stop::Clean);
@@ -381,7 +382,7 @@ fn a_directory_that_returns_as_refused_gets_nothing_of_the_log_that_replaced_it(
 }
 
 #[test]
-fn a_segment_that_is_put_back_into_the_log_hides_nothing() {
+fn a_restored_segment_hides_no_records() {
     let mut machine = machine();
     produce(&mut machine, &[1, 2, 3, 4], Stop::Clean);
     let mut second = numbered(2, 100).to_vec();
@@ -418,7 +419,7 @@ fn an_older_copy_in_another_log_directory_is_noticed() {
 }
 
 #[test]
-fn records_that_are_set_aside_are_not_chosen_while_the_journal_has_newer_ones() {
+fn held_records_cannot_be_chosen_while_the_journal_has_newer_ones() {
     let mut machine = crashed();
     put_segment(&machine, &[11]);
     assert_eq!(served(&mut machine), None);

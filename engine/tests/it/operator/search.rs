@@ -1,6 +1,7 @@
-//! One seed of the search: clients work, the broker stops, an operator acts, and the next start has to meet four requirements.
+//! One seed of the search: clients work, the broker stops, an operator acts, and the next start must meet
+//! four requirements.
 //!
-//! The reference is a twin of the machine on which the operator has done nothing. The crash tests prove that one right.
+//! The reference is a twin of the machine on which the operator has done nothing. The crash tests verify that case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ use crate::harness::Server;
 
 const ROUNDS: usize = 2;
 
-/// Events that tell of lost records, in a line that names the partition or its log directory.
+/// Log events that report lost records, in a line that names the partition or its log directory.
 const LOSS_EVENTS: [&str; 6] = [
     "offsets_reused",
     "partition_missing",
@@ -38,19 +39,19 @@ const LOSS_EVENTS: [&str; 6] = [
 struct Round {
     actions: Vec<Action>,
     stop: Stop,
-    /// Some topic has had a durability other than `disk`, so that gaps may be from a power loss.
+    /// Whether any topic has had a durability other than `disk`, so that a power loss may have caused gaps.
     has_cached_journal: bool,
     /// The partitions' directories before the actions.
     places: Vec<PathBuf>,
     operator: Operator,
-    /// What the twin serves.
+    /// The records that the untouched twin machine serves.
     reference: Contents,
     /// By partition name: the valid batches in its segments before the actions, and after them.
     stored_before: BTreeMap<String, BTreeSet<Batch>>,
     stored: BTreeMap<String, BTreeSet<Batch>>,
     /// Batches that the actions have made unreachable, as they would on Kafka. See [`reachable_batches`].
     shadowed: BTreeSet<Batch>,
-    /// By partition: the offset up to which a checkpoint proves that it had records.
+    /// By partition: the offset up to which a checkpoint proves that records existed.
     checkpointed: BTreeMap<PartitionId, i64>,
     /// Partitions whose directory is now that of an earlier topic with the same name.
     of_other_topic: BTreeSet<PartitionId>,
@@ -71,11 +72,11 @@ pub fn run(seed: u64, focus: Option<Action>) {
         work(&mut machine, &server, prng);
         let stop = prng.pick(&[Stop::Clean, Stop::Kill, Stop::Kill, Stop::PowerLoss]);
         if actions.iter().any(|action| action.takes_journals()) {
-            // A new file of the cached journal is recorded in the background.
+            // Wait, because a new file of the cached journal is recorded as expected in the background.
             server.runner.run_for(Duration::from_millis(100)).unwrap();
         }
         machine.stop(server, stop);
-        // A copy after a kill has data that only the page cache holds.
+        // A hard-link backup made after a kill has data that is only in the page cache, which a power loss discards.
         backups.retain(|_| (last_stop, stop) != (Stop::Kill, Stop::PowerLoss));
         last_stop = stop;
         check_backups(&machine, &backups);
@@ -142,7 +143,7 @@ fn stored(machine: &Machine) -> BTreeMap<String, BTreeSet<Batch>> {
 
 fn checkpointed(machine: &Machine) -> BTreeMap<PartitionId, i64> {
     let files = machine.options.dirs.iter().flat_map(|dir| entries(&machine.world, dir));
-    // One that has not been renamed yet proves nothing.
+    // A temporary checkpoint that has not been renamed yet proves nothing.
     let is_in_place = |name: &str| name.starts_with(checkpoint::BASE_NAME) && !name.ends_with(".tmp");
     let files = files.filter(|(path, _)| is_in_place(name_of(path)));
     let mut synced = BTreeMap::new();
@@ -184,7 +185,7 @@ impl Round {
             may_lose || held_files(&twin).len() <= held_files(machine).len(),
             "records are held without any action"
         );
-        // A second power loss repeats the warning about what the first has set aside.
+        // A second power loss repeats the warning about the records that were held after the first.
         let may_repeat = may_lose && !held_files(machine).is_empty();
         assert!(may_repeat || !events.has(&["offsets_reused"], ""), "a warning without any action");
         assert!(!events.has(&["partition_missing"], ""), "a missing partition without any action");
@@ -232,13 +233,14 @@ impl Round {
         self.actions.iter().copied().any(is_it)
     }
 
-    /// Returns the broker with all partitions online, if `thalweg recover` is all that this takes.
+    /// Checks the requirements. Returns the broker with all partitions online, if `thalweg recover` is enough
+    /// to achieve that.
     fn check(&self, machine: &mut Machine, events: &Events, prng: &mut Prng) -> Option<Server> {
         events.clear();
         let server = machine.start();
         let contents = server.as_ref().map(|server| machine.contents(server)).unwrap_or_default();
         self.check_served(machine, &contents);
-        // After a kill, a power loss would also take unsynced data from the files that this start has not touched.
+        // After a kill, a power loss would also lose unsynced data in files that this start has not touched.
         let stop = prng.pick(&[
             Stop::Clean,
             Stop::Kill,
@@ -261,7 +263,8 @@ impl Round {
         machine.contents(&server).values().all(|served| served.failures.is_empty()).then_some(server)
     }
 
-    /// What the directory of a partition has after the actions, except what was deleted or what the stop has cut off.
+    /// The valid batches in a partition's directory after the actions, except those that were deleted or that
+    /// the stop lost.
     fn valid_batches<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a Batch> {
         let name = topic.name.to_string();
         let (before, reference) = (&self.stored_before[&name], &self.reference[&topic.id]);
@@ -288,9 +291,10 @@ impl Round {
         }
     }
 
-    /// Whether records of the topic may have been in unsynced or unannounced segments alone, where nothing shows their removal.
+    /// Whether records of the topic may have existed only in segments that no checkpoint covers or announces,
+    /// so that their removal is undetectable.
     fn is_unproven(&self, machine: &Machine, topic: &Topic, offset: i64) -> bool {
-        // Such a mixture of checkpoints proves nothing, and restored segments may leave a gap.
+        // A mixture of old and new checkpoints proves nothing, and restored segments may leave a gap.
         let is_mixed = self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal;
         let skips_journal =
             topic.durability != Durability::Disk || machine.options.direct_bytes_min != u64::MAX;
@@ -318,14 +322,14 @@ impl Round {
                     "requirement 2, {self}: {name} hides {batch:?} after the damage"
                 );
             }
-            // After Kafka has run, its records go before those of the journal, which are set aside.
+            // After Kafka has run, its records take precedence over the journal's, which are moved aside.
             let keeps_journal = !self.has(|action| action.takes_journals() || action == Action::RunKafka);
             let stored_before = &self.stored_before[&name.to_string()];
             let synced = self.checkpointed.get(&topic.id).copied().unwrap_or(0);
             let follows_damage = |batch: &Batch| !reference.failures.is_empty() && batch.offset < synced;
             let is_journaled = |batch: &&Batch| !stored_before.contains(batch) && !follows_damage(batch);
             let journaled = reference.batches.iter().filter(|_| keeps_journal).filter(is_journaled);
-            // Files of different moments may have two batches for one offset.
+            // Files from different points in time may have two different batches for one offset.
             let is_answered = |batch: &&Batch| {
                 let is_rival = |other: &Batch| other.offset < batch.end && batch.offset < other.end;
                 served.failures.contains(&batch.offset)
@@ -333,7 +337,7 @@ impl Round {
             };
             let held = self.valid_batches(topic).chain(journaled);
             let hidden = held.filter(|batch| !served.batches.contains(batch) && !is_answered(batch));
-            // A hole in such records cannot be told from one that a power loss has left.
+            // A gap in unsynced records is indistinguishable from one that a power loss left.
             let has_hole = self.has(|action| !action.is_harmless() && action != Action::RunKafka);
             let hidden = Vec::from_iter(
                 hidden.filter(|batch| !(has_hole && self.is_unproven(machine, topic, batch.offset))),
@@ -357,7 +361,7 @@ impl Round {
     fn check_undo(&self, mut machine: Machine, meanwhile: &Contents, prng: &mut Prng) {
         tracing::debug!("=== undo");
         self.operator.undo(&machine.world);
-        // The empty log that has stood in for a missing one may be in another log directory.
+        // The empty log that was created in place of a missing one may be in another log directory.
         for path in self
             .places
             .iter()
@@ -373,7 +377,7 @@ impl Round {
             let (name, reference) = (&topic.name, &self.reference[&topic.id]);
             let has_reached_end = meanwhile.get(&topic.id).is_some_and(|it| it.end >= reference.end);
             if has_reached_end && self.stop != Stop::Clean && self.has(Action::changes_segments) {
-                // The journal has gone into the changed segments, so the originals are now an older copy.
+                // The journal was replayed into the changed segments, so the originals are now an older copy.
                 continue;
             }
             let served =
@@ -386,16 +390,17 @@ impl Round {
             let stored_before = &self.stored_before[&name.to_string()];
             let was_served = |batch| meanwhile.get(&topic.id).is_some_and(|it| it.batches.contains(batch));
             let lost = lost.filter(|batch| stored_before.contains(batch) || !was_served(*batch));
-            // A hole looks like the result of a power loss. What follows it is kept as `.torn`.
+            // A gap looks like the result of a power loss, and the data after it is kept as `.torn`.
             let leaves_hole = self.has(|it| {
                 matches!(it, Action::RemoveSegments | Action::RestoreSegment | Action::RemoveOwnFiles)
             });
-            // Only the latest checkpoint may say that the segments have what a power loss took from the journal, or that records
-            // which no segment had yet were deleted.
+            // The latest checkpoint may be the only evidence that the segments have records that the journal
+            // lost in a power loss, or that records were deleted before they were flushed.
             let takes_checkpoint = |it| matches!(it, Action::RestoreCheckpoints | Action::RemoveCheckpoints);
             let needs_checkpoint = self.stop == Stop::PowerLoss || topic.durability != Durability::Disk;
             let leaves_hole = leaves_hole || needs_checkpoint && self.has(takes_checkpoint);
-            // A power loss may undo the record of a cached journal file, as it may take the file's records.
+            // A power loss may lose the marker that a cached journal file is expected, just as it may lose
+            // the file's records.
             let is_unrecorded = self.stop == Stop::PowerLoss && self.has(Action::takes_journals);
             let leaves_hole = leaves_hole || is_unrecorded && topic.durability != Durability::Disk;
             let had_hole_below = |offset| reference.failures.iter().any(|failure| *failure < offset);
@@ -408,9 +413,10 @@ impl Round {
         }
     }
 
-    /// Does what `thalweg recover` offers, and starts the broker.
+    /// Applies the fixes that `thalweg recover` offers, and starts the broker.
     fn resolve(&self, machine: &mut Machine, prng: &mut Prng) -> Option<Server> {
-        // These need another topic's directory moved away, a disk mounted or repaired, or one of two copies removed.
+        // These cases need manual work: moving another topic's directory away, mounting or repairing a disk,
+        // or removing one of two copies.
         let is_copied = |topic: &Topic| {
             machine
                 .options
@@ -426,7 +432,7 @@ impl Round {
         {
             return None;
         }
-        // A start without the journal files may find more to decide.
+        // A start without the journal files may reveal further conflicts, so repeat.
         for _ in 0..3 {
             tracing::debug!("=== recover");
             let before = BTreeSet::from_iter(
@@ -466,7 +472,7 @@ impl Round {
         for (topic, has_warned_before) in machine.topics.iter().zip(has_warned_before) {
             let offset = append(server, topic.id, prng);
             let is_reused = offset < self.reference[&topic.id].end;
-            // A KRaft broker's truncations are its own business: it may have been a follower.
+            // A KRaft broker may have truncated its log legitimately, as a follower.
             let is_kafkas = self.has(|it| it == Action::RunKafka) && machine.handover == Handover::KRaft;
             let lacks_evidence = self.has(Action::restores_log_dir)
                 || is_kafkas && self.stop == Stop::Clean
@@ -487,7 +493,8 @@ fn has_warned(machine: &Machine, topic: &Topic, events: &Events) -> bool {
         .any(|subject| events.has(&LOSS_EVENTS, &subject))
 }
 
-/// Keeps a random side of each offline partition. Returns the offset up to which each has to be served then.
+/// Randomly keeps either the directory or the journal of each offline partition. Returns the offset up to
+/// which each must then be served.
 async fn recover(
     io: &thalweg_engine::reactor::Io,
     dirs: &[PathBuf],
@@ -513,7 +520,7 @@ async fn recover(
                     keep_directory(io, dispute).await.unwrap();
                     continue;
                 }
-                // A power loss may have left gaps in what a topic without `disk` has in the journal.
+                // A power loss may have left gaps in the journal records of a topic whose durability is not `disk`.
                 kept.push((
                     topic.id,
                     if topic.durability == Durability::Disk {

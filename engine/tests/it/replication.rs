@@ -1,5 +1,5 @@
-//! A log that follows a leader: it takes batches as they are, is cut back when the leader changes, and crashes at any moment. What
-//! was cut off never comes back, and what was acknowledged after it stays.
+//! A follower's log: it appends batches unchanged, is truncated when the leader changes, and crashes at any
+//! moment. Truncated records never reappear, and records acknowledged after the truncation survive.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,18 +17,18 @@ use crate::faults::{append, create, numbered, partition};
 use crate::harness::{Server, engine_options, small_options, split};
 use crate::seeds;
 
-/// The leader's log, and what the copy has said of its own.
+/// The leader's log, and what the follower has acknowledged of it.
 struct Model {
     batches: Vec<Bytes>,
     epoch: i32,
     next_id: u64,
     next_sequence: i32,
-    /// Below it the copy has acknowledged everything.
+    /// The follower has acknowledged every offset below this one.
     acked_end: i64,
-    /// What there was before a cut that was not acknowledged, and how much of it was.
+    /// The leader's batches and `acked_end` before a truncation that the follower has not acknowledged yet.
     before: Option<(Vec<Bytes>, i64)>,
     high_watermark: i64,
-    /// How often a message of an old record format comes, among batches.
+    /// The probability that an appended entry is a message in an old record format.
     old_share: f64,
 }
 
@@ -50,7 +50,7 @@ impl Model {
         }
     }
 
-    /// Some batches more, sometimes behind a gap; as one response of a fetch.
+    /// Appends some batches to the leader, sometimes after a gap, and returns them as one fetch response.
     fn grow(&mut self, prng: &mut Prng) -> Bytes {
         let mut response = Vec::new();
         for _ in 0..prng.between(1, 6) {
@@ -78,7 +78,7 @@ impl Model {
         response.into()
     }
 
-    /// Another leader, which lacks some of what consumers have not seen.
+    /// Elects a new leader, which may lack some records above the high watermark. Returns its log end offset.
     fn change_leader(&mut self, prng: &mut Prng) -> i64 {
         self.before = Some((self.batches.clone(), self.acked_end));
         let floor = self.batches.partition_point(|b| end_of(std::slice::from_ref(b)) <= self.high_watermark);
@@ -103,26 +103,27 @@ pub async fn all_of(log: &Rc<Log>) -> Vec<Vec<u8>> {
     batches
 }
 
-/// Whether `stored` is a beginning of `batches` that has everything below `acked_end`.
+/// Whether `stored` is a prefix of `batches` that includes everything below `acked_end`.
 fn holds(stored: &[Vec<u8>], batches: &[Bytes], acked_end: i64) -> bool {
     let is_beginning = stored.len() <= batches.len() && stored.iter().zip(batches).all(|(a, b)| a == b);
     is_beginning && end_of(&batches[..stored.len()]) >= acked_end
 }
 
-/// Without leader epochs a follower knows of what consumers have seen that its leader has it, and asks about the rest.
+/// Without leader epochs, a follower trusts its log below the high watermark, and compares the rest with the
+/// leader's batches.
 async fn compare(log: &Rc<Log>, theirs: &[Bytes]) {
     let mut doubted_from = Some(log.high_watermark());
     for response in theirs.chunks(3) {
         let Some(from) = doubted_from else { return };
         doubted_from = log.compare_copies(from, &response.concat()).await.unwrap();
     }
-    // The leader has nothing there.
+    // The leader has no records from this offset on.
     if let Some(end) = doubted_from {
         log.cut(end).await.unwrap();
     }
 }
 
-/// What a follower does when it comes back: finds out where it agrees with its leader, and goes on from there.
+/// Acts as a restarted follower: finds where its log diverges from the leader's, and continues from there.
 async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durability, power_lost: bool) {
     let stored = all_of(log).await;
     let agrees = {
@@ -138,9 +139,10 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
             log.end(),
             model.acked_end
         );
-        // What is below the start of the log nobody sees: where its leader's log begins with a gap, it is behind that.
-        let (seen, told) = (log.high_watermark(), model.high_watermark.max(log.log_start()));
-        assert!(seen <= told, "consumers see what is below {seen}, and were told of {told}");
+        // Offsets below the log start are invisible. If the leader's log begins with a gap, the log start
+        // lies after that gap.
+        let (seen, leader_high_watermark) = (log.high_watermark(), model.high_watermark.max(log.log_start()));
+        assert!(seen <= leader_high_watermark, "consumers see what is below {seen}, and were told of {leader_high_watermark}");
         let same = stored.iter().zip(&model.batches).take_while(|(ours, theirs)| ours == theirs).count();
         end_of(&model.batches[..same])
     };
@@ -173,10 +175,10 @@ async fn follow(log: Rc<Log>, model: Rc<RefCell<Model>>, mut prng: Prng, steps: 
         let end = log.append_copies(response).await.unwrap();
         model.borrow_mut().acked_end = end;
         if prng.chance(0.5) {
-            let told = i64::try_from(prng.between(0, u64::try_from(end).unwrap())).unwrap();
+            let leader_high_watermark = i64::try_from(prng.between(0, u64::try_from(end).unwrap())).unwrap();
             let mut model = model.borrow_mut();
-            model.high_watermark = model.high_watermark.max(told);
-            log.tell_high_watermark(told);
+            model.high_watermark = model.high_watermark.max(leader_high_watermark);
+            log.tell_high_watermark(leader_high_watermark);
         }
     }
 }
@@ -221,17 +223,17 @@ fn crash_and_rejoin(seed: u64, durability: Durability, old_share: f64) {
 }
 
 #[test]
-fn what_was_cut_off_never_comes_back() {
-    seeds::run("copies::what_was_cut_off_never_comes_back", 150, |seed| {
+fn truncated_records_never_reappear() {
+    seeds::run("replication::truncated_records_never_reappear", 150, |seed| {
         let durability = if seed % 3 == 0 { Durability::Os } else { Durability::Disk };
         crash_and_rejoin(seed, durability, 0.0);
     });
 }
 
-/// The process was killed when it had shortened a file, before that was on the disk: what was cut off would be taken for what
-/// follows, once a power loss has taken that.
+/// The process is killed after it truncated a file, but before that is durable. A later power loss must not
+/// bring the truncated records back in place of their successors.
 #[test]
-fn a_power_loss_brings_back_nothing_of_a_cut_that_was_interrupted() {
+fn a_power_loss_after_an_interrupted_truncation_restores_no_truncated_records() {
     for (seed, ops) in (0..6).flat_map(|seed| (0..24).map(move |ops| (seed, ops))) {
         let mut world = SimWorld::new(SimOptions::varied(seed));
         let (id, mut prng) = (partition(1), Prng::new(seed));
@@ -261,19 +263,19 @@ fn a_power_loss_brings_back_nothing_of_a_cut_that_was_interrupted() {
     }
 }
 
-/// A Kafka before 0.11 wrote them, or one that was told to write as it did.
+/// Such messages come from Kafka before 0.11, or from a later one with an old message format version.
 #[test]
-fn messages_of_old_formats_are_copied_as_they_are() {
-    seeds::run("copies::messages_of_old_formats_are_copied_as_they_are", 60, |seed| {
+fn messages_of_old_formats_are_replicated_unchanged() {
+    seeds::run("replication::messages_of_old_formats_are_replicated_unchanged", 60, |seed| {
         let durability = if seed % 3 == 0 { Durability::Os } else { Durability::Disk };
         let old_share = if seed % 2 == 0 { 1.0 } else { 0.3 };
         crash_and_rejoin(seed, durability, old_share);
     });
 }
 
-/// A leader's log may have gaps, and a follower be cut back into one.
+/// A leader's log may have offset gaps, and a follower may be truncated to an offset inside one.
 #[test]
-fn a_log_that_is_cut_in_a_gap_ends_with_its_last_batch() {
+fn a_log_that_is_truncated_in_a_gap_ends_with_its_last_batch() {
     let world = SimWorld::new(SimOptions::new(7));
     let server = Server::start(&world, &EngineOptions { in_cluster: true, ..engine_options(1) });
     let id = create(&server, 1);
@@ -283,7 +285,7 @@ fn a_log_that_is_cut_in_a_gap_ends_with_its_last_batch() {
         stamp(&mut batch, offset, 3);
         batch
     };
-    // Two to a segment, and gaps within one and between two.
+    // Two batches fit in a segment. There are gaps within a segment and between segments.
     let offsets = [0, 5, 6, 20, 21, 30];
     let batches = offsets.iter().zip(1..).map(|(offset, id)| batch_at(id, *offset)).collect::<Vec<_>>();
     for (cut, end, left) in [(30, 22, 5), (22, 22, 5), (21, 21, 4), (20, 7, 3), (6, 6, 2), (3, 1, 1)] {
@@ -296,9 +298,9 @@ fn a_log_that_is_cut_in_a_gap_ends_with_its_last_batch() {
     }
 }
 
-/// Not even a start that was interrupted loses the place.
+/// The follower's new log start offset also survives a crash.
 #[test]
-fn a_copy_begins_where_its_leader_does() {
+fn a_follower_restarts_its_log_at_the_leaders_log_start_offset() {
     let world = SimWorld::new(SimOptions::new(5));
     let options = EngineOptions { in_cluster: true, ..engine_options(1) };
     let server = Server::start(&world, &options);
@@ -324,9 +326,9 @@ fn a_copy_begins_where_its_leader_does() {
     assert_eq!((log.log_start(), log.end(), log.high_watermark()), (leaders_start, end, leaders_start));
 }
 
-/// A batch that was on its way when another broker became the leader would be stamped with an epoch that is not its own.
+/// A batch that was in flight when another broker became the leader would get the wrong leader epoch.
 #[test]
-fn producers_append_at_the_leader_alone() {
+fn only_the_leader_accepts_producer_appends() {
     let world = SimWorld::new(SimOptions::new(6));
     let server = Server::start(&world, &EngineOptions { in_cluster: true, ..engine_options(1) });
     let id = create(&server, 1);

@@ -34,15 +34,16 @@ fn overtake<T: 'static>(
     })
 }
 
-/// The log forgets their aborted transactions at once, so the reader would take them for committed.
+/// The log drops the deleted records' aborted transactions at once, so the reader would treat those records
+/// as committed.
 #[test]
-fn records_that_are_deleted_during_a_read_of_committed_ones_are_not_returned() {
+fn records_deleted_during_a_read_committed_fetch_are_not_returned() {
     let read = async |log: Rc<Log>| log.read_isolated(one_batch(0), Isolation::Committed).await;
     let read = overtake(read, async |log| assert!(log.delete_records(2).await.is_ok()));
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 2, .. })), "{read:?}");
 }
 
-/// The disk is healthy: any other error would count against it or against the replica.
+/// The disk is healthy, and any other error would count as a failure of the disk or the replica.
 #[test]
 fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range() {
     let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
@@ -50,16 +51,16 @@ fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range() {
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 7, .. })), "{read:?}");
 }
 
-/// It is read again in the new segment, where nothing is damaged.
+/// The read is retried in the new segment, so it must not report corruption.
 #[test]
-fn a_read_that_a_new_log_start_overtakes_is_out_of_range() {
+fn a_read_that_races_with_a_full_truncation_is_out_of_range() {
     let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
     let read = overtake(read, async |log| log.begin_at(23).await.unwrap());
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 23, .. })), "{read:?}");
 }
 
 #[test]
-fn a_lookup_by_time_that_a_deletion_overtakes_finds_the_first_record_that_is_left() {
+fn a_timestamp_lookup_that_races_with_a_deletion_finds_the_first_remaining_record() {
     for log_start in [2, 7] {
         let lookup = async |log: Rc<Log>| log.offset_for_timestamp(NOW_MS).await;
         let delete = async move |log: Rc<Log>| assert!(log.delete_records(log_start).await.is_ok());
@@ -67,10 +68,10 @@ fn a_lookup_by_time_that_a_deletion_overtakes_finds_the_first_record_that_is_lef
     }
 }
 
-/// The first segment is expired by what its time index says, and has a new record by the time the check ends.
+/// The first segment's time index shows it as expired, but it has a new record by the time the check ends.
 #[test]
-fn a_retention_check_that_a_truncation_overtakes_deletes_nothing() {
-    // The check stalls on the index of the first segment, or of the one behind it.
+fn a_retention_check_that_races_with_a_truncation_deletes_nothing() {
+    // The check stalls on the index of the first or of the second segment.
     for (stalled, new_records) in [(0, 5), (5, 1)] {
         let replica = cold_replica();
         let index = format!("{stalled:020}.timeindex");
@@ -86,9 +87,9 @@ fn a_retention_check_that_a_truncation_overtakes_deletes_nothing() {
     }
 }
 
-/// The periodic sync of `durability=os` runs beside everything else.
+/// The periodic sync of `durability=os` runs concurrently with all other operations.
 #[test]
-fn a_sync_that_a_truncation_overtakes_does_not_count_the_truncated_records() {
+fn a_sync_that_races_with_a_truncation_does_not_count_the_truncated_records() {
     let replica = Replica::new(LogOptions { durability: Durability::Os, ..keeping() });
     replica.copy(&[Batch::Plain; 3]);
     replica.world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::Sync).path(".log").nth(1));

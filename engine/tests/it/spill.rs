@@ -1,5 +1,5 @@
-//! Logs whose segments cannot be written: they are set aside, the journal goes round for the others, and
-//! nothing acknowledged is lost.
+//! Logs whose segments cannot be written: their records are spilled to a file, the journal keeps wrapping
+//! around for the other logs, and nothing acknowledged is lost.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::stamp;
 
 use crate::batch;
-use crate::copies::all_of;
+use crate::replication::all_of;
 use crate::faults::{append, create, ids, ids_of, numbered};
-use crate::harness::{NoStart, Server, engine_options, small_options};
+use crate::harness::{StartFailure, Server, engine_options, small_options};
 use crate::seeds;
 
 fn fail_segments(world: &SimWorld, topic: u128) -> FaultId {
     world.inject(Fault::error(Errno::EIO).on(OpKind::Write).path(&format!("/topic{topic}-0/")))
 }
 
-/// Names of what was set aside.
-fn rests(server: &Server) -> Vec<String> {
+/// The names of the spill files.
+fn spill_files(server: &Server) -> Vec<String> {
     let entries = server.runner.io(0).driver().list_dir(Path::new("/data")).unwrap();
     entries.into_iter().map(|entry| entry.name).filter(|name| name.starts_with("thalweg-rest.")).collect()
 }
 
-/// Two topics. The first has the batches 1 to 20 and cannot be written any more, the second filled the
-/// journal several times over since.
+/// Creates two topics. The first has the batches 1 to 20 and has become unwritable. The second has since
+/// filled the journal several times.
 pub fn beside_a_failing_log(world: &SimWorld) -> (Server, FaultId, [PartitionId; 2], Vec<u64>) {
     let server = Server::start(world, &engine_options(1));
     let (failing, sound) = (create(&server, 1), create(&server, 2));
@@ -51,12 +51,12 @@ pub fn beside_a_failing_log(world: &SimWorld) -> (Server, FaultId, [PartitionId;
     let refused = append(&server, failing, numbered(21, 100));
     assert!(matches!(&refused, Err(AppendError::Io(cause)) if !cause.is_no_space()), "{refused:?}");
     assert_eq!(ids(&server, failing), of_both, "reads go on");
-    assert_eq!(rests(&server).len(), 1);
+    assert_eq!(spill_files(&server).len(), 1);
     (server, fault, [failing, sound], of_both)
 }
 
 #[test]
-fn a_log_that_cannot_be_written_leaves_the_journal_to_the_others() {
+fn an_unwritable_log_is_spilled_and_frees_the_journal_for_other_logs() {
     for ends in [SimWorld::power_loss, SimWorld::process_kill] {
         let world = SimWorld::new(SimOptions::new(31));
         let (server, fault, [failing, sound], expected) = beside_a_failing_log(&world);
@@ -67,14 +67,15 @@ fn a_log_that_cannot_be_written_leaves_the_journal_to_the_others() {
         assert_eq!(ids(&server, failing), expected);
         assert_eq!(ids(&server, sound), (1..=120).collect::<Vec<u64>>());
         assert_eq!(server.log(failing).unwrap().epoch_of(19), epoch);
-        assert_eq!(rests(&server), [""; 0], "the segments have it");
+        assert_eq!(spill_files(&server), [""; 0], "the segments have it");
         append(&server, failing, numbered(21, 100)).unwrap();
     }
 }
 
-/// Compaction left them at its leader, and a compressed message of an old format has the offset of its last record.
+/// The gaps come from compaction on the leader, and from an old-format compressed message, which has the
+/// offset of its last record.
 #[test]
-fn a_copy_with_gaps_is_set_aside_as_well() {
+fn a_follower_log_with_offset_gaps_is_spilled_too() {
     let world = SimWorld::new(SimOptions::new(39));
     let options = EngineOptions { in_cluster: true, ..engine_options(1) };
     let server = Server::start(&world, &options);
@@ -93,7 +94,7 @@ fn a_copy_with_gaps_is_set_aside_as_well() {
     for n in 1..=120 {
         append(&server, sound, numbered(n, 400_000)).unwrap();
     }
-    assert_eq!(rests(&server).len(), 1);
+    assert_eq!(spill_files(&server).len(), 1);
     drop(server);
     world.lift(fault);
     let server = Server::start(&world.power_loss(), &options);
@@ -103,12 +104,12 @@ fn a_copy_with_gaps_is_set_aside_as_well() {
 }
 
 #[test]
-fn it_takes_appends_again_once_it_can_be_written() {
+fn a_spilled_log_accepts_appends_again_once_it_is_writable() {
     let world = SimWorld::new(SimOptions::new(32));
     let (server, fault, [failing, sound], mut expected) = beside_a_failing_log(&world);
     world.lift(fault);
     server.runner.run_for(Duration::from_secs(6)).unwrap();
-    assert_eq!(rests(&server), [""; 0]);
+    assert_eq!(spill_files(&server), [""; 0]);
     append(&server, failing, numbered(21, 100)).unwrap();
     expected.push(21);
     drop(server);
@@ -118,7 +119,7 @@ fn it_takes_appends_again_once_it_can_be_written() {
 }
 
 #[test]
-fn a_stop_while_it_cannot_be_written_is_an_unclean_one() {
+fn a_shutdown_with_an_unwritable_log_is_unclean() {
     let world = SimWorld::new(SimOptions::new(33));
     let (server, fault, [failing, sound], expected) = beside_a_failing_log(&world);
     let storage = server.storage_of(failing).clone();
@@ -133,7 +134,7 @@ fn a_stop_while_it_cannot_be_written_is_an_unclean_one() {
 }
 
 #[test]
-fn what_was_set_aside_goes_with_its_topic() {
+fn a_spill_file_is_deleted_with_its_topic() {
     let world = SimWorld::new(SimOptions::new(34));
     let (server, _, [failing, sound], _) = beside_a_failing_log(&world);
     let storage = server.storage_of(failing).clone();
@@ -141,19 +142,20 @@ fn what_was_set_aside_goes_with_its_topic() {
     for n in 121..=240 {
         append(&server, sound, numbered(n, 400_000)).unwrap();
     }
-    assert_eq!(rests(&server), [""; 0]);
+    assert_eq!(spill_files(&server), [""; 0]);
     drop(server);
     let server = Server::start(&world.power_loss(), &engine_options(1));
     assert!(server.log(failing).is_none());
     assert_eq!(ids(&server, sound).len(), 240);
 }
 
-/// It is the only copy: a flipped bit in it refuses the partition, by name, and no other.
+/// The spill file is the only copy, so a flipped bit in it makes recovery refuse and report that partition,
+/// but no other.
 #[test]
-fn damage_to_what_was_set_aside_is_found() {
+fn corruption_in_a_spill_file_is_detected() {
     let world = SimWorld::new(SimOptions::new(35));
     let (server, fault, [failing, sound], _) = beside_a_failing_log(&world);
-    let path = Path::new("/data").join(&rests(&server)[0]);
+    let path = Path::new("/data").join(&spill_files(&server)[0]);
     drop(server);
     world.lift(fault);
     let world = world.power_loss();
@@ -163,10 +165,10 @@ fn damage_to_what_was_set_aside_is_found() {
     assert_eq!(server.report.refused[0].1.path, path);
     assert!(server.log(failing).unwrap().corruption().is_some());
     assert_eq!(ids(&server, sound).len(), 120);
-    assert_eq!(rests(&server), [format!("{}.refused", path.file_name().unwrap().display())]);
+    assert_eq!(spill_files(&server), [format!("{}.refused", path.file_name().unwrap().display())]);
 }
 
-/// Once, such a start left out the whole log directory, and without another one there was no start.
+/// Such a start must not take the whole log directory offline, which would prevent startup if it is the only one.
 #[test]
 fn a_start_that_cannot_write_a_log_serves_the_others() {
     for is_removed in [false, true] {
@@ -181,13 +183,13 @@ fn a_start_that_cannot_write_a_log_serves_the_others() {
             let refused = append(&server, failing, numbered(21, 100));
             assert!(matches!(refused, Err(AppendError::Io(_))), "{refused:?}");
             assert!(server.read_all(failing).unwrap().is_err());
-            assert_eq!(rests(&server).len(), 1);
+            assert_eq!(spill_files(&server).len(), 1);
             append(&server, sound, numbered(n, 400_000)).unwrap();
             let storage = server.storage_of(failing).clone();
             if is_removed {
                 server.run(failing, async move { storage.remove(failing).await }).unwrap().unwrap();
                 server.runner.run_for(Duration::from_secs(1)).unwrap();
-                assert_eq!(rests(&server), [""; 0]);
+                assert_eq!(spill_files(&server), [""; 0]);
                 break;
             }
             assert!(server.run(failing, async move { storage.shutdown().await }).unwrap().is_err());
@@ -203,7 +205,7 @@ fn a_start_that_cannot_write_a_log_serves_the_others() {
     }
 }
 
-/// Where not even a file beside it can be written, the journal stays full until the log is gone.
+/// If not even a spill file can be written, the journal stays full until the log is removed.
 #[test]
 fn a_full_journal_has_room_once_the_topic_that_filled_it_is_removed() {
     let world = SimWorld::new(SimOptions::new(36));
@@ -220,12 +222,12 @@ fn a_full_journal_has_room_once_the_topic_that_filled_it_is_removed() {
     append(&server, sound, numbered(1_000, 400_000)).unwrap();
 }
 
-/// What a client knows of one partition: every batch that it sent, in order, and whether it was acknowledged.
+/// Every batch that a client sent to one partition, in order, and whether it was acknowledged.
 #[derive(Default)]
 struct Sent(Vec<(u64, bool)>);
 
 impl Sent {
-    /// All that was acknowledged is there, and nothing twice or out of order.
+    /// Checks that all acknowledged batches are present, without duplicates and in order.
     fn check(&self, found: &[u64]) {
         let mut found = found.iter().peekable();
         for (id, acked) in &self.0 {
@@ -236,7 +238,7 @@ impl Sent {
     }
 }
 
-/// Sends some batches at the same time.
+/// Sends several batches concurrently.
 fn send(server: &Server, id: PartitionId, sent: &mut Sent, sizes: &[usize]) -> Result<(), RunError> {
     let first = sent.0.len() as u64 + 1;
     let batches: Vec<Bytes> = (first..).zip(sizes).map(|(n, bytes)| numbered(n, *bytes)).collect();
@@ -261,7 +263,7 @@ fn send(server: &Server, id: PartitionId, sent: &mut Sent, sizes: &[usize]) -> R
     Ok(())
 }
 
-/// Starts on what is left, with everything mended, and looks whether it is all there.
+/// Clears all faults, restarts, and checks that all acknowledged batches are present.
 fn check_after(world: &SimWorld, partitions: &[(PartitionId, Sent)]) {
     world.lift_all();
     let server = Server::start(world, &engine_options(1));
@@ -272,12 +274,12 @@ fn check_after(world: &SimWorld, partitions: &[(PartitionId, Sent)]) {
     }
 }
 
-/// A short life in which topic 1 is set aside; `point` may end it. Returns how many syncs there
-/// were before and after that.
-fn until_set_aside(world: &SimWorld, point: Option<CrashPoint>) -> (Vec<(PartitionId, Sent)>, [u64; 2]) {
+/// A short run in which topic 1 is spilled; it crashes at `point`. Returns the number of syncs before and
+/// after the spill.
+fn until_spilled(world: &SimWorld, point: Option<CrashPoint>) -> (Vec<(PartitionId, Sent)>, [u64; 2]) {
     let server = Server::start(world, &engine_options(1));
     let mut partitions = [1, 2].map(|topic| (create(&server, topic), Sent::default()));
-    // Few segments: their syncs are not what this is about.
+    // Use few segments, because their syncs are irrelevant to this test.
     let roomy = Arc::new(LogOptions { segment_bytes: 64 << 20, ..small_options() });
     partitions.iter().for_each(|(id, _)| server.log(*id).unwrap().set_options(Arc::clone(&roomy)));
     fail_segments(world, 1);
@@ -292,7 +294,7 @@ fn until_set_aside(world: &SimWorld, point: Option<CrashPoint>) -> (Vec<(Partiti
         if sent.is_err() {
             break;
         }
-        if rests(&server).is_empty() {
+        if spill_files(&server).is_empty() {
             before = syncs;
         } else if after == 0 {
             after = world.syncs_issued() + 10;
@@ -304,22 +306,22 @@ fn until_set_aside(world: &SimWorld, point: Option<CrashPoint>) -> (Vec<(Partiti
 }
 
 #[test]
-fn power_loss_at_every_sync_boundary_of_setting_aside_loses_nothing() {
+fn power_loss_at_every_sync_boundary_of_a_spill_loses_nothing() {
     let world = SimWorld::new(SimOptions::new(37));
-    let (_, [before, after]) = until_set_aside(&world, None);
+    let (_, [before, after]) = until_spilled(&world, None);
     assert!(after > before + 10, "nothing was set aside: {before} {after}");
-    let name = "set_aside::power_loss_at_every_sync_boundary_of_setting_aside_loses_nothing";
+    let name = "spill::power_loss_at_every_sync_boundary_of_a_spill_loses_nothing";
     seeds::run_numbered(name, 2 * (after - before), |boundary| {
         let n = before + boundary / 2;
         let point = if boundary % 2 == 0 { CrashPoint::SyncIssued(n) } else { CrashPoint::SyncDone(n) };
         let world = SimWorld::new(SimOptions::new(37));
-        let (partitions, _) = until_set_aside(&world, Some(point));
+        let (partitions, _) = until_spilled(&world, Some(point));
         check_after(&world.power_loss(), &partitions);
     });
 }
 
-/// Segments fail and work again, and the machine goes down at any moment, also while it starts.
-/// Whether a log was set aside.
+/// Segment writes fail and recover, and the machine crashes at random moments, also during startup. Returns
+/// whether a log was spilled.
 fn live(seed: u64) -> bool {
     let mut prng = Prng::new(seed ^ 0xA51DE);
     let mut world = SimWorld::new(SimOptions::varied(seed));
@@ -331,7 +333,7 @@ fn live(seed: u64) -> bool {
     }
     let mut was_set_aside = false;
     for _ in 0..70 {
-        was_set_aside |= !rests(&server).is_empty();
+        was_set_aside |= !spill_files(&server).is_empty();
         match prng.below(12) {
             0 | 1 => drop(fail_segments(&world, 1 + u128::from(prng.below(2)))),
             2 if prng.chance(0.5) => world.lift_all(),
@@ -360,7 +362,7 @@ fn live(seed: u64) -> bool {
         world.crash_at(CrashPoint::OpIssued(world.ops_issued() + 1 + prng.below(600)));
         match Server::try_start(&world, &engine_options(1)) {
             Ok(server) => drop(server),
-            Err(NoStart::Run(RunError::Crashed { .. })) => (),
+            Err(StartFailure::Run(RunError::Crashed { .. })) => (),
             Err(error) => assert!(world.is_dead(), "no start: {error:?}"),
         }
     }
@@ -369,12 +371,12 @@ fn live(seed: u64) -> bool {
 }
 
 #[test]
-fn whatever_fails_and_whenever_it_ends_nothing_acknowledged_is_lost() {
-    let (lives, set_aside) = (AtomicU32::new(0), AtomicU32::new(0));
-    seeds::run("set_aside::whatever_fails_and_whenever_it_ends_nothing_acknowledged_is_lost", 100, |seed| {
-        set_aside.fetch_add(u32::from(live(seed)), Ordering::Relaxed);
+fn random_write_failures_and_crashes_lose_nothing_acknowledged() {
+    let (lives, spilled) = (AtomicU32::new(0), AtomicU32::new(0));
+    seeds::run("spill::random_write_failures_and_crashes_lose_nothing_acknowledged", 100, |seed| {
+        spilled.fetch_add(u32::from(live(seed)), Ordering::Relaxed);
         lives.fetch_add(1, Ordering::Relaxed);
     });
-    let (lives, set_aside) = (lives.into_inner(), set_aside.into_inner());
-    assert!(set_aside >= lives / 10, "in {set_aside} of {lives} lives a log was set aside");
+    let (lives, spilled) = (lives.into_inner(), spilled.into_inner());
+    assert!(spilled >= lives / 10, "in {spilled} of {lives} runs a log was spilled");
 }

@@ -1,4 +1,4 @@
-//! Commits on a core that others want too: more gathers in each, and the promise is the same.
+//! On a CPU-contended core, each journal commit groups more appends, with the same durability guarantee.
 
 use std::rc::Rc;
 
@@ -8,7 +8,8 @@ use thalweg_engine::journal::Lane;
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};
 
-/// How many commits so many appends take that come one in each turn. The power goes as soon as they are acknowledged.
+/// Counts the commits for `appends` appends, one per reactor turn. They must survive a power loss right after
+/// their acknowledgement.
 fn commits(appends: u64, is_crowded: bool) -> u64 {
     let world = SimWorld::new(SimOptions { is_crowded, slow: 0.0, ..SimOptions::new(1) });
     let server = Server::start(&world, &engine_options(1));
@@ -36,11 +37,11 @@ fn commits(appends: u64, is_crowded: bool) -> u64 {
 }
 
 #[test]
-fn what_follows_at_once_joins_the_commit() {
+fn back_to_back_appends_share_one_commit_under_cpu_contention() {
     assert_eq!((commits(4, true), commits(4, false)), (1, 2));
 }
 
 #[test]
-fn a_commit_waits_neither_for_company_nor_for_its_end() {
+fn a_commit_waits_neither_for_a_second_append_nor_for_the_end_of_a_burst() {
     assert_eq!((commits(1, true), commits(30, true)), (1, 2));
 }
