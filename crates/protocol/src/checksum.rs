@@ -1,6 +1,6 @@
-//! CRC-32C (Castagnoli), which covers batches, and what the engine stores beside them.
+//! CRC-32C (Castagnoli), the checksum of record batches and of the engine's own files.
 //!
-//! Each byte that is produced passes here once, and once more when it is read from a segment.
+//! Each produced byte is checksummed once, and once more when it is read from a segment.
 
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use crc_fast::Digest;
@@ -9,14 +9,14 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// Of what had the checksum `crc`, followed by `bytes`. That of nothing is 0.
+/// Extends the checksum `crc` over `bytes`. The checksum of empty input is 0.
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(Crc32Iscsi, u64::from(!crc));
     digest.update(bytes);
     digest.finalize() as u32
 }
 
-/// Of two parts behind each other, from their checksums and the length of the second.
+/// The checksum of two concatenated parts, computed from their checksums and the length of the second.
 pub fn crc32c_combine(first: u32, second: u32, second_bytes: usize) -> u32 {
     crc_fast::checksum_combine(Crc32Iscsi, first.into(), second.into(), second_bytes as u64) as u32
 }
@@ -27,7 +27,7 @@ mod tests {
 
     /// Which instructions are used depends on length and alignment.
     #[test]
-    fn any_length_and_cut_gives_what_another_implementation_gives() {
+    fn checksums_match_a_reference_implementation_for_any_length_and_split() {
         assert_eq!(crc32c(b"123456789"), 0xE306_9283);
         let all: Vec<u8> = (0..70_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         for length in (0..2_100).chain([4_096, 16_383, 65_537]) {

@@ -1,5 +1,5 @@
-//! Messages of the record formats 0 and 1, as clients before Kafka 0.11 send and read them, and as segments hold
-//! them that a Kafka wrote for such clients.
+//! Messages of the record formats 0 and 1. Clients before Kafka 0.11 send and read them, and they occur in
+//! segments that Kafka wrote for such clients.
 //!
 //! | bytes | field | |
 //! |---|---|---|
@@ -12,9 +12,9 @@
 //! | 4, n | key | length -1: null |
 //! | 4, n | value | length -1: null |
 //!
-//! A set is one message after the other, without a count. A compressed set is a single message, whose value is
-//! the packed set; stored, its offset is that of the last message inside, and in format 1 those inside count from 0.
-//! Source: Kafka documentation, "Old Message Format".
+//! A set is a sequence of messages, without a count. A compressed set is a single wrapper message, whose
+//! value is the compressed inner set. A stored wrapper has the offset of its last inner message; in format 1,
+//! inner offsets are relative and start at 0. Source: Kafka documentation, "Old Message Format".
 //!
 //! Invariants: one pass, no allocation, nothing outside the slice is touched; after the first error the iterator
 //! ends. Thalweg appends neither format: the server converts at its edge.
@@ -22,16 +22,16 @@
 use crate::batch::{ATTRIBUTE_CODEC_MASK, ATTRIBUTE_LOG_APPEND_TIME, Codec, NO_TIMESTAMP, TimestampType};
 use crate::wire::{Reader, WireError};
 
-/// Start of the CRC-32, `u32`; the checksummed part begins at the magic behind it.
+/// Start of the CRC-32, `u32`. The checksummed part begins at the magic byte after it.
 pub const CRC_AT: usize = 12;
 /// Start of the attributes, `i8`.
 pub const ATTRIBUTES_AT: usize = 17;
 /// Start of the timestamp in format 1, `i64`, ms.
 pub const TIMESTAMP_AT: usize = 18;
-/// Least that the size field of a message says, by format: no key and no value.
+/// The smallest value of a message's size field in each format: that of a message without key and value.
 pub const SIZE_MIN: [i32; 2] = [14, 22];
 
-/// Why bytes are no message set.
+/// Why bytes are not a valid message set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     #[error(transparent)]
@@ -48,12 +48,12 @@ pub enum MessageError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message<'a> {
     pub offset: i64,
-    /// 0 or 1.
+    /// The record format (magic): 0 or 1.
     pub format: i8,
-    /// `None` for an id that nobody has assigned.
+    /// The compression codec; `None` for an unassigned id.
     pub codec: Option<Codec>,
     pub timestamp_type: TimestampType,
-    /// In ms since the epoch; [`NO_TIMESTAMP`] in format 0.
+    /// The timestamp in ms since the epoch; [`NO_TIMESTAMP`] in format 0.
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -72,7 +72,7 @@ impl<'a> Messages<'a> {
         Messages { set, position: 0, ended: false }
     }
 
-    /// Byte of the set after the last message that was returned.
+    /// The byte position in the set after the last message that was returned.
     pub fn position(&self) -> usize {
         self.position
     }
@@ -90,7 +90,7 @@ impl<'a> Messages<'a> {
     }
 }
 
-/// What follows the size field. `position`: of the message in its set, for errors.
+/// Reads the fields after the size field. `position` is the message's position in its set, for errors.
 fn read_checked(mut fields: Reader<'_>, position: usize, offset: i64) -> Result<Message<'_>, MessageError> {
     let stored = fields.u32()?;
     let computed = crc32fast::hash(fields.clone().take(fields.left())?);
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Put together by hand, the checksums from zlib.
+    /// Messages assembled byte by byte, with checksums computed by zlib.
     const OF_FORMAT_0: &[u8] = b"\x00\x00\x00\x00\x00\x00\x00\x07\x00\x00\x00\x0f\x90\x82\x04\xf6\x00\x00\x00\x00\x00\x01\x6b\xff\xff\xff\xff";
     const OF_FORMAT_1: &[u8] = b"\x00\x00\x00\x00\x00\x00\x00\x08\x00\x00\x00\x1b\x1c\xc7\xd3\x08\x01\x08\x00\x00\x01\x8b\xcf\xe5\x68\x00\xff\xff\xff\xff\x00\x00\x00\x05\x76\x61\x6c\x75\x65";
 
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_ends_the_set_with_its_place() {
+    fn corruption_ends_the_iteration_and_reports_its_position() {
         let mut set = Vec::new();
         let message = Message {
             offset: 0,

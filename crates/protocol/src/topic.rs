@@ -27,12 +27,12 @@ impl<'a> TopicRef<'a> {
     }
 }
 
-/// The leader that a client should turn to (KIP-951).
+/// The leader that a client should switch to (KIP-951).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentLeader {
-    /// -1: unknown.
+    /// The leader's broker id; -1 if unknown.
     pub leader_id: i32,
-    /// -1: unknown.
+    /// The leader epoch; -1 if unknown.
     pub leader_epoch: i32,
 }
 
@@ -55,8 +55,8 @@ pub struct NodeEndpoint<'a> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The tagged fields that end a response: endpoints under tag 0 where the version
-    /// has them and there are any.
+    /// Writes a response's final tagged fields: the endpoints under tag 0, if there are any and the version
+    /// supports them.
     pub(crate) fn write_tags(
         endpoints: &[NodeEndpoint<'_>],
         out: &mut Writer<'_>,

@@ -125,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_come_back_and_sizes_agree(short in any::<i32>(), long in any::<i64>(), shift in 0u32..63) {
+        fn values_round_trip_with_the_predicted_size(short in any::<i32>(), long in any::<i64>(), shift in 0u32..63) {
             for short in [short, short >> (shift % 31), i32::MIN, i32::MAX, 0, -1] {
                 let mut out = Vec::new();
                 put_zigzag(&mut out, short);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_end_is_refused() {
+    fn an_unterminated_varint_is_refused() {
         assert_eq!(read_unsigned(&[0x80; 16]), Err(VarintError::TooLong));
         assert_eq!(read_unsigned(&[0xff, 0xff, 0xff, 0xff, 0x1f]), Err(VarintError::TooLong));
         assert_eq!(read_unsigned(&[0xff, 0xff, 0xff, 0xff, 0x0f]), Ok((u32::MAX, 5)));

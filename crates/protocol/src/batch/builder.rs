@@ -1,7 +1,7 @@
 //! Builds an uncompressed RecordBatch v2, for internal logs and tests.
 //!
-//! Invariant: what [`BatchBuilder::build`] returns passes [`validate_produced`](super::validate_produced)
-//! unless the caller asked for control bits or gaps between offsets; the CRC is right and offset deltas run from 0.
+//! Invariant: the result of [`BatchBuilder::build`] passes [`validate_produced`](super::validate_produced),
+//! unless the caller set control bits or left offset gaps. Its CRC is valid, and offset deltas start at 0.
 //!
 //! Deliberately absent: compression.
 
@@ -11,7 +11,7 @@ use crate::checksum::crc32c;
 use crate::varint;
 use bytes::BufMut;
 
-/// Collects records; see the module.
+/// Collects records, and builds an uncompressed batch from them.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     base_offset: i64,
@@ -21,11 +21,11 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     max_timestamp: i64,
     count: i32,
-    /// Of the record added last; -1 before the first.
+    /// The offset delta of the last record added; -1 before the first.
     last_offset_delta: i32,
-    /// Header's space, then the records.
+    /// Space for the header, followed by the records.
     bytes: Vec<u8>,
-    /// Scratch for the record under construction, whose length comes first.
+    /// Scratch space for the record under construction, because its length precedes it.
     record: Vec<u8>,
 }
 
@@ -100,10 +100,10 @@ impl BatchBuilder {
         self.push_at(self.last_offset_delta + 1, timestamp, key, value, headers);
     }
 
-    /// As [`push`](Self::push), with a place of its own among the offsets: a compacted log has gaps.
+    /// Like [`push`](Self::push), but with an explicit offset delta, for the gaps of a compacted log.
     ///
     /// # Panics
-    /// If it does not lie behind the record before it.
+    /// If the offset delta is not above that of the previous record.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -135,12 +135,12 @@ impl BatchBuilder {
         self.count += 1;
     }
 
-    /// Bytes that [`build`](Self::build) would return now.
+    /// The size in bytes of the batch that [`build`](Self::build) would return now.
     pub fn total_bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Records so far.
+    /// The number of records added so far.
     pub fn count(&self) -> i32 {
         self.count
     }
@@ -148,7 +148,7 @@ impl BatchBuilder {
     /// The finished batch.
     ///
     /// # Panics
-    /// Without a record (a batch that no broker takes), or beyond 2 GiB.
+    /// If the batch has no record (no broker accepts such a batch), or exceeds 2 GiB.
     pub fn build(mut self) -> Vec<u8> {
         assert!(self.count > 0, "a batch holds at least one record");
         let batch_length = length(self.bytes.len() - LOG_OVERHEAD_BYTES);
@@ -183,7 +183,7 @@ fn put_nullable(out: &mut Vec<u8>, field: Option<&[u8]>) {
     }
 }
 
-/// A length as the format holds it; the caller's data, so beyond 2 GiB is a bug.
+/// Converts a length to the format's `i32`. The data is the caller's own, so more than 2 GiB is a bug.
 fn length(bytes: usize) -> i32 {
     assert!(bytes <= i32::MAX as usize, "a batch is below 2 GiB");
     bytes as i32

@@ -50,7 +50,7 @@ pub const HEADER_BYTES: usize = 61;
 
 /// Bytes of base offset and batch length, which the batch length does not count.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
-/// Bytes that tell size and format of a batch of any magic.
+/// The number of leading bytes that give the size and format of a batch of any magic.
 pub const PEEK_BYTES: usize = MAGIC_AT + 1;
 /// Smallest batch length of magic 2: a header with no record.
 pub const BATCH_LENGTH_MIN: i32 = (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32;
@@ -80,7 +80,7 @@ pub const NO_TIMESTAMP: i64 = -1;
 /// Leader epoch as clients send it.
 pub const NO_LEADER_EPOCH: i32 = -1;
 
-/// How a batch's records are compressed. Bodies pass through opaque, whatever the codec.
+/// How a batch's records are compressed. This crate treats compressed bodies as opaque.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Codec {
@@ -92,7 +92,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The codec of an attributes field; `None` for the ids 5 to 7 that nobody has assigned.
+    /// The codec of an attributes field; `None` for the unassigned ids 5 to 7.
     pub const fn from_attributes(attributes: i16) -> Option<Codec> {
         match attributes & ATTRIBUTE_CODEC_MASK {
             0 => Some(Codec::None),
@@ -105,7 +105,7 @@ impl Codec {
     }
 }
 
-/// Who set a batch's timestamps.
+/// Whether the producer or the broker set a batch's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TimestampType {
     /// Each record carries the producer's time.

@@ -1,12 +1,12 @@
-//! What a broker checks before it appends a batch that a client produced.
+//! The checks that a broker makes before it appends a batch from a client.
 //!
-//! Invariant: an accepted batch is exactly one, of the record format 2, whole, and with the offsets it
-//! claims; patching its base offset and leader epoch is all that is left to do. Records are not decoded: what
-//! Kafka finds only by decoding (a count that the body does not hold, offset deltas out of order, a key
-//! missing on a compacted topic, a timestamp too far from now) passes here.
+//! Invariant: accepted bytes are exactly one complete batch in record format 2, with consistent offsets. Only
+//! its base offset and leader epoch remain to be patched. Records are not decoded, so errors that Kafka finds
+//! only by decoding pass here: a count that does not match the body, offset deltas out of order, a missing
+//! key on a compacted topic, or a timestamp too far from now.
 //!
-//! Reasons in the order of the checks, which is Kafka's, and what a 3.2.0 broker
-//! answered to each over the wire:
+//! The table lists the reasons in the order of the checks, which is Kafka's, with the error that a 3.2.0
+//! broker returned for each:
 //!
 //! | reason | Kafka 3.2.0 |
 //! |---|---|
@@ -25,25 +25,25 @@
 //! | [`Reject::Control`] | INVALID_RECORD |
 //! | [`Reject::TimestampType`] | INVALID_TIMESTAMP |
 //!
-//! Kafka accepts a max timestamp that is not the records' maximum, also one below the base timestamp, and
-//! recomputes it from the records. Some clients send the last record's timestamp, so neither is refused
-//! here. Unassigned attribute bits and the delete horizon bit are accepted by both. A transactional batch
-//! without a transactional id in its request is TRANSACTIONAL_ID_AUTHORIZATION_FAILED: that is the request's
-//! business, not the batch's.
+//! Kafka accepts a max timestamp that is not the records' maximum, even one below the base timestamp, and
+//! recomputes it from the records. Some clients send the last record's timestamp, so neither is refused here.
+//! Both brokers accept unassigned attribute bits and the delete horizon bit. A transactional batch in a
+//! request without a transactional id gets TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which the request handler
+//! checks.
 
 use super::layout::*;
 use super::view::{BatchError, BatchView};
 
-/// Limits of one append, from topic and request.
+/// The limits for one append, which come from the topic's settings and the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProduceLimits {
     /// `max.message.bytes`: largest batch with its header, bytes.
     pub message_bytes_max: usize,
-    /// Whether zstd is allowed; the client said so by Produce v7 or above (KIP-110).
+    /// Whether zstd is allowed, which requires Produce v7 or later (KIP-110).
     pub zstd: bool,
 }
 
-/// Why a produced batch is refused; the module has the Kafka error of each.
+/// Why a produced batch is refused. The module's documentation lists Kafka's error for each reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Reject {
     #[error("no complete record batch in {have} bytes")]
@@ -80,11 +80,10 @@ pub enum Reject {
     TimestampType,
 }
 
-/// Checks `bytes`, the records of one partition in a Produce request, against
-/// everything in the module's table.
+/// Checks `bytes`, the records of one partition in a Produce request, for every reason in the module's table.
 ///
-/// What the header alone tells is checked before the CRC pass over the body, except where Kafka's
-/// order shows in the answer.
+/// Header checks come before the CRC pass over the body, except where that would give a different error than
+/// Kafka's order.
 pub fn validate_produced<'a>(bytes: &'a [u8], limits: &ProduceLimits) -> Result<BatchView<'a>, Reject> {
     check_length(bytes)?;
     let view = BatchView::parse(bytes).map_err(unparsed)?;
@@ -112,7 +111,7 @@ pub fn validate_produced<'a>(bytes: &'a [u8], limits: &ProduceLimits) -> Result<
     Ok(view)
 }
 
-/// A length that no format can have, whatever the magic says: an old message has 14 bytes at least.
+/// Rejects a length that is invalid in every record format: even an old message has at least 14 bytes.
 fn check_length(bytes: &[u8]) -> Result<(), Reject> {
     const OLD_MESSAGE_BYTES_MIN: i32 = 14;
     let Some(head) = bytes.first_chunk::<LOG_OVERHEAD_BYTES>() else { return Ok(()) };
@@ -176,7 +175,7 @@ mod tests {
         validate_produced(bytes, &LIMITS).unwrap_err()
     }
 
-    /// Applies `edit` to a good batch and mends the CRC, so that the check behind it is what fails.
+    /// Applies `edit` to a valid batch and fixes the CRC, so that a later check is the one that fails.
     fn edited(edit: impl FnOnce(&mut [u8])) -> Vec<u8> {
         let mut batch = good();
         edit(&mut batch);
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_is_told_apart() {
+    fn each_kind_of_invalid_batch_has_its_own_reason() {
         assert_eq!(refused(&edited(|b| b[MAGIC_AT] = 1)), Reject::OldMagic { magic: 1 });
         assert_eq!(refused(&edited(|b| b[MAGIC_AT] = 3)), Reject::UnknownMagic { magic: 3 });
         assert_eq!(refused(&edited(|b| b[11] = 48)), Reject::Length { length: 48 });
@@ -241,7 +240,7 @@ mod tests {
         assert!(matches!(refused(&torn), Reject::Crc { .. }));
     }
 
-    /// Several things wrong at once: the answer is the one that a 3.2.0 broker gave.
+    /// If several checks fail, the reason must be the one that a Kafka 3.2.0 broker returned.
     #[test]
     fn the_first_reason_is_the_one_that_kafka_gives() {
         let mut both = edited(|b| b[22] |= 5);
@@ -261,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_one_batch_is_taken() {
+    fn exactly_one_batch_is_accepted() {
         assert_eq!(refused(&[good(), good()].concat()), Reject::SeveralBatches);
         assert_eq!(refused(&[good(), vec![0; 5]].concat()), Reject::Trailing { unused: 5 });
         assert_eq!(refused(&[]), Reject::NoBatch { have: 0 });

@@ -8,8 +8,9 @@
 //! All varints are zigzag; a length of -1 is null, which header keys may not be.
 //! `length` counts what follows it.
 //!
-//! Invariants: one pass, no allocation, nothing outside the body is touched; a record uses its length
-//! exactly. After the first error the iterator ends. Bytes left over behind the last record are an error too.
+//! Invariants: decoding takes one pass, allocates nothing and reads nothing outside the body. A record's
+//! fields must fill its length exactly, and bytes after the last record are an error. The iterator ends after
+//! the first error.
 
 use super::layout::Codec;
 use crate::varint::{self, VarintError};
@@ -29,7 +30,7 @@ pub enum RecordError {
     /// The fields end before the record's length does.
     #[error("record at byte {position}: {unused} trailing bytes")]
     Unused { position: usize, unused: usize },
-    /// The header's count is negative, or the body holds more or less than that.
+    /// The header's record count is negative, or differs from the number of records in the body.
     #[error("batch declares {count} records but contains {found}")]
     Count { count: i32, found: i32 },
 }
@@ -37,11 +38,11 @@ pub enum RecordError {
 /// One record; keys, values and headers are slices of the body.
 #[derive(Debug, Clone, Copy)]
 pub struct Record<'a> {
-    /// Unused by Kafka so far.
+    /// The record's attributes, which Kafka does not use yet.
     pub attributes: i8,
-    /// ms to add to the batch's base timestamp.
+    /// Milliseconds to add to the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// To add to the batch's base offset.
+    /// The record's offset relative to the batch's base offset.
     pub offset_delta: i32,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -74,12 +75,12 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Records of `body`, uncompressed, of which the batch header says there are `count`.
+    /// Iterates over the records of the uncompressed `body`. `count` is the record count from the batch header.
     pub fn new(body: &'a [u8], count: i32) -> Records<'a> {
         Records { body, position: 0, count, found: 0, ended: false }
     }
 
-    /// Byte of the body after the last record that was returned.
+    /// The byte position in the body after the last record that was returned.
     pub fn position(&self) -> usize {
         self.position
     }
@@ -161,7 +162,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Walks the headers once to check them; a count is never trusted beyond the bytes that are there.
+    /// Iterates over the headers once to validate them. Their count is never trusted beyond the remaining bytes.
     fn headers(&mut self) -> Result<Headers<'a>, RecordError> {
         let count = self.varint()?;
         let out_of_bounds = RecordError::Length { position: self.position, length: i64::from(count) };
@@ -219,7 +220,7 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    /// attributes, timestamp delta, offset delta, null key, null value, no headers.
+    /// The fields of a minimal record: attributes, timestamp delta, offset delta, null key, null value, no headers.
     const FIELDS: [u8; 6] = [0, 0, 0, 1, 1, 0];
 
     fn first(body: &[u8]) -> Result<Record<'_>, RecordError> {

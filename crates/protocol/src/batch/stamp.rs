@@ -1,13 +1,13 @@
 //! What a broker writes into a batch on append.
 //!
-//! Base offset and leader epoch lie before the checksummed part, so stamping them costs nothing per byte. Log
-//! append time lies inside: it costs one CRC pass over the batch.
+//! The base offset and leader epoch precede the checksummed part, so setting them has no per-byte cost. The
+//! log append time is inside it, and costs one CRC pass over the batch.
 
 use super::layout::*;
 use crate::checksum::crc32c;
 
-/// Writes the offset that the log assigned and the epoch of the leader that took the
-/// batch; the CRC stays valid.
+/// Writes the base offset that the log assigned, and the epoch of the leader that appended the batch. The CRC
+/// stays valid.
 ///
 /// # Panics
 /// If `batch` is shorter than a header: only a parsed batch may be stamped.
@@ -17,8 +17,7 @@ pub fn stamp(batch: &mut [u8], base_offset: i64, leader_epoch: i32) {
     batch[LEADER_EPOCH_AT..LEADER_EPOCH_AT + 4].copy_from_slice(&leader_epoch.to_be_bytes());
 }
 
-/// Makes `now_ms` the time of every record (`message.timestamp.type=LogAppendTime`)
-/// and computes the CRC anew.
+/// Sets the timestamp of every record to `now_ms` (`message.timestamp.type=LogAppendTime`), and recomputes the CRC.
 ///
 /// `batch` is exactly one batch: the CRC runs to the end of the slice. The base timestamp and the
 /// records' deltas stay as the producer wrote them; readers take the max timestamp for all records

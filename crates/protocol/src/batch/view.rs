@@ -10,13 +10,13 @@ use crate::checksum::crc32c;
 /// Why bytes are not a RecordBatch v2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The slice ends before the batch does; `needed` bytes are known to be necessary from the batch's start.
+    /// The slice ends before the batch does. At least `needed` bytes are required, counted from the batch's start.
     #[error("truncated batch: {have} of {needed} bytes")]
     Truncated { have: usize, needed: usize },
     /// The batch length is below that of an empty batch, or negative.
     #[error("invalid batch length {length}")]
     Length { length: i32 },
-    /// Not magic 2.
+    /// The magic byte is not 2.
     #[error("unsupported magic {magic}, expected record format 2")]
     Magic { magic: i8 },
     /// The stored CRC-32C does not match the bytes.
@@ -37,8 +37,8 @@ pub struct BatchView<'a> {
 }
 
 impl<'a> BatchView<'a> {
-    /// The batch at the head of `bytes`; what follows it is left alone. Checks size,
-    /// magic and bounds, not the CRC.
+    /// Parses the batch at the start of `bytes`, and ignores what follows. Checks size, magic and bounds, but
+    /// not the CRC.
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let total = peek_total_bytes(bytes)?;
         let truncated = BatchError::Truncated { have: bytes.len(), needed: total };
@@ -75,7 +75,7 @@ impl<'a> BatchView<'a> {
         i32::from_be_bytes(self.field::<LEADER_EPOCH_AT, 4>())
     }
 
-    /// Always 2.
+    /// The magic byte, which is always 2.
     pub fn magic(&self) -> i8 {
         i8::from_be_bytes(self.field::<MAGIC_AT, 1>())
     }
@@ -94,12 +94,13 @@ impl<'a> BatchView<'a> {
         i32::from_be_bytes(self.field::<LAST_OFFSET_DELTA_AT, 4>())
     }
 
-    /// ms since the epoch, -1 for none; timestamp deltas of records count from it.
+    /// The base timestamp in ms since the epoch, or -1 for none. The records' timestamp deltas are relative to it.
     pub fn base_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.field::<BASE_TIMESTAMP_AT, 8>())
     }
 
-    /// ms since the epoch, -1 for none, as the producer (or a log-append-time stamp) wrote it.
+    /// The max timestamp in ms since the epoch, or -1 for none, as written by the producer or by a
+    /// log-append-time stamp.
     pub fn max_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.field::<MAX_TIMESTAMP_AT, 8>())
     }
@@ -121,12 +122,12 @@ impl<'a> BatchView<'a> {
         i32::from_be_bytes(self.field::<COUNT_AT, 4>())
     }
 
-    /// Offset of the last record; saturates where the header's fields make no sense.
+    /// The offset of the last record. It saturates if the header's fields would overflow.
     pub fn last_offset(&self) -> i64 {
         self.base_offset().saturating_add(i64::from(self.last_offset_delta()))
     }
 
-    /// The codec, `None` for an id that nobody has assigned.
+    /// The compression codec; `None` for an unassigned id.
     pub fn codec(&self) -> Option<Codec> {
         Codec::from_attributes(self.attributes())
     }
@@ -156,7 +157,7 @@ impl<'a> BatchView<'a> {
         self.producer_id() > NO_PRODUCER_ID
     }
 
-    /// CRC-32C of attributes to end, as it should be.
+    /// Computes the CRC-32C over the bytes from the attributes to the end.
     pub fn computed_crc(&self) -> u32 {
         crc32c(&self.bytes[ATTRIBUTES_AT..])
     }
@@ -172,11 +173,11 @@ impl<'a> BatchView<'a> {
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 
-    /// Whether the offsets can stand in a log: nothing negative, nothing that overflows.
+    /// Checks that the offsets are valid for a log: none is negative, and none overflows.
     pub fn check_range(&self) -> Result<(), BatchError> {
         let (base_offset, last_offset_delta, count) =
             (self.base_offset(), self.last_offset_delta(), self.count());
-        // The end offset, one past the last, must exist too.
+        // The end offset, one past the last, must not overflow either.
         let end = base_offset.checked_add(i64::from(last_offset_delta)).and_then(|last| last.checked_add(1));
         if base_offset < 0 || last_offset_delta < 0 || count < 0 || end.is_none() {
             return Err(BatchError::Range { base_offset, last_offset_delta, count });
@@ -217,9 +218,9 @@ impl std::fmt::Debug for BatchView<'_> {
     }
 }
 
-/// Total bytes that the batch at the head of `bytes` claims, from its first 17 bytes.
+/// The total size that the batch at the start of `bytes` declares in its first 17 bytes.
 ///
-/// The magic is looked at before the length is judged, so that magic 0 and 1 are told apart from corruption.
+/// The magic is checked before the length, so that magic 0 and 1 are not reported as corruption.
 fn peek_total_bytes(bytes: &[u8]) -> Result<usize, BatchError> {
     let Some(peek) = bytes.first_chunk::<PEEK_BYTES>() else {
         return Err(BatchError::Truncated { have: bytes.len(), needed: HEADER_BYTES });

@@ -1,15 +1,15 @@
 //! Walks consecutive RecordBatch v2 in a slice of a log, from header to header.
 //!
-//! Invariant: [`position`](BatchHeaderWalker::position) is always the end of the last batch that was
-//! accepted, so after the walk it is where a log would be cut. Header-only walks touch 61 bytes per batch;
-//! checked walks touch every byte.
+//! Invariant: [`position`](BatchHeaderWalker::position) is always the end of the last accepted batch, so
+//! after the walk it is where a log would be truncated. Header-only walks read 61 bytes per batch; checked
+//! walks read every byte.
 //!
-//! Deliberately absent: any relation between batches. Whether offsets are contiguous (they are not after
-//! compaction) and epochs monotonic is the log's business.
+//! Deliberately absent: checks across batches. The log checks whether offsets are contiguous (they are not
+//! after compaction) and epochs are monotonic.
 
 use super::view::{BatchError, BatchView};
 
-/// What a walk yields per batch: the header's fields and where the batch lies.
+/// The header fields and the position of one batch of a walk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchInfo {
     /// Byte position of the batch, from the start of the walked slice.
@@ -18,9 +18,9 @@ pub struct BatchInfo {
     pub total_bytes: usize,
     pub base_offset: i64,
     pub last_offset: i64,
-    /// ms since the epoch, -1 for none.
+    /// The base timestamp in ms since the epoch; -1 for none.
     pub base_timestamp: i64,
-    /// ms since the epoch, -1 for none.
+    /// The max timestamp in ms since the epoch; -1 for none.
     pub max_timestamp: i64,
     pub leader_epoch: i32,
     pub producer_id: i64,
@@ -49,7 +49,7 @@ impl BatchInfo {
         }
     }
 
-    /// Byte position behind the batch.
+    /// The byte position after the batch.
     pub fn end(&self) -> usize {
         self.position + self.total_bytes
     }
@@ -58,11 +58,11 @@ impl BatchInfo {
 /// Why a walk ended before the end of the slice. `position` is where the batch that was not accepted begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WalkStop {
-    /// The slice ends inside a batch. `needed`: bytes from `position` that are known to be necessary, at
-    /// least a header's; once the length can be read, the whole batch.
+    /// The slice ends inside a batch. `needed` is the number of bytes required from `position`: at least a
+    /// header, and the whole batch once its length is readable.
     #[error("batch at byte {position} is incomplete: it needs {needed} bytes")]
     Incomplete { position: usize, needed: usize },
-    /// The bytes are no batch.
+    /// The bytes are not a valid batch.
     #[error("corrupt batch at byte {position}: {reason}")]
     Corrupt { position: usize, reason: BatchError },
 }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn yields_each_batch_with_its_place() {
+    fn yields_each_batch_with_its_position() {
         let (log, starts) = three();
         let mut walker = BatchHeaderWalker::checked(&log);
         let infos: Vec<_> = walker.by_ref().map(Result::unwrap).collect();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_stops_at_the_last_whole_batch() {
+    fn a_walk_of_a_truncated_slice_stops_at_the_last_whole_batch() {
         let (log, starts) = three();
         for cut in 0..log.len() {
             let mut walker = BatchHeaderWalker::checked(&log[..cut]);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_walk_tells_bad_magic_length_and_range() {
+    fn a_header_walk_detects_a_bad_magic_length_or_offset_range() {
         let (log, starts) = three();
         let stop_of = |edit: &dyn Fn(&mut [u8])| {
             let mut torn = log.clone();

@@ -1,4 +1,4 @@
-//! AlterPartition, once called AlterIsr: a leader asks the controller for other in-sync replicas.
+//! AlterPartition (AlterIsr in older Kafka versions): a leader requests an ISR change from the controller.
 
 use super::{Message, Request};
 use std::ops::RangeInclusive;
@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 structure! {
     pub struct AlterPartitionRequest {
         pub broker_id: i32,
-        /// The `czxid` of its registration.
+        /// The sender's broker epoch: the `czxid` of its registration in ZooKeeper.
         pub broker_epoch: i64,
         pub topics: Vec<TopicAlteration>,
     }
@@ -20,14 +20,14 @@ structure! {
 }
 
 structure! {
-    /// What a leader wants for one partition.
+    /// The change that a leader requests for one partition.
     pub struct PartitionAlteration {
         pub index: i32,
         pub leader_epoch: i32,
         pub new_isr: Vec<i32>,
         /// 1 while the partition recovers from an unclean election, else 0 (KIP-704).
         pub leader_recovery_state: i8 where version >= 1,
-        /// The one that the leader knows, on which the change depends.
+        /// The partition epoch that the leader knows. The change applies only if it is still current.
         pub partition_epoch: i32,
     }
 }
@@ -48,7 +48,7 @@ structure! {
 }
 
 structure! {
-    /// One partition as it is now; with an error only `index` and `error_code` mean something.
+    /// The current state of one partition. With an error, only `index` and `error_code` are meaningful.
     pub struct AlteredPartition {
         pub index: i32,
         pub error_code: i16,

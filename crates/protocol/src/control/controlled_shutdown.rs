@@ -1,4 +1,4 @@
-//! ControlledShutdown: a broker that wants to stop asks the controller to give its leaderships to others.
+//! ControlledShutdown: a broker that is stopping requests that the controller move its leaderships to other brokers.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,7 @@ use super::{Message, Request};
 structure! {
     pub struct ControlledShutdownRequest {
         pub broker_id: i32,
-        /// The `czxid` of its registration; -1: it does not say.
+        /// The sender's broker epoch (the `czxid` of its registration in ZooKeeper); -1 if not given.
         pub broker_epoch: i64 where version >= 2 else -1,
     }
 }
@@ -15,7 +15,7 @@ structure! {
 structure! {
     pub struct ControlledShutdownResponse {
         pub error_code: i16,
-        /// What the broker still leads: without any it may stop.
+        /// The partitions that the broker still leads. It may stop once there are none.
         pub remaining_partitions: Vec<RemainingPartition>,
     }
 }

@@ -1,4 +1,4 @@
-//! Fields and structures of messages, each named once for both directions.
+//! Fields and structures of messages, each declared once for both encoding and decoding.
 
 use crate::wire::{EncodeError, Reader, WireError, Writer};
 use uuid::Uuid;
@@ -9,9 +9,9 @@ pub trait Field: Sized {
     fn write(&self, out: &mut Writer<'_>, version: i16) -> Result<(), EncodeError>;
 }
 
-/// Declares a structure whose fields stand on the wire in the order given, followed by tagged fields: there are none yet, and
-/// unknown ones are skipped. `where version >= N` marks a field that older versions lack; it is then its type's default, or what
-/// stands behind `else`.
+/// Declares a structure whose fields are encoded in the given order, followed by tagged fields (none are
+/// defined yet, and unknown ones are skipped). `where version >= N` marks a field that older versions lack.
+/// It then has its type's default, or the value after `else`.
 macro_rules! structure {
     (
         $(#[$about:meta])*
@@ -121,7 +121,7 @@ impl Field for Option<String> {
 impl<T: Field> Field for Vec<T> {
     fn read(reader: &mut Reader<'_>, version: i16) -> Result<Vec<T>, WireError> {
         let count = reader.count()?;
-        // Grows with what is read: the count alone takes no memory.
+        // The vector grows as elements are read, so a large count alone allocates nothing.
         (0..count).map(|_| T::read(reader, version)).collect()
     }
 

@@ -7,12 +7,12 @@ structure! {
     pub struct LeaderAndIsrRequest {
         pub controller_id: i32,
         pub controller_epoch: i32,
-        /// Of the broker that is asked: the `czxid` of its registration.
+        /// The receiver's broker epoch: the `czxid` of its registration in ZooKeeper.
         pub broker_epoch: i64,
-        /// Whether these are all of the broker's partitions; Kafka 3.2.0 says 0 whatever they are.
+        /// The request type, which says whether these are all of the broker's partitions. Kafka 3.2.0 always sends 0.
         pub kind: i8,
         pub topics: Vec<LeaderAndIsrTopic>,
-        /// Where the leaders named in `topics` are.
+        /// The addresses of the leaders named in `topics`.
         pub live_leaders: Vec<LiveLeader>,
     }
 }
@@ -20,7 +20,7 @@ structure! {
 structure! {
     pub struct LeaderAndIsrTopic {
         pub name: String,
-        /// Zero for a topic without one.
+        /// The topic id; zero for a topic without one.
         pub id: Uuid,
         pub partitions: Vec<LeaderAndIsrPartition>,
     }
@@ -29,9 +29,9 @@ structure! {
 structure! {
     pub struct LeaderAndIsrPartition {
         pub index: i32,
-        /// Of the controller that chose this leader.
+        /// The epoch of the controller that elected this leader.
         pub controller_epoch: i32,
-        /// -1: none.
+        /// The leader's broker id; -1 if there is no leader.
         pub leader: i32,
         pub leader_epoch: i32,
         pub isr: Vec<i32>,
@@ -40,7 +40,7 @@ structure! {
         pub replicas: Vec<i32>,
         pub adding_replicas: Vec<i32>,
         pub removing_replicas: Vec<i32>,
-        /// Whether the broker cannot have the replica yet.
+        /// Whether the replica is new, so that the broker cannot have a log for it yet.
         pub is_new: bool,
         /// 1 while the partition recovers from an unclean election, else 0 (KIP-704).
         pub leader_recovery_state: i8,

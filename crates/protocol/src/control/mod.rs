@@ -1,19 +1,21 @@
-//! What controllers and brokers of a ZooKeeper cluster say to each other.
+//! The requests between the controller and the brokers of a ZooKeeper cluster.
 //!
-//! | message | key | versions | who asks whom |
+//! | message | key | versions | direction and purpose |
 //! |---|---|---|---|
-//! | [`LeaderAndIsrRequest`] | 4 | 6 | controller a broker: lead or follow these partitions |
-//! | [`StopReplicaRequest`] | 5 | 3 | controller a broker: follow them no longer, or delete them |
-//! | [`UpdateMetadataRequest`] | 6 | 7 | controller a broker: what to tell clients |
-//! | [`ControlledShutdownRequest`] | 7 | 0 to 3 | broker the controller: take my leaderships, I want to stop |
-//! | [`AlterPartitionRequest`] | 56 | 0, 1 | leader the controller: change the in-sync replicas |
+//! | [`LeaderAndIsrRequest`] | 4 | 6 | controller to broker: lead or follow these partitions |
+//! | [`StopReplicaRequest`] | 5 | 3 | controller to broker: stop or delete these replicas |
+//! | [`UpdateMetadataRequest`] | 6 | 7 | controller to broker: the metadata to serve to clients |
+//! | [`ControlledShutdownRequest`] | 7 | 0 to 3 | broker to controller: move my leaderships before I stop |
+//! | [`AlterPartitionRequest`] | 56 | 0, 1 | leader to controller: change the ISR |
 //!
-//! These are the versions that Kafka 3.2.0 speaks with `inter.broker.protocol.version` 3.2; 0 of AlterPartition belongs to
-//! 2.7 to 3.1, 0 to 2 of ControlledShutdown to brokers before 2.4. All but those are flexible. Source: the message schemas in `kafka-clients` 3.2.0. Kafka 4 has dropped the first three.
+//! These are the versions that Kafka 3.2.0 uses with `inter.broker.protocol.version` 3.2, plus AlterPartition
+//! 0 (Kafka 2.7 to 3.1) and ControlledShutdown 0 to 2 (before 2.4). All are flexible except
+//! ControlledShutdown 0 to 2. Source: the message schemas in `kafka-clients` 3.2.0. Kafka 4 has dropped the
+//! first three messages.
 //!
-//! Invariants: no memory is taken for more elements than were read; a failed encoding leaves the buffer as it was.
+//! Invariants: memory is allocated only for elements that were read; a failed encoding leaves the buffer unchanged.
 //!
-//! Deliberately absent: what a broker or controller does with them, and what epochs and error codes mean.
+//! Deliberately absent: the handling of these messages, and the meaning of their epochs and error codes.
 
 #[macro_use]
 mod field;
@@ -51,14 +53,14 @@ use std::ops::RangeInclusive;
 /// The body of a request or response.
 pub trait Message: field::Field {
     const API_KEY: i16;
-    /// The version of `inter.broker.protocol.version` 3.2.
+    /// The version that Kafka uses with `inter.broker.protocol.version` 3.2.
     const VERSION: i16;
-    /// All versions that are known here.
+    /// All versions that this codec supports.
     const VERSIONS: RangeInclusive<i16> = Self::VERSION..=Self::VERSION;
     /// The first version with compact lengths and tagged fields, also in its header.
     const FLEXIBLE_FROM: i16 = 0;
 
-    /// Decodes a body of [`VERSION`](Self::VERSION). Bytes behind it are ignored, as Kafka does.
+    /// Decodes a body of [`VERSION`](Self::VERSION). Trailing bytes are ignored, as in Kafka.
     fn decode(body: &[u8]) -> Result<Self, WireError> {
         Self::decode_version(body, Self::VERSION)
     }
@@ -90,7 +92,7 @@ pub trait Message: field::Field {
     }
 }
 
-/// A request, and what answers it in the same version.
+/// A request, and the type of its response, which has the same version.
 pub trait Request: Message {
     type Response: Message;
 }

@@ -1,4 +1,4 @@
-//! StopReplica: the controller tells a broker to give up replicas.
+//! StopReplica: the controller tells a broker to stop or delete replicas.
 
 use super::{Message, Request};
 
@@ -6,7 +6,7 @@ structure! {
     pub struct StopReplicaRequest {
         pub controller_id: i32,
         pub controller_epoch: i32,
-        /// Of the broker that is asked: the `czxid` of its registration.
+        /// The receiver's broker epoch: the `czxid` of its registration in ZooKeeper.
         pub broker_epoch: i64,
         pub topics: Vec<StopReplicaTopic>,
     }
@@ -22,9 +22,9 @@ structure! {
 structure! {
     pub struct StopReplicaPartition {
         pub index: i32,
-        /// -1: unknown; -2: the topic is being deleted.
+        /// The leader epoch; -1 if unknown, and -2 if the topic is being deleted.
         pub leader_epoch: i32,
-        /// Whether the log goes too.
+        /// Whether the replica's log is deleted too.
         pub delete: bool,
     }
 }

@@ -1,4 +1,4 @@
-//! Every message against bytes of Kafka 3.2.0's own classes and of its controller, and over random values.
+//! Tests every message against bytes from Kafka 3.2.0's own classes and its controller, and with random values.
 
 use super::*;
 use proptest::prelude::*;
@@ -26,7 +26,7 @@ sample! {
     i32 => any::<i32>(),
     i64 => any::<i64>(),
     Uuid => any::<u128>().prop_map(Uuid::from_u128),
-    // Past 127 bytes, so that lengths take a second byte.
+    // Some strings exceed 127 bytes, so that their lengths take a second byte.
     String => prop_oneof!["[a-z.]{0,12}", "[a-zé]{120,140}"],
     Option<String> => proptest::option::of(String::any()),
 }
@@ -65,7 +65,7 @@ fn as_kafka<M: Message + PartialEq + std::fmt::Debug>(version: i16, hex: &str, m
 const TOPIC_ID: Uuid = Uuid::from_u128(0x00010203_04050607_08090a0b_0c0d0e0f);
 
 #[test]
-fn leader_and_isr_is_kafkas() {
+fn leader_and_isr_matches_kafkas_encoding() {
     let led = LeaderAndIsrPartition {
         index: 5,
         controller_epoch: 6,
@@ -113,7 +113,7 @@ fn leader_and_isr_is_kafkas() {
 }
 
 #[test]
-fn stop_replica_is_kafkas() {
+fn stop_replica_matches_kafkas_encoding() {
     let partitions = vec![
         StopReplicaPartition { index: 4, leader_epoch: 5, delete: true },
         StopReplicaPartition { index: 6, leader_epoch: -2, delete: false },
@@ -131,7 +131,7 @@ fn stop_replica_is_kafkas() {
 }
 
 #[test]
-fn update_metadata_is_kafkas() {
+fn update_metadata_matches_kafkas_encoding() {
     let partition = UpdateMetadataPartition {
         index: 4,
         controller_epoch: 5,
@@ -168,7 +168,7 @@ fn update_metadata_is_kafkas() {
 }
 
 #[test]
-fn controlled_shutdown_is_kafkas() {
+fn controlled_shutdown_matches_kafkas_encoding() {
     let request = |broker_epoch| ControlledShutdownRequest { broker_id: 1, broker_epoch };
     for version in [0, 1] {
         as_kafka(version, "00000001", request(-1));
@@ -188,7 +188,7 @@ fn controlled_shutdown_is_kafkas() {
 }
 
 #[test]
-fn alter_partition_is_kafkas() {
+fn alter_partition_matches_kafkas_encoding() {
     let request = |leader_recovery_state| {
         let new_isr = vec![5, 6];
         let partition = PartitionAlteration {
@@ -225,7 +225,7 @@ fn alter_partition_is_kafkas() {
     as_kafka(1, new, response(1));
 }
 
-/// The message in a captured frame, which is written back the same.
+/// Decodes the message in a captured frame, and checks that it encodes to the same bytes.
 #[track_caller]
 fn captured<M: Message>(hex: &str) -> M {
     let frame = bytes(hex);
@@ -237,9 +237,10 @@ fn captured<M: Message>(hex: &str) -> M {
     message
 }
 
-/// A controller of Kafka 3.2.0, broker 0, to broker 7: of a topic's two partitions each leads one, then the topic is deleted.
+/// Frames from a Kafka 3.2.0 controller (broker 0) to broker 7. Each broker leads one of a topic's two
+/// partitions, and then the topic is deleted.
 #[test]
-fn what_kafkas_controller_sends_is_understood() {
+fn requests_captured_from_kafkas_controller_are_decoded() {
     let told: LeaderAndIsrRequest = captured(
         "0004000600000001000130000000000000000001000000000000001f00020963617074757265648e93a3f5b3a94df49fff87
         dbe97caf28030000000000000001000000000000000003000000000000000700000000030000000000000007010101000000
@@ -292,7 +293,7 @@ macro_rules! properties {
                 let at = at.index(body.len());
                 prop_assert!($message::decode(&body[..at]).is_err());
                 body[at] ^= flip;
-                // Whatever that is now: it comes back the same if it is a message at all.
+                // If the corrupted bytes still decode, the resulting message must round-trip.
                 if let Ok(other) = $message::decode(&body) {
                     prop_assert_eq!($message::decode(&encoded(&other, $message::VERSION)), Ok(other));
                 }

@@ -1,4 +1,4 @@
-//! UpdateMetadata: the controller tells a broker what the cluster looks like, for its clients.
+//! UpdateMetadata: the controller sends a broker the cluster metadata that it serves to clients.
 
 use super::{Message, Request};
 use uuid::Uuid;
@@ -7,11 +7,11 @@ structure! {
     pub struct UpdateMetadataRequest {
         pub controller_id: i32,
         pub controller_epoch: i32,
-        /// Of the broker that is asked: the `czxid` of its registration.
+        /// The receiver's broker epoch: the `czxid` of its registration in ZooKeeper.
         pub broker_epoch: i64,
-        /// What has changed.
+        /// The topics and partitions whose state has changed.
         pub topics: Vec<UpdateMetadataTopic>,
-        /// Always all of them.
+        /// All live brokers, not only those that have changed.
         pub live_brokers: Vec<UpdateMetadataBroker>,
     }
 }
@@ -19,7 +19,7 @@ structure! {
 structure! {
     pub struct UpdateMetadataTopic {
         pub name: String,
-        /// Zero for a topic without one.
+        /// The topic id; zero for a topic without one.
         pub id: Uuid,
         pub partitions: Vec<UpdateMetadataPartition>,
     }
@@ -28,9 +28,9 @@ structure! {
 structure! {
     pub struct UpdateMetadataPartition {
         pub index: i32,
-        /// Of the controller that chose this leader.
+        /// The epoch of the controller that elected this leader.
         pub controller_epoch: i32,
-        /// -1: none; -2: the topic is being deleted.
+        /// The leader's broker id; -1 if there is no leader, and -2 if the topic is being deleted.
         pub leader: i32,
         pub leader_epoch: i32,
         pub isr: Vec<i32>,

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_and_nonsense_is_unknown() {
+    fn subscribed_topics_are_decoded_and_malformed_metadata_gives_none() {
         assert_eq!(
             subscribed_topics(b"\0\x01\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff\0\0\0\0"),
             Some(vec!["a".to_owned(), "bc".to_owned()])

@@ -43,12 +43,12 @@ pub enum Key<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetValue<'a> {
     pub offset: i64,
-    /// -1 if unknown.
+    /// The leader epoch of the committed offset; -1 if unknown.
     pub leader_epoch: i32,
     pub metadata: &'a str,
-    /// Milliseconds since the epoch.
+    /// The commit time, in milliseconds since the epoch.
     pub commit_ms: i64,
-    /// Only version 1 has this field. Kafka stores -1 in it for no expiry.
+    /// The expiry time, which only version 1 has. Kafka stores -1 for no expiry.
     pub expire_ms: Option<i64>,
 }
 
@@ -71,7 +71,7 @@ pub struct MemberValue<'a> {
     pub instance_id: Option<&'a str>,
     pub client_id: &'a str,
     pub client_host: &'a str,
-    /// The session timeout in version 0, which has no such field.
+    /// The rebalance timeout. Version 0 has no such field, and uses the session timeout.
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
     pub subscription: &'a [u8],

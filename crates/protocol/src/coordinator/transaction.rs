@@ -25,7 +25,7 @@ const FLEXIBLE_VALUE: i16 = 1;
 const PREVIOUS_ID_TAG: u32 = 0;
 const NEXT_ID_TAG: u32 = 1;
 const TRANSACTION_VERSION_TAG: u32 = 2;
-/// Far above Kafka's tags. Kafka skips a tag that it does not know.
+/// Thalweg's own tag, far above those that Kafka uses. Kafka skips unknown tags.
 const LAST_EPOCH_TAG: u32 = 10_000;
 
 /// The size of the [`Extension`] after a value of version 0.
@@ -53,9 +53,9 @@ pub struct TransactionValue<'a> {
     pub status: Status,
     /// Topic and partition index, in stored order.
     pub partitions: Vec<(&'a str, i32)>,
-    /// Milliseconds since the epoch.
+    /// The time of the last update, in milliseconds since the epoch.
     pub updated_ms: i64,
-    /// Milliseconds since the epoch; -1 before the first transaction.
+    /// The transaction's start time, in milliseconds since the epoch; -1 before the first transaction.
     pub started_ms: i64,
 }
 
@@ -88,7 +88,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<&str, RecordError> {
 }
 
 impl Status {
-    /// Indexed by code.
+    /// The states and their names, indexed by stored code.
     const NAMED: [(Status, &str); 8] = [
         (Status::Empty, "Empty"),
         (Status::Ongoing, "Ongoing"),

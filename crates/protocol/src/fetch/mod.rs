@@ -18,13 +18,13 @@
 //! | 17 | replica directory id (KIP-853) | |
 //! | 18 | high watermark (KIP-1166) | |
 //!
-//! Versions that are not listed changed semantics or errors alone. A client below version 4 cannot read
-//! record format 2; Kafka up to 3.x converts down for it, 4.x refuses the versions. Here they decode and
-//! encode, so that the server can answer; the payload is the caller's.
+//! Versions that are not listed changed only semantics or errors. A client below version 4 cannot read record
+//! format 2: Kafka up to 3.x down-converts for it, and 4.x refuses those versions. This codec supports them
+//! so that the server can respond; the caller supplies the payload.
 //!
-//! Invariants: decoding checks the whole message before the caller sees any of it, and allocates nothing.
-//! Encoding never looks at or copies a payload: it needs its length alone, so a payload may be a cursor that
-//! is resolved while the socket drains.
+//! Invariants: decoding validates the whole message before the caller sees any of it, and allocates nothing.
+//! Encoding never reads or copies a payload. It needs only the length, so a payload may be a cursor that is
+//! resolved while the socket drains.
 
 mod request;
 mod response;
@@ -37,7 +37,7 @@ pub use response::{
 
 /// The API key.
 pub const API_KEY: i16 = 1;
-/// Newest version known here.
+/// The newest version that this codec supports.
 pub const VERSION_MAX: i16 = 18;
 
 const FLEXIBLE_FROM: i16 = 12;

@@ -6,40 +6,40 @@ use crate::wire::{Element, Items, Reader, WireError};
 use bytes::Bytes;
 use uuid::Uuid;
 
-/// A checked Fetch request, which holds on to its frame.
+/// A validated Fetch request, which keeps a reference to its frame.
 #[derive(Debug, Clone)]
 pub struct FetchRequest {
     frame: Bytes,
     version: i16,
-    /// Tag 0 from v12; clients leave it out.
+    /// The cluster id (tag 0 from v12), which clients omit.
     cluster_id: Option<Bytes>,
-    /// -1 for a consumer, whichever field the version carries it in.
+    /// The fetching replica, from whichever field the version uses. Its id is -1 for a consumer.
     pub replica: ReplicaState,
     pub max_wait_ms: i32,
     pub min_bytes: i32,
-    /// `i32::MAX` before v3.
+    /// The size limit of the response; `i32::MAX` before v3.
     pub max_bytes: i32,
-    /// 0 reads uncommitted, 1 reads committed; anything else is as the client sent it.
+    /// 0 for `read_uncommitted`, 1 for `read_committed`. Other values are passed on unvalidated.
     pub isolation_level: i8,
-    /// 0 for no session.
+    /// The fetch session id; 0 for no session.
     pub session_id: i32,
-    /// -1 for no session (also before v7), 0 to open one.
+    /// The fetch session epoch: -1 for no session (also before v7), 0 to open one.
     pub session_epoch: i32,
     topics: Place,
     forgotten: Place,
     rack_id: Option<Bytes>,
 }
 
-/// Who fetches (KIP-903).
+/// The replica that sends the fetch (KIP-903).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaState {
     /// Broker id of a follower; -1 for a consumer.
     pub replica_id: i32,
-    /// -1 when unknown.
+    /// The follower's broker epoch; -1 if unknown.
     pub replica_epoch: i64,
 }
 
-/// Where a checked array lies in the frame.
+/// The position of a validated array in the frame.
 #[derive(Debug, Clone, Copy, Default)]
 struct Place {
     at: usize,
@@ -53,8 +53,8 @@ impl Place {
 }
 
 impl FetchRequest {
-    /// Decodes the body that begins at `body_at` of `frame` (see `RequestHeader`). Bytes behind the body
-    /// are ignored, as Kafka does.
+    /// Decodes the body that begins at `body_at` of `frame` (see `RequestHeader`). Trailing bytes are
+    /// ignored, as in Kafka.
     pub fn decode(frame: Bytes, body_at: usize, version: i16) -> Result<FetchRequest, WireError> {
         if !(0..=VERSION_MAX).contains(&version) {
             return Err(WireError::Version { version });
@@ -81,7 +81,7 @@ impl FetchRequest {
         Ok(request)
     }
 
-    /// What follows the topics.
+    /// Reads the fields that follow the topics.
     fn read_rest<'a>(&mut self, frame: &'a Bytes, reader: &mut Reader<'a>) -> Result<(), WireError> {
         let version = self.version;
         if version >= 7 {
@@ -110,7 +110,7 @@ impl FetchRequest {
         self.cluster_id.as_ref().and_then(|id| std::str::from_utf8(id).ok())
     }
 
-    /// Empty when the client has none.
+    /// The client's rack; empty if it has none.
     pub fn rack_id(&self) -> &str {
         self.rack_id.as_ref().and_then(|id| std::str::from_utf8(id).ok()).unwrap_or_default()
     }
@@ -143,7 +143,7 @@ impl ReplicaState {
 #[derive(Debug, Clone)]
 pub struct FetchTopic<'a> {
     pub topic: TopicRef<'a>,
-    /// In the client's order; indexes may repeat.
+    /// The partitions in the client's order; indexes may repeat.
     pub partitions: Items<'a, FetchPartition>,
 }
 
@@ -160,16 +160,16 @@ impl<'a> Element<'a> for FetchTopic<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPartition {
     pub index: i32,
-    /// -1 when unknown, and before v9.
+    /// The leader epoch that the client knows; -1 if unknown, and before v9.
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
-    /// -1 when unknown, and before v12.
+    /// The epoch of the last fetched batch; -1 if unknown, and before v12.
     pub last_fetched_epoch: i32,
-    /// A follower's; -1 from consumers, and before v5.
+    /// The follower's log start offset; -1 from consumers, and before v5.
     pub log_start_offset: i64,
     /// Limit of this partition; the first non-empty batch may exceed it (KIP-74).
     pub max_bytes: i32,
-    /// A follower's; nil before v17.
+    /// The id of the follower's log directory; nil before v17.
     pub replica_directory_id: Uuid,
     /// The follower's high watermark; `i64::MAX` when not given, and before v18.
     pub high_watermark: i64,

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 
 /// Records to send for one partition, of which only the length matters here.
 pub trait Payload {
-    /// Exactly the bytes that will be sent.
+    /// The exact number of bytes that will be sent.
     fn payload_bytes(&self) -> usize;
 }
 
@@ -30,7 +30,7 @@ pub struct FetchResponse<'a, P> {
     pub throttle_time_ms: i32,
     /// Kafka error code of the request as a whole, from v7; 0 for none.
     pub error_code: i16,
-    /// 0 for no session.
+    /// The fetch session id; 0 for no session.
     pub session_id: i32,
     pub topics: Vec<TopicFetchResponse<'a, P>>,
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
@@ -49,27 +49,27 @@ pub struct PartitionFetchResponse<P> {
     pub index: i32,
     /// Kafka error code, 0 for none.
     pub error_code: i16,
-    /// -1 with an error.
+    /// The partition's high watermark; -1 with an error.
     pub high_watermark: i64,
-    /// -1 with an error.
+    /// The partition's last stable offset; -1 with an error.
     pub last_stable_offset: i64,
-    /// -1 with an error.
+    /// The partition's log start offset; -1 with an error.
     pub log_start_offset: i64,
-    /// For followers, from v12.
+    /// Where a follower's log diverges from the leader's, from v12.
     pub diverging_epoch: Option<EpochEndOffset>,
-    /// Where to fetch instead, from v12.
+    /// The current leader, which the client should fetch from instead, from v12.
     pub current_leader: Option<CurrentLeader>,
-    /// For replicas of the metadata log, from v12.
+    /// The snapshot that a replica of the metadata log must fetch first, from v12.
     pub snapshot_id: Option<SnapshotId>,
-    /// `None` (null) for readers of uncommitted records.
+    /// The aborted transactions in the fetched range; `None` (null) for `read_uncommitted`.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// -1: this one.
+    /// The replica that the consumer should fetch from next; -1 to stay with this broker.
     pub preferred_read_replica: i32,
-    /// `None` is null; Kafka sends empty records where there are none.
+    /// The records. `None` is encoded as null, whereas Kafka sends empty records if there are none.
     pub records: Option<P>,
 }
 
-/// End of a leader epoch where the logs part.
+/// The leader epoch at which two logs diverge, and its end offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEndOffset {
     pub epoch: i32,
@@ -94,11 +94,11 @@ pub struct AbortedTransaction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece<P> {
     Encoded(Bytes),
-    /// As the caller gave it; never of length 0.
+    /// A payload as the caller supplied it; never empty.
     Payload(P),
 }
 
-/// An encoded response: to be sent piece after piece.
+/// An encoded response, whose pieces must be sent in order.
 #[derive(Debug, Clone)]
 pub struct EncodedFetch<P> {
     pub pieces: Vec<Piece<P>>,
@@ -121,7 +121,7 @@ impl EncodedFetch<Vec<Bytes>> {
 }
 
 impl<P> PartitionFetchResponse<P> {
-    /// A partition that cannot be fetched from; Kafka sends -1 for all offsets then.
+    /// An error result for a partition. As in Kafka, all offsets are -1.
     pub fn refused(index: i32, error_code: i16) -> Self {
         PartitionFetchResponse {
             index,
@@ -227,7 +227,7 @@ impl<P: Payload> Encoder<P> {
 }
 
 impl<P> PartitionFetchResponse<P> {
-    /// What precedes the records.
+    /// Writes the partition's fields that precede the records.
     fn write_head(&self, out: &mut Writer<'_>, version: i16) -> Result<(), EncodeError> {
         out.i32(self.index);
         out.i16(self.error_code);
@@ -252,7 +252,7 @@ impl<P> PartitionFetchResponse<P> {
         Ok(())
     }
 
-    /// What follows the records; nothing before v12.
+    /// Writes the tagged fields that follow the records; nothing before v12.
     fn write_tags(&self, out: &mut Writer<'_>) -> Result<(), EncodeError> {
         if !out.is_flexible() {
             return Ok(());

@@ -4,9 +4,9 @@ use crate::wire::{Reader, WireError};
 
 /// Per API key, the first version whose request is flexible; `None`: no version is, or the key is unknown.
 ///
-/// Source: `flexibleVersions` in Kafka's message schemas, 3.2.0 for keys 4 to 7, 4.1 for the
-/// others. A header's form must be known even for versions that are not supported, to answer them
-/// with the right correlation id.
+/// Source: `flexibleVersions` in Kafka's message schemas, 3.2.0 for keys 4 to 7 and 4.1 for the others. The
+/// header format must be known even for unsupported versions, so that their responses have the right
+/// correlation id.
 const fn flexible_from(api_key: i16) -> Option<i16> {
     Some(match api_key {
         0 | 3 => 9,
@@ -34,13 +34,13 @@ pub const fn request_is_flexible(api_key: i16, api_version: i16) -> bool {
 
 /// Whether the response to a request of this version has a header with tagged fields.
 ///
-/// ApiVersions never has: a client must be able to read it before it knows the broker's versions (KIP-511).
+/// An ApiVersions response never does, because a client must read it before it knows the broker's versions (KIP-511).
 pub const fn response_header_is_flexible(api_key: i16, api_version: i16) -> bool {
     const API_VERSIONS: i16 = 18;
     api_key != API_VERSIONS && request_is_flexible(api_key, api_version)
 }
 
-/// The fields at fixed places, which every request has whatever its version.
+/// The header fields at fixed positions, which every request has in every version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestPeek {
     pub api_key: i16,
@@ -73,7 +73,7 @@ impl<'a> RequestHeader<'a> {
         let RequestPeek { api_key, api_version, correlation_id } = RequestPeek::parse(frame)?;
         let mut reader = Reader::at(frame, super::HEADER_BYTES_MIN, false);
         let client_id = if has_client_id(api_key, api_version) {
-            // Never in the compact form, so that a broker can read it before it judges the version.
+            // The client id is never compact, so that a broker can read it before it validates the version.
             reader.nullable_string()?
         } else {
             None
@@ -85,7 +85,7 @@ impl<'a> RequestHeader<'a> {
     }
 }
 
-/// ControlledShutdown v0 alone has the oldest header.
+/// Only ControlledShutdown v0 uses the oldest header, which has no client id.
 const fn has_client_id(api_key: i16, api_version: i16) -> bool {
     const CONTROLLED_SHUTDOWN: i16 = 7;
     !(api_key == CONTROLLED_SHUTDOWN && api_version == 0)

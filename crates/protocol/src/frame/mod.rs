@@ -6,10 +6,9 @@
 //! ```
 //! Source: Kafka protocol guide, "Requests"; KIP-482 for the flexible header.
 //!
-//! Invariants: a size is judged before a byte of its frame is waited for; nothing is allocated by it.
+//! Invariants: a frame's size is validated before its body is awaited, and never determines an allocation.
 //!
-//! Deliberately absent: which APIs and versions are supported. Any key and version
-//! parses as far as its header.
+//! Deliberately absent: which APIs and versions are supported. The header of any key and version is parsed.
 
 mod header;
 mod response;

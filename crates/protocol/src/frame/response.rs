@@ -4,7 +4,7 @@ use super::SIZE_BYTES;
 use crate::wire::EncodeError;
 use bytes::{BufMut, BytesMut};
 
-/// Appends a response frame to `out`, whose body `write` appends; on an error `out` is as before.
+/// Appends a response frame to `out`; `write` appends its body. On an error, `out` is unchanged.
 ///
 /// `flexible_header`: see [`response_header_is_flexible`](super::response_header_is_flexible).
 pub fn append_response(
@@ -31,8 +31,7 @@ pub(crate) fn begin_response(out: &mut BytesMut, correlation_id: i32, flexible_h
     }
 }
 
-/// Fills in the size of the frame that begins at `start` and ends with `out`, and with
-/// `payload_bytes` sent beside it.
+/// Fills in the size of the frame from `start` to the end of `out`, plus `payload_bytes` that are sent separately.
 pub(crate) fn end_response(
     out: &mut BytesMut,
     start: usize,

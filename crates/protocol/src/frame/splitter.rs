@@ -1,4 +1,4 @@
-//! Cuts a byte stream into frames.
+//! Splits a byte stream into frames.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -7,19 +7,18 @@ pub const SIZE_BYTES: usize = 4;
 /// Smallest request: key, version and correlation id (the header of ControlledShutdown v0).
 pub const HEADER_BYTES_MIN: usize = 8;
 
-/// Why a stream cannot be a Kafka client's. There is no way to find the next frame:
-/// the connection must close.
+/// Why a stream is not valid Kafka protocol. The next frame cannot be found, so the connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Negative, or too small for a request header.
+    /// The frame size is negative, or too small for a request header.
     #[error("invalid request size {size}")]
     Size { size: i32 },
-    /// Above `socket.request.max.bytes`.
+    /// The frame size exceeds `socket.request.max.bytes`.
     #[error("request size {size} is larger than socket.request.max.bytes={limit}")]
     TooLarge { size: i32, limit: usize },
 }
 
-/// What a stream's buffer holds.
+/// The result of splitting a stream's buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Split {
     /// A whole frame without its size field.
@@ -28,7 +27,7 @@ pub enum Split {
     Needs(usize),
 }
 
-/// Cuts a byte stream into frames, each of at most `request_bytes_max` bytes without its size field.
+/// Splits a byte stream into frames, each of at most `request_bytes_max` bytes without its size field.
 #[derive(Debug, Clone, Copy)]
 pub struct FrameSplitter {
     request_bytes_max: usize,
@@ -55,8 +54,8 @@ impl FrameSplitter {
         }
     }
 
-    /// Takes the first frame off `buffer`, or says how many bytes the buffer needs.
-    /// Neither copies nor reserves.
+    /// Removes the first frame from `buffer`, or returns how many bytes the buffer needs. It neither copies
+    /// nor allocates.
     pub fn split(&self, buffer: &mut BytesMut) -> Result<Split, FrameError> {
         let Some(bytes) = self.frame_bytes(buffer)? else { return Ok(Split::Needs(SIZE_BYTES)) };
         if buffer.len() < SIZE_BYTES + bytes {
@@ -73,7 +72,7 @@ mod tests {
     use bytes::BufMut;
 
     #[test]
-    fn frames_come_out_whole_however_the_stream_is_cut() {
+    fn frames_are_reassembled_however_the_stream_is_chunked() {
         let splitter = FrameSplitter::new(64);
         let bodies: [&[u8]; 3] = [&[1; 8], &[2; 64], &[3; 20]];
         let mut stream = BytesMut::new();
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_is_judged_before_its_bytes_arrive() {
+    fn a_frame_size_is_validated_before_the_body_arrives() {
         let splitter = FrameSplitter::new(100);
         let size = |size: i32| splitter.split(&mut BytesMut::from(&size.to_be_bytes()[..]));
         assert_eq!(size(i32::MAX), Err(FrameError::TooLarge { size: i32::MAX, limit: 100 }));

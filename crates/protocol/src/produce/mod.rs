@@ -14,9 +14,10 @@
 //! | 12 | transactions V2 (KIP-890) | |
 //! | 13 | topic ids (KIP-516) | topic ids |
 //!
-//! Versions that are not listed changed semantics or errors alone. Kafka advertises 0 to 2 because librdkafka
-//! takes its codecs from them (KAFKA-18659); 3.2.0 serves them and converts old formats up, 4.x closes the
-//! connection on them. Here they decode like any other, so that the server can answer.
+//! Versions that are not listed changed only semantics or errors. Kafka advertises 0 to 2 because librdkafka
+//! derives its supported codecs from them (KAFKA-18659). Kafka 3.2.0 serves them and up-converts old formats,
+//! and 4.x closes the connection. This codec decodes them like any other version, so that the server can
+//! respond.
 //!
 //! Invariants: decoding checks the whole message before the caller sees any of it, and allocates nothing;
 //! records are slices of the frame.
@@ -29,7 +30,7 @@ pub use response::{PartitionProduceResponse, ProduceResponse, RecordRefusal, Top
 
 /// The API key.
 pub const API_KEY: i16 = 0;
-/// Newest version known here.
+/// The newest version that this codec supports.
 pub const VERSION_MAX: i16 = 13;
 
 const FLEXIBLE_FROM: i16 = 9;

@@ -5,7 +5,7 @@ use crate::topic::TopicRef;
 use crate::wire::{Element, Items, Reader, WireError};
 use bytes::Bytes;
 
-/// A checked Produce request, which holds on to its frame.
+/// A validated Produce request, which keeps a reference to its frame.
 #[derive(Debug, Clone)]
 pub struct ProduceRequest {
     frame: Bytes,
@@ -19,8 +19,8 @@ pub struct ProduceRequest {
 }
 
 impl ProduceRequest {
-    /// Decodes the body that begins at `body_at` of `frame` (see `RequestHeader`). Bytes behind the body
-    /// are ignored, as Kafka does.
+    /// Decodes the body that begins at `body_at` of `frame` (see `RequestHeader`). Trailing bytes are
+    /// ignored, as in Kafka.
     pub fn decode(frame: Bytes, body_at: usize, version: i16) -> Result<ProduceRequest, WireError> {
         if !(0..=VERSION_MAX).contains(&version) {
             return Err(WireError::Version { version });
@@ -50,13 +50,13 @@ impl ProduceRequest {
         self.version
     }
 
-    /// Null for a producer without transactions.
+    /// The transactional id; `None` for a producer without transactions.
     pub fn transactional_id(&self) -> Option<&str> {
-        // Decoding has seen that this is UTF-8.
+        // `decode` has already validated the UTF-8.
         self.transactional_id.as_ref().and_then(|id| std::str::from_utf8(id).ok())
     }
 
-    /// 0, 1 or -1; anything else is as the client sent it.
+    /// The `acks` field: 0, 1 or -1. Other values are passed on unvalidated.
     pub fn acks(&self) -> i16 {
         self.acks
     }
@@ -69,7 +69,7 @@ impl ProduceRequest {
         self.topic_count
     }
 
-    /// Of all topics together.
+    /// The number of partitions over all topics.
     pub fn partition_count(&self) -> usize {
         self.partition_count
     }
@@ -100,17 +100,17 @@ impl<'a> ProduceTopic<'a> {
         })
     }
 
-    /// Their indexes alone, in the same order.
+    /// Only the partition indexes, in the client's order.
     pub fn indexes(&self) -> impl ExactSizeIterator<Item = i32> + use<'a> {
         self.partitions.clone().map(|partition| partition.index)
     }
 }
 
-/// What a client produces to one partition.
+/// The records that a client produces to one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducePartition {
     pub index: i32,
-    /// A slice of the request's frame, not looked into.
+    /// The records, as an unvalidated slice of the request's frame.
     pub records: Option<Bytes>,
 }
 

@@ -6,8 +6,8 @@ use crate::topic::{CurrentLeader, NodeEndpoint, TopicRef};
 use crate::wire::{EncodeError, Writer};
 use bytes::BytesMut;
 
-/// A Produce response of any version; fields that a version lacks are left out. Topics and partitions may be iterators, and are
-/// written as they come.
+/// A Produce response of any version; fields that a version lacks are left out. Topics and partitions may be
+/// iterators, which are encoded without being collected.
 #[derive(Debug, Clone, Default)]
 pub struct ProduceResponse<'a, T = Vec<TopicProduceResponse<'a>>> {
     pub topics: T,
@@ -30,14 +30,14 @@ pub struct PartitionProduceResponse<'a> {
     pub error_code: i16,
     /// Offset of the batch's first record; -1 with an error.
     pub base_offset: i64,
-    /// ms since the epoch with log append time, else -1.
+    /// The log append time in ms since the epoch; -1 if the topic uses create time.
     pub log_append_time_ms: i64,
-    /// -1 with an error.
+    /// The partition's log start offset; -1 with an error.
     pub log_start_offset: i64,
     /// Records that made the batch fail.
     pub record_errors: Vec<RecordRefusal<'a>>,
     pub error_message: Option<&'a str>,
-    /// Where to produce instead.
+    /// The current leader, which the client should produce to instead.
     pub current_leader: Option<CurrentLeader>,
 }
 
@@ -50,7 +50,7 @@ pub struct RecordRefusal<'a> {
 }
 
 impl<'a> PartitionProduceResponse<'a> {
-    /// A refusal; Kafka sends -1 for all offsets and times then.
+    /// An error result for a partition. As in Kafka, all offsets and times are -1.
     pub fn refused(index: i32, error_code: i16, error_message: Option<&'a str>) -> Self {
         PartitionProduceResponse {
             index,
@@ -111,7 +111,7 @@ where
     T: IntoIterator<Item = TopicProduceResponse<'a, P>, IntoIter: ExactSizeIterator>,
     P: IntoIterator<Item = PartitionProduceResponse<'a>, IntoIter: ExactSizeIterator>,
 {
-    /// Appends the frame, size field and header included, to `out`; on an error `out` is as before.
+    /// Appends the frame, including its size field and header, to `out`. On an error, `out` is unchanged.
     pub fn encode(self, correlation_id: i32, version: i16, out: &mut BytesMut) -> Result<(), EncodeError> {
         if !(0..=VERSION_MAX).contains(&version) {
             return Err(EncodeError::Version { version });

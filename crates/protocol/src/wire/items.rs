@@ -7,7 +7,7 @@
 use super::reader::{Reader, WireError};
 use std::marker::PhantomData;
 
-/// What an array holds.
+/// The element type of an array.
 pub trait Element<'a>: Sized {
     /// Reads one element of the given message version.
     fn read(reader: &mut Reader<'a>, version: i16) -> Result<Self, WireError>;
@@ -29,12 +29,13 @@ pub struct Items<'a, T> {
 }
 
 impl<'a, T: Element<'a>> Items<'a, T> {
-    /// Reads an array that may not be null, and moves `reader` behind it.
+    /// Reads and validates an array that may not be null, and advances `reader` past it.
     pub fn read(reader: &mut Reader<'a>, version: i16) -> Result<Items<'a, T>, WireError> {
         Items::read_each(reader, version, |_| ())
     }
 
-    /// As [`read`](Self::read), and shows each element on the way: what is to be known of all of them takes no walk of its own.
+    /// Like [`read`](Self::read), but also passes each element to a callback, which saves a second pass to
+    /// compute totals.
     pub(crate) fn read_each(
         reader: &mut Reader<'a>,
         version: i16,
@@ -48,7 +49,7 @@ impl<'a, T: Element<'a>> Items<'a, T> {
         Ok(items)
     }
 
-    /// No elements, for a version that lacks the array.
+    /// An empty array, for a version that lacks the field.
     pub fn none(version: i16) -> Items<'a, T> {
         Items { reader: Reader::new(&[], false), left: 0, version, element: PhantomData }
     }
@@ -58,7 +59,7 @@ impl<'a, T: Element<'a>> Items<'a, T> {
         Items { reader, left, version, element: PhantomData }
     }
 
-    /// Position of the first element that is left, bytes from the start of the reader's input.
+    /// The byte position of the next element, from the start of the reader's input.
     pub(crate) fn position(&self) -> usize {
         self.reader.position()
     }

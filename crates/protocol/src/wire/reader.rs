@@ -3,8 +3,7 @@
 use crate::varint::{self, VarintError};
 use uuid::Uuid;
 
-/// Why bytes are not the message they are taken for. `position` counts bytes from the
-/// start of the reader's input.
+/// Why bytes cannot be decoded as the expected message. `position` counts bytes from the start of the reader's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The input ends inside a field.
@@ -46,7 +45,7 @@ impl<'a> Reader<'a> {
         Reader { input, position: position.min(input.len()), flexible }
     }
 
-    /// Switches mode from here on.
+    /// Sets flexible or classic mode for the following fields.
     pub fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
@@ -107,7 +106,7 @@ impl<'a> Reader<'a> {
         self.nullable_string()?.ok_or(WireError::Length { position, length: -1 })
     }
 
-    /// At most 32,767 bytes, in flexible mode too, as Kafka has it.
+    /// Reads a nullable string of at most 32,767 bytes. As in Kafka, the limit also applies in flexible mode.
     pub fn nullable_string(&mut self) -> Result<Option<&'a str>, WireError> {
         let start = self.position;
         let length = match self.flexible {
@@ -168,7 +167,7 @@ impl<'a> Reader<'a> {
         self.tags(|_, _| Ok(()))
     }
 
-    /// Hands every tagged field to `visit`, which reads those it knows from a reader of just that field.
+    /// Calls `visit` for every tagged field, with a reader that is limited to that field.
     pub fn tags(
         &mut self,
         mut visit: impl FnMut(u32, &mut Reader<'a>) -> Result<(), WireError>,
@@ -203,7 +202,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// Length plus one, where 0 is null.
+    /// Reads a compact length, which is encoded as the length plus one, with 0 for null.
     fn compact_length(&mut self) -> Result<Option<usize>, WireError> {
         Ok((self.unsigned_varint()? as usize).checked_sub(1))
     }
@@ -232,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_told_from_empty_and_from_nonsense() {
+    fn null_empty_and_invalid_lengths_are_distinguished() {
         assert_eq!(Reader::new(&[0xff, 0xff], false).nullable_string(), Ok(None));
         assert_eq!(Reader::new(&[0, 0], false).nullable_string(), Ok(Some("")));
         let nonsense = Err(WireError::Length { position: 0, length: -2 });
@@ -244,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_tag_cannot_reach_past_its_field() {
-        // One field, tag 7, two bytes, then a byte that belongs to nobody.
+        // One field with tag 7 and two bytes, followed by a byte outside the field.
         let input = [1, 7, 2, 0xaa, 0xbb, 0xcc];
         let mut reader = Reader::new(&input, true);
         let mut seen = Vec::new();

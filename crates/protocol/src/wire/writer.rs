@@ -7,13 +7,13 @@ use uuid::Uuid;
 /// Why a message could not be encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// A string, array or frame longer than its length field can say.
+    /// A string, array or frame is too long for its length field.
     #[error("{length} bytes or elements do not fit their length field")]
     TooLong { length: usize },
     /// A message version that this codec does not know.
     #[error("unsupported version {version}")]
     Version { version: i16 },
-    /// A topic given by name where the version wants an id, or the other way round.
+    /// A topic is given by name where the version requires an id, or the other way round.
     #[error("version {version} does not support this kind of topic identifier (name or id)")]
     TopicKind { version: i16 },
 }
@@ -34,7 +34,7 @@ impl<'b> Writer<'b> {
         self.flexible
     }
 
-    /// Bytes in the buffer, those from before this writer included.
+    /// The length of the buffer, including bytes that were there before this writer.
     pub fn position(&self) -> usize {
         self.out.len()
     }
@@ -83,7 +83,7 @@ impl<'b> Writer<'b> {
         Ok(())
     }
 
-    /// Length of a bytes field whose content the caller sends by other means; `None` is null.
+    /// Writes the length of a bytes field whose content the caller sends separately; `None` is null.
     pub fn bytes_length(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         self.count(length)
     }
@@ -102,7 +102,7 @@ impl<'b> Writer<'b> {
         self.tag_count(0);
     }
 
-    /// Says how many tagged fields follow; nothing in classic mode.
+    /// Writes the number of tagged fields that follow; nothing in classic mode.
     pub fn tag_count(&mut self, fields: u32) {
         if self.flexible {
             self.unsigned_varint(fields);

@@ -93,23 +93,23 @@ fn peer_batch(records: &[PeerRecord]) -> Bytes {
 const LIMITS: ProduceLimits = ProduceLimits { message_bytes_max: 1 << 20, zstd: true };
 
 proptest! {
-    /// The peer takes the smallest timestamp as base, Kafka's own client the first: the
-    /// same once they are in order.
+    /// The `kafka-protocol` crate uses the smallest timestamp as the base, and Kafka's own client the first.
+    /// They agree if the timestamps are sorted.
     #[test]
-    fn built_batches_equal_the_peers(mut inputs in any_inputs(), producer in any_producer()) {
+    fn built_batches_equal_those_of_the_reference_codec(mut inputs in any_inputs(), producer in any_producer()) {
         inputs.sort_by_key(|input| input.timestamp);
         prop_assert_eq!(ours(&inputs, &producer), peer_batch(&peer_records(&inputs, &producer)));
     }
 
     #[test]
-    fn built_batches_are_read_by_the_peer(inputs in any_inputs(), producer in any_producer()) {
+    fn built_batches_are_decoded_by_the_reference_codec(inputs in any_inputs(), producer in any_producer()) {
         let mut batch = Bytes::from(ours(&inputs, &producer));
         let set = RecordBatchDecoder::decode(&mut batch).unwrap();
         prop_assert_eq!(set.records, peer_records(&inputs, &producer));
     }
 
     #[test]
-    fn the_peers_batches_validate_and_give_back_their_records(inputs in any_inputs(), producer in any_producer()) {
+    fn batches_of_the_reference_codec_validate_and_decode(inputs in any_inputs(), producer in any_producer()) {
         let batch = peer_batch(&peer_records(&inputs, &producer));
         let view = validate_produced(&batch, &LIMITS).unwrap();
         prop_assert_eq!(view.count() as usize, inputs.len());
@@ -161,9 +161,9 @@ proptest! {
     }
 }
 
-/// Space that a log allocates ahead holds zeroes; they are no batch, and no panic.
+/// A log's preallocated space holds zeros, which must neither parse as a batch nor cause a panic.
 #[test]
-fn zeroes_are_no_batch() {
+fn zeros_do_not_parse_as_a_batch() {
     assert!(BatchView::parse(&[0; 4096]).is_err());
     assert!(validate_produced(&[0; 4096], &LIMITS).is_err());
     assert!(BatchHeaderWalker::headers(&[0; 4096]).next().unwrap().is_err());

@@ -135,7 +135,7 @@ fn assert_same(request: &FetchRequest, peer: &peer_request::FetchRequest) {
     }
 }
 
-/// What both sides' responses are made from.
+/// The input from which both codecs build their responses.
 #[derive(Debug, Clone)]
 struct Response {
     scalars: (i32, i16, i32),
@@ -147,7 +147,7 @@ struct Response {
 struct Partition {
     scalars: (i32, i16, i64, i64, i64, i32),
     aborted: Option<Vec<(i64, i64)>>,
-    /// Sent as several slices.
+    /// The records, as several slices.
     records: Option<Vec<Bytes>>,
     diverging: Option<(i32, i64)>,
     leader: Option<(i32, i32)>,
@@ -295,7 +295,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn requests_decode_as_the_peer_wrote_them((version, peer) in any_request(), junk in 0usize..40) {
+    fn requests_of_the_reference_codec_decode_correctly((version, peer) in any_request(), junk in 0usize..40) {
         let request = FetchRequest::decode(peer_body(&peer, junk, version), junk, version).unwrap();
         assert_same(&request, &peer);
     }
@@ -309,7 +309,7 @@ proptest! {
     }
 
     #[test]
-    fn no_flipped_byte_makes_it_panic((version, peer) in any_request(), at in any::<prop::sample::Index>(), flip in 1u8..) {
+    fn no_flipped_byte_makes_the_decoder_panic((version, peer) in any_request(), at in any::<prop::sample::Index>(), flip in 1u8..) {
         let mut frame = peer_body(&peer, 0, version).to_vec();
         let at = at.index(frame.len());
         frame[at] ^= flip;
@@ -324,7 +324,7 @@ proptest! {
     }
 
     #[test]
-    fn responses_encode_as_the_peer_does(response in any_response(), version in 4i16..=18, correlation_id in any::<i32>()) {
+    fn responses_match_the_reference_codec(response in any_response(), version in 4i16..=18, correlation_id in any::<i32>()) {
         let encoded = response.ours(version).encode(correlation_id, version).unwrap();
         let total_bytes = encoded.total_bytes;
         let payloads = encoded.pieces.iter().filter(|piece| matches!(piece, Piece::Payload(_))).count();
@@ -418,7 +418,7 @@ fn old_responses_lack_throttle_and_stable_offset() {
     }
 }
 
-/// A payload whose bytes are not there yet: only its length is asked for.
+/// A payload whose bytes are not available yet. Encoding needs only its length.
 struct Cursor(usize);
 
 impl Payload for Cursor {
@@ -440,7 +440,7 @@ fn one_partition(records: Cursor) -> FetchResponse<'static, Cursor> {
 }
 
 #[test]
-fn a_payload_may_be_a_promise() {
+fn encoding_needs_only_the_length_of_a_payload() {
     let encoded = one_partition(Cursor(1 << 30)).encode(1, 12).unwrap();
     assert!(encoded.total_bytes > 1 << 30);
     let Piece::Encoded(head) = &encoded.pieces[0] else { panic!("a response begins with its header") };
@@ -450,7 +450,7 @@ fn a_payload_may_be_a_promise() {
 }
 
 #[test]
-fn a_frame_beyond_its_size_field_is_refused() {
+fn a_frame_too_large_for_its_size_field_is_refused() {
     assert!(one_partition(Cursor(i32::MAX as usize)).encode(1, 12).is_err());
     assert!(one_partition(Cursor(i32::MAX as usize)).encode(1, 11).is_err());
     assert!(one_partition(Cursor(usize::MAX / 2)).encode(1, 11).is_err());

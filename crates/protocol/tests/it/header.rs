@@ -28,7 +28,7 @@ fn flexible_versions_agree_for_every_api_and_version() {
 }
 
 #[test]
-fn headers_parse_in_both_forms_and_no_truncation_does() {
+fn classic_and_flexible_headers_parse_and_truncated_ones_fail() {
     for (api_key, version) in [(0, 8), (0, 9), (1, 12), (18, 0), (18, 4), (36, 1), (47, 0)] {
         for client_id in [None, Some("rdkafka"), Some("")] {
             let header = PeerHeader::default()

@@ -1,4 +1,5 @@
-//! The codec against the `kafka-protocol` crate: what one side writes, the other reads, byte for byte.
+//! Tests the codec against the `kafka-protocol` crate as a reference: each must read what the other writes,
+//! byte for byte.
 
 #![allow(clippy::unwrap_used, reason = "a failed encoding by the peer is a failed test")]
 
@@ -26,7 +27,7 @@ fn peer_frame<R: Encodable + HeaderVersion>(response: &R, correlation_id: i32, v
     frame.freeze()
 }
 
-/// A body as `kafka-protocol` encodes it, behind `junk` bytes that stand for a header.
+/// A body as `kafka-protocol` encodes it, after `junk` bytes that stand in for a header.
 fn peer_body<R: Encodable>(request: &R, junk: usize, version: i16) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_bytes(0xee, junk);
@@ -39,7 +40,7 @@ fn string(value: &str) -> StrBytes {
 }
 
 fn any_bytes() -> impl Strategy<Value = Bytes> {
-    // Past 127 so that compact lengths take a second byte.
+    // Some lengths exceed 127, so that their compact form takes a second byte.
     proptest::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from)
 }
 
@@ -51,7 +52,7 @@ fn any_uuid() -> impl Strategy<Value = Uuid> {
     any::<u128>().prop_map(Uuid::from_u128)
 }
 
-/// Tagged fields that nobody has defined yet.
+/// Random tagged fields with tags that Kafka has not defined.
 fn any_tags() -> impl Strategy<Value = BTreeMap<i32, Bytes>> {
     proptest::collection::btree_map(100..1000, any_bytes(), 0..3)
 }

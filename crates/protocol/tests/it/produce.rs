@@ -45,7 +45,7 @@ fn peer_request() -> impl Strategy<Value = (i16, PeerRequest)> {
     })
 }
 
-/// Whether `request` says what `peer` does, and holds records by reference into `frame`.
+/// Asserts that `request` has the same content as `peer`, and that its records are slices of `frame`.
 fn assert_same(request: &ProduceRequest, peer: &PeerRequest, frame: &Bytes) {
     assert_eq!(request.transactional_id(), peer.transactional_id.as_ref().map(|id| id.as_str()));
     assert_eq!((request.acks(), request.timeout_ms()), (peer.acks, peer.timeout_ms));
@@ -70,7 +70,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn requests_decode_as_the_peer_wrote_them((version, peer) in peer_request(), junk in 0usize..40) {
+    fn requests_of_the_reference_codec_decode_correctly((version, peer) in peer_request(), junk in 0usize..40) {
         let frame = peer_body(&peer, junk, version);
         let request = ProduceRequest::decode(frame.clone(), junk, version).unwrap();
         assert_same(&request, &peer, &frame);
@@ -85,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn no_flipped_byte_makes_it_panic((version, peer) in peer_request(), at in any::<prop::sample::Index>(), flip in 1u8..) {
+    fn no_flipped_byte_makes_the_decoder_panic((version, peer) in peer_request(), at in any::<prop::sample::Index>(), flip in 1u8..) {
         let mut frame = peer_body(&peer, 0, version).to_vec();
         let at = at.index(frame.len());
         frame[at] ^= flip;
@@ -97,7 +97,7 @@ proptest! {
     }
 
     #[test]
-    fn responses_encode_as_the_peer_does(response in any_response(), version in 3i16..=13, correlation_id in any::<i32>()) {
+    fn responses_match_the_reference_codec(response in any_response(), version in 3i16..=13, correlation_id in any::<i32>()) {
         let mut frame = BytesMut::from(&b"earlier"[..]);
         response.ours(version).encode(correlation_id, version, &mut frame).unwrap();
         prop_assert_eq!(&frame[..7], b"earlier");
@@ -105,7 +105,7 @@ proptest! {
     }
 }
 
-/// What both sides' responses are made from.
+/// The input from which both codecs build their responses.
 #[derive(Debug, Clone)]
 struct Response {
     throttle_time_ms: i32,
@@ -320,9 +320,9 @@ fn a_failed_encoding_leaves_the_buffer_alone() {
     assert_eq!(&out[..], b"kept");
 }
 
-/// A count field alone must not make anything happen in proportion to it.
+/// A large count field alone must not cause proportional work or allocation.
 #[test]
-fn counts_without_bytes_behind_them_are_refused() {
+fn counts_larger_than_the_remaining_bytes_are_refused() {
     for version in 0..=VERSION_MAX {
         let mut body = BytesMut::new();
         match version {
