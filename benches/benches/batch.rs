@@ -1,4 +1,4 @@
-//! What an append does to a batch on its way: CRC-32C, validation, stamping.
+//! Benchmarks the per-batch work of an append: CRC-32C, validation, and setting offset and epoch.
 
 use std::hint::black_box;
 
@@ -49,7 +49,7 @@ fn validate(criterion: &mut Criterion) {
 fn stamping(criterion: &mut Criterion) {
     let mut batch = batch(1 << 10);
     criterion.bench_function("stamp", |bench| {
-        // Stamping again is the same work: the fields are overwritten.
+        // Repeated stamping costs the same as the first, because it overwrites the same fields.
         bench.iter(|| stamp(black_box(&mut batch), black_box(123_456_789), black_box(7)));
     });
 }

@@ -1,4 +1,5 @@
-//! From a stream's bytes to a Produce: frame split, header, body. Per request, whatever the batch holds.
+//! Benchmarks the decoding of a Produce request: frame, header and body. The cost is per request, independent
+//! of the batch.
 
 use std::hint::black_box;
 
@@ -39,7 +40,7 @@ fn put_string(out: &mut BytesMut, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-/// Bytes of records that a stream's first request carries; `None` if there is no whole Produce.
+/// The size of the records in a stream's first request; `None` if it is not a complete Produce.
 fn records(stream: &mut BytesMut) -> Option<usize> {
     let split = FrameSplitter::new(REQUEST_BYTES_MAX).split(stream).ok()?;
     let Split::Frame(frame) = split else { return None };
@@ -62,7 +63,7 @@ fn split_and_decode(criterion: &mut Criterion) {
             bench.iter_batched_ref(
                 || frame.clone(),
                 |stream| black_box(records(black_box(stream))),
-                // Few enough to stay in the cache, as what was just received does.
+                // Few enough inputs to stay in the CPU cache, like data that was just received.
                 BatchSize::NumIterations(8),
             );
         });

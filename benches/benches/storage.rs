@@ -1,4 +1,4 @@
-//! What the engine adds to a batch: the journal's commit around it, and the index that finds it again.
+//! Benchmarks the engine's overhead for a batch: encoding the journal commit, and searching the index.
 
 use std::hint::black_box;
 
@@ -11,8 +11,7 @@ use thalweg_engine::journal::commit::{self, CommitId, Entry, Follows};
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 use uuid::Uuid;
 
-/// `(name, batches in the commit, bytes of a record's value)`: the groups that the
-/// workloads of the targets form.
+/// `(name, batches in the commit, bytes of a record's value)`: the commit shapes of the benchmark workloads.
 const COMMITS: [(&str, i32, usize); 4] =
     [("64x1KiB", 64, 1 << 10), ("16x16KiB", 16, 16 << 10), ("4x64KiB", 4, 64 << 10), ("4x1MiB", 4, 1 << 20)];
 
@@ -64,7 +63,7 @@ fn index_search(criterion: &mut Criterion) {
             let view = OffsetIndexView::new(0, bytes);
             let mut target = 0;
             bench.iter(|| {
-                // Steps that visit the whole index, without a pattern that a predictor learns.
+                // This stride visits the whole index, without a pattern that the CPU can predict.
                 target = (target + 2_654_435_761) % (i64::from(entries) * 5);
                 view.lookup(black_box(target))
             });

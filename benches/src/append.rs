@@ -1,7 +1,7 @@
-//! The append path that the runtimes share: batches gather in a group while the one before is written.
+//! The append path that all runtimes share: batches collect in a commit group while the previous group is written.
 //!
-//! Belongs to one thread. It knows no runtime: futures here are woken by plain wakers, so that a baseline
-//! differs from another only in who polls, receives, sends and writes.
+//! It is single-threaded and independent of any runtime. Its futures use plain wakers, so the baselines
+//! differ only in how they poll, receive, send and write.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -15,7 +15,7 @@ use crate::group::{Group, Pages};
 use crate::report;
 use crate::wire::{self, Request};
 
-/// Tells those whose batches went into one group that it is written.
+/// Notifies the tasks whose batches are in one group that the group has been written.
 #[derive(Debug, Clone, Default)]
 struct Ticket(Rc<TicketState>);
 
@@ -43,7 +43,7 @@ impl Ticket {
     }
 }
 
-/// A sealed group for the one who writes the journal.
+/// A sealed group, ready for the journal's writer.
 #[derive(Debug)]
 pub struct Commit<B> {
     pub buffer: B,
@@ -61,7 +61,7 @@ struct State<B> {
     without_room: Vec<Waker>,
 }
 
-/// One log, and what its connections need to know.
+/// One log, and the state that its connections share.
 pub struct Appender<B> {
     state: RefCell<State<B>>,
     port: u16,
@@ -69,7 +69,7 @@ pub struct Appender<B> {
 }
 
 impl<B: Pages> Appender<B> {
-    /// `port`: where clients are sent.
+    /// `port` is the port that is advertised to clients.
     pub fn new(buffer: B, port: u16, checks_crc: bool) -> Appender<B> {
         let state = State {
             filling: Group::new(buffer),
@@ -82,14 +82,14 @@ impl<B: Pages> Appender<B> {
         Appender { state: RefCell::new(state), port, checks_crc }
     }
 
-    /// Answers one frame into `out`; a Produce after its batch is in the journal.
+    /// Appends the response to one frame to `out`. A Produce gets its response once its batch is in the journal.
     ///
     /// # Errors
-    /// A request that has no answer: the connection must close.
-    pub async fn answer(&self, frame: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+    /// If the request is not supported. The connection must then be closed.
+    pub async fn respond(&self, frame: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         match wire::read(frame)? {
             Request::Other(other) => {
-                other.answer((Ipv4Addr::LOCALHOST, self.port).into(), self.state.borrow().end_offset, out)
+                other.respond((Ipv4Addr::LOCALHOST, self.port).into(), self.state.borrow().end_offset, out)
             }
             Request::Produce(produce) => {
                 if self.checks_crc && !produce.crc_ok() {
@@ -127,7 +127,7 @@ impl<B: Pages> Appender<B> {
         Poll::Ready((base_offset, ticket))
     }
 
-    /// Waits until there is something to write; what comes meanwhile gathers in `spare`.
+    /// Waits until there are batches to write. Later batches collect in `spare`.
     pub async fn next_commit(&self, spare: B) -> Commit<B> {
         let mut spare = Some(spare);
         poll_fn(|context| {
@@ -149,13 +149,13 @@ impl<B: Pages> Appender<B> {
 }
 
 impl<B> Commit<B> {
-    /// Splits off what tells the appenders that the write is done.
+    /// Splits the commit into its buffer, its length, and a handle that signals the end of the write.
     pub fn split(self) -> (B, usize, Written) {
         (self.buffer, self.bytes, Written { bytes: self.bytes, ticket: self.ticket })
     }
 }
 
-/// To be called once a group is written as it should be.
+/// A handle to signal that a group was written successfully.
 #[derive(Debug)]
 pub struct Written {
     bytes: usize,
@@ -163,7 +163,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Lets the group's answers go.
+    /// Releases the responses to the group's batches.
     pub fn finish(self) {
         report::COMMITS.add(1);
         report::JOURNAL_BYTES.add(self.bytes as u64);

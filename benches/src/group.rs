@@ -1,11 +1,10 @@
-//! A group of batches on its way into the journal: one aligned buffer, filled by
-//! copies, written as whole pages.
+//! A commit group: batches that are copied into one aligned buffer, and written to the journal as whole pages.
 //!
 //! ```text
 //! header 64: magic u64 | sequence u64 | used bytes u64 | batches u32 | crc32c of these u32 | zeros
 //! batch:     base offset i64 | bytes u32 | zeros u32 | the batch as it came
 //! ```
-//! Enough to be replayed, so that the baselines write what a journal must at least write.
+//! The format has enough for a replay, so that the baselines write the minimum that any journal must.
 
 use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
 
@@ -17,11 +16,11 @@ const HEADER_BYTES: usize = 64;
 const ENTRY_HEADER_BYTES: usize = 16;
 const MAGIC: u64 = u64::from_le_bytes(*b"THWFLOOR");
 
-// An empty group takes any batch that a frame can carry.
+// Any batch that a frame can carry must fit in an empty group.
 const _: () = assert!(HEADER_BYTES + ENTRY_HEADER_BYTES + FRAME_BYTES_MAX <= GROUP_BYTES);
 const _: () = assert!(GROUP_BYTES.is_multiple_of(PAGE_BYTES));
 
-/// Page-aligned memory of at least [`GROUP_BYTES`], as a runtime wants it for its writes.
+/// Page-aligned memory of at least [`GROUP_BYTES`], in the buffer type that a runtime needs for its writes.
 pub trait Pages {
     fn pages(&mut self) -> &mut [u8];
 }
@@ -32,7 +31,7 @@ impl Pages for AlignedBuf {
     }
 }
 
-/// See the module.
+/// The batches of one journal commit.
 #[derive(Debug)]
 pub struct Group<B> {
     buffer: B,
@@ -64,10 +63,10 @@ impl<B: Pages> Group<B> {
         self.used + ENTRY_HEADER_BYTES + bytes <= GROUP_BYTES
     }
 
-    /// Copies a batch in.
+    /// Copies a batch into the group.
     ///
     /// # Panics
-    /// If it does not fit: [`Group::takes`] says so before.
+    /// If it does not fit. Check [`Group::takes`] first.
     pub fn push(&mut self, base_offset: i64, batch: &[u8]) {
         assert!(self.takes(batch.len()), "a batch of {} bytes in a full group", batch.len());
         let entry = &mut self.buffer.pages()[self.used..self.used + ENTRY_HEADER_BYTES + batch.len()];
@@ -79,7 +78,7 @@ impl<B: Pages> Group<B> {
         self.batches += 1;
     }
 
-    /// Writes the header, zeroes the padding, and gives the buffer with the bytes to write from its front.
+    /// Writes the header and zeroes the padding. Returns the buffer and the number of bytes to write.
     pub fn seal(mut self, sequence: u64) -> (B, usize) {
         let (used, padded) = (self.used, self.padded_bytes());
         let pages = self.buffer.pages();
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_group_takes_no_more() {
+    fn a_full_group_accepts_no_more_batches() {
         let mut group = Group::new(AlignedBuf::zeroed(GROUP_BYTES));
         let batch = vec![0; FRAME_BYTES_MAX];
         assert!(group.takes(batch.len()));

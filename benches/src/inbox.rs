@@ -1,4 +1,4 @@
-//! A connection's receive buffer: bytes come in at its end, frames are taken off its front.
+//! A connection's receive buffer: bytes are appended at its end, and frames are removed from its front.
 
 use std::io;
 
@@ -6,12 +6,12 @@ use crate::wire;
 
 const FIRST_BYTES: usize = 64 << 10;
 
-/// See the module. Grows with the bytes that have come, never by what a size field claims.
+/// A receive buffer. It grows with the bytes received, never with a frame's declared size.
 #[derive(Debug)]
 pub struct Inbox {
-    /// Initialised over its whole length.
+    /// The buffer, which is initialised over its whole length.
     pub bytes: Vec<u8>,
-    /// Bytes at the front that were received.
+    /// The number of received bytes at the front of the buffer.
     pub filled: usize,
 }
 
@@ -22,10 +22,10 @@ impl Default for Inbox {
 }
 
 impl Inbox {
-    /// Where the first frame ends, if it is there as a whole.
+    /// The end position of the first frame, if it is complete.
     ///
     /// # Errors
-    /// As [`wire::frame_end`].
+    /// The same as for [`wire::frame_end`].
     pub fn whole_frame(&self) -> io::Result<Option<usize>> {
         Ok(wire::frame_end(&self.bytes[..self.filled])?.filter(|end| *end <= self.filled))
     }
@@ -36,11 +36,11 @@ impl Inbox {
         self.filled -= bytes;
     }
 
-    /// Makes room behind `filled`, and returns how many bytes the first frame lacks (0:
-    /// its size is not known yet).
+    /// Makes space after `filled`. Returns how many bytes the first frame still lacks, or 0 if its size is
+    /// not known yet.
     ///
     /// # Errors
-    /// As [`wire::frame_end`].
+    /// The same as for [`wire::frame_end`].
     pub fn make_room(&mut self) -> io::Result<usize> {
         let end = wire::frame_end(&self.bytes[..self.filled])?.unwrap_or(0);
         if self.filled == self.bytes.len() {
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_off_in_order_whatever_arrives_together() {
+    fn frames_are_returned_in_order_however_they_arrive() {
         let mut inbox = Inbox::default();
         let stream = [&[0, 0, 0, 2, 7, 7][..], &[0, 0, 0, 1, 9], &[0, 0]].concat();
         inbox.bytes[..stream.len()].copy_from_slice(&stream);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_follows_the_bytes_and_not_the_claim() {
+    fn memory_grows_with_received_bytes_and_not_with_the_declared_size() {
         let mut inbox = Inbox::default();
         inbox.bytes[..4].copy_from_slice(&(2_u32 << 20).to_be_bytes());
         inbox.filled = 4;

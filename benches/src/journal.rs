@@ -1,4 +1,4 @@
-//! The journal file: pre-written once, then written round and round.
+//! The journal file, which is zero-filled once and then overwritten circularly.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,7 +17,7 @@ const PREWRITE_BYTES: usize = 1 << 20;
 /// zeros. Blocking, at start only.
 ///
 /// # Errors
-/// As open(2), write(2) and fsync(2), with the path.
+/// The same as for open(2), write(2) and fsync(2), with the path.
 pub fn prepare(dir: &Path, bytes: u64) -> io::Result<PathBuf> {
     let path = dir.join("journal");
     let written = write_zeros(dir, &path, bytes);
@@ -38,15 +38,15 @@ fn write_zeros(dir: &Path, path: &Path, bytes: u64) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Makes all of the file allocated and never written, as a new segment is.
+/// Resets the whole file to allocated but unwritten blocks, like those of a new segment.
 ///
 /// # Errors
-/// As fallocate(2).
+/// The same as for fallocate(2).
 pub fn renew(file: &File, bytes: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::FALLOC_FL_ZERO_RANGE, 0, bytes as i64)?)
 }
 
-/// The flags that a journal is opened with beside read and write.
+/// The journal's open flags, besides read and write.
 pub fn open_flags(durable: bool) -> i32 {
     if durable { libc::O_DIRECT | libc::O_DSYNC } else { libc::O_DIRECT }
 }
@@ -54,12 +54,12 @@ pub fn open_flags(durable: bool) -> i32 {
 /// Opens a prepared journal for direct writes; with `durable` each is on stable storage when it is done.
 ///
 /// # Errors
-/// As open(2).
+/// The same as for open(2).
 pub fn open(path: &Path, durable: bool) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).custom_flags(open_flags(durable)).open(path)
 }
 
-/// Gives out places in the file; at its end it starts over.
+/// Assigns write positions in the file, and wraps around at its end.
 #[derive(Debug)]
 pub struct Cursor {
     bytes: u64,
@@ -71,12 +71,12 @@ impl Cursor {
         Cursor { bytes, position: 0 }
     }
 
-    /// Where the next `bytes` would go.
+    /// The position at which a write of `bytes` would start.
     pub fn next(&self, bytes: usize) -> u64 {
         if self.position + bytes as u64 <= self.bytes { self.position } else { 0 }
     }
 
-    /// Takes the place that [`Cursor::next`] names.
+    /// Reserves the position that [`Cursor::next`] returns.
     pub fn take(&mut self, bytes: usize) -> u64 {
         let at = self.next(bytes);
         if at < self.position {
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cursor_starts_over_where_a_write_would_not_fit() {
+    fn the_cursor_wraps_around_when_a_write_would_not_fit() {
         let mut cursor = Cursor::new(100);
         assert_eq!((cursor.take(60), cursor.take(40)), (0, 60));
         assert_eq!((cursor.take(60), cursor.take(41), cursor.take(59)), (0, 0, 41));

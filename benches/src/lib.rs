@@ -2,17 +2,17 @@
 //!
 //! | binary | what it is |
 //! |---|---|
-//! | `floor` | a raw ring and nothing else: journal, segments, checkpoint. What this machine can do. |
+//! | `floor` | a raw ring with journal, segments and checkpoint: the best that this machine can do |
 //! | `append-tokio-uring`, `append-glommio`, `append-reactor` | the same append path on three runtimes |
 //!
-//! All speak the part of Kafka's protocol that the load generator needs ([`wire`]), for any topic name,
-//! with one partition behind all of them. All copy a batch into an aligned buffer ([`group`]), write what
-//! came together in one `O_DIRECT|O_DSYNC` write to a pre-written, recycled file ([`journal`]), one in
-//! flight, and answer after it.
+//! All implement the part of Kafka's protocol that the load generator needs ([`wire`]), and map every topic
+//! name to the same single partition. All copy each batch into an aligned buffer ([`group`]). Batches that
+//! arrive together share one `O_DIRECT|O_DSYNC` write to a zero-filled, recycled file ([`journal`]). One
+//! write is in flight, and the responses are sent after it.
 //!
-//! They are instruments, no brokers: nothing is ever read back, a restart starts from nothing, and an error
-//! ends the process. What the engine must do and they leave out is what the comparison shows: offsets in the
-//! batch, records kept for consumers, recovery, placement.
+//! They are benchmarks, not brokers: nothing is read back, a restart begins empty, and an error ends the
+//! process. The comparison shows the cost of what the engine must do and they omit: setting offsets in
+//! batches, keeping records for consumers, recovery and placement.
 
 pub mod append;
 pub mod group;

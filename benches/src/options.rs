@@ -7,7 +7,7 @@ use clap::{ArgAction, Args};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 
-/// Journals are cut into whole pre-write steps, and a quarter holds a whole group.
+/// A journal's size is a multiple of the zero-fill step, and large enough for a whole commit group to fit in a quarter.
 const JOURNAL_BYTES_STEP: u64 = 1 << 20;
 const JOURNAL_BYTES_MIN: u64 = 32 << 20;
 
@@ -46,16 +46,16 @@ impl Options {
     /// Pins the calling thread, and the threads (also the kernel's) that it starts from now on.
     ///
     /// # Errors
-    /// As sched_setaffinity(2).
+    /// The same as for sched_setaffinity(2).
     pub fn pin(&self) -> io::Result<()> {
         pin(self.cpu)
     }
 }
 
-/// As [`Options::pin`], for any CPU.
+/// Like [`Options::pin`], but for any CPU.
 ///
 /// # Errors
-/// As sched_setaffinity(2).
+/// The same as for sched_setaffinity(2).
 pub fn pin(cpu: Option<usize>) -> io::Result<()> {
     let Some(cpu) = cpu else { return Ok(()) };
     let mut set = CpuSet::new();

@@ -1,4 +1,4 @@
-//! What a baseline counted, printed in one line on SIGTERM or SIGINT.
+//! A baseline's counters, which are printed in one line on SIGTERM or SIGINT.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,15 +28,15 @@ pub static JOURNAL_WRAPS: Count = Count(AtomicU64::new(0));
 pub static SEGMENT_BYTES: Count = Count(AtomicU64::new(0));
 pub static SEGMENT_ROLLS: Count = Count(AtomicU64::new(0));
 pub static CHECKPOINTS: Count = Count(AtomicU64::new(0));
-/// Loop turns in which a commit waited for a checkpoint to free journal space.
+/// Loop iterations in which a commit waited for a checkpoint to free journal space.
 pub static JOURNAL_STALLS: Count = Count(AtomicU64::new(0));
-/// Tries of batches that found no room, in the group or in a segment's chunks.
+/// Append attempts that found no space in the commit group or in the segment chunks.
 pub static APPEND_STALLS: Count = Count(AtomicU64::new(0));
 
 /// Blocks the signals in this thread (and those it starts later) and prints the counters when one comes.
 ///
 /// # Errors
-/// As pthread_sigmask(3) and pthread_create(3).
+/// The same as for pthread_sigmask(3) and pthread_create(3).
 pub fn print_on_signal() -> io::Result<()> {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGTERM);
@@ -50,7 +50,7 @@ pub fn print_on_signal() -> io::Result<()> {
     Ok(())
 }
 
-/// Tells a script that clients may come.
+/// Prints the address, which signals to scripts that clients may connect.
 pub fn print_listening(address: SocketAddr) {
     println!("listening on {address}");
 }

@@ -1,13 +1,12 @@
-//! The requests of `thalweg-loadgen run`, read by hand at the versions that it speaks, and their answers.
+//! A minimal codec for the requests of `thalweg-loadgen run` and their responses, at the versions that it uses.
 //!
-//! A Produce costs a walk over its fixed fields and one copy of the topic's name. Anything else
-//! is asked a few times per run. Written apart from `protocol`, because a floor shall not carry
-//! the cost of a general codec.
+//! A Produce costs one pass over its fixed fields and one copy of the topic's name. Other requests occur only
+//! a few times per run. It is separate from `protocol`, because a baseline must not pay for a general codec.
 
 use std::io;
 use std::net::SocketAddr;
 
-/// Bytes of a frame with its size field; a larger one closes the connection.
+/// The size limit of a frame, including its size field. A larger frame closes the connection.
 pub const FRAME_BYTES_MAX: usize = 3 << 20;
 const SIZE_BYTES: usize = 4;
 
@@ -18,7 +17,7 @@ const LIST_OFFSETS: i16 = 2;
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
 
-/// Bytes of a batch before its records, and where in it the record count and the CRC stand.
+/// The size of a batch header, and the positions of the record count and the CRC in it.
 const BATCH_HEAD: usize = 61;
 const BATCH_CRC_AT: usize = 17;
 const BATCH_COUNT_AT: usize = 57;
@@ -27,10 +26,10 @@ fn invalid(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
-/// Where the frame at the head of `bytes` ends, its size field included; `None` before its size is there.
+/// The end position of the first frame in `bytes`, including its size field; `None` if the size has not arrived yet.
 ///
 /// # Errors
-/// A size that is negative, or makes more than [`FRAME_BYTES_MAX`].
+/// If the size is negative, or the frame would exceed [`FRAME_BYTES_MAX`].
 pub fn frame_end(bytes: &[u8]) -> io::Result<Option<usize>> {
     let Some(size) = bytes.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
     let size = u32::from_be_bytes(*size) as usize;
@@ -52,14 +51,14 @@ pub struct Produce<'a> {
     pub records: i32,
 }
 
-/// What a frame asks for.
+/// A decoded request.
 #[derive(Debug)]
 pub enum Request<'a> {
     Produce(Produce<'a>),
     Other(Other<'a>),
 }
 
-/// A request that is answered from memory.
+/// A request other than Produce, which is served from memory.
 #[derive(Debug)]
 pub struct Other<'a> {
     key: i16,
@@ -133,12 +132,12 @@ impl Produce<'_> {
 }
 
 impl Other<'_> {
-    /// Appends the response frame to `out`. `address`: where clients reach this server;
-    /// `end_offset`: of every log.
+    /// Appends the response frame to `out`. `address` is advertised to clients, and `end_offset` is reported
+    /// for every partition.
     ///
     /// # Errors
-    /// Fetch, which has no answer here, and a frame that ends too early.
-    pub fn answer(&self, address: SocketAddr, end_offset: i64, out: &mut Vec<u8>) -> io::Result<()> {
+    /// For Fetch, which is not supported, and for a truncated frame.
+    pub fn respond(&self, address: SocketAddr, end_offset: i64, out: &mut Vec<u8>) -> io::Result<()> {
         let start = begin(out, self.correlation);
         match self.key {
             API_VERSIONS => api_versions(out),
@@ -178,7 +177,7 @@ fn metadata(mut asked: Fields<'_>, address: SocketAddr, out: &mut Vec<u8>) -> io
         out.push(0);
         put_i32(out, 1);
         put_i16(out, 0);
-        // Partition 0, leader 0, epoch 0, replicas and ISR of broker 0, nobody offline.
+        // Partition 0, leader 0, epoch 0, broker 0 as the only replica and ISR member, and no offline replicas.
         [0, 0, 0, 1, 0, 1, 0, 0].into_iter().for_each(|field| put_i32(out, field));
     }
     Ok(())
@@ -308,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_produce_reads_and_is_answered_as_by_the_full_codec() {
+    fn produce_requests_and_responses_match_the_full_codec() {
         let (batch, mut out) = (batch(), Vec::new());
         let request = produce_frame(&batch);
         assert_eq!(frame_end(&request).unwrap(), Some(request.len()));
@@ -338,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn no_cut_or_lying_frame_is_taken() {
+    fn truncated_frames_and_wrong_lengths_are_refused() {
         let request = produce_frame(&batch());
         for cut in 4..request.len() {
             assert!(read(&request[..cut]).is_err(), "cut at {cut}");
@@ -348,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn acks_0_is_not_answered() {
+    fn acks_0_gets_no_response() {
         let mut request = produce_frame(&batch());
         let acks_at = 4 + 8 + 2 + "client".len() + 2;
         request[acks_at..acks_at + 2].copy_from_slice(&[0, 0]);

@@ -86,17 +86,17 @@ async fn write_journal(appender: &Appender<Buffer>, file: &DmaFile, bytes_max: u
 }
 
 async fn connection(mut stream: TcpStream, appender: Rc<Appender<Buffer>>) {
-    if let Err(error) = converse(&mut stream, &appender).await {
+    if let Err(error) = serve_requests(&mut stream, &appender).await {
         eprintln!("connection: {error}");
     }
 }
 
-async fn converse(stream: &mut TcpStream, appender: &Appender<Buffer>) -> io::Result<()> {
+async fn serve_requests(stream: &mut TcpStream, appender: &Appender<Buffer>) -> io::Result<()> {
     stream.set_nodelay(true).map_err(io::Error::from)?;
     let (mut inbox, mut out) = (Inbox::default(), Vec::new());
     loop {
         while let Some(end) = inbox.whole_frame()? {
-            appender.answer(&inbox.bytes[..end], &mut out).await?;
+            appender.respond(&inbox.bytes[..end], &mut out).await?;
             inbox.consume(end);
         }
         if !out.is_empty() {

@@ -1,7 +1,6 @@
-//! The append path on the engine's own reactor and ring driver: what the choice of
-//! runtime is measured against.
+//! The append path on the engine's own reactor and `io_uring` driver: the reference for comparing runtimes.
 //!
-//! Only the reactor is used; journal, storage and log are the baselines' own.
+//! Only the engine's reactor is used; the journal and the log are those of the baselines.
 
 use std::error::Error;
 use std::io;
@@ -20,7 +19,7 @@ use thalweg_engine::io::{AlignedBuf, ListenOptions, ListenerId, OpenMode, Probe,
 use thalweg_engine::reactor::{File, Io, Socket};
 
 const BACKLOG: i32 = 1024;
-/// Least room for one receive.
+/// The minimum free buffer space for one receive.
 const RECEIVE_BYTES_MIN: usize = 16 << 10;
 
 /// The append path on the engine's reactor, driven by thalweg-loadgen
@@ -63,56 +62,56 @@ async fn write_journal(
 ) -> io::Result<()> {
     let file: File = io.open(path, OpenMode::Direct).await?;
     let mut cursor = journal::Cursor::new(options.journal_bytes);
-    let written_out = Spares::default();
+    let written_out = BufferPool::default();
     loop {
         let spare = written_out.take().unwrap_or_else(|| AlignedBuf::zeroed(GROUP_BYTES));
         let (full, bytes, written) = appender.next_commit(spare).await.split();
-        let lent = Bytes::from_owner(Lent { buffer: Some(full), home: written_out.clone() });
+        let lent = Bytes::from_owner(PooledBuffer { buffer: Some(full), home: written_out.clone() });
         file.write_at(lent.slice(..bytes), cursor.take(bytes), options.durable).await?;
         written.finish();
     }
 }
 
-/// Buffers that were written and can be filled again, as the other baselines get theirs back: the engine
-/// recycles none as large as a group here.
+/// Written buffers that can be reused, as in the other baselines. The engine does not recycle buffers as
+/// large as a group.
 #[derive(Clone, Default)]
-struct Spares(Arc<Mutex<Vec<AlignedBuf>>>);
+struct BufferPool(Arc<Mutex<Vec<AlignedBuf>>>);
 
-impl Spares {
+impl BufferPool {
     fn take(&self) -> Option<AlignedBuf> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).pop()
     }
 }
 
-/// A buffer that goes back to where it came from when the last slice of it is gone.
-struct Lent {
+/// A buffer that returns to its pool when its last slice is dropped.
+struct PooledBuffer {
     buffer: Option<AlignedBuf>,
-    home: Spares,
+    home: BufferPool,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         self.buffer.as_deref().unwrap_or_default()
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         self.home.0.lock().unwrap_or_else(PoisonError::into_inner).extend(self.buffer.take());
     }
 }
 
 async fn connection(socket: Socket, appender: Rc<Appender<AlignedBuf>>) {
-    if let Err(error) = converse(&socket, &appender).await {
+    if let Err(error) = serve_requests(&socket, &appender).await {
         eprintln!("connection: {error}");
     }
 }
 
-async fn converse(socket: &Socket, appender: &Appender<AlignedBuf>) -> io::Result<()> {
+async fn serve_requests(socket: &Socket, appender: &Appender<AlignedBuf>) -> io::Result<()> {
     let (mut inbox, mut out) = (BytesMut::with_capacity(4 * RECEIVE_BYTES_MIN), Vec::new());
     loop {
         while let Some(end) = wire::frame_end(&inbox)?.filter(|end| *end <= inbox.len()) {
-            appender.answer(&inbox[..end], &mut out).await?;
+            appender.respond(&inbox[..end], &mut out).await?;
             inbox.advance(end);
         }
         if !out.is_empty() {

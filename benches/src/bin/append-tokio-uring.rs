@@ -1,9 +1,9 @@
 //! The append path on `tokio-uring`: connections and the journal's writer are tasks of
 //! its current-thread runtime.
 //!
-//! Its ring is left as the crate builds it: it waits for completions through epoll, so deferred task work,
-//! which is only run inside the ring's own wait, is not open to it. O_DSYNC is a flag of the journal's
-//! descriptor, because its writes take no flags.
+//! The ring keeps the crate's default setup. The crate waits for completions through epoll, so it cannot use
+//! deferred task work, which runs only inside the ring's own wait. O_DSYNC is set on the journal's
+//! descriptor, because the crate's writes take no flags.
 
 use std::error::Error;
 use std::io;
@@ -96,17 +96,17 @@ async fn write_journal(appender: &Appender<Buffer>, file: &File, bytes_max: u64)
 }
 
 async fn connection(stream: TcpStream, appender: Rc<Appender<Buffer>>) {
-    if let Err(error) = converse(&stream, &appender).await {
+    if let Err(error) = serve_requests(&stream, &appender).await {
         eprintln!("connection: {error}");
     }
 }
 
-async fn converse(stream: &TcpStream, appender: &Appender<Buffer>) -> io::Result<()> {
+async fn serve_requests(stream: &TcpStream, appender: &Appender<Buffer>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (mut inbox, mut out) = (Inbox::default(), Vec::new());
     loop {
         while let Some(end) = inbox.whole_frame()? {
-            appender.answer(&inbox.bytes[..end], &mut out).await?;
+            appender.respond(&inbox.bytes[..end], &mut out).await?;
             inbox.consume(end);
         }
         if !out.is_empty() {

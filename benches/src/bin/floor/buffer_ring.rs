@@ -1,6 +1,7 @@
 //! A provided buffer ring: the kernel picks one of its buffers for each completion of a multishot receive.
 //!
-//! An empty inbox swaps its memory with the filled buffer, so a request is copied only if it arrives behind unread bytes.
+//! An empty inbox swaps its memory with the filled buffer, so a request is copied only if it arrives after
+//! unread bytes.
 
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -12,22 +13,22 @@ use thalweg_engine::io::AlignedBuf;
 
 /// The id by which a receive selects this ring.
 pub const GROUP: u16 = 0;
-/// A power of two. A receive that finds none left ends with ENOBUFS, and is submitted again.
+/// The number of buffers, a power of two. A receive that finds none left fails with ENOBUFS, and is resubmitted.
 const BUFFERS: u16 = 32;
 
 pub struct BufferRing {
     entries: AlignedBuf,
-    /// By buffer id.
+    /// The buffers, indexed by buffer id.
     buffers: Vec<Vec<u8>>,
     tail: u16,
 }
 
 impl BufferRing {
     /// # Errors
-    /// As io_uring_register(2).
+    /// The same as for io_uring_register(2).
     ///
     /// # Safety
-    /// The result lives as long as the ring of `submitter` is used.
+    /// The result must live as long as the ring of `submitter` is used.
     pub unsafe fn register(submitter: &Submitter<'_>) -> io::Result<BufferRing> {
         let entries = AlignedBuf::zeroed(usize::from(BUFFERS) * size_of::<BufRingEntry>());
         let buffers = (0..BUFFERS).map(|_| Inbox::default().bytes).collect();

@@ -1,8 +1,8 @@
-//! When journal space may be written again: a quarter of the journal is free once a
-//! checkpoint behind it is durable.
+//! Decides when journal space may be reused: a quarter of the journal is free once a checkpoint that covers
+//! it is durable.
 //!
-//! A checkpoint is: all bytes of the quarter in segments, those synced, and a page with the position written
-//! through to stable storage, in two places in turn.
+//! A checkpoint waits until all bytes of the quarter are in segments, and syncs those. Then it durably writes
+//! a page with the position, alternating between two slots.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -28,9 +28,9 @@ enum Step {
     Writing,
 }
 
-/// A quarter that was left, and what must be in segments before it is free again.
+/// A filled quarter of the journal, and the log position that must be in segments before the quarter is reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Left {
+struct FilledQuarter {
     quarter: usize,
     appended: u64,
 }
@@ -40,8 +40,8 @@ struct Quarters {
     quarter_bytes: u64,
     current: usize,
     is_busy: [bool; QUARTERS],
-    /// Those that were left and are busy, oldest first.
-    left: VecDeque<Left>,
+    /// The filled quarters that wait for a checkpoint, oldest first.
+    left: VecDeque<FilledQuarter>,
 }
 
 impl Quarters {
@@ -63,7 +63,7 @@ impl Quarters {
         for quarter in self.touched(position, bytes) {
             if quarter != self.current {
                 self.is_busy[self.current] = true;
-                self.left.push_back(Left { quarter: self.current, appended });
+                self.left.push_back(FilledQuarter { quarter: self.current, appended });
                 self.current = quarter;
             }
         }
@@ -88,7 +88,7 @@ pub struct Checkpoint {
 
 impl Checkpoint {
     /// # Errors
-    /// As open(2), write(2) and fsync(2).
+    /// The same as for open(2), write(2) and fsync(2).
     pub fn new(dir: &Path, journal_bytes: u64, number: u16) -> io::Result<Checkpoint> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT);
@@ -112,17 +112,17 @@ impl Checkpoint {
         &self.page
     }
 
-    /// Whether the journal may be written there.
+    /// Whether `bytes` may be written to the journal at `position`.
     pub fn admits(&self, position: u64, bytes: usize) -> bool {
         self.quarters.admit(position, bytes)
     }
 
-    /// The journal is written there, and holds nothing beyond the first `appended` bytes of the log.
+    /// Records a journal write at `position`. The journal then holds at most the first `appended` bytes of the log.
     pub fn enter(&mut self, position: u64, bytes: usize, appended: u64) {
         self.quarters.enter(position, bytes, appended);
     }
 
-    /// Starts the next checkpoint when its bytes are in segments.
+    /// Starts the next checkpoint once its bytes are in segments.
     pub fn pump(&mut self, ring: &mut Ring, segments: &mut Segments) {
         let is_due = self.quarters.left.front().is_some_and(|left| segments.written() >= left.appended);
         if self.step == Step::Idle && is_due {
@@ -148,10 +148,10 @@ impl Checkpoint {
         Step::Writing
     }
 
-    /// Takes note of a finished sync or write.
+    /// Handles the completion of a sync or write.
     ///
     /// # Errors
-    /// Of the sync or write: after one nothing more can be promised.
+    /// If the sync or write failed, after which durability cannot be guaranteed.
     pub fn finish(&mut self, ring: &mut Ring, segments: &mut Segments, finished: Finished) -> io::Result<()> {
         match (self.step, finished.purpose) {
             (Step::Syncing { left: 1 }, Purpose::SegmentSync) => {
@@ -186,7 +186,7 @@ mod tests {
             assert!(quarters.admit(position, 90));
             quarters.enter(position, 90, appended);
         }
-        assert_eq!(quarters.left[0], Left { quarter: 0, appended: 180 });
+        assert_eq!(quarters.left[0], FilledQuarter { quarter: 0, appended: 180 });
         assert!(!quarters.admit(0, 90), "the first quarter is not in a checkpoint yet");
         quarters.free_oldest();
         assert!(quarters.admit(0, 90));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_over_a_border_leaves_the_quarter_before() {
+    fn a_write_across_a_boundary_marks_the_previous_quarter_as_busy() {
         let mut quarters = Quarters::new(400);
         quarters.enter(50, 100, 100);
         assert_eq!((quarters.current, quarters.is_busy), (1, [true, false, false, false]));

@@ -1,4 +1,5 @@
-//! The connections. Each takes the requests that have arrived, waits for their commit, sends the replies, and only then takes more.
+//! Client connections. Each reads the requests that have arrived, waits for their commit, sends the
+//! responses, and only then reads more.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -15,24 +16,26 @@ const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 pub struct Connection {
     stream: TcpStream,
-    /// The address at which its client reached the floor.
+    /// The local address that the client connected to.
     pub address: SocketAddr,
     pub inbox: Inbox,
-    /// Replies, each appended when its batch went into a group; sent when none of them waits.
+    /// Pending responses. Each is appended when its batch joins a group, and all are sent once every batch is
+    /// committed.
     pub replies: Vec<u8>,
     sent: usize,
     is_sending: bool,
     is_receiving: bool,
     /// Batches of this connection that are not committed yet.
     pub uncommitted: usize,
-    /// The frame at the front of the inbox has no room; it is tried again.
+    /// Whether the first frame in the inbox waits for buffer space, and will be retried.
     pub is_parked: bool,
-    /// It has ended, or sent what has no answer; closed once none of its batches is in a group.
+    /// Whether the client has disconnected or sent an unsupported request. The connection is closed once none
+    /// of its batches is in a group.
     pub is_broken: bool,
 }
 
 impl Connection {
-    /// Whether it waits for a commit, for room or for a send.
+    /// Whether the connection waits for a commit, for buffer space or for a send.
     pub fn is_busy(&self) -> bool {
         self.uncommitted > 0 || self.is_parked || self.is_sending
     }
@@ -47,9 +50,9 @@ impl Connections {
     /// Takes over a socket that the kernel accepted, and returns its index.
     ///
     /// # Errors
-    /// As setsockopt(2) and [`Ring::register_file`].
+    /// The same as for setsockopt(2) and [`Ring::register_file`].
     pub fn open(&mut self, ring: &mut Ring, socket: i32) -> io::Result<usize> {
-        // SAFETY: a descriptor that an accept just returned, known to nobody else.
+        // SAFETY: accept has just returned this descriptor, so nothing else owns it.
         let stream = unsafe { TcpStream::from_raw_fd(socket) };
         stream.set_nodelay(true)?;
         let address = stream.local_addr()?;
@@ -68,7 +71,7 @@ impl Connections {
         }))
     }
 
-    /// Asks for more of the frame under way, or for the next, unless a receive is in flight.
+    /// Submits a receive for the rest of the current frame or for the next one, unless a receive is in flight.
     ///
     /// # Errors
     /// A frame that is too large; the connection must close.
@@ -80,14 +83,14 @@ impl Connections {
         let lacks = connection.inbox.make_room()?;
         let filled = connection.inbox.filled;
         let room = &mut connection.inbox.bytes[filled..];
-        // SAFETY: the inbox is on the heap. Only a completion of this receive gives the connection something to do, and it is
-        // not closed before the last one.
+        // SAFETY: the inbox is on the heap. The connection does nothing until this receive completes, and is
+        // not closed before its last completion.
         unsafe { ring.receive(connection.stream.as_raw_fd(), index, room, lacks) }
         connection.is_receiving = true;
         Ok(())
     }
 
-    /// Notes a completion of a receive.
+    /// Handles the completion of a receive.
     pub fn received(&mut self, ring: &mut Ring, finished: Finished) {
         let connection = &mut self.all[finished.index];
         connection.is_receiving = finished.has_more();
@@ -109,14 +112,14 @@ impl Connections {
     /// Sends the replies from where the last send ended.
     ///
     /// # Errors
-    /// As [`receive`](Self::receive), before anything is submitted.
+    /// The same as for [`receive`](Self::receive), before anything is submitted.
     pub fn send(&mut self, ring: &mut Ring, index: usize) -> io::Result<()> {
         let connection = &mut self.all[index];
         let (socket, unsent) = (connection.stream.as_raw_fd(), &connection.replies[connection.sent..]);
         if ring.skips_send_completions() {
             let lacks = connection.inbox.make_room()?;
             let room = &mut connection.inbox.bytes[connection.inbox.filled..];
-            // SAFETY: both are on the heap, and untouched while the connection is sending.
+            // SAFETY: both buffers are on the heap, and untouched while the connection is sending.
             unsafe { ring.send_then_receive(socket, index, unsent, room, lacks) }
         } else {
             // SAFETY: the replies are on the heap, and untouched while the connection is sending.
@@ -126,7 +129,7 @@ impl Connections {
         Ok(())
     }
 
-    /// Notes a completion of a send.
+    /// Handles the completion of a send.
     pub fn sent(&mut self, ring: &Ring, finished: Finished) {
         let connection = &mut self.all[finished.index];
         connection.is_sending = false;

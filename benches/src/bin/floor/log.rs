@@ -1,4 +1,4 @@
-//! The log: a group that fills while the one before is written, and behind both the segments.
+//! The log: one commit group fills while the previous one is written, and the segments are written afterwards.
 
 use std::fs::File;
 use std::io;
@@ -20,25 +20,25 @@ const CHECKPOINT_NUMBER: u16 = GROUPS;
 const FIRST_CHUNK_NUMBER: u16 = GROUPS + 1;
 
 /// A group's memory, with its number among the registered buffers.
-struct Numbered {
+struct RegisteredBuffer {
     buffer: AlignedBuf,
     number: u16,
 }
 
-impl Pages for Numbered {
+impl Pages for RegisteredBuffer {
     fn pages(&mut self) -> &mut [u8] {
         &mut self.buffer
     }
 }
 
-/// A group in flight.
-struct Flying {
-    buffer: Numbered,
+/// A commit group whose write is in flight.
+struct InFlightGroup {
+    buffer: RegisteredBuffer,
     bytes: usize,
     members: Vec<usize>,
 }
 
-struct Materialised {
+struct SegmentWriter {
     segments: Segments,
     checkpoint: Checkpoint,
 }
@@ -46,26 +46,27 @@ struct Materialised {
 pub struct Log {
     journal: File,
     cursor: journal::Cursor,
-    /// Size of a journal that stands for the segments: each round goes into fresh blocks.
+    /// With `--once`, the size of the journal, which replaces the segments: each pass over it writes to newly
+    /// allocated blocks.
     fresh_bytes: Option<u64>,
     durable: bool,
     checks_crc: bool,
     sequence: u64,
     end_offset: i64,
-    /// None only while a group is being sealed.
-    filling: Option<Group<Numbered>>,
-    /// Connections whose batches are in `filling`, one each per batch.
+    /// The group that takes new batches; `None` only while it is being sealed.
+    filling: Option<Group<RegisteredBuffer>>,
+    /// The connection of each batch in `filling`.
     members: Vec<usize>,
-    spare: Option<Numbered>,
-    flying: Option<Flying>,
-    materialised: Option<Materialised>,
+    spare: Option<RegisteredBuffer>,
+    in_flight: Option<InFlightGroup>,
+    segment_writer: Option<SegmentWriter>,
 }
 
 impl Log {
-    /// Without `segment_bytes` there is only the journal, which with `once` stands for the segments.
+    /// Without `segment_bytes` there is only the journal. With `once`, the journal replaces the segments.
     ///
     /// # Errors
-    /// As open(2) and write(2) of the files in `options.dir`.
+    /// The same as for open(2) and write(2) of the files in `options.dir`.
     pub fn new(
         ring: &mut Ring,
         options: &Options,
@@ -73,23 +74,23 @@ impl Log {
         segment_bytes: Option<u64>,
         once: bool,
     ) -> io::Result<Log> {
-        let numbered = |number| Numbered { buffer: AlignedBuf::zeroed(GROUP_BYTES), number };
+        let numbered = |number| RegisteredBuffer { buffer: AlignedBuf::zeroed(GROUP_BYTES), number };
         let (first, second) = (numbered(0), numbered(1));
-        let materialised = match segment_bytes {
-            Some(segment_bytes) => Some(Materialised {
+        let segment_writer = match segment_bytes {
+            Some(segment_bytes) => Some(SegmentWriter {
                 segments: Segments::new(&options.dir, segment_bytes, FIRST_CHUNK_NUMBER)?,
                 checkpoint: Checkpoint::new(&options.dir, options.journal_bytes, CHECKPOINT_NUMBER)?,
             }),
             None => None,
         };
         let mut buffers = vec![&first.buffer, &second.buffer];
-        if let Some(Materialised { segments, checkpoint }) = &materialised {
+        if let Some(SegmentWriter { segments, checkpoint }) = &segment_writer {
             buffers.push(checkpoint.buffer());
             buffers.extend(segments.buffers());
         }
-        // SAFETY: all are owned by this log, which lives as long as the process.
+        // SAFETY: this log owns all the buffers, and lives as long as the process.
         unsafe { ring.register(&buffers) };
-        // The flag is with each write, so that the same descriptor serves both ways.
+        // Each write carries its own sync flag, so one descriptor serves both durable and non-durable runs.
         let journal = journal::open(path, false)?;
         ring.register_file(journal.as_raw_fd())?;
         Ok(Log {
@@ -103,8 +104,8 @@ impl Log {
             filling: Some(Group::new(first)),
             members: Vec::new(),
             spare: Some(second),
-            flying: None,
-            materialised,
+            in_flight: None,
+            segment_writer,
         })
     }
 
@@ -113,16 +114,16 @@ impl Log {
         self.end_offset
     }
 
-    /// Takes a batch of connection `member` and gives its base offset; `None` without room.
+    /// Appends a batch from connection `member`. Returns its base offset, or `None` if there is no buffer space.
     ///
     /// # Errors
-    /// A wrong CRC, where that is looked at.
+    /// If CRC checks are enabled and the CRC is wrong.
     pub fn append(&mut self, produce: &Produce<'_>, member: usize) -> io::Result<Option<i64>> {
         let bytes = produce.batch.len();
         let Some(filling) = self.filling.as_mut().filter(|filling| filling.takes(bytes)) else {
             return Ok(None);
         };
-        if self.materialised.as_ref().is_some_and(|behind| !behind.segments.has_room(bytes)) {
+        if self.segment_writer.as_ref().is_some_and(|behind| !behind.segments.has_room(bytes)) {
             return Ok(None);
         }
         if self.checks_crc && !produce.crc_ok() {
@@ -131,7 +132,7 @@ impl Log {
         let base_offset = self.end_offset;
         self.end_offset += i64::from(produce.records.max(0));
         filling.push(base_offset, produce.batch);
-        if let Some(behind) = &mut self.materialised {
+        if let Some(behind) = &mut self.segment_writer {
             behind.segments.append(produce.batch);
         }
         self.members.push(member);
@@ -139,13 +140,13 @@ impl Log {
         Ok(Some(base_offset))
     }
 
-    /// At the end of a turn: starts a commit of what has come, and the segments' and checkpoint's work.
+    /// At the end of a loop iteration, starts a commit of the new batches, and any segment and checkpoint work.
     ///
     /// # Errors
-    /// As [`Segments::pump`] and [`journal::renew`].
+    /// The same as for [`Segments::pump`] and [`journal::renew`].
     pub fn pump(&mut self, ring: &mut Ring) -> io::Result<()> {
         self.commit(ring)?;
-        if let Some(Materialised { segments, checkpoint }) = &mut self.materialised {
+        if let Some(SegmentWriter { segments, checkpoint }) = &mut self.segment_writer {
             segments.pump(ring)?;
             checkpoint.pump(ring, segments);
         }
@@ -157,13 +158,13 @@ impl Log {
         else {
             return Ok(());
         };
-        if self.flying.is_some() {
+        if self.in_flight.is_some() {
             return Ok(());
         }
         if let (Some(fresh_bytes), 0) = (self.fresh_bytes, self.cursor.next(bytes)) {
             journal::renew(&self.journal, fresh_bytes)?;
         }
-        if let Some(Materialised { segments, checkpoint }) = &mut self.materialised {
+        if let Some(SegmentWriter { segments, checkpoint }) = &mut self.segment_writer {
             let position = self.cursor.next(bytes);
             if !checkpoint.admits(position, bytes) {
                 report::JOURNAL_STALLS.add(1);
@@ -180,19 +181,19 @@ impl Log {
         let position = self.cursor.take(bytes);
         let source = Source { start: buffer.buffer.as_ptr(), bytes, number: buffer.number };
         let file = self.journal.as_raw_fd();
-        // SAFETY: the buffer's memory is on the heap, and stays in `flying` untouched
+        // SAFETY: the buffer's memory is on the heap, and stays in `in_flight` untouched
         // until the write has finished.
         unsafe { ring.write(Purpose::Commit, 0, file, source, position, self.durable) };
-        self.flying = Some(Flying { buffer, bytes, members: std::mem::take(&mut self.members) });
+        self.in_flight = Some(InFlightGroup { buffer, bytes, members: std::mem::take(&mut self.members) });
         Ok(())
     }
 
-    /// The commit in flight is done: the connections whose batches it holds, one each per batch.
+    /// Handles the completion of the commit in flight. Returns the connection of each of its batches.
     ///
     /// # Errors
-    /// Of the write: after one nothing more can be promised.
+    /// If the write failed, after which durability cannot be guaranteed.
     pub fn committed(&mut self, finished: Finished) -> io::Result<Vec<usize>> {
-        let Some(Flying { buffer, bytes, members }) = self.flying.take() else {
+        let Some(InFlightGroup { buffer, bytes, members }) = self.in_flight.take() else {
             unreachable!("a commit finished that was never started")
         };
         finished.wrote(bytes)?;
@@ -202,12 +203,12 @@ impl Log {
         Ok(members)
     }
 
-    /// Takes note of any other finished entry of the files.
+    /// Handles the completion of any other file operation.
     ///
     /// # Errors
-    /// As [`Segments::finish`] and [`Checkpoint::finish`].
+    /// The same as for [`Segments::finish`] and [`Checkpoint::finish`].
     pub fn finish(&mut self, ring: &mut Ring, finished: Finished) -> io::Result<()> {
-        let Some(Materialised { segments, checkpoint }) = &mut self.materialised else {
+        let Some(SegmentWriter { segments, checkpoint }) = &mut self.segment_writer else {
             unreachable!("{finished:?} without segments")
         };
         match finished.purpose {

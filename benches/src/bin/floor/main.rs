@@ -1,13 +1,13 @@
-//! The honest floor: what a raw ring does with the same bytes, without an engine.
+//! The floor: the minimum cost of handling the same bytes on a raw `io_uring`, without an engine.
 //!
 //! ```text
-//! receive -> copy into a group -> one direct write to the journal -> answer
+//! receive -> copy into a group -> one direct write to the journal -> respond
 //!         -> copy into a chunk -> segment writes of 1 MiB -> sync -> checkpoint -> the journal's quarter is free again
 //! ```
-//! One thread, one ring, no executor, no allocation per request. So it writes every byte twice, allocates,
-//! rolls, syncs and removes as a server must that runs for longer than its journal lasts. With `--once` the first write goes into
-//! fresh blocks and is the only one; what it leaves out
-//! is named in the crate's documentation. A figure of the engine is read against this one.
+//! It has one thread, one ring, no executor and no allocation per request. Like any server that outlasts its
+//! journal, it writes every byte twice, and allocates, rolls, syncs and removes segments. With `--once`, each
+//! byte is written only once, into newly allocated blocks. The crate's documentation lists what the floor
+//! omits. The engine's figures are compared with the floor's.
 
 mod buffer_ring;
 mod checkpoint;
@@ -115,29 +115,29 @@ impl Floor {
         finished.iter().try_for_each(|entry| self.finish(*entry))
     }
 
-    /// An error here is one of the disk: the floor ends. A connection's errors end the connection.
+    /// Handles one completion. A disk error ends the process, while a connection's error only closes that connection.
     fn finish(&mut self, finished: Finished) -> io::Result<()> {
         let index = finished.index;
         match finished.purpose {
             Purpose::Accept => {
                 match finished.result().and_then(|socket| self.connections.open(&mut self.ring, socket)) {
-                    Ok(opened) => self.rest(opened),
+                    Ok(opened) => self.start_next_operation(opened),
                     Err(error) => eprintln!("accept: {error}"),
                 }
                 self.ring.accept(self.listener.as_raw_fd());
             }
             Purpose::Receive => {
                 self.connections.received(&mut self.ring, finished);
-                self.rest(index);
+                self.start_next_operation(index);
             }
             Purpose::Send => {
                 self.connections.sent(&self.ring, finished);
-                self.rest(index);
+                self.start_next_operation(index);
             }
             Purpose::Commit => {
                 for member in self.log.committed(finished)? {
                     self.connections.all[member].uncommitted -= 1;
-                    self.rest(member);
+                    self.start_next_operation(member);
                 }
             }
             _ => self.log.finish(&mut self.ring, finished)?,
@@ -152,13 +152,13 @@ impl Floor {
         }
     }
 
-    /// Takes the whole frames off a connection's inbox, then lets it rest.
+    /// Processes the complete frames in a connection's inbox, and then starts its next operation.
     fn advance(&mut self, index: usize) {
         if let Err(error) = self.take_frames(index) {
             eprintln!("connection: {error}");
             self.connections.all[index].is_broken = true;
         }
-        self.rest(index);
+        self.start_next_operation(index);
     }
 
     fn take_frames(&mut self, index: usize) -> io::Result<()> {
@@ -166,7 +166,7 @@ impl Floor {
         while let Some(end) = connection.inbox.whole_frame()? {
             match wire::read(&connection.inbox.bytes[..end])? {
                 Request::Other(other) => {
-                    other.answer(connection.address, self.log.end_offset(), &mut connection.replies)?;
+                    other.respond(connection.address, self.log.end_offset(), &mut connection.replies)?;
                 }
                 Request::Produce(produce) => match self.log.append(&produce, index)? {
                     Some(base_offset) => {
@@ -186,8 +186,8 @@ impl Floor {
         Ok(())
     }
 
-    /// Starts what a connection does next, unless it is busy.
-    fn rest(&mut self, index: usize) {
+    /// Starts a connection's next operation, unless it is busy.
+    fn start_next_operation(&mut self, index: usize) {
         let connection = &self.connections.all[index];
         if connection.is_busy() {
             return;

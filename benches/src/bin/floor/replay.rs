@@ -1,5 +1,6 @@
-//! The floor of a replay from the disk: a bare loop that reads a file which is not cached, computes its checksum, and
-//! sends it over loopback. It tries both ways that a broker has, and prints a line of JSON for each.
+//! The minimum cost of a cold read: a bare loop that reads an uncached file, computes its checksum, and sends
+//! it over loopback. It tries both of a broker's methods (direct reads and sendfile), and prints a line of
+//! JSON for each.
 
 use std::fs::{self, File};
 use std::hint::black_box;
@@ -23,7 +24,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 type Method = fn(&Path, usize, &mut TcpStream) -> io::Result<()>;
 const METHODS: [(&str, Method); 2] = [("direct", read_direct), ("sendfile", map_and_sendfile)];
 
-/// Keeps the file for the next run.
+/// Runs the measurement, and keeps the file for the next run.
 pub fn measure(options: &Options, bytes: usize, reader_cpu: Option<usize>) -> io::Result<()> {
     let (path, chunks) = (options.dir.join("replay"), bytes.div_ceil(CHUNK_BYTES));
     let bytes = chunks * CHUNK_BYTES;
@@ -52,7 +53,7 @@ fn thread_cpu() -> io::Result<Duration> {
     Ok(ClockId::CLOCK_THREAD_CPUTIME_ID.now()?.into())
 }
 
-/// With random bytes, because a virtual disk may compress or skip zeros.
+/// Writes random bytes, because a virtual disk may compress or skip zeros.
 fn write_file(path: &Path, chunks: usize) -> io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES];
     File::open("/dev/urandom")?.read_exact(&mut chunk)?;

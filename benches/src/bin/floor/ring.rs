@@ -1,5 +1,5 @@
-//! The ring: entries are known by what they are for and an index; the memory they point
-//! to is the caller's promise.
+//! The `io_uring` wrapper. An operation is identified by its purpose and an index. The caller must keep the
+//! memory that it points to valid.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,14 +15,15 @@ use crate::technique::Techniques;
 
 const ENTRIES: u32 = 1024;
 const COMPLETIONS: u32 = 8192;
-/// IORING_RECVSEND_POLL_FIRST: do not try to receive before the socket says that it has something.
+/// IORING_RECVSEND_POLL_FIRST: poll the socket for data before trying to receive.
 const POLL_FIRST: u16 = 1;
 /// Slots for registered files. A file's slot is its descriptor; the table may not exceed the usual `ulimit -n`.
 const FILE_SLOTS: u32 = 1024;
-/// The kernel waits beyond a batch's time for a first completion only if the wait has a later deadline.
+/// The overall deadline of a batched wait. Without a later deadline, the kernel would not wait beyond the
+/// batching time for a first completion.
 const BATCH_DEADLINE: types::Timespec = types::Timespec::new().sec(1);
 
-/// What an entry is for; the index beside it says of which connection, buffer or file.
+/// The kind of an operation. Its index identifies the connection, buffer or file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Purpose {
@@ -55,7 +56,7 @@ impl Purpose {
     ];
 }
 
-/// One entry that the kernel has finished.
+/// A completed operation.
 #[derive(Debug, Clone, Copy)]
 pub struct Finished {
     pub purpose: Purpose,
@@ -71,15 +72,15 @@ impl Finished {
     }
 
     /// # Errors
-    /// As the system call that the entry stands for.
+    /// The error of the operation's system call.
     pub fn result(&self) -> io::Result<i32> {
         if self.result < 0 { Err(io::Error::from_raw_os_error(-self.result)) } else { Ok(self.result) }
     }
 
-    /// For writes of pages: all or an error.
+    /// Checks that a write has written all of its `bytes`.
     ///
     /// # Errors
-    /// As write(2), and `WriteZero` for a part.
+    /// The same as for write(2), and `WriteZero` for a short write.
     pub fn wrote(&self, bytes: usize) -> io::Result<()> {
         let count = self.result()?;
         if count as usize == bytes {
@@ -95,16 +96,17 @@ impl Finished {
 pub struct Source {
     pub start: *const u8,
     pub bytes: usize,
-    /// Its number among the registered buffers.
+    /// The buffer's index among the registered buffers.
     pub number: u16,
 }
 
-/// Lives as long as the process.
+/// The ring, which lives as long as the process.
 pub struct Ring {
     submitter: Submitter<'static>,
     submissions: SubmissionQueue<'static>,
     completions: CompletionQueue<'static>,
-    /// Entries that did not fit. Linked ones stay together, because a link ends with its submission.
+    /// Entries that did not fit in the submission queue. Linked entries stay together, because a link cannot
+    /// span submissions.
     backlog: VecDeque<Vec<squeue::Entry>>,
     techniques: Techniques,
     buffer_ring: Option<&'static mut BufferRing>,
@@ -113,7 +115,7 @@ pub struct Ring {
 
 impl Ring {
     /// # Errors
-    /// As io_uring_setup(2) and io_uring_register(2), and if the kernel cannot batch completions.
+    /// The same as for io_uring_setup(2) and io_uring_register(2), and if the kernel cannot batch completions.
     pub fn new(techniques: Techniques) -> io::Result<Ring> {
         let mut builder = IoUring::builder();
         builder.setup_single_issuer().setup_defer_taskrun().setup_coop_taskrun();
@@ -127,7 +129,7 @@ impl Ring {
             submitter.register_files_sparse(FILE_SLOTS)?;
             submitter.register_ring_fd()?;
         }
-        // SAFETY: it is leaked.
+        // SAFETY: the buffer ring is leaked, so it outlives the ring.
         let buffer_ring =
             techniques.multishot.then(|| unsafe { BufferRing::register(&submitter) }).transpose()?;
         let buffer_ring = buffer_ring.map(|buffer_ring| Box::leak(Box::new(buffer_ring)));
@@ -150,12 +152,12 @@ impl Ring {
     /// With `--registered-files`, registers a socket or the journal.
     ///
     /// # Errors
-    /// As io_uring_register(2): EINVAL for a descriptor beyond the table.
+    /// The same as for io_uring_register(2): EINVAL for a descriptor beyond the table.
     pub fn register_file(&mut self, file: RawFd) -> io::Result<()> {
         self.update_file_slot(file, file)
     }
 
-    /// Before a registered socket is closed: the table would keep it open.
+    /// Unregisters a socket before it is closed, because the file table would keep it open.
     pub fn unregister_file(&mut self, file: RawFd) {
         if let Err(error) = self.update_file_slot(file, -1) {
             eprintln!("unregister a socket: {error}");
@@ -169,10 +171,11 @@ impl Ring {
         Ok(())
     }
 
-    /// Registers the buffers, numbered in order; without the memory limit for it, writes go unregistered.
+    /// Registers the buffers, numbered in order. If the memory limit does not allow that, writes use
+    /// unregistered buffers.
     ///
     /// # Safety
-    /// The buffers live as long as the ring.
+    /// The buffers must live as long as the ring.
     pub unsafe fn register(&mut self, buffers: &[&AlignedBuf]) {
         if !self.techniques.registered_buffers {
             return;
@@ -181,7 +184,7 @@ impl Ring {
             .iter()
             .map(|b| libc::iovec { iov_base: b.as_ptr().cast_mut().cast(), iov_len: b.len() })
             .collect();
-        // SAFETY: the caller's promise; the vectors themselves are only read during the call.
+        // SAFETY: the caller keeps the buffers alive; the vectors themselves are only read during the call.
         match unsafe { self.submitter.register_buffers(&vectors) } {
             Ok(()) => self.has_registered = true,
             Err(error) => {
@@ -191,22 +194,22 @@ impl Ring {
     }
 
     /// # Safety
-    /// What the entry points to stays valid, and is not changed by others, until it has finished.
+    /// The memory that the entry points to must stay valid, and unchanged by others, until the entry completes.
     unsafe fn push(&mut self, purpose: Purpose, index: usize, entry: squeue::Entry) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps the entry's memory valid.
         unsafe { self.push_together(&[self.label(purpose, index, entry)]) }
     }
 
     /// # Safety
-    /// As [`push`](Self::push).
+    /// The same as for [`push`](Self::push).
     unsafe fn push_together(&mut self, entries: &[squeue::Entry]) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps the entries' memory valid.
         if !self.backlog.is_empty() || unsafe { self.submissions.push_multiple(entries) }.is_err() {
             self.backlog.push_back(entries.to_vec());
         }
     }
 
-    /// Adds the user data, and says whether the entry's descriptor stands for a registered file.
+    /// Sets the entry's user data, and its flag for a registered file.
     fn label(&self, purpose: Purpose, index: usize, entry: squeue::Entry) -> squeue::Entry {
         let is_registered = self.techniques.registered_files
             && matches!(purpose, Purpose::Receive | Purpose::Send | Purpose::Commit);
@@ -216,21 +219,21 @@ impl Ring {
 
     pub fn accept(&mut self, listener: RawFd) {
         let accept = opcode::Accept::new(types::Fd(listener), std::ptr::null_mut(), std::ptr::null_mut());
-        // SAFETY: no pointers.
+        // SAFETY: the entry contains no pointers.
         unsafe { self.push(Purpose::Accept, 0, accept.flags(libc::SOCK_CLOEXEC).build()) }
     }
 
-    /// Receives into `room`. `lacks`: bytes that the frame under way still needs;
-    /// they are waited for together. A multishot receive uses neither.
+    /// Receives into `room`. `lacks` is the number of bytes that the current frame still needs; the receive
+    /// waits for all of them. A multishot receive uses neither argument.
     ///
     /// # Safety
-    /// `room` stays where it is and untouched until the entry has finished.
+    /// `room` must not be moved or accessed until the entry completes.
     pub unsafe fn receive(&mut self, socket: RawFd, index: usize, room: &mut [u8], lacks: usize) {
         let receive = match self.buffer_ring {
             Some(_) => opcode::RecvMulti::new(types::Fd(socket), buffer_ring::GROUP).build(),
             None => receive_entry(socket, room, lacks),
         };
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps `room` valid.
         unsafe { self.push(Purpose::Receive, index, receive) }
     }
 
@@ -246,7 +249,7 @@ impl Ring {
     /// Sends all of `bytes`, and then receives. There is one completion: the send's if it fails, and otherwise the receive's.
     ///
     /// # Safety
-    /// As [`send`](Self::send) and [`receive`](Self::receive), until that completion.
+    /// The same as for [`send`](Self::send) and [`receive`](Self::receive), until that completion.
     pub unsafe fn send_then_receive(
         &mut self,
         socket: RawFd,
@@ -263,15 +266,15 @@ impl Ring {
             send.flags(squeue::Flags::IO_LINK | squeue::Flags::SKIP_SUCCESS),
         );
         let receive = self.label(Purpose::Receive, index, receive_entry(socket, room, lacks));
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps both buffers valid.
         unsafe { self.push_together(&[send, receive]) }
     }
 
     /// # Safety
-    /// `bytes` stay where they are and unchanged until the entry has finished.
+    /// `bytes` must not be moved or changed until the entry completes.
     pub unsafe fn send(&mut self, socket: RawFd, index: usize, bytes: &[u8]) {
         let send = opcode::Send::new(types::Fd(socket), bytes.as_ptr(), bytes.len() as u32);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps `bytes` valid.
         unsafe { self.push(Purpose::Send, index, send.flags(libc::MSG_NOSIGNAL).build()) }
     }
 
@@ -279,7 +282,7 @@ impl Ring {
     /// on stable storage when done.
     ///
     /// # Safety
-    /// The source stays where it is until the entry has finished, and the bytes to be kept unchanged.
+    /// Until the entry completes, the source must not be moved, and the bytes that are to be stored must not change.
     pub unsafe fn write(
         &mut self,
         purpose: Purpose,
@@ -297,55 +300,55 @@ impl Ring {
         } else {
             opcode::Write::new(file, source.start, bytes).offset(position).rw_flags(flags).build()
         };
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps the source valid.
         unsafe { self.push(purpose, index, entry) }
     }
 
     /// # Safety
-    /// `path` stays where it is until the entry has finished.
+    /// `path` must not be moved until the entry completes.
     pub unsafe fn create(&mut self, index: usize, path: &std::ffi::CStr) {
         let flags = libc::O_RDWR | libc::O_CREAT | libc::O_TRUNC | libc::O_DIRECT | libc::O_CLOEXEC;
         let open = opcode::OpenAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr()).flags(flags).mode(0o644);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps `path` valid.
         unsafe { self.push(Purpose::SegmentOpen, index, open.build()) }
     }
 
     /// # Safety
-    /// `path` stays where it is until the entry has finished.
+    /// `path` must not be moved until the entry completes.
     pub unsafe fn unlink(&mut self, index: usize, path: &std::ffi::CStr) {
         let unlink = opcode::UnlinkAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr());
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller keeps `path` valid.
         unsafe { self.push(Purpose::SegmentUnlink, index, unlink.build()) }
     }
 
     pub fn allocate(&mut self, index: usize, file: RawFd, position: u64, bytes: u64) {
         let allocate = opcode::Fallocate::new(types::Fd(file), bytes).offset(position);
-        // SAFETY: no pointers.
+        // SAFETY: the entry contains no pointers.
         unsafe { self.push(Purpose::SegmentAllocate, index, allocate.build()) }
     }
 
     /// fdatasync of a file.
     pub fn sync(&mut self, index: usize, file: RawFd) {
         let sync = opcode::Fsync::new(types::Fd(file)).flags(types::FsyncFlags::DATASYNC);
-        // SAFETY: no pointers.
+        // SAFETY: the entry contains no pointers.
         unsafe { self.push(Purpose::SegmentSync, index, sync.build()) }
     }
 
     /// fsync of a directory.
     pub fn sync_directory(&mut self, index: usize, directory: RawFd) {
-        // SAFETY: no pointers.
+        // SAFETY: the entry contains no pointers.
         unsafe { self.push(Purpose::DirectorySync, index, opcode::Fsync::new(types::Fd(directory)).build()) }
     }
 
-    /// Submits what is queued, waits for at least one completion, and appends all there are to `finished`.
+    /// Submits the queued entries, waits for at least one completion, and appends all completions to `finished`.
     ///
     /// # Errors
-    /// As io_uring_enter(2).
+    /// The same as for io_uring_enter(2).
     pub fn turn(&mut self, finished: &mut Vec<Finished>) -> io::Result<()> {
         while !self.backlog.is_empty() {
             self.enter(0)?;
             while let Some(entries) = self.backlog.front() {
-                // SAFETY: promised when the entries were queued.
+                // SAFETY: the callers that queued these entries keep their memory valid.
                 if unsafe { self.submissions.push_multiple(entries) }.is_err() {
                     break;
                 }
@@ -388,7 +391,7 @@ fn receive_entry(socket: RawFd, room: &mut [u8], lacks: usize) -> squeue::Entry 
         lacks => (lacks, libc::MSG_WAITALL),
     };
     let receive = opcode::Recv::new(types::Fd(socket), room.as_mut_ptr(), bytes as u32).flags(flags);
-    // Between requests nothing is there yet.
+    // Between requests the socket is empty, so poll first.
     if lacks == 0 { receive.ioprio(POLL_FIRST) } else { receive }.build()
 }
 

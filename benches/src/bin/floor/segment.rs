@@ -1,7 +1,7 @@
-//! The same batches once more, as segments: full chunks, written directly and in order of the log.
+//! Writes the journaled batches a second time, to segments: in full chunks, with direct I/O, and in log order.
 //!
-//! Space is allocated ahead in steps, the next segment is made while the current one fills, and old ones go
-//! after a checkpoint. Nothing of that holds up an append, unless all chunks wait for the disk.
+//! Space is preallocated in steps, the next segment is created while the current one fills, and old ones are
+//! removed after a checkpoint. None of that delays an append, unless all chunks are waiting for the disk.
 
 use std::collections::VecDeque;
 use std::ffi::CString;
@@ -18,14 +18,14 @@ use thalweg_engine::io::AlignedBuf;
 use crate::ring::{Finished, Purpose, Ring, Source};
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// Holds two groups, so that the journal does not wait for the segments' own pace.
+/// Enough chunks for two commit groups, so that the journal does not wait for segment writes.
 const CHUNKS: usize = 10;
 const WRITES_MAX: usize = 4;
-/// Space is allocated in steps of this; segments are multiples of it.
+/// The step size of preallocation. Segment sizes are multiples of it.
 pub const ALLOCATE_BYTES: u64 = 64 << 20;
-/// A further step is allocated when less than this is left.
+/// Another step is preallocated when less than this is left.
 const ALLOCATED_AHEAD_MIN: u64 = 32 << 20;
-/// Whole segments that are kept behind the current one.
+/// The number of full segments that are kept besides the active one.
 const RETIRED_KEPT: usize = 1;
 
 const _: () = assert!(ALLOCATE_BYTES.is_multiple_of(CHUNK_BYTES as u64));
@@ -33,22 +33,22 @@ const _: () = assert!(ALLOCATE_BYTES.is_multiple_of(CHUNK_BYTES as u64));
 struct SegmentFile {
     path: CString,
     file: Option<File>,
-    /// Where the next chunk goes.
+    /// The file position of the next chunk.
     position: u64,
     allocated: u64,
     is_allocating: bool,
-    /// Its name is durable, so it may be written.
+    /// Whether the file's directory entry is durable, so that the file may be written.
     is_ready: bool,
     writes: usize,
-    /// Completed writes are not synced yet.
+    /// Whether the file has completed writes that are not synced yet.
     is_dirty: bool,
 }
 
-/// A chunk with its place in the stream of all bytes appended.
+/// A chunk with its position in the stream of all appended bytes.
 struct Chunk {
     buffer: AlignedBuf,
     start: u64,
-    /// The file that it is being written to.
+    /// The file that the chunk is being written to.
     file: usize,
 }
 
@@ -76,7 +76,7 @@ impl Segments {
     /// `segment_bytes`: a multiple of [`ALLOCATE_BYTES`].
     ///
     /// # Errors
-    /// As open(2) of the directory, and unlink(2) of a former run's segments.
+    /// The same as for open(2) of the directory, and unlink(2) of a former run's segments.
     pub fn new(dir: &Path, segment_bytes: u64, first_number: u16) -> io::Result<Segments> {
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();
@@ -114,7 +114,7 @@ impl Segments {
         self.appended
     }
 
-    /// Everything below this is written, if not synced.
+    /// The log position below which all bytes are written to segments, though not necessarily synced.
     pub fn written(&self) -> u64 {
         let waiting = self.full.iter().chain(&self.writing).map(|chunk| self.chunks[*chunk].start);
         let filled = self.filling.map_or(0, |(_, filled)| filled as u64);
@@ -126,10 +126,10 @@ impl Segments {
         bytes <= left + self.free.len() * CHUNK_BYTES
     }
 
-    /// Copies bytes in.
+    /// Copies `bytes` into the chunks.
     ///
     /// # Panics
-    /// Without room: [`Segments::has_room`] says so before.
+    /// If there is no space. Check [`Segments::has_room`] first.
     pub fn append(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (chunk, filled) = self.filling.take().unwrap_or_else(|| self.next_chunk());
@@ -150,7 +150,7 @@ impl Segments {
         (chunk, 0)
     }
 
-    /// Starts whatever may be started: files, allocations, writes.
+    /// Starts every file creation, allocation and write that is ready.
     ///
     /// # Errors
     /// A path with a zero byte in it.
@@ -220,7 +220,7 @@ impl Segments {
         }
     }
 
-    /// Moves on to the next segment where the current one is full; whether there is one to write to.
+    /// Rolls to the next segment if the current one is full. Returns whether a segment is ready for writes.
     fn roll(&mut self) -> bool {
         if self.current.is_some_and(|at| self.files[at].position < self.segment_bytes) {
             return true;
@@ -234,16 +234,16 @@ impl Segments {
         true
     }
 
-    /// Takes note of a finished entry of the segments.
+    /// Handles the completion of a segment operation.
     ///
     /// # Errors
-    /// Of the write, allocation, open or sync: after one nothing more can be promised.
+    /// If the write, allocation, open or sync failed, after which durability cannot be guaranteed.
     pub fn finish(&mut self, ring: &mut Ring, finished: Finished) -> io::Result<()> {
         let index = finished.index;
         match finished.purpose {
             Purpose::SegmentWrite => self.wrote(finished)?,
             Purpose::SegmentOpen => {
-                // SAFETY: a descriptor that an open just returned, known to nobody else.
+                // SAFETY: open has just returned this descriptor, so nothing else owns it.
                 self.files[index].file = Some(unsafe { File::from_raw_fd(finished.result()?) });
                 self.allocate(ring, index);
             }
@@ -281,7 +281,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Starts an fdatasync of each file with unsynced writes; how many.
+    /// Starts an fdatasync of each file with unsynced writes, and returns their number.
     pub fn sync(&mut self, ring: &mut Ring) -> usize {
         let dirty = self.files.iter_mut().filter(|(_, file)| file.is_dirty);
         let mut syncs = 0;
@@ -295,7 +295,7 @@ impl Segments {
         syncs
     }
 
-    /// After a checkpoint: removes the oldest segments, those to be kept excepted.
+    /// After a checkpoint, removes the oldest segments beyond those that are kept.
     pub fn retire(&mut self, ring: &mut Ring) {
         while self.retired.len() > RETIRED_KEPT {
             let oldest = self.retired[0];
@@ -303,8 +303,7 @@ impl Segments {
             if file.writes > 0 || file.is_dirty {
                 return;
             }
-            // Closed while it still has a name, so that its blocks are freed by the
-            // unlink, on a kernel worker.
+            // Close the file before it is unlinked, so that the unlink frees its blocks, on a kernel worker thread.
             file.file = None;
             self.retired.pop_front();
             // SAFETY: the path's bytes are on the heap and stay with the file until the unlink has finished.

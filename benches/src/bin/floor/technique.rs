@@ -2,7 +2,7 @@
 
 use clap::{ArgAction, Args};
 
-/// See the module.
+/// The command-line switches for the `io_uring` techniques.
 #[derive(Debug, Clone, Copy, Args)]
 #[command(next_help_heading = "io_uring techniques")]
 pub struct Techniques {

@@ -8,7 +8,7 @@ use bytes::BufMut;
 
 use super::*;
 
-/// Bytes of a response to [`produce`], and where its correlation id is.
+/// The size of a response to [`produce`], and the position of its correlation id.
 const RESPONSE_BYTES: usize = 53;
 const CORRELATION: std::ops::Range<usize> = 4..8;
 
@@ -73,7 +73,7 @@ fn serve(techniques: &[&str], client: fn(SocketAddr)) -> Option<Vec<Finished>> {
     let client = thread::spawn(move || {
         let outcome = thread::spawn(move || client(address)).join();
         done.send(()).unwrap();
-        // Ends the floor's wait.
+        // A new connection wakes the floor's event loop.
         TcpStream::connect(address).unwrap();
         outcome.unwrap();
     });
