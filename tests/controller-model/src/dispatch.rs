@@ -1,4 +1,4 @@
-//! Routes requests to the active controller, and says what a standby answers instead (Kafka's `ControllerApis`).
+//! Routes requests to the active controller, and builds a standby's error responses (Kafka's `ControllerApis`).
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError::{self, *};
@@ -36,7 +36,7 @@ const APIS: [(ApiKey, i16, i16, bool); 19] = [
 
 const OLDEST_METADATA_VERSION: i16 = 7;
 
-/// `epoch`: the offset up to which `state` reaches.
+/// Builds the ApiVersions response. `epoch` is the offset up to which `state` has been replayed.
 pub(crate) fn api_versions(state: &State, epoch: i64) -> ApiVersionsResponse {
     let api = |(key, min, max, _): (ApiKey, i16, i16, bool)| {
         ApiVersion::default().with_api_key(key as i16).with_min_version(min).with_max_version(max)
@@ -58,7 +58,7 @@ pub(crate) fn api_versions(state: &State, epoch: i64) -> ApiVersionsResponse {
         .with_finalized_features_epoch(epoch)
 }
 
-/// The request in an Envelope.
+/// Extracts the request from an Envelope.
 pub(crate) fn open_envelope(call: &Call) -> Result<Call, ResponseError> {
     let envelope: EnvelopeRequest = call.request();
     if envelope.request_principal.is_none_or(|principal| !principal.starts_with(&[0, 0])) {
@@ -75,7 +75,7 @@ pub(crate) fn open_envelope(call: &Call) -> Result<Call, ResponseError> {
     if (*min..=*max).contains(&inner.version) { Ok(inner) } else { Err(UnsupportedVersion) }
 }
 
-/// Err: the whole request is refused, and writes nothing.
+/// Executes a request. An error means that the whole request is refused, and writes no records.
 pub(crate) fn execute(
     controller: &mut Controller,
     call: &Call,

@@ -4,9 +4,10 @@
 //! server (simulated sockets, faults) -> quorum (leader, commits) -> raft (Fetch, snapshots) -> log
 //!                                          `-> dispatch -> controller (decides, writes records) -> state
 //! ```
-//! Everything below `server` is pure. There is one log and no consensus: the test says who leads, and which uncommitted
-//! batches survive. It shares only codecs with the broker, so that a mistake in the broker's image cannot cancel out.
-//! `conformance` runs the same scripts against this model and against real controllers.
+//! Everything below `server` is pure. There is one log and no consensus: the test decides which voter leads,
+//! and which uncommitted batches survive. The model shares only codecs with the broker, so that a bug in the
+//! broker's image cannot hide on both sides. `conformance` runs the same scripts against this model and
+//! against real controllers.
 //!
 //! Deliberately absent: TLS, SASL, ACLs, quotas, SCRAM, tokens, dynamic voters, racks, cordoned directories, automatic
 //! leader balancing, `unclean.leader.election.enable`, and the default settings in a CreateTopics response.

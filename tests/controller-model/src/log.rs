@@ -32,14 +32,14 @@ struct Batch {
     bytes: Bytes,
 }
 
-/// What a fetch finds.
+/// The result of reading the log for a fetch.
 pub(crate) enum Found {
     Records(Bytes),
     Diverging(Position),
     Snapshot(Position),
 }
 
-/// See the module.
+/// The metadata log and its latest snapshot.
 #[derive(Clone, Default)]
 pub(crate) struct Log {
     start: Position,
@@ -102,12 +102,12 @@ impl Log {
         self.committed += 1;
     }
 
-    /// Keeps only so many uncommitted batches.
+    /// Drops all but the first `kept` uncommitted batches.
     pub fn truncate(&mut self, kept: usize) {
         self.batches.truncate(self.committed.saturating_add(kept));
     }
 
-    /// `state`: what all committed records add up to.
+    /// Takes a snapshot of `state`, which must be the result of all committed records.
     pub fn take_snapshot(&mut self, state: &State) {
         let id = self.after(self.committed);
         let at = |offset: usize| Position { offset: offset as i64, epoch: id.epoch };
@@ -125,7 +125,7 @@ impl Log {
         self.bytes_since_snapshot = 0;
     }
 
-    /// Deletes what the snapshot covers.
+    /// Deletes the batches that the snapshot covers.
     pub fn delete_before_snapshot(&mut self) {
         let Some((id, _)) = self.snapshot else { return };
         let covered = self.batches.partition_point(|batch| batch.end.offset <= id.offset);
@@ -137,7 +137,8 @@ impl Log {
         self.snapshot.as_ref().filter(|(latest, _)| *latest == id).map(|(_, bytes)| bytes)
     }
 
-    /// The first batch comes whole, and the last one may be cut off. They may reach beyond the high watermark.
+    /// Reads batches for a fetch. The first is complete, and the last may be truncated. They may extend
+    /// beyond the high watermark.
     pub fn read(&self, from: Position, bytes_max: usize) -> Found {
         let is_gone = from.offset < self.start.offset
             || from.epoch < self.start.epoch
@@ -169,7 +170,7 @@ fn encode(first: Position, records: &[Record]) -> Vec<u8> {
     batch.build()
 }
 
-/// The newest version, except that a change of a registration has the oldest that can express it.
+/// The version to write: the newest, except that a registration change uses the oldest that can express it.
 fn version(record: &Record) -> i16 {
     match record {
         Record::BrokerRegistrationChange(change) if change.fenced != 0 => 0,

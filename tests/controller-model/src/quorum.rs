@@ -1,4 +1,4 @@
-//! The quorum as one pure state machine. Its caller decides when a batch commits, and who leads.
+//! The quorum as one pure state machine. Its caller decides when a batch commits, and which voter leads.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,13 +21,13 @@ const NO_OP_INTERVAL: Duration = Duration::from_millis(500);
 /// A response, and when to send it.
 pub(crate) enum Reply {
     Now(Bytes),
-    /// Once the high watermark has reached this offset. If the leader changes first, NOT_CONTROLLER is sent instead.
+    /// Sent once the high watermark reaches this offset. If the leader changes first, NOT_CONTROLLER is sent instead.
     AfterCommit(Bytes, i64),
-    /// An empty fetch: it is handled again if the log changes within this time.
+    /// An empty fetch response. The fetch is handled again if the log changes within this time.
     Poll(Bytes, Duration),
 }
 
-/// See the module.
+/// The state of the controller quorum.
 #[derive(Clone)]
 pub(crate) struct Quorum {
     pub settings: Rc<Settings>,
@@ -35,7 +35,7 @@ pub(crate) struct Quorum {
     pub leader: Option<i32>,
     pub log: Log,
     pub committed: State,
-    /// The leader's, from its first commit on.
+    /// The leader's active controller, which exists from the leader's first commit on.
     pub controller: Option<Controller>,
     last_no_op: Duration,
     last_session_check: Duration,
@@ -73,7 +73,7 @@ impl Quorum {
         self.leader.is_some() && self.log.uncommitted_batches() > 0
     }
 
-    /// Commits the next batch. A new leader's first commit takes along all that it has inherited.
+    /// Commits the next batch. A new leader's first commit also commits all batches that it inherited.
     pub fn commit(&mut self, now: Duration) {
         let count = if self.controller.is_some() { 1 } else { self.log.uncommitted_batches() };
         (0..count).for_each(|_| self.log.commit(&mut self.committed));
@@ -85,7 +85,7 @@ impl Quorum {
         }
     }
 
-    /// No snapshot lies within the transaction that formats the cluster.
+    /// Takes a snapshot, except within the transaction that formats the cluster.
     pub fn take_snapshot(&mut self) {
         if !self.committed.features.is_empty() {
             self.log.take_snapshot(&self.committed);

@@ -1,4 +1,4 @@
-//! What a voter answers to observers: Fetch, FetchSnapshot and DescribeQuorum (Kafka's `KafkaRaftClient`).
+//! A voter's responses to observers: Fetch, FetchSnapshot and DescribeQuorum (Kafka's `KafkaRaftClient`).
 
 use std::time::Duration;
 
@@ -15,19 +15,19 @@ use crate::wire::{text, topic_name};
 pub(crate) const TOPIC_ID: Uuid = Uuid::from_u128(1);
 pub(crate) const TOPIC_NAME: &str = "__cluster_metadata";
 
-/// What one voter knows.
+/// One voter's view of the quorum.
 pub(crate) struct Voter<'a> {
     pub id: i32,
     pub epoch: i32,
     pub leader: Option<i32>,
-    /// -1 until the leader has committed a record of its own epoch.
+    /// The high watermark; -1 until the leader has committed a record of its own epoch.
     pub high_watermark: i64,
     pub log: &'a Log,
     pub settings: &'a Settings,
 }
 
 impl Voter<'_> {
-    /// The response as it is now, and how long to wait for a better one.
+    /// Returns the current response, and how long the fetch may wait for new data instead.
     pub fn fetch(&self, request: &FetchRequest) -> (FetchResponse, Duration) {
         let refuse =
             |error: ResponseError| (FetchResponse::default().with_error_code(error.code()), Duration::ZERO);

@@ -23,18 +23,19 @@ use crate::wire::Call;
 const TICK: Duration = Duration::from_millis(100);
 const COMMIT_TIME_MAX_US: u64 = 3_000;
 
-/// What becomes of the leader when it loses the quorum.
+/// What happens to the leader when it loses the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
-    /// It answers NOT_CONTROLLER to the requests that wait, and becomes a follower.
+    /// The leader fails pending requests with NOT_CONTROLLER, and becomes a follower.
     Resigns,
-    /// It closes its connections, and all new ones.
+    /// The leader closes its connections, and any new ones.
     Crashes,
-    /// It takes itself for the leader, answers brokers, and commits nothing.
+    /// The leader is partitioned from the other voters: it still acts as the leader toward brokers, but
+    /// commits nothing.
     IsCutOff,
 }
 
-/// See the module.
+/// A quorum of model controllers on a simulated network.
 pub struct SimulatedQuorum {
     io: Io,
     quorum: RefCell<Quorum>,
@@ -42,7 +43,7 @@ pub struct SimulatedQuorum {
     cut_off: RefCell<Option<Quorum>>,
     crashed: RefCell<BTreeSet<i32>>,
     commits_stalled: Cell<usize>,
-    /// The probability that a request drops its connection, before or after it is carried out.
+    /// The probability that a request's connection is dropped, before or after the request is executed.
     pub loss: Cell<f64>,
     /// The probability that a response is late, and the longest delay.
     pub lateness: Cell<(f64, Duration)>,
@@ -74,7 +75,7 @@ impl SimulatedQuorum {
         server
     }
 
-    /// What the committed records add up to.
+    /// The state that results from the committed records.
     pub fn state(&self) -> Ref<'_, State> {
         Ref::map(self.quorum.borrow(), |quorum| &quorum.committed)
     }
@@ -87,7 +88,7 @@ impl SimulatedQuorum {
         self.quorum.borrow().leader
     }
 
-    /// Nothing commits until each such call has had its [`resume_commits`](Self::resume_commits).
+    /// Stalls all commits until each such call is matched by a [`resume_commits`](Self::resume_commits).
     pub fn stall_commits(&self) {
         self.commits_stalled.update(|count| count + 1);
     }
@@ -161,8 +162,8 @@ impl SimulatedQuorum {
         });
     }
 
-    /// Makes the controller take this broker's next registration before it has fenced the last one, and leave its
-    /// partitions as they are. Kafka 3.9 can do that (KAFKA-18106).
+    /// Makes the controller accept this broker's next registration before it has fenced the last one, and
+    /// leave its partitions unchanged. Kafka 3.9 can do that (KAFKA-18106).
     pub fn miss_restart_of(&self, broker: Option<i32>) {
         self.change(|quorum| {
             quorum.controller.iter_mut().for_each(|active| active.misses_restart_of = broker)
@@ -191,7 +192,7 @@ impl SimulatedQuorum {
         self.cut_off.borrow().as_ref().is_some_and(|view| view.leader == Some(voter))
     }
 
-    /// The quorum as `voter` sees it. None: it has crashed.
+    /// Calls `look` with the quorum as `voter` sees it; `None` if the voter has crashed.
     fn view<T>(&self, voter: i32, look: impl FnOnce(&mut Quorum) -> T) -> Option<T> {
         if self.crashed.borrow().contains(&voter) {
             None
@@ -235,7 +236,7 @@ impl SimulatedQuorum {
         }
     }
 
-    /// Requests of one connection are handled one at a time, as in Kafka. It ends with None.
+    /// Serves one connection, one request at a time, as Kafka does. Returns `None` when the connection ends.
     async fn serve(self: Rc<Self>, voter: i32, socket: Socket, peer: IpAddr) -> Option<()> {
         loop {
             let length = receive(&socket, 4).await?.get_u32();
@@ -282,7 +283,7 @@ impl SimulatedQuorum {
     }
 }
 
-/// A fetch in epoch 0 only asks who leads.
+/// Whether the request reads the log. A fetch in epoch 0 only discovers the leader.
 fn reads_log(call: &Call) -> bool {
     call.api == ApiKey::Fetch
         && call.request::<FetchRequest>().topics[0].partitions[0].current_leader_epoch > 0

@@ -19,10 +19,10 @@ pub(crate) const DEFAULT_FEATURES: [(&str, i16); 6] = [
     ("transaction.version", 2),
 ];
 
-/// See the module.
+/// The configuration of the model controllers.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// A static quorum. The first one leads at the start.
+    /// The voters of a static quorum. The first one is the initial leader.
     pub voters: Vec<(i32, SocketAddr)>,
     /// Whether `eligible.leader.replicas.version` is 1 (KIP-966).
     pub has_elr: bool,
@@ -35,9 +35,9 @@ pub struct Settings {
     pub segment_bytes_min: i64,
     /// A snapshot is taken after this many bytes of records.
     pub snapshot_interval_bytes: usize,
-    /// The most bytes of the log or of a snapshot in one response. A first batch comes whole.
+    /// The most bytes of the log or of a snapshot in one response. The first batch is always complete.
     pub response_bytes_max: usize,
-    /// Decides topic ids and replica placement.
+    /// The seed for topic ids and replica placement.
     pub seed: u64,
 }
 

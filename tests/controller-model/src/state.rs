@@ -1,4 +1,4 @@
-//! What the records of the metadata log add up to.
+//! The cluster state that results from replaying the metadata log.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,13 @@ pub type Config = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
     pub replicas: Vec<i32>,
-    /// One for each replica.
+    /// The log directory of each replica.
     pub directories: Vec<Uuid>,
     pub isr: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
     pub elr: Vec<i32>,
-    /// The last leader, while there is none.
+    /// The last leader, while the partition has none.
     pub last_known_elr: Vec<i32>,
     pub leader: i32,
     pub is_recovering: bool,
@@ -46,7 +46,7 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
 }
 
-/// See the module.
+/// The cluster's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub features: BTreeMap<String, i16>,
@@ -171,7 +171,7 @@ impl State {
         self.topics.iter().find(|(_, topic)| topic.id == id).map(|(name, topic)| (name.as_str(), topic))
     }
 
-    /// Where a new replica is assigned.
+    /// The directory of a new replica: the broker's only directory, or else unassigned.
     pub(crate) fn default_directory(&self, broker: i32) -> Uuid {
         match self.brokers.get(&broker).map(|broker| &broker.log_dirs[..]) {
             Some([only]) => *only,
@@ -198,7 +198,8 @@ impl Partition {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// A reassignment has replaced another, and removes a replica that the other one was adding. Kafka never completes it.
+    /// Whether a reassignment has replaced another, and removes a replica that the other was adding. Kafka
+    /// never completes such a reassignment.
     pub fn is_stuck(&self) -> bool {
         self.adding.iter().any(|replica| self.removing.contains(replica))
     }

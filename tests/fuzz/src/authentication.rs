@@ -1,4 +1,4 @@
-//! Messages with which clients prove who they are, and the files and texts that passwords and keys are in.
+//! Fuzzes authentication messages, and the files and settings that hold credentials and keys.
 
 use thalweg_server::security::parse;
 

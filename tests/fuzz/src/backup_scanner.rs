@@ -1,4 +1,4 @@
-//! Bytes as a segment that a backup copies: the indexes and the verdict do not depend on the size of the chunks.
+//! Fuzzes the scan of a segment during a backup: its indexes and its result must not depend on the chunk size.
 
 use thalweg_cli::backup::scanner::Scanner;
 

@@ -1,4 +1,5 @@
-//! Bytes as a produced batch, as a log, and as records: the checks agree with each other and nothing panics.
+//! Parses the input as a produced batch, as a log, and as records. The checks must agree with each other, and
+//! never panic.
 
 use thalweg_protocol::batch::*;
 
@@ -8,12 +9,12 @@ pub fn run(data: &[u8]) {
     walk(data);
     records(data, i32::from_be_bytes([0, 0, 0, data.first().copied().unwrap_or(0)]));
     produced(data);
-    // Nothing that is random has a right CRC: mend it, to get behind that check.
+    // Random input never has a valid CRC, so fix it to reach the later checks.
     if let Ok(view) = BatchView::parse(data) {
-        let mut mended = data.to_vec();
-        mended[CRC_AT..CRC_AT + 4].copy_from_slice(&view.computed_crc().to_be_bytes());
-        produced(&mended);
-        walk(&mended);
+        let mut fixed = data.to_vec();
+        fixed[CRC_AT..CRC_AT + 4].copy_from_slice(&view.computed_crc().to_be_bytes());
+        produced(&fixed);
+        walk(&fixed);
     }
 }
 

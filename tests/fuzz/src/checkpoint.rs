@@ -1,4 +1,4 @@
-//! A checkpoint file: decoding takes any bytes, and what decodes survives a round trip.
+//! Fuzzes checkpoint files: decoding never panics, and whatever decodes survives a round trip.
 
 use thalweg_engine::checkpoint::{decode, encode};
 

@@ -1,5 +1,5 @@
-//! Bytes as each of the text files of a log directory, and as names in it: what
-//! decodes survives a round trip.
+//! Parses the input as each text file of a log directory, and as file names. Whatever decodes must survive a
+//! round trip.
 
 use thalweg_engine::format::names::{PartitionDirectory, SegmentFile, check_topic_name};
 use thalweg_engine::format::{

@@ -1,5 +1,5 @@
-//! A body of any request but Produce and Fetch, in any version: its shape is checked and it is decoded,
-//! without a panic and without memory beyond what its bytes justify.
+//! Fuzzes the body of every request except Produce and Fetch, in any version. Validation and decoding must
+//! not panic, or allocate more than the input's size justifies.
 
 use bytes::Bytes;
 use thalweg_server::api::{APIS, parse};
@@ -9,6 +9,6 @@ pub fn run(data: &[u8]) {
     let api = APIS[usize::from(*api) % APIS.len()];
     let (first, last) = api.versions;
     let version = first + i16::from(*version) % (last - first + 1);
-    // Refused or decoded; both are fine.
+    // Both an error and a decoded request are acceptable.
     let _ = parse::parse(api.key, version, &Bytes::copy_from_slice(body));
 }

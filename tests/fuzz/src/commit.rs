@@ -1,4 +1,4 @@
-//! A journal's pages: whatever they hold, decoding ends, and what decodes as a commit is whole.
+//! Fuzzes journal pages: decoding always terminates, and any commit that decodes is complete.
 
 use thalweg_engine::journal::commit::{HEADER_BYTES, check_payload, decode_header, decode_table};
 use uuid::Uuid;
@@ -7,7 +7,7 @@ const JOURNAL: Uuid = Uuid::from_u128(7);
 
 pub fn run(bytes: &[u8]) {
     walk(bytes);
-    // The same with magic, id and checksum put right, so that the fuzzer gets behind them.
+    // Repeat with a valid magic, id and checksum, so that the fuzzer reaches the later checks.
     let mut repaired = bytes.to_vec();
     if repaired.len() < HEADER_BYTES {
         return;

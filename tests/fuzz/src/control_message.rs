@@ -1,4 +1,4 @@
-//! Messages between controllers and brokers: decoding never panics, and what decodes is written back the same.
+//! Fuzzes messages between controllers and brokers: decoding never panics, and whatever decodes survives a round trip.
 
 use bytes::BytesMut;
 use thalweg_protocol::control::*;

@@ -1,8 +1,7 @@
-//! Bytes as a segment, as its producer snapshot and as its index of transactions, shown by
-//! every decoder of `dump-log`.
+//! Feeds the input to every decoder of `dump-log`, as a segment, a producer snapshot and a transaction index.
 //!
-//! The bytes are tried as they are; as the records of a batch whose header is right, compressed by each codec
-//! or not; and as a key and value of the coordinators' topics and of the metadata topic.
+//! The input is tried unchanged; as the records of a batch with a valid header, with each codec or none; and
+//! as a key and value of the coordinators' topics and of the metadata topic.
 
 use thalweg_cli::dump_log::exercise;
 use thalweg_protocol::batch::BatchBuilder;
@@ -13,7 +12,7 @@ pub fn run(bytes: &[u8]) {
     let mut batch =
         BatchBuilder::new().record(1, Some(key), Some(value)).record(2, None, Some(bytes)).build();
     exercise(&batch);
-    // The same bytes as a body of each codec: what they unpack to is malformed, or nothing.
+    // Use the same bytes as a compressed body of each codec. They decompress to malformed records, or not at all.
     for codec in 1..5 {
         batch.truncate(61);
         batch.extend_from_slice(bytes);

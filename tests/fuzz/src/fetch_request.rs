@@ -1,4 +1,4 @@
-//! A Fetch body of any version: decoding never panics, and what decodes can be walked and answered.
+//! Fuzzes Fetch requests of any version: decoding never panics, and a decoded request can be iterated and responded to.
 
 use bytes::Bytes;
 use thalweg_protocol::fetch::*;
@@ -11,7 +11,7 @@ pub fn run(data: &[u8]) {
     let mut topics = Vec::new();
     for topic in request.topics() {
         let expected = topic.partitions.len();
-        let partitions: Vec<_> = topic.partitions.map(|partition| answer(partition, body)).collect();
+        let partitions: Vec<_> = topic.partitions.map(|partition| partition_response(partition, body)).collect();
         assert_eq!(partitions.len(), expected);
         topics.push(TopicFetchResponse { topic: topic.topic, partitions });
     }
@@ -31,7 +31,7 @@ pub fn run(data: &[u8]) {
 }
 
 /// A few bytes of records for every partition, in two slices.
-fn answer(partition: FetchPartition, body: &[u8]) -> PartitionFetchResponse<Vec<Bytes>> {
+fn partition_response(partition: FetchPartition, body: &[u8]) -> PartitionFetchResponse<Vec<Bytes>> {
     let bytes = partition.max_bytes.clamp(0, 16) as usize;
     let slice = Bytes::copy_from_slice(&body[..bytes.min(body.len())]);
     PartitionFetchResponse {

@@ -1,5 +1,4 @@
-//! A byte stream, cut as the network pleases: the same frames come out however it is
-//! cut, and headers never panic.
+//! Fuzzes framing: a stream yields the same frames however it is chunked, and header parsing never panics.
 
 use bytes::{Bytes, BytesMut};
 use thalweg_protocol::frame::{FrameError, FrameSplitter, RequestHeader, RequestPeek, Split};

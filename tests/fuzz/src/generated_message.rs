@@ -1,4 +1,5 @@
-//! Any request, response or record of `thalweg-messages`: no bytes panic, and a message that decodes has a stable encoding.
+//! Fuzzes every request, response and record of `thalweg-messages`: decoding never panics, and a decoded
+//! message has a stable encoding.
 
 use bytes::Bytes;
 use thalweg_messages::APIS;

@@ -1,4 +1,4 @@
-//! Records of the offsets topic: no bytes panic, and what is read and written again is read the same.
+//! Fuzzes records of `__consumer_offsets`: decoding never panics, and whatever decodes survives a round trip.
 
 use thalweg_protocol::coordinator::consumer::subscribed_topics;
 use thalweg_protocol::coordinator::group::Key;

@@ -1,5 +1,4 @@
-//! Bodies of the requests about groups, in any version: nothing panics, and nothing is
-//! reserved for what is not there.
+//! Fuzzes group requests in any version: decoding never panics, and never allocates for elements that are absent.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;
@@ -31,10 +30,10 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// As a handler does it: the decoder sees only what the walk along the shape let through.
+/// As in a request handler, the decoder only gets input that has passed the shape check.
 fn decode<M: Decodable>(api: &Api, shape: &Shape, version: i16, body: &[u8]) {
     if api.supports(version) && shape::check(shape, body, version, api.is_flexible(version)).is_ok() {
-        // OffsetFetch 0 is decoded as 1, which is the same.
+        // OffsetFetch v0 is decoded as v1, which has the same format.
         let version = if api.key == k09_offset_fetch::API.key { version.max(1) } else { version };
         drop(M::decode(&mut Bytes::copy_from_slice(body), version));
     }

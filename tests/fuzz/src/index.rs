@@ -1,5 +1,5 @@
-//! Bytes as both indexes of a segment: every lookup is survived, and what passes the check is
-//! encoded to the same bytes.
+//! Parses the input as a segment's offset and time index: no lookup panics, and a valid index encodes to the
+//! same bytes.
 
 use thalweg_engine::format::index::{OffsetIndexAppender, OffsetIndexView};
 use thalweg_engine::format::time_index::{TimeIndexAppender, TimeIndexView};

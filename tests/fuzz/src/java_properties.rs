@@ -1,4 +1,5 @@
-//! Bytes as a properties file: a setting that is read is read again from what Java would write for it.
+//! Parses the input as a properties file: each setting must parse to the same value after it is written as
+//! Java would write it.
 
 use thalweg_engine::format::java_properties::{decode, escape};
 

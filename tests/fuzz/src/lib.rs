@@ -1,6 +1,6 @@
-//! Fuzz targets for everything that parses bytes from outside: a module each, whose `run` takes any bytes and panics
-//! where something is wrong. `scripts/fuzz` has libFuzzer look for such bytes, which takes a build of its own and hours; the
-//! ordinary tests run each target on damaged samples.
+//! Fuzz targets for everything that parses untrusted bytes. Each is a module whose `run` takes any bytes, and
+//! panics if it finds a bug. `scripts/fuzz` runs them under libFuzzer, which needs a separate build and takes
+//! hours. The ordinary tests run each target on corrupted samples.
 
 use arbitrary::{Arbitrary, Unstructured};
 
@@ -44,7 +44,7 @@ targets! {
     wire,
 }
 
-/// The bytes as values of other types, for a target that wants several.
+/// Interprets the input as structured values, for a target that needs several.
 fn parts<'a, T: Arbitrary<'a>>(data: &'a [u8]) -> Option<T> {
     T::arbitrary_take_rest(Unstructured::new(data)).ok()
 }
@@ -72,7 +72,7 @@ mod tests {
         }
     }
 
-    /// Files of the kinds that are parsed, Kafka's and our own.
+    /// Sample files of the formats that are parsed, both Kafka's and Thalweg's.
     fn samples() -> Vec<Vec<u8>> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut found = vec![std::fs::read(root.join("config/server.properties")).unwrap()];
@@ -92,7 +92,8 @@ mod tests {
         found
     }
 
-    /// A piece of a sample behind a few random bytes, which choose what some targets do, and a few bytes changed.
+    /// A slice of a sample with a few bytes changed. It is prefixed with random bytes, which some targets use
+    /// to select a mode.
     fn input(samples: &[Vec<u8>], random: &mut Random) -> Vec<u8> {
         let sample = &samples[random.below(samples.len())];
         let start = if random.below(2) == 0 { 0 } else { random.below(sample.len()) };

@@ -1,16 +1,17 @@
-//! Bytes as a message set of an old format, also with the first CRC mended: what is read is written to the same bytes.
+//! Parses the input as an old-format message set, also with the first CRC fixed. Whatever decodes must encode
+//! to the same bytes.
 
 use thalweg_protocol::message_set::{Messages, push_message};
 
 pub fn run(bytes: &[u8]) {
     round_trip(bytes);
     // A random CRC is never right.
-    let mut mended = bytes.to_vec();
-    if let Some((head, body)) = mended.split_at_mut_checked(16) {
+    let mut fixed = bytes.to_vec();
+    if let Some((head, body)) = fixed.split_at_mut_checked(16) {
         let size = u32::try_from(body.len() + 4).unwrap_or(0);
         head[8..12].copy_from_slice(&size.to_be_bytes());
         head[12..].copy_from_slice(&crc32fast::hash(body).to_be_bytes());
-        round_trip(&mended);
+        round_trip(&fixed);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Bytes as the metadata log of KRaft controllers, and as records for one: a record that decodes survives a round trip, and every
-//! image is consistent.
+//! Parses the input as a KRaft metadata log, and as its records. A decoded record must survive a round trip,
+//! and every image must be consistent.
 
 use thalweg_messages::metadata::Record;
 use thalweg_protocol::batch::BatchBuilder;

@@ -1,5 +1,5 @@
-//! Bytes as a metadata record, also behind a right frame: what decodes survives a round trip in
-//! the lowest version for it.
+//! Parses the input as a metadata record, also with a valid frame header. Whatever decodes must survive a
+//! round trip in the lowest version that can express it.
 
 use thalweg_engine::format::metadata_record::{EncodeError, MetadataRecord};
 

@@ -1,5 +1,5 @@
-//! What a segment holds in an old record format: a batch whose offsets can lie in a log, or an error. The input is
-//! what a compressed message has inside, and its outside is right.
+//! Fuzzes the reading of old record formats from a segment: the result is a batch with valid offsets, or an
+//! error. The input is the content of a compressed message with a valid wrapper.
 
 use std::io::Write;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use thalweg_protocol::message_set::{Message, push_message};
 pub fn run(data: &[u8]) {
     let Some(parts) = crate::parts::<(bool, i64, Vec<u8>)>(data) else { return };
     let (newer, offset, mut inside) = parts;
-    mend(&mut inside);
+    fix_checksums(&mut inside);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&inside).expect("memory takes it");
     let packed = gzip.finish().expect("memory takes it");
@@ -37,8 +37,8 @@ pub fn run(data: &[u8]) {
     runner.io(0).shutdown();
 }
 
-/// Gives each message that fits its right checksum: a random one never is.
-fn mend(set: &mut [u8]) {
+/// Fixes the checksum of each complete message, because a random checksum is never valid.
+fn fix_checksums(set: &mut [u8]) {
     let mut rest = set;
     while rest.len() >= 16 {
         let size = u32::from_be_bytes([0, 0, rest[10], rest[11]]) as usize;

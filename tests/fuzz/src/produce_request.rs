@@ -1,4 +1,5 @@
-//! A Produce body of any version: decoding never panics, and what decodes can be walked, cut and answered.
+//! Fuzzes Produce requests of any version: decoding never panics, and a decoded request can be iterated,
+//! sliced and responded to.
 
 use bytes::{Bytes, BytesMut};
 use thalweg_protocol::produce::*;
@@ -19,7 +20,7 @@ pub fn run(data: &[u8]) {
         topics.push(TopicProduceResponse { topic: topic.topic, partitions });
     }
     assert_eq!(topics.len(), request.topic_count());
-    // Slices of one frame that do not overlap.
+    // The records are non-overlapping slices of one frame.
     assert!(record_bytes <= frame.len());
     let mut out = BytesMut::new();
     let response = ProduceResponse { topics, ..ProduceResponse::default() };

@@ -1,7 +1,7 @@
-//! A whole directory of damaged files: recovery ends, and never panics.
+//! Fuzzes recovery with a whole directory of corrupt files: it must terminate, and never panic.
 //!
-//! The input is cut into a journal, a checkpoint, a held file of those two, a segment and its index; recovery
-//! runs on the simulated disk.
+//! The input is split into a journal, a checkpoint, a held file made of those two, a segment and its index.
+//! Recovery runs on the simulated disk.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub fn run(data: &[u8]) {
     }
     put("topic-0/partition.metadata", &partition_metadata::encode(Uuid::from_u128(5)));
     put("topic-0/00000000000000000000.log", &segment);
-    // A compaction that was under way.
+    // Add the files of an interrupted compaction.
     match seed % 4 {
         0 => put("topic-0/00000000000000000000.log.swap", &segment),
         1 => put("topic-0/00000000000000000003.log.swap", &index),
@@ -59,6 +59,6 @@ pub fn run(data: &[u8]) {
     let recovering = async move { recover(&io, &options).await.map(|found| found.logs.len()) };
     let ended = runner.run(0, Duration::from_secs(600), recovering);
     assert!(ended.is_ok(), "recovery did not end");
-    // Tasks hold the reactor that holds them.
+    // Tasks and the reactor reference each other, so shut down explicitly to break the cycle.
     runner.io(0).shutdown();
 }

@@ -1,4 +1,4 @@
-//! Bytes as a file of `consumer-groups --from-file`: what a plan says it says again after it was written.
+//! Parses the input as a plan for `consumer-groups --from-file`. A parsed plan must survive a round trip.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub fn run(bytes: &[u8]) {
     let text = text_file::decode(bytes);
     let _ = from_csv(&text, &["office".to_owned()]);
     let Ok(mut file) = from_csv(&text, &[]) else { return };
-    // No other topic can exist, and so no other is written.
+    // Only valid topic names can exist, so only those are ever written.
     let is_name =
         |topic: &str| topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     file.values_mut().for_each(|places| places.retain(|place, _| is_name(&place.topic)));

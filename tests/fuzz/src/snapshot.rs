@@ -1,5 +1,5 @@
-//! Bytes as a producer snapshot, also with the CRC mended, and as a transaction index: what decodes is encoded
-//! to the same bytes.
+//! Parses the input as a producer snapshot, also with the CRC fixed, and as a transaction index. Whatever
+//! decodes must encode to the same bytes.
 
 use thalweg_engine::format::snapshot::{decode, encode};
 use thalweg_engine::format::transaction_index;
@@ -9,13 +9,13 @@ pub fn run(bytes: &[u8]) {
     if let Ok(transactions) = transaction_index::decode(bytes) {
         assert_eq!(transaction_index::encode(&transactions), bytes);
     }
-    // Nothing that is random has a right version and CRC: mend them, to get behind those checks.
-    let mut mended = bytes.to_vec();
-    if let Some((header, body)) = mended.split_at_mut_checked(6) {
+    // Random input never has a valid version and CRC, so fix them to reach the later checks.
+    let mut fixed = bytes.to_vec();
+    if let Some((header, body)) = fixed.split_at_mut_checked(6) {
         header[..2].copy_from_slice(&1i16.to_be_bytes());
         header[2..].copy_from_slice(&crc32c::crc32c(body).to_be_bytes());
     }
-    round_trip(&mended);
+    round_trip(&fixed);
 }
 
 fn round_trip(bytes: &[u8]) {

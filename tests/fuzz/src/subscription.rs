@@ -1,4 +1,4 @@
-//! What members send to a consumer group: the subscriptions and assignments of classic ones, and regular expressions.
+//! Fuzzes what members send to a consumer group: classic subscriptions and assignments, and regular expressions.
 
 use thalweg_coordinator::group::{check_subscription_regex, testing};
 

@@ -1,4 +1,4 @@
-//! Records of `__transaction_state`: no bytes panic, and what is read and written again is read the same.
+//! Fuzzes records of `__transaction_state`: decoding never panics, and whatever decodes survives a round trip.
 
 use thalweg_coordinator::transaction::{Phase, record};
 use thalweg_protocol::coordinator::transaction::{decode_key, encode_key};
@@ -11,7 +11,7 @@ pub fn run(data: &[u8]) {
     }
     if let Ok(mut transaction) = record::decode_value(data) {
         if transaction.phase == Phase::Empty {
-            // Kafka writes none then.
+            // Kafka writes no partitions for an empty transaction.
             transaction.partitions.clear();
         }
         written.clear();

@@ -1,5 +1,5 @@
-//! A script of reads over a message: none goes past the end, none panics, and what was
-//! read is written back the same.
+//! Runs a random sequence of reads over a message: none passes the end or panics, and every value survives a
+//! round trip.
 
 use bytes::BytesMut;
 use thalweg_protocol::wire::{Items, Reader, Writer};
@@ -47,7 +47,7 @@ fn read(reader: &mut Reader<'_>, step: u8) -> Option<()> {
     .ok()
 }
 
-/// Fields that have a writer come back as they were read.
+/// Checks that each field that has a writer survives a round trip.
 fn write_back(mut reader: Reader<'_>, step: u8, flexible: bool) {
     let mut out = BytesMut::new();
     let mut writer = Writer::new(&mut out, flexible);

@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own: a panic, a hang or a leak stays with its seed.
+//! Runs many seeds, each in its own process, so that a panic, a hang or a leak affects only one seed.
 
 use std::ops::Range;
 use std::process::{Command, ExitCode};
@@ -10,7 +10,7 @@ use thalweg_engine::canary::Canary;
 
 use crate::plan::ControlPlane;
 
-/// See the module.
+/// A run of many seeds.
 pub struct Campaign {
     pub seeds: Range<u64>,
     /// No seed is started after this time.
@@ -63,7 +63,7 @@ impl Campaign {
         format!("cargo run --profile checked -p thalweg-simulation -- --seed {seed}{options}")
     }
 
-    /// Runs the seeds, and the first one of each control plane twice to see that it replays.
+    /// Runs the seeds. The first seed of each control plane runs twice, to check that it is deterministic.
     pub fn report(&self) -> ExitCode {
         for seed in self.seeds.clone().take(if self.control_plane.is_some() { 1 } else { 2 }) {
             let run = || run_child(seed, self.option(), None);

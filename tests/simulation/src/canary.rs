@@ -1,4 +1,5 @@
-//! Runs every scenario, and proves that the simulation can fail: with its canary's rule disabled, a scenario has to.
+//! Runs every scenario, and proves that the simulation can fail: a scenario must fail when its canary
+//! disables a safety rule.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -13,7 +14,7 @@ use crate::scenario::{self, Scenario};
 /// Seeds on which a scenario has to pass: one shard on a fast network, and two shards on a slow one.
 const PASSING_SEEDS: u64 = 2;
 
-/// Some faults need a race to be won.
+/// The most seeds to try for a failure, because some bugs show only if a race goes one way.
 const FAILING_SEEDS_MAX: u64 = 20;
 
 pub fn parse(name: &str) -> Result<Canary, String> {

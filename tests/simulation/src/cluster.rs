@@ -1,6 +1,6 @@
 //! The simulated cluster: its machines, the scheduler that runs them on one thread, and what a test can do to them.
 //!
-//! The test itself is a task on the clients' host. It never runs in the middle of a broker's turn.
+//! The test itself is a task on the clients' host. It never runs in the middle of a broker's reactor iteration.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -35,13 +35,13 @@ struct Machine {
 /// How often a follower was seen with batches that its leader had not committed.
 #[derive(Default)]
 pub struct EarlyCounts {
-    /// By the periodic check of the invariants.
+    /// Cases seen by the periodic invariant check.
     pub sampled: Cell<usize>,
-    /// At a crash of that leader.
+    /// Cases seen when that leader crashed.
     pub crashed: Cell<usize>,
 }
 
-/// See the module.
+/// A simulated cluster of brokers, with its control plane and clients.
 pub struct Cluster {
     pub plan: Plan,
     /// The reactor of the test and its clients.
@@ -97,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Moves time to the next event, and runs the processes that it concerns.
+    /// Advances time to the next event, and runs the affected processes.
     fn step(&self) {
         let of_broker = |machine: &RefCell<Machine>| machine.borrow().process.as_ref()?.process.due();
         let others =
@@ -139,7 +139,7 @@ impl Cluster {
         1..=self.plan.brokers
     }
 
-    /// Draws from the run's seed.
+    /// Draws a random value that the run's seed determines.
     pub fn random<T>(&self, draw: impl FnOnce(&mut Prng) -> T) -> T {
         draw(&mut self.prng.borrow_mut())
     }
@@ -168,7 +168,7 @@ impl Cluster {
         true
     }
 
-    /// The control plane, for a change that its process has to act on.
+    /// The control plane, for a change that its process must then act on.
     pub fn control(&self) -> &Control {
         self.control_process.wake();
         &self.control
@@ -192,7 +192,7 @@ impl Cluster {
         &self.machines[id as usize - 1]
     }
 
-    /// Starts a broker, unless it runs.
+    /// Starts a broker, unless it is running.
     pub fn start(&self, id: i32) {
         let machine = &mut *self.machine(id).borrow_mut();
         if machine.process.is_some() {
@@ -210,12 +210,12 @@ impl Cluster {
         self.machine(id).borrow().process.is_some()
     }
 
-    /// How the broker ended, if it did so by itself.
+    /// The broker's exit result, if it exited by itself.
     pub fn last_exit(&self, id: i32) -> Option<Exit> {
         self.machine(id).borrow().last_exit.clone()
     }
 
-    /// SIGKILL.
+    /// Kills the broker, like SIGKILL.
     pub fn kill(&self, id: i32) {
         self.crash(id, SimWorld::process_kill);
     }
@@ -230,13 +230,13 @@ impl Cluster {
         self.machine(id).borrow_mut().end(how);
     }
 
-    /// SIGTERM, and waits for the exit.
+    /// Stops the broker, like SIGTERM, and waits for its exit.
     pub async fn stop(&self, id: i32) {
         self.machine(id).borrow().process.iter().for_each(BrokerProcess::request_stop);
         assert!(self.within_ms(120_000, || !self.is_running(id)).await, "broker {id} does not shut down");
     }
 
-    /// SIGSTOP and SIGCONT.
+    /// Pauses or resumes the broker, like SIGSTOP and SIGCONT.
     pub fn set_paused(&self, id: i32, is_paused: bool) {
         self.machine(id).borrow().process.iter().for_each(|broker| broker.process.set_paused(is_paused));
     }
@@ -247,7 +247,7 @@ impl Cluster {
         *self.machine(id).borrow_mut() = self.random(Machine::new);
     }
 
-    /// The broker's disk until its process ends. Injected faults end then too.
+    /// The broker's disk. The handle, and any faults injected through it, last until the broker's process ends.
     pub fn disk(&self, id: i32) -> SimWorld {
         self.machine(id).borrow().disk.clone()
     }
@@ -256,7 +256,7 @@ impl Cluster {
         self.disk(id).driver().list_dir(directory).is_ok()
     }
 
-    /// Takes the second half off the oldest or newest segment in a partition's directory, on the disk of a broker that is down.
+    /// Truncates the oldest or newest segment of a partition to half its size, on the disk of a stopped broker.
     pub fn truncate_segment(&self, id: i32, directory: &Path, is_newest: bool) {
         let disk = self.disk(id);
         let files = disk.driver().list_dir(directory).unwrap_or_default();
@@ -274,7 +274,7 @@ impl Cluster {
         shards.iter().flatten().flat_map(|shard| shard.storage.logs()).collect()
     }
 
-    /// How many log directories a broker has opened. None: it does not run, or is still recovering.
+    /// How many log directories a broker has opened; `None` if it is not running or is still recovering.
     pub fn open_log_dirs(&self, id: i32) -> Option<usize> {
         let shards = self.machine(id).borrow().process.as_ref()?.shards();
         shards.iter().map(|shard| shard.storage.volumes().len()).min()
@@ -284,13 +284,13 @@ impl Cluster {
         self.logs(id).into_iter().find(|log| log.name() == partition)
     }
 
-    /// Whether a running broker knows that its log is an older copy, and has not taken a role with it.
+    /// Whether a running broker has detected that its log is an older copy, and has not yet led or followed with it.
     pub fn is_rewound(&self, id: i32, log: &Log) -> bool {
         let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
         shards.iter().flatten().any(|shard| shard.storage.is_rewound(log.id()))
     }
 
-    /// Of how many partitions another broker has fetched batches that `leader` has not committed.
+    /// The number of partitions in which a follower has fetched batches that `leader` has not committed.
     pub fn partitions_replicated_early(&self, leader: i32) -> usize {
         let is_fetched_early = |log: &Rc<Log>| {
             let early = log.committed() + 1..=log.visible_end(Isolation::Replica);
@@ -309,7 +309,7 @@ impl Machine {
         Machine { disk: SimWorld::new(disk_options(prng)), session, process: None, last_exit: None }
     }
 
-    /// The disk stops first, so that nothing that the process does while it is dropped has an effect.
+    /// Ends the process. The disk stops first, so that the process's destructors cannot change it.
     fn end(&mut self, crash: fn(&SimWorld) -> SimWorld) {
         self.disk = crash(&self.disk);
         self.process = None;

@@ -1,28 +1,29 @@
-//! What acknowledged DeleteRecords requests promise about one partition.
+//! The guarantee of acknowledged DeleteRecords requests for one partition.
 //!
-//! Deleted records never return, with Kafka's one exception: the leader does not wait for an eligible leader replica whose broker it
-//! sees as fenced. Only the election of such a replica, before it has rejoined the ISR, ends the promise.
+//! Deleted records never reappear, with Kafka's one exception: the leader does not wait for an eligible
+//! leader replica whose broker it sees as fenced. The guarantee ends only if such a replica is elected before
+//! it has rejoined the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::control::State;
 
-/// See the module.
+/// The acknowledged deletions of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct Deletions {
     /// By leader epoch: the leader, and the ELR members that were fenced at some time in it.
     epochs: BTreeMap<i32, (i32, BTreeSet<i32>)>,
-    /// Log start offsets, each with the replicas that may not have it.
+    /// The acknowledged log start offsets, each with the replicas that may not have applied it.
     acknowledged: Vec<(i64, BTreeSet<i32>)>,
 }
 
 impl Deletions {
-    /// The log start offset that is promised.
+    /// The guaranteed log start offset.
     pub fn log_start(&self) -> i64 {
         self.acknowledged.iter().map(|(offset, _)| *offset).max().unwrap_or(0)
     }
 
-    /// Follows the control plane.
+    /// Records a new partition state from the control plane.
     pub fn observe(&mut self, state: &State, is_live: impl Fn(i32) -> bool) {
         let (_, fenced) = self.epochs.entry(state.leader_epoch).or_insert((state.leader, BTreeSet::new()));
         fenced.extend(state.elr.iter().filter(|id| !is_live(**id)));
@@ -33,8 +34,8 @@ impl Deletions {
         });
     }
 
-    /// `broker` has acknowledged a request that was sent when it knew `epoch`. Its metadata may be late, so it may have seen any
-    /// state since then, and may have been replaced.
+    /// Records that `broker` acknowledged a request that was sent when it knew `epoch`. Its metadata may lag,
+    /// so it may have seen any state since then, and may have been replaced as the leader.
     pub fn acknowledge(&mut self, offset: i64, broker: i32, epoch: i32) {
         let mut exempt = BTreeSet::new();
         for (_, (leader, fenced)) in self.epochs.range(epoch..) {
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_election_of_a_fenced_elr_member_ends_the_promise() {
+    fn only_the_election_of_a_fenced_elr_member_can_undo_a_deletion() {
         let alone: Epoch = (1, &[1], &[2, 3]);
         assert_eq!(promised(&[alone], &[]), 7);
         assert_eq!(promised(&[alone], &[(3, &[3], &[2])]), 7);

@@ -1,4 +1,5 @@
-//! What clients have been told, and so what the cluster has promised. Every observation is checked against the earlier ones.
+//! The responses that clients have received, and the guarantees that follow from them. Every observation is
+//! checked against the earlier ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +10,17 @@ use crate::deletion::Deletions;
 /// The number that a record carries as its value; no two records have the same.
 pub type RecordId = u64;
 
-/// Whether readers of committed records may see a record.
+/// Whether `read_committed` consumers may see a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It may be in the log, once.
+    /// The record may be in the log, at most once.
     Possible,
-    /// A broker refused it in a way that promises that it is not in the log. The text says how.
+    /// A broker returned an error that guarantees that the record is not in the log. The text names the error.
     Refused(&'static str),
     InTransaction(usize),
 }
 
-/// How far a transaction has come, as its producer knows.
+/// A transaction's progress, as its producer knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Open, aborted or abandoned: no commit was requested.
@@ -28,16 +29,16 @@ pub enum Outcome {
     Committed,
 }
 
-/// The promises about one partition.
+/// The guarantees that clients have received for one partition.
 #[derive(Clone, Debug, Default)]
-pub struct Promises {
-    /// Acknowledged with `acks=all`, or shown to a consumer.
+pub struct Guarantees {
+    /// Records that were acknowledged with `acks=all` or returned to a consumer, by offset.
     pub committed: BTreeMap<i64, RecordId>,
     /// The highest high watermark that a client has seen.
     pub high_watermark: i64,
     /// The highest latest offset that ListOffsets gave, by isolation level and leader epoch.
     pub latest: [BTreeMap<i32, i64>; 2],
-    /// Records below this offset may be deleted: a client has asked for it, or retention allows it.
+    /// Records below this offset may be deleted, because a client requested it or retention allows it.
     pub deletable_below: i64,
     pub deletions: Deletions,
 }
@@ -45,23 +46,23 @@ pub struct Promises {
 /// The last acknowledged value, and values whose requests may still take effect.
 type Setting = (Option<String>, BTreeSet<String>);
 
-/// See the module.
+/// Everything that the clients of a run have observed.
 #[derive(Debug, Default)]
 pub struct History {
     /// The partitions that the workload writes to.
-    pub partitions: BTreeMap<Partition, Promises>,
+    pub partitions: BTreeMap<Partition, Guarantees>,
     fates: Vec<Fate>,
     pub transactions: Vec<Outcome>,
     /// Acknowledged offset commits: each group commits once.
     pub offsets: BTreeMap<String, (Partition, i64)>,
-    /// By topic and key.
+    /// The altered topic settings, by topic and key.
     pub settings: BTreeMap<(String, &'static str), Setting>,
     /// Whether a topic has to exist, for those whose last creation or deletion was acknowledged.
     pub topics: BTreeMap<String, bool>,
 }
 
 impl History {
-    pub fn of(&mut self, partition: &Partition) -> &mut Promises {
+    pub fn of(&mut self, partition: &Partition) -> &mut Guarantees {
         self.partitions.get_mut(partition).expect("a partition of the workload")
     }
 
@@ -79,7 +80,7 @@ impl History {
         records.iter().for_each(|record| self.fates[*record as usize] = Fate::Refused(how));
     }
 
-    /// A client has learned that `record` is committed at `offset`.
+    /// Records that a client has seen `record` committed at `offset`.
     pub fn commit(&mut self, partition: &Partition, offset: i64, record: RecordId) {
         let promises = self.of(partition);
         promises.high_watermark = promises.high_watermark.max(offset + 1);
@@ -90,7 +91,7 @@ impl History {
         );
     }
 
-    /// A reader of committed records has been given `record`.
+    /// Checks that a `read_committed` consumer may see `record`, which it has just received.
     pub fn check_visible(&self, partition: &Partition, offset: i64, record: RecordId) {
         match self.fate(record) {
             Fate::InTransaction(number) if self.transactions[number] == Outcome::NotCommitted => {

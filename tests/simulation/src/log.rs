@@ -13,7 +13,7 @@ thread_local! {
     static RUNNING: Cell<(Host, Monotonic)> = const { Cell::new((Host::CLIENTS, Monotonic(0))) };
 }
 
-/// What follows happens on `host`.
+/// Attributes the following log lines to `host`.
 pub fn enter(host: Host, now: Monotonic) {
     RUNNING.set((host, now));
 }

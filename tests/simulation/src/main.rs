@@ -105,7 +105,7 @@ fn main() -> ExitCode {
 }
 
 fn replay(seed: u64, arguments: &Arguments) -> ExitCode {
-    // Without the limit a stuck seed only takes longer to be noticed.
+    // If setting the limit fails, a stuck seed only takes longer to be noticed.
     let _limit = setrlimit(Resource::RLIMIT_CPU, SEED_CPU_SECONDS_MAX, SEED_CPU_SECONDS_MAX);
     if !arguments.quiet {
         log::start();

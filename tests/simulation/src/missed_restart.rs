@@ -1,4 +1,4 @@
-//! A restart that no controller notices, so that the broker is told to lead in the epoch that it had before.
+//! A restart that no controller notices, so that the broker is told to lead in the same epoch as before.
 //!
 //! Kafka 3.2.0 does that when the broker registers again during a controller failover. Thalweg's controller compares the
 //! registration with the partition's `state` node, so here that node is rewritten while no controller is active.
@@ -16,7 +16,7 @@ use crate::history::Partition;
 /// A controller that does not exist.
 const NOBODY: i32 = 99;
 
-/// Longer than a session timeout and a recovery.
+/// The time limit for a broker to register again. It exceeds a session timeout plus a recovery.
 const REGISTRATION_TIME_MAX_MS: u64 = 10_000;
 
 /// Keeps a broker's commits from completing, until its process ends.
@@ -47,7 +47,7 @@ pub async fn restart(cluster: &Cluster, broker: i32) {
     hide(cluster, broker, before).await;
 }
 
-/// The same under KRaft controllers. Those that have ELR notice every restart.
+/// Like `restart`, but under KRaft controllers without ELR. Those with ELR notice every restart.
 pub async fn restart_unfenced(cluster: &Cluster, broker: i32) {
     let has_elr = cluster.quorum().state().has_elr();
     cluster.quorum().miss_restart_of((!has_elr).then_some(broker));
@@ -64,7 +64,7 @@ fn crash_and_start(cluster: &Cluster, broker: i32) -> Option<i64> {
     cluster.observer.registration(broker)
 }
 
-/// Waits until a broker that had the registration `before` has another one, and hides that from the next controller.
+/// Waits until the broker's registration differs from `before`, and hides that change from the next controller.
 pub async fn hide(cluster: &Cluster, broker: i32, before: Option<i64>) {
     let has_registered = || cluster.observer.registration(broker) > before;
     let is_back = cluster.within_ms(REGISTRATION_TIME_MAX_MS, has_registered).await;
@@ -76,8 +76,8 @@ pub async fn hide(cluster: &Cluster, broker: i32, before: Option<i64>) {
     }
 }
 
-/// Makes the `state` node account for its leader's new registration, unless that would hide an earlier restart or another
-/// replica's too. `before`: the leader's previous registration.
+/// Rewrites the `state` node as if it were newer than its leader's new registration, unless that would also
+/// hide an earlier restart or another replica's. `before` is the leader's previous registration.
 fn rewrite_state(cluster: &Cluster, partition: &Partition, before: i64) {
     let path = format!("/brokers/topics/{}/partitions/{}/state", partition.topic, partition.partition);
     let (state, written): (StateNode, i64) = {

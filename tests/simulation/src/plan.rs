@@ -1,4 +1,4 @@
-//! What a seed's cluster is like: its size, its settings, and the kinds of faults that it meets.
+//! The cluster that a seed generates: its size, its settings, and its kinds of faults.
 //!
 //! Each seed enables only some kinds of faults, so that rare combinations are not drowned by common ones.
 
@@ -31,11 +31,11 @@ impl fmt::Display for ControlPlane {
     }
 }
 
-/// See the module.
+/// The configuration of one simulated run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// The KRaft controllers. None: ZooKeeper.
+    /// The settings of the KRaft controllers; `None` for ZooKeeper.
     pub quorum: Option<QuorumSettings>,
     pub brokers: i32,
     pub shards: u16,
@@ -44,11 +44,12 @@ pub struct Plan {
     pub is_durable: bool,
     pub latency_max: Duration,
     pub faults: Vec<Fault>,
-    /// How long workload and faults go on.
+    /// How long the workload and the faults run.
     pub duration: Duration,
-    /// Multiplies the pauses of producers and consumers. A quiet cluster has faults of its own, and costs less to simulate.
+    /// Multiplies the pauses of producers and consumers. A mostly idle cluster exposes different bugs, and is
+    /// cheaper to simulate.
     pub pause_factor: u64,
-    /// Broker settings over the common ones.
+    /// Broker settings that override the common ones.
     pub settings: Vec<(&'static str, String)>,
     /// Whether the workload has members of a consumer group (KIP-848).
     pub has_consumer_group: bool,
@@ -98,7 +99,7 @@ const COMMON_SETTINGS: &[(&str, &str)] = &[
 ];
 
 impl Plan {
-    /// Three brokers and no faults, for a scenario that makes its own.
+    /// A plan with three brokers and no faults, for a scenario that injects its own.
     pub fn calm(seed: u64, control_plane: ControlPlane) -> Plan {
         Plan {
             seed,
@@ -176,7 +177,7 @@ impl Plan {
         self.faults.iter().any(|fault| fault.affects_disk())
     }
 
-    /// Whether a request can arrive after its sender has given up on it.
+    /// Whether a request can arrive after its sender has timed out.
     pub fn delays_requests(&self) -> bool {
         self.faults.iter().any(|fault| fault.delays_requests())
     }
@@ -223,7 +224,8 @@ impl Plan {
     }
 }
 
-/// Real controllers refuse segments as small as those of the internal topics here.
+/// The controllers' settings. They allow the small segments of the internal topics here, which real
+/// controllers would refuse.
 fn quorum(seed: u64) -> QuorumSettings {
     let voters = Host::CONTROLLERS.map(|host| (host.0.into(), host.address()));
     QuorumSettings {

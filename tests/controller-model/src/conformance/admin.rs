@@ -63,7 +63,7 @@ fn result(code: i16, message: &Option<StrBytes>) -> String {
     message.as_ref().map_or(code.to_string(), |message| format!("{code} '{message}'"))
 }
 
-/// With one broker, so that placement leaves no choice.
+/// Topic cases with a single broker, so that replica placement is deterministic.
 pub(super) fn topics(driver: &mut Driver) {
     driver.section("Topics");
     driver.create_all(vec![topic("t", 2, 1), topic("a.b", 1, 1), topic("__consumer_offsets", 1, 1)], false);
@@ -249,7 +249,7 @@ impl Driver {
         self.note(format!("set ELR to {is_on}: {code}"));
     }
 
-    /// Without replicas it cancels.
+    /// Reassigns a partition, or cancels its reassignment if `replicas` is `None`.
     pub fn reassign(&mut self, topic: &str, index: i32, replicas: Option<&[i32]>) {
         let wanted = ReassignablePartition::default()
             .with_partition_index(index)

@@ -1,4 +1,4 @@
-//! Scripted brokers. Each method sends one request, and notes the response.
+//! Scripted brokers. Each method sends one request, and writes the response to the transcript.
 
 use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use kafka_protocol::messages::assign_replicas_to_dirs_request as assignment;
@@ -13,7 +13,7 @@ use super::driver::Driver;
 use crate::settings::{CLUSTER_ID, DEFAULT_FEATURES};
 use crate::wire::{plain_ids, text};
 
-/// Above every real one.
+/// A broker epoch above every real one.
 pub(super) const WRONG_EPOCH: i64 = 9_999_999;
 
 pub(super) const LOST: Uuid = Uuid::from_u128(2);
@@ -21,7 +21,7 @@ pub(super) const LOST: Uuid = Uuid::from_u128(2);
 /// A running broker.
 #[derive(Default)]
 pub(super) struct Broker {
-    /// The offset that it goes on reporting. None: it keeps up with the log.
+    /// The metadata offset that the broker keeps reporting; `None` if it keeps up with the log.
     pub stuck_at: Option<i64>,
 }
 
@@ -38,7 +38,7 @@ pub(super) fn directory(broker: i32, disk: usize) -> Uuid {
 }
 
 impl Driver {
-    /// Of a new process. Brokers with even ids have two directories.
+    /// The registration of a new broker process. Brokers with even ids have two directories.
     pub fn registration(&self, broker: i32, exit: Exit) -> BrokerRegistrationRequest {
         let feature = |(name, max)| Feature::default().with_name(text(name)).with_max_supported_version(max);
         let listener = Listener::default().with_name(text("PLAINTEXT")).with_host(text("b")).with_port(9092);
@@ -73,7 +73,7 @@ impl Driver {
         self.set_fenced(broker, false);
     }
 
-    /// It sends no more heartbeats, and its session expires.
+    /// Stops the broker's heartbeats, so that its session expires.
     pub fn silence(&mut self, broker: i32) {
         self.set_fenced(broker, self.state.brokers[&broker].fenced);
         self.brokers.remove(&broker);
@@ -84,7 +84,7 @@ impl Driver {
         });
     }
 
-    /// One that changes nothing.
+    /// A heartbeat that requests no state change.
     pub fn heartbeat_of(&self, broker: i32) -> BrokerHeartbeatRequest {
         let stuck_at = self.brokers.get(&broker).and_then(|running| running.stuck_at);
         BrokerHeartbeatRequest {
@@ -130,7 +130,7 @@ impl Driver {
         self.heartbeat(broker, &what, |request| request.offline_log_dirs = vec![failed]);
     }
 
-    /// The leader's request with the current epochs.
+    /// The leader's AlterPartition request for `isr`, with the current epochs.
     pub fn proposal(&self, topic: &str, index: i32, isr: &[i32]) -> AlterPartitionRequest {
         let now = self.partition(topic, index);
         let member = |id: &i32| {

@@ -1,7 +1,7 @@
 //! Sends the scripts' requests, follows the metadata log, and writes the transcript.
 //!
-//! The transcript has nothing that differs between two runs. Topic ids, directory ids and broker epochs get names.
-//! Offsets and NoOps are left out, and so is the order of partitions within a batch, which is that of a hash table.
+//! The transcript is deterministic. Topic ids, directory ids and broker epochs are replaced by names. Offsets
+//! and NoOps are omitted, and so is the order of partitions within a batch, which comes from a hash table.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,21 +25,21 @@ use crate::wire::text;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLLS_MAX: usize = 1_200;
 
-/// `DefaultPrincipalData` of `User:ANONYMOUS`, behind its version.
+/// The `DefaultPrincipalData` of `User:ANONYMOUS`, prefixed with its version.
 const PRINCIPAL: &[u8] = b"\0\0\x05User\x0aANONYMOUS\0\0";
 
-/// See the module.
+/// Runs scripts against a target, and writes the transcript.
 pub(super) struct Driver {
     pub target: Box<dyn Target>,
     pub lines: Vec<String>,
     pub leader: i32,
     pub epoch: i32,
     pub position: Position,
-    /// What the target's records add up to.
+    /// The state that results from replaying the target's records.
     pub state: State,
-    /// Those that are running, and so send heartbeats.
+    /// The running brokers, which send heartbeats.
     pub brokers: BTreeMap<i32, Broker>,
-    /// The texts to replace in a record.
+    /// Pairs of a run-specific text in a record, and the name that replaces it.
     names: Vec<(String, String)>,
 }
 
@@ -115,7 +115,7 @@ impl Driver {
         self.lines.push(format!("\n# {title}"));
     }
 
-    /// Notes a step and its result, followed by the records that it has caused.
+    /// Writes a step and its result to the transcript, followed by the records that it caused.
     pub fn note(&mut self, line: impl Into<String>) {
         self.lines.push(line.into());
         self.settle();
@@ -189,7 +189,7 @@ impl Driver {
         Some(format!("    {kind}.{version} {}", fields.replace(",}", "}")))
     }
 
-    /// -1: it is not registered.
+    /// The broker's epoch; -1 if it is not registered.
     pub fn registered_epoch(&self, broker: i32) -> i64 {
         self.state.brokers.get(&broker).map_or(-1, |known| known.broker_epoch)
     }
@@ -224,7 +224,7 @@ pub(super) fn batches(bytes: &[u8]) -> Vec<BatchView<'_>> {
     std::iter::from_fn(|| Some(walker.next_view()?.ok()?.1)).collect()
 }
 
-/// With their versions. A control batch has none.
+/// The records of a batch, with their versions. A control batch has none.
 pub(super) fn records(batch: &BatchView<'_>) -> Vec<(Record, i16)> {
     let records = batch.records().expect("an uncompressed batch").filter(|_| !batch.is_control());
     let values = records.map(|record| record.expect("a record").value.expect("a value"));

@@ -44,11 +44,11 @@ fn assert_recorded(found: &str) {
 }
 
 #[test]
-fn the_model_answers_and_writes_what_kafka_did() {
+fn the_model_produces_kafkas_responses_and_records() {
     assert_recorded(&transcript(Box::new(Model::start())));
 }
 
-/// With `THALWEG_RECORD=1` it replaces the recorded transcript, as is needed after a change of a script.
+/// With `THALWEG_RECORD=1`, this test replaces the recorded transcript, which is needed after a script changes.
 #[test]
 #[ignore = "starts three real controllers, and takes two minutes"]
 fn real_controllers_produce_the_recorded_transcript() {

@@ -106,7 +106,7 @@ fn envelopes(driver: &mut Driver) {
     }
 }
 
-/// Only the APIs that the model has. It lacks version 5 of ApiVersions itself, which no broker needs.
+/// Compares only the APIs that the model has. It lacks version 5 of ApiVersions itself, which no broker needs.
 fn api_versions(driver: &mut Driver) {
     let request = ApiVersionsRequest::default().with_client_software_name(text("a"));
     let found = driver.call(4, &request.with_client_software_version(text("1")));
@@ -127,7 +127,7 @@ fn api_versions(driver: &mut Driver) {
     driver.note(format!("ApiVersions: {}", ranges.join(" ")));
 }
 
-/// The controller's own snapshot and the log after it must add up to the state that [`State::replay`] has computed.
+/// The controller's own snapshot and the log after it must yield the state that [`State::replay`] has computed.
 pub(super) fn snapshot(driver: &mut Driver) {
     driver.section("Snapshot");
     let id = driver.fetch(driver.leader, driver.epoch, Position::default()).snapshot_id;

@@ -1,4 +1,4 @@
-//! The life of a broker, one rule at a time.
+//! Scripts for a broker's lifecycle, with one rule each.
 
 use kafka_protocol::messages::alter_partition_request::PartitionData;
 use kafka_protocol::messages::*;
@@ -152,8 +152,9 @@ pub(super) fn directories(driver: &mut Driver) {
     driver.delete("dirs");
 }
 
-/// It comes last. Kafka 4.4.0 leaves the cleared replicas in its index of ELR members. That causes surplus records at their next
-/// unclean registration, or a failover if the topic is gone by then, and the model does neither.
+/// This script must run last. Kafka 4.4.0 leaves the cleared replicas in its index of ELR members. That
+/// causes surplus records at their next unclean registration, or a failover if the topic is gone by then, and
+/// the model does neither.
 pub(super) fn cleared_elr(driver: &mut Driver) {
     driver.section("A new minimum ISR clears the ELR");
     driver.silence(1);

@@ -20,7 +20,7 @@ pub(super) const VOTERS: [i32; 3] = [3000, 3001, 3002];
 const START_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/kafka-controller-start.sh");
 
 pub(super) trait Target {
-    /// Frames are without their length. None: the voter is not running.
+    /// Sends a frame and returns the response, both without a length prefix; `None` if the voter is not running.
     fn exchange(&mut self, voter: i32, frame: Bytes) -> Option<Bytes>;
     fn pause(&mut self, time: Duration);
     /// Shuts the leader down, so that another voter is elected.

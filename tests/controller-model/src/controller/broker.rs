@@ -84,7 +84,7 @@ impl Controller {
         if is_invalid { Err(InvalidRegistration) } else { Ok(()) }
     }
 
-    /// A feature that one side does not name counts as level 0.
+    /// A feature that the broker or the cluster does not list counts as level 0.
     fn check_features(&self, request: &BrokerRegistrationRequest) -> Result<(), ResponseError> {
         let is_named = |name: &str| request.features.iter().any(|feature| feature.name.as_str() == name);
         for feature in &request.features {
@@ -120,7 +120,7 @@ impl Controller {
         let id = request.broker_id;
         self.sessions.contact(id, request.broker_epoch, self.now);
         self.check_epoch(id, request.broker_epoch)?;
-        // As if the heartbeat with which a restarted broker ends its former session had been lost.
+        // Simulates the loss of the heartbeat with which a restarted broker ends its former session.
         if request.want_shut_down && self.misses_restart_of == Some(id) {
             return Err(StaleBrokerEpoch);
         }
@@ -202,7 +202,8 @@ impl Controller {
         }
     }
 
-    /// None: no session has expired. Kafka writes the fence also for a broker that has it already.
+    /// Fences a broker whose session has expired; `None` if there is none. Kafka writes the record even if
+    /// the broker is already fenced.
     pub fn expire_one_session(&mut self, now: Duration) -> Option<Records> {
         let (broker, epoch) = self.sessions.take_expired(now)?;
         let counts = self.check_epoch(broker, epoch).is_ok() && self.misses_restart_of != Some(broker);

@@ -14,7 +14,7 @@ use crate::wire::text;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// The settings of topics that tests use, and the type of those that are numbers.
+/// The topic settings that tests use, and the type of the numeric ones.
 const TOPIC_KEYS: [(&str, Option<&str>); 10] = [
     ("cleanup.policy", None),
     ("compression.type", None),
@@ -61,7 +61,7 @@ impl Controller {
         Ok(records)
     }
 
-    /// A new minimum ISR voids the ELR, which was kept under the old one.
+    /// A change of `min.insync.replicas` clears the ELR, which is valid only for the old value.
     pub(super) fn configure(
         &self,
         kind: i8,

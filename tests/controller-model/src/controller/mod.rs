@@ -1,7 +1,7 @@
-//! The active controller. It decides on its own state, which includes uncommitted records.
+//! The active controller. It bases its decisions on its own state, which includes uncommitted records.
 //!
-//! As in Kafka, a request only generates records. They are replayed when it has ended, so no part of a request sees
-//! what another part has written.
+//! As in Kafka, a request only generates records. They are replayed after the request, so no part of a
+//! request sees what another part has written.
 
 mod broker;
 mod config;
@@ -32,12 +32,12 @@ pub(crate) type Records = Vec<Record>;
 /// Why one item of an admin request is refused. The messages are Kafka's.
 type Refusal = (ResponseError, String);
 
-/// See the module.
+/// The state of the active controller.
 #[derive(Clone)]
 pub(crate) struct Controller {
-    /// When the present request is handled.
+    /// The time at which the current request is handled.
     pub now: Duration,
-    /// The offset that its first record gets.
+    /// The offset of the current request's first record.
     pub next_offset: i64,
     pub misses_restart_of: Option<i32>,
     settings: Rc<Settings>,
@@ -92,13 +92,13 @@ impl Controller {
         if is_current { Ok(()) } else { Err(ResponseError::StaleBrokerEpoch) }
     }
 
-    /// Begins a change of a partition that exists.
+    /// Begins a change of an existing partition.
     fn change(&self, topic: &str, index: i32) -> Change<'_> {
         let configured = self.state.topic_setting(topic, MIN_ISR).or(self.state.setting(BROKER, "", MIN_ISR));
         let min_isr =
             configured.map_or(self.settings.min_isr, |value| value.parse().expect("a validated number"));
         let topic = &self.state.topics[topic];
-        // Kafka looks at the first partition only.
+        // Kafka takes the replication factor from the first partition only.
         Change::new(&self.state, topic, index, min_isr.min(topic.partitions[0].replicas.len()))
     }
 }

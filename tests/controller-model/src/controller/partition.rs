@@ -1,4 +1,4 @@
-//! Turns a wanted state of a partition into a record: completes reassignments, keeps the ELR, and elects a leader.
+//! Turns a partition's target state into a record: completes reassignments, maintains the ELR, and elects a leader.
 //!
 //! The rules and their order are those of Kafka's `PartitionChangeBuilder`.
 
@@ -10,23 +10,23 @@ use crate::state::{NO_LEADER, Partition, State, Topic};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Election {
-    /// The leader stays if it can.
+    /// The current leader stays if it is eligible.
     Online,
     Preferred,
-    /// Any replica, if no other can lead.
+    /// Any replica may be elected if no in-sync one can lead.
     Unclean,
 }
 
-/// What happens to a broker in the same batch, which the state does not show yet.
+/// A change of a broker in the same batch, which the state does not show yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Event {
     Joins(i32),
     Leaves(i32),
-    /// It has registered after an unclean shutdown, and so may lack committed records.
+    /// The broker has registered after an unclean shutdown, and so may lack committed records.
     Crashed(i32),
 }
 
-/// See the module.
+/// Builds the record for one change of a partition.
 pub(super) struct Change<'a> {
     pub target: Partition,
     pub election: Election,
@@ -53,13 +53,13 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// None: nothing changes.
+    /// Returns the record, or `None` if nothing changes.
     pub fn build(mut self) -> Option<PartitionChangeRecord> {
         let mut record = self.empty_record.clone();
         self.complete_reassignment();
         self.update_elr();
         self.elect(&mut record);
-        // A replica that is removed must learn it from a new leader epoch.
+        // Bump the leader epoch, so that a removed replica notices its removal.
         if record.leader == NO_LEADER_CHANGE && !contains_all(&self.target.replicas, &self.before.replicas) {
             record.leader = self.before.leader;
         }
@@ -83,7 +83,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Below the minimum ISR the high watermark stands still, so those who leave have every committed record.
+    /// Below the minimum ISR the high watermark does not advance, so replicas that leave the ISR have every
+    /// committed record.
     fn update_elr(&mut self) {
         let mut elr = without(&[&self.before.elr[..], &self.before.isr].concat(), &self.target.isr);
         elr.retain(|id| self.event != Some(Event::Crashed(*id)));

@@ -1,4 +1,4 @@
-//! What a running broker asks for: ISR changes, directory assignments and producer ids.
+//! Requests of a running broker: ISR changes, directory assignments and producer ids.
 
 use kafka_protocol::error::ResponseError::{self, *};
 use kafka_protocol::messages::alter_partition_request::BrokerState;

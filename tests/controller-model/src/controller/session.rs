@@ -1,15 +1,15 @@
-//! What the active controller knows from heartbeats. None of it is in the log, so a failover restarts every session.
+//! The active controller's heartbeat state. It is not in the log, so a failover restarts every session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::state::State;
 
-/// See the module.
+/// The heartbeat sessions of all brokers.
 #[derive(Clone)]
 pub(super) struct Sessions {
     timeout: Duration,
-    /// The last heartbeat of each broker and broker epoch, even a refused one.
+    /// The time of the last heartbeat for each broker and broker epoch, even if it was refused.
     contacts: BTreeMap<(i32, i64), Duration>,
     reported_offsets: BTreeMap<i32, i64>,
     /// For brokers in controlled shutdown: the offset at which they lost their partitions.
@@ -31,7 +31,7 @@ impl Sessions {
         self.contacts.get(&(broker, epoch)).is_some_and(|last| now <= *last + self.timeout)
     }
 
-    /// A broker and the epoch of a session that has expired.
+    /// Removes one expired session, and returns its broker and broker epoch.
     pub fn take_expired(&mut self, now: Duration) -> Option<(i32, i64)> {
         let expired = *self.contacts.keys().find(|(broker, epoch)| !self.is_alive(*broker, *epoch, now))?;
         self.contacts.remove(&expired);
@@ -61,7 +61,7 @@ impl Sessions {
         self.shutdown_offsets.contains_key(&broker)
     }
 
-    /// Whether all active brokers know that this one has lost its partitions.
+    /// Whether all active brokers have seen the records that moved this broker's partitions away.
     pub fn all_know_of_shutdown(&self, broker: i32, state: &State) -> bool {
         let mut active =
             state.brokers.iter().filter(|(id, other)| !other.fenced && !self.is_shutting_down(**id));

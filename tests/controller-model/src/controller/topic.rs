@@ -74,7 +74,7 @@ impl Controller {
             .with_replication_factor(partitions[0].replicas.len() as i16))
     }
 
-    /// Two new topics of one request may collide with each other.
+    /// Checks only against existing topics, so a name collision between two new topics of one request is not detected.
     fn check_new_name(&self, name: &str) -> Result<(), Refusal> {
         let invalid = |why: String| refuse(InvalidTopicException, format!("Topic name is invalid: {why}"));
         let collides = |other: &&String| other.replace('.', "_") == name.replace('.', "_");
@@ -125,7 +125,7 @@ impl Controller {
         self.place(count as usize, replicas).map_err(explain)
     }
 
-    /// Round robin from a random broker. Fenced brokers come last.
+    /// Places replicas round-robin, starting at a random broker. Fenced brokers come last.
     fn place(&mut self, count: usize, replicas: usize) -> Result<Vec<Partition>, Refusal> {
         let usable = self.state.brokers.keys().filter(|id| !self.sessions.is_shutting_down(**id));
         let (mut active, fenced): (Vec<i32>, Vec<i32>) = usable.partition(|id| self.state.is_active(**id));
@@ -323,7 +323,7 @@ impl Controller {
     }
 }
 
-/// A topic that is given both by name and by id gets one refusal.
+/// A topic that is given both by name and by id gets a single error.
 fn refuse_aliases(results: &mut Vec<DeletableTopicResult>) {
     let alias =
         refuse::<()>(InvalidRequest, "The provided topic name maps to an ID that was already supplied.");
@@ -337,7 +337,7 @@ fn refuse_aliases(results: &mut Vec<DeletableTopicResult>) {
     *results = distinct(results, |result| result).into_iter().map(merge).collect();
 }
 
-/// The first item of each key, and whether there are more.
+/// The first item with each key, and whether that key has duplicates.
 fn distinct<T, K: PartialEq>(items: &[T], key: fn(&T) -> &K) -> Vec<(&T, bool)> {
     let has = |others: &[T], item: &T| others.iter().any(|other| key(other) == key(item));
     let first = items.iter().enumerate().filter(|(at, item)| !has(&items[..*at], item));

@@ -1,4 +1,4 @@
-//! Liveness, and the final comparison of the cluster with all that it has promised.
+//! Checks liveness, and finally compares the cluster's contents with everything that it has acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,10 +13,12 @@ use crate::workload::{eventually, producer};
 
 const IDLE_TIME_MS: u64 = 3_000;
 
-/// A shard has up to three connections to each leader, with two long polls a second on each. The rest is for ZooKeeper.
+/// The request rate limits of an idle cluster. A shard has up to three connections to each leader, each with
+/// two long polls a second. The second number is for ZooKeeper.
 const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
 
-/// Under KRaft each of two NoOps a second takes a fetch for the record and one for the high watermark, besides the heartbeats.
+/// Under KRaft there are two NoOps a second, and each takes one fetch for the record and one for the high
+/// watermark. Heartbeats come on top.
 const IDLE_METADATA_FETCHES_PER_SECOND_MAX: u64 = 4;
 
 /// Waits until every broker is registered and every partition has a leader and a full ISR.
@@ -82,7 +84,8 @@ async fn read(
     Ok((records, bytes))
 }
 
-/// What all replicas have of a partition: its log start offset, all records, and those that `read_committed` shows.
+/// Reads a partition from all replicas. Returns its log start offset, all records, and those visible with
+/// `read_committed`.
 async fn read_replicas(
     client: &mut Client,
     partition: &Partition,
@@ -122,7 +125,8 @@ async fn read_replicas(
     Ok((start, views))
 }
 
-/// `transactions`: whether the records of each are visible, as far as other partitions have shown.
+/// Checks a partition's records. `transactions` says whether each transaction was visible in the partitions
+/// checked so far.
 async fn records(client: &mut Client, partition: &Partition, transactions: &mut BTreeMap<usize, bool>) {
     let all_replicas = async |client: &mut Client| read_replicas(client, partition).await;
     let (start, [all, visible]) =
@@ -167,7 +171,7 @@ async fn offsets(client: &mut Client) {
     }
 }
 
-/// Every broker applies what the control plane has.
+/// Checks that every broker applies the settings that the control plane has stored.
 async fn settings(client: &mut Client) {
     let cluster = Rc::clone(&client.cluster);
     super::settings(&cluster);

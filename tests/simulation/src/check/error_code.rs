@@ -12,10 +12,10 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use thalweg_messages::{self as generated, error_code};
 use thalweg_protocol::control::{self, Message};
 
-/// Codes by Kafka's names, each with the request versions that can get it.
+/// Error codes by Kafka's names, each with the request versions that can return it.
 type Codes = Vec<(&'static str, RangeInclusive<i16>)>;
 
-/// By API key, with the API's name.
+/// The name and the allowed error codes of each API key.
 static TABLE: LazyLock<BTreeMap<i16, (&str, Codes)>> =
     LazyLock::new(|| parse(include_str!("../../error-codes.txt")));
 
@@ -70,7 +70,8 @@ fn name(code: i16) -> String {
     name
 }
 
-/// The APIs that clients and brokers of the simulation use. The generated codecs have versions that the others lack.
+/// Extracts the error codes for the APIs that the simulation uses. The generated codecs cover versions that
+/// the others lack.
 fn codes(key: i16, version: i16, response: Bytes) -> Vec<i16> {
     let codes: fn(Bytes, i16) -> Vec<i16> = match key {
         0 => of::<kafka::ProduceResponse>,
@@ -147,7 +148,7 @@ fn of_control<R: Message + Debug>(mut response: Bytes, version: i16) -> Vec<i16>
     fields(&R::decode_version(&response, version).expect("a response can be decoded"))
 }
 
-/// Most responses are these, and [`fields`] would print their records.
+/// Fetch responses are handled separately: they are the most frequent, and [`fields`] would format their records.
 fn of_fetch(response: Bytes, version: i16) -> Vec<i16> {
     let response: kafka::FetchResponse = decode(response, version);
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);

@@ -8,10 +8,11 @@ use crate::history::Partition;
 
 const WATCH_INTERVAL_MS: u64 = 200;
 
-/// Longer than any other fault, and than the timeouts that it can run into.
+/// The time limit for a leadership handover. It exceeds any other fault, and any timeout that the handover
+/// can run into.
 const HANDOVER_TIME_MAX_MS: u64 = 90_000;
 
-/// A partition's state was written.
+/// Checks the invariants of a partition state that the control plane has just written.
 pub fn state_change(cluster: &Cluster, partition: &Partition, before: Option<&State>, now: &State) {
     if let Some(before) = before {
         let least = before.leader_epoch + i32::from(before.leader != now.leader);
@@ -28,7 +29,7 @@ pub fn state_change(cluster: &Cluster, partition: &Partition, before: Option<&St
     replicas(cluster, partition, now);
 }
 
-/// Checks the logs of all replicas, for as long as it runs.
+/// Checks the logs of all replicas periodically, until the task is dropped.
 pub async fn watch_replicas(cluster: Rc<Cluster>) {
     loop {
         cluster.sleep_ms(WATCH_INTERVAL_MS).await;
@@ -38,7 +39,8 @@ pub async fn watch_replicas(cluster: Rc<Cluster>) {
     }
 }
 
-/// A replica that has lost its log, or knows that it is damaged or an older copy, may stay in the ISR until the controller has heard of it.
+/// A replica whose log is lost, or known to be corrupt or an older copy, may stay in the ISR until the
+/// controller is informed.
 fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
     let history = cluster.history.borrow();
     let Some(promises) = history.partitions.get(partition) else { return };

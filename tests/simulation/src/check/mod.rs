@@ -1,8 +1,8 @@
-//! What has to hold. A violation panics with what was promised and what was found.
+//! The simulation's checks. A violation panics with the expected and the actual state.
 //!
-//! [`History`](crate::history::History) and the workload check what clients see as they see it. `invariant` looks into
-//! the control plane and the brokers' logs while faults happen. `error_code` sees every response, and `audit` runs when the faults
-//! have stopped.
+//! [`History`](crate::history::History) and the workload check each response as a client receives it.
+//! `invariant` inspects the control plane and the brokers' logs during faults. `error_code` checks every
+//! response, and `audit` runs after the faults have stopped.
 
 mod audit;
 mod error_code;
@@ -14,5 +14,5 @@ pub use audit::{audit, settle};
 pub use error_code::response;
 pub use invariant::{hands_over, settings, state_change, watch_replicas};
 
-/// Once faults have stopped, everything works again within this time. The controller gives a broker 30 s to answer.
+/// Once faults have stopped, everything must work again within this time. The controller's request timeout is 30 s.
 pub const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 use super::{BROKER_TIMEOUT_MS, Client, Reply, check, text, topic_name};
 use crate::history::Partition;
 
-/// What has settings.
+/// A resource that has settings.
 #[derive(Clone, Copy)]
 pub enum Resource<'a> {
     Topic(&'a str),
@@ -107,7 +107,7 @@ impl Client {
         check(result.error_code).map(|()| result.configs[0].value.as_deref().map(str::to_owned))
     }
 
-    /// Without replicas it cancels a reassignment.
+    /// Reassigns a partition, or cancels its reassignment if `replicas` is `None`.
     pub async fn reassign(&mut self, partition: &Partition, replicas: Option<&[i32]>) -> Reply<()> {
         let wanted = ReassignablePartition::default().with_partition_index(partition.partition);
         let topic = ReassignableTopic::default()
@@ -119,7 +119,7 @@ impl Client {
         check(response.responses[0].partitions[0].error_code)
     }
 
-    /// For all partitions.
+    /// Requests a preferred leader election for all partitions.
     pub async fn elect_preferred_leaders(&mut self) -> Reply<()> {
         let request = ElectLeadersRequest::default().with_topic_partitions(None);
         check(self.call(self.controller()?, 2, &request).await?.error_code)

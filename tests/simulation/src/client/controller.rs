@@ -1,4 +1,4 @@
-//! Plays a controller that sends roles and metadata one topic at a time.
+//! Acts as a controller that sends roles and metadata one topic at a time.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::RequestHeader;
@@ -11,7 +11,8 @@ use thalweg_protocol::control::{
 use super::{Client, Reply, framed};
 
 impl Client {
-    /// Tells a broker what ZooKeeper has of the topic of `log`, whose partitions all lie on that broker alone.
+    /// Sends a broker the state in ZooKeeper of the topic of `log`. All of the topic's partitions must be
+    /// only on that broker.
     pub async fn announce_topic(&mut self, broker: i32, log: &Log) -> Reply<()> {
         let (observer, name, id) = (&self.cluster.observer, log.name().topic.clone(), log.id().topic);
         let znodes = self.cluster.znodes();

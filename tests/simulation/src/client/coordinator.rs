@@ -1,4 +1,5 @@
-//! Requests to group and transaction coordinators. Those that name no broker look it up first, at a random one.
+//! Requests to group and transaction coordinators. Methods without a broker argument first look the
+//! coordinator up at a random broker.
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -98,7 +99,7 @@ impl Client {
         )
     }
 
-    /// -1 if the group has committed nothing.
+    /// The group's committed offset; -1 if there is none.
     pub async fn committed_offset(&mut self, group: &str, partition: &Partition) -> Reply<i64> {
         let broker = self.coordinator(GROUP, group).await?;
         self.committed_offset_at(broker, group, partition).await

@@ -32,7 +32,7 @@ impl Topic {
     }
 }
 
-/// A member of a group, as its coordinator knows it.
+/// The identity of a group member, as its coordinator stores it.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub group: &'static str,

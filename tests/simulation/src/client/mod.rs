@@ -25,7 +25,7 @@ use thalweg_engine::reactor::Socket;
 pub use admin::Resource;
 pub use group::{Identity, JOIN_EPOCH, LEAVE_EPOCH, Topic};
 pub use records::{Acks, Batch, Isolation, Producer, Sequence};
-pub use share::{ShareSession, Shared, Verdict, Verdicts};
+pub use share::{ShareSession, Shared, AcknowledgeType, Acknowledgements};
 
 use crate::cluster::Cluster;
 use crate::history::Partition;
@@ -38,7 +38,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// NETWORK_EXCEPTION stands for a broken connection and for a timeout.
 pub type Reply<T> = Result<T, ResponseError>;
 
-/// A broker to ask about a partition, and the leader epoch that the client knows (-1: none).
+/// The broker to send a partition's requests to, and the leader epoch that the client knows (-1 for none).
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
     pub broker: i32,
@@ -51,7 +51,7 @@ impl Route {
     }
 }
 
-/// See the module.
+/// A simulated Kafka client.
 pub struct Client {
     pub cluster: Rc<Cluster>,
     connections: BTreeMap<i32, Socket>,
@@ -72,7 +72,7 @@ impl Client {
         Ok(R::Response::decode(&mut response, version).expect("a response can be decoded"))
     }
 
-    /// Sends a frame with its length, and returns the response without.
+    /// Sends a frame with its length prefix, and returns the response without one.
     pub async fn exchange(&mut self, broker: i32, frame: Bytes) -> Reply<Bytes> {
         let (io, connection) = (&self.cluster.io, self.connections.remove(&broker));
         let exchange = async {
@@ -90,7 +90,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Opens a connection, unless there is one. A NETWORK_EXCEPTION of the next request then means that it was sent.
+    /// Opens a connection unless one exists. A NETWORK_EXCEPTION from the next request then implies that the
+    /// request was sent.
     pub async fn connect(&mut self, broker: i32) -> Reply<()> {
         if self.connections.contains_key(&broker) {
             return Ok(());
@@ -105,7 +106,8 @@ impl Client {
         self.call(broker, 9, &request).await
     }
 
-    /// The leader as last learned, or as a random broker knows it. The partition has existed since before any fault.
+    /// The cached leader, or else the leader in a random broker's metadata. The partition must have existed
+    /// before any fault.
     pub async fn leader(&mut self, partition: &Partition) -> Reply<Route> {
         if let Some(route) = self.leaders.get(partition) {
             return Ok(*route);
@@ -129,7 +131,7 @@ impl Client {
         self.leaders.clear();
     }
 
-    /// Forgets the leader after an error.
+    /// Drops the cached leader after an error.
     fn routed<T>(&mut self, partition: &Partition, reply: Reply<T>) -> Reply<T> {
         reply.inspect_err(|_| {
             self.leaders.remove(partition);

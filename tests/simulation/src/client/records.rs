@@ -84,7 +84,7 @@ impl Batch {
 /// What a fetch returned.
 #[derive(Debug)]
 pub struct Read {
-    /// By offset; for a reader of committed records without those of aborted transactions.
+    /// The records with their offsets. With `read_committed`, those of aborted transactions are left out.
     pub records: Vec<(i64, RecordId)>,
     pub next_offset: i64,
     pub high_watermark: i64,
@@ -131,7 +131,7 @@ impl Client {
         self.routed(partition, reply)
     }
 
-    /// `timestamp` -1 asks for the latest offset, -2 for the earliest.
+    /// Sends ListOffsets. A `timestamp` of -1 requests the latest offset, and -2 the earliest.
     pub async fn list_offset(
         &mut self,
         route: Route,

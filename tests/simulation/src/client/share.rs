@@ -15,15 +15,15 @@ const RECORDS_MAX: i32 = 6;
 
 /// An acknowledge type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     Gap = 0,
     Accept = 1,
     Release = 2,
     Reject = 3,
 }
 
-/// By partition and offset.
-pub type Verdicts = BTreeMap<i32, BTreeMap<i64, Verdict>>;
+/// The acknowledge types, by partition and offset.
+pub type Acknowledgements = BTreeMap<i32, BTreeMap<i64, AcknowledgeType>>;
 
 /// A member's share session at one broker.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub struct ShareSession {
     partitions: BTreeSet<i32>,
 }
 
-/// What a response says of one partition.
+/// One partition's result in a share response.
 #[derive(Debug)]
 pub struct Shared {
     pub index: i32,
@@ -42,17 +42,17 @@ pub struct Shared {
 }
 
 impl Client {
-    /// Makes `wanted` the partitions of the session, and fetches from them. After an error the session is void.
+    /// Makes `wanted` the partitions of the session, and fetches from them. An error invalidates the session.
     pub async fn share_fetch(
         &mut self,
         broker: i32,
         (member, topic): (&Identity, &Topic),
         session: &mut ShareSession,
         wanted: &BTreeSet<i32>,
-        verdicts: &Verdicts,
+        verdicts: &Acknowledgements,
     ) -> Reply<Vec<Shared>> {
         use share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic};
-        let batch = |(offset, verdict): (&i64, &Verdict)| AcknowledgementBatch {
+        let batch = |(offset, verdict): (&i64, &AcknowledgeType)| AcknowledgementBatch {
             first_offset: *offset,
             last_offset: *offset,
             acknowledge_types: vec![*verdict as i8],
@@ -100,16 +100,16 @@ impl Client {
         }
     }
 
-    /// After an error the session is void.
+    /// Sends a ShareAcknowledge. An error invalidates the session.
     pub async fn share_acknowledge(
         &mut self,
         broker: i32,
         (member, topic): (&Identity, &Topic),
         session: &mut ShareSession,
-        verdicts: &Verdicts,
+        verdicts: &Acknowledgements,
     ) -> Reply<Vec<Shared>> {
         use share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
-        let batch = |(offset, verdict): (&i64, &Verdict)| AcknowledgementBatch {
+        let batch = |(offset, verdict): (&i64, &AcknowledgeType)| AcknowledgementBatch {
             first_offset: *offset,
             last_offset: *offset,
             acknowledge_types: vec![*verdict as i8],

@@ -1,4 +1,4 @@
-//! What the committed records of the metadata log say of the cluster.
+//! The cluster state according to the committed records of the metadata log.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -16,7 +16,7 @@ pub use self::zookeeper::Znodes;
 use crate::machine::{Host, Network, Process};
 use crate::plan::Plan;
 
-/// What runs in that process.
+/// The model that runs in the control plane's process.
 pub enum Control {
     ZooKeeper(Rc<SimulatedZooKeeper>),
     KRaft(Rc<SimulatedQuorum>),

@@ -1,4 +1,4 @@
-//! What the control plane has stored, read directly after every write.
+//! Reads the control plane's stored state directly after every write.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,11 +20,11 @@ pub struct State {
     pub lost: Vec<i32>,
     /// The replica that is elected when ISR and ELR are empty.
     pub last_leader: Option<i32>,
-    /// The first epoch in which it has had this leader without interruption.
+    /// The first epoch of the current leader's uninterrupted leadership.
     pub leader_since: i32,
 }
 
-/// Tells a state from the next one, and a partition from a later one of the same name.
+/// Distinguishes successive states of a partition, and a partition from a later one with the same name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Revision {
     pub created: u128,
@@ -33,7 +33,7 @@ pub struct Revision {
 
 /// The metadata of one kind of control plane.
 pub trait View {
-    /// Changes with every write.
+    /// A version number that changes with every write.
     fn version(&self) -> i64;
     fn revisions(&self) -> Vec<(Partition, Revision)>;
     fn read_state(&self, partition: &Partition) -> State;
@@ -43,13 +43,13 @@ pub trait View {
     fn topic_setting(&self, topic: &str, key: &str) -> Option<String>;
     /// The assignment of every partition of a topic, and whether one of them is being reassigned.
     fn assignments(&self, topic: &str) -> Option<(BTreeMap<i32, Vec<i32>>, bool)>;
-    /// Rises with each registration of a broker.
+    /// A number that increases with each registration of the broker.
     fn registration(&self, broker: i32) -> Option<i64>;
     /// Whether a broker may lead.
     fn is_live(&self, broker: i32) -> bool;
 }
 
-/// See the module.
+/// Tracks the partition states that the control plane stores.
 pub struct Observer {
     view: Box<dyn View>,
     seen_version: Cell<i64>,
@@ -117,8 +117,8 @@ impl Observer {
         assigned.unwrap_or_default()
     }
 
-    /// Why the cluster is not at rest, if it is not: every partition needs a leader and a full ISR, and no reassignment or
-    /// deletion may be pending.
+    /// Why the cluster has not stabilized, if it has not: every partition needs a leader and a full ISR, and
+    /// no reassignment or deletion may be pending.
     pub fn unsettled(&self) -> Option<String> {
         if let Some(topic) = self.deletions().first() {
             return Some(format!("topic {topic} is still marked for deletion"));

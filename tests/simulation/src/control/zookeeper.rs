@@ -1,4 +1,4 @@
-//! What ZooKeeper's tree says of the cluster.
+//! The cluster state according to ZooKeeper's nodes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use thalweg_zookeeper::testing::node::{StateNode, path};
 use super::observer::{Revision, State, View};
 use crate::history::Partition;
 
-/// See the module.
+/// A view of the cluster's nodes in the simulated ZooKeeper.
 pub struct Znodes(pub Rc<SimulatedZooKeeper>);
 
 impl Znodes {

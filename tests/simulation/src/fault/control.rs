@@ -9,7 +9,7 @@ use crate::control::Control;
 use crate::machine::Host;
 use crate::missed_restart;
 
-/// Longer than a session timeout, and than the faults that can keep the controller from acting on it.
+/// The time limit for fencing. It exceeds a session timeout, and any fault that can delay the controller.
 const FENCING_TIME_MAX_MS: u64 = 20_000;
 
 impl Schedule {
@@ -25,7 +25,7 @@ impl Schedule {
     pub(super) async fn drop_connections(&self) {
         let set_loss = |probability| match self.cluster.control() {
             Control::ZooKeeper(zookeeper) => zookeeper.loss.set(probability),
-            // A broker sends far fewer requests to controllers than to ZooKeeper.
+            // Use a higher probability, because a broker sends far fewer requests to controllers than to ZooKeeper.
             Control::KRaft(quorum) => quorum.loss.set(4.0 * probability),
         };
         set_loss(0.05);
@@ -85,16 +85,18 @@ impl Schedule {
         self.cluster.quorum().withhold_log(address, false);
     }
 
-    /// The victim is cut off meanwhile, so the records that it lacks are gone when it returns.
+    /// The victim is disconnected during the compaction, so the records that it lacks are gone when it returns.
     pub(super) async fn compact_metadata_log(&self, victim: i32) {
         self.block(&Host::CONTROLLERS.map(|controller| (Host::broker(victim), controller))).await;
         self.cluster.quorum().compact_log();
     }
 
-    /// Waits until a broker that is down cannot become a partition's only candidate any more, and says whether it is one.
+    /// Waits until a stopped broker cannot become a partition's only leader candidate any more, and returns
+    /// whether it already is one.
     ///
-    /// Kafka's controller elects the last ISR member, or with ELR the last leader, whatever its disk holds. So a broker that is
-    /// fenced last takes committed records along when it loses its disk. With ZooKeeper the brokers compare their logs.
+    /// Kafka's controller elects the last ISR member, or with ELR the last leader, whatever its disk holds.
+    /// So if the broker that is fenced last loses its disk, committed records are lost. With ZooKeeper, the
+    /// brokers compare their logs.
     pub(super) async fn is_last_candidate(&self, victim: i32) -> bool {
         let observer = &self.cluster.observer;
         if self.cluster.plan.quorum.is_none() {

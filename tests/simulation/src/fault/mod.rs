@@ -17,11 +17,11 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::machine::Host;
 
-/// Fetch, LeaderAndIsr, StopReplica, UpdateMetadata and AlterPartition: a broker recognises a late duplicate. Kafka's other
-/// requests between brokers have no such protection.
+/// The APIs whose late duplicates a broker detects: Fetch, LeaderAndIsr, StopReplica, UpdateMetadata and
+/// AlterPartition. Kafka's other requests between brokers have no such protection.
 const DUPLICATED_APIS: [i16; 5] = [1, 4, 5, 6, 56];
 
-/// Stands for the controllers among the victims.
+/// The id that represents the controllers in the set of victims.
 const QUORUM: i32 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub enum Fault {
     RestartMissed,
     ControllerFailover,
     ControllerResponsesLate,
-    /// A broker sends heartbeats and proposals, and gets no records.
+    /// A broker sends heartbeats and ISR changes, but receives no metadata records.
     MetadataLogLate,
     MetadataLogCompacted,
 }
@@ -84,7 +84,7 @@ impl Fault {
         Fault::RestartMissed,
     ];
 
-    /// Those that only a cluster with KRaft controllers has besides.
+    /// The additional faults of a cluster with KRaft controllers.
     pub const OF_QUORUM: [Fault; 4] = [
         Fault::ControllerFailover,
         Fault::ControllerResponsesLate,
@@ -92,7 +92,7 @@ impl Fault {
         Fault::MetadataLogCompacted,
     ];
 
-    /// With `durability=os` these take records that a broker cannot know it had.
+    /// Whether the fault can lose unsynced records with `durability=os`, without the broker being able to detect it.
     pub fn loses_unsynced_data(self) -> bool {
         matches!(self, Fault::PowerLoss | Fault::PowerLossEverywhere | Fault::DiskDamaged)
     }
@@ -120,13 +120,14 @@ impl Fault {
     }
 }
 
-/// See the module.
+/// The state of the fault injection during a run.
 struct Schedule {
     cluster: Rc<Cluster>,
     end: Monotonic,
     /// Brokers that a fault is acting on.
     victims: RefCell<BTreeSet<i32>>,
-    /// One disk per run loses its data: a second loss may take the last copy of an acknowledged record.
+    /// At most one disk per run loses its data, because a second loss could destroy the last copy of an
+    /// acknowledged record.
     has_destroyed_data: Cell<bool>,
 }
 
@@ -176,13 +177,14 @@ impl Schedule {
         }
     }
 
-    /// Whether every partition has another replica in its ISR. What only one replica has is lost with that one's disk.
+    /// Whether every partition has another replica in its ISR. Records on only one replica are lost with that
+    /// replica's disk.
     fn may_destroy(&self, victim: i32) -> bool {
         let has_copies = self.cluster.observer.states().values().all(|state| state.isr != [victim]);
         has_copies && !self.has_destroyed_data.replace(true)
     }
 
-    /// Shorter than every timeout, or around them, or longer.
+    /// A random fault duration: shorter than every timeout, close to the timeouts, or longer.
     fn duration_ms(&self) -> u64 {
         self.cluster.random(|prng| {
             let most = prng.pick(&[300, 3_000, 6_000]);
@@ -276,7 +278,7 @@ impl Schedule {
         self.block(links).await;
     }
 
-    /// They come back one by one, and one of them perhaps with an empty disk.
+    /// Cuts the power of all brokers. They restart one by one, and one of them may have an empty disk.
     async fn cut_power_everywhere(&self) {
         let cluster = &self.cluster;
         let mut order: Vec<i32> = cluster.brokers().collect();
@@ -340,7 +342,7 @@ impl Schedule {
         }
     }
 
-    /// It stays so until the machine is restarted.
+    /// Makes the victim's disk read-only until the machine restarts.
     async fn make_read_only(&self, victim: i32) {
         let writes = [
             OpKind::Write,

@@ -1,6 +1,6 @@
 //! A broker's process: recovery, shards, and the files of a clean shutdown.
 //!
-//! It does what `runtime::run` does with threads. Everything that it runs is the server's and the engine's own code.
+//! It replaces the threads of `runtime::run`. Everything that it runs is the server's and the engine's own code.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::process::Process;
 use crate::plan::{ControlPlane, Plan};
 
-/// How a process ended by itself.
+/// The result of a process that exited by itself.
 pub type Exit = Result<(), String>;
 
 type Shards = Rc<RefCell<Vec<Rc<ShardServices>>>>;
@@ -44,7 +44,7 @@ enum Phase {
     Exiting(Task<Exit>),
 }
 
-/// See the module.
+/// One simulated broker process.
 pub struct BrokerProcess {
     phase: Phase,
     shards: Shards,
@@ -100,18 +100,18 @@ impl BrokerProcess {
         BrokerProcess { phase, shards: Shards::default(), broker, stop, process }
     }
 
-    /// As SIGTERM.
+    /// Requests a clean shutdown, like SIGTERM.
     pub fn request_stop(&self) {
         self.stop.request("SIGTERM");
         self.process.wake();
     }
 
-    /// Its shards, for checks that look at logs directly.
+    /// The broker's shards, for checks that inspect logs directly.
     pub fn shards(&self) -> Vec<Rc<ShardServices>> {
         self.shards.borrow().clone()
     }
 
-    /// Runs it until all its tasks wait. Some: it has ended.
+    /// Runs the process until all its tasks wait. Returns `Some` if it has exited.
     pub fn run(&mut self, now: Monotonic) -> Option<Exit> {
         self.process.run(now);
         match &mut self.phase {
@@ -164,7 +164,7 @@ impl BrokerProcess {
     }
 }
 
-/// As `kafka-storage.sh format`.
+/// Formats a log directory, like `kafka-storage.sh format`.
 fn format(disk: &SimWorld, dir: &Path, id: i32) {
     let properties = MetaProperties {
         version: MetaVersion::KRaft,

@@ -21,7 +21,7 @@ use super::network::{Network, Port, Waiter};
 /// The wall clock at monotonic time zero.
 pub const EPOCH_MS: i64 = 1_700_000_000_000;
 
-/// See the module. It never parks: the cluster's scheduler moves time.
+/// The I/O driver of a simulated reactor. It never blocks, because the cluster's scheduler advances time.
 pub struct HostDriver {
     network: Rc<RefCell<Network>>,
     port: Rc<Port>,

@@ -18,24 +18,25 @@ use thalweg_engine::io::{Buffer, Completion, Monotonic, OpId, Outcome, SocketId}
 
 use super::tap::Tap;
 
-/// Requests of brokers that are kept for [`Network::recent_requests`].
+/// The number of broker requests that are kept for [`Network::recent_requests`].
 const RECENT_REQUESTS_MAX: usize = 64;
 
-/// A machine. Brokers have their ids. Addresses name hosts within the simulation: no real socket is ever opened.
+/// A simulated machine; a broker's host number is its id. Addresses exist only within the simulation: no real
+/// socket is ever opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Host(pub u8);
 
 impl Host {
     pub const ZOOKEEPER: Host = Host(100);
     pub const CLIENTS: Host = Host(101);
-    /// Their numbers are also their node ids.
+    /// The controllers' hosts, whose numbers are also their node ids.
     pub const CONTROLLERS: [Host; 3] = [Host(110), Host(111), Host(112)];
 
     pub fn broker(id: i32) -> Host {
         Host(id as u8)
     }
 
-    /// Where its server listens.
+    /// The address on which the host's server listens.
     pub fn address(self) -> SocketAddr {
         SocketAddr::from((
             Ipv4Addr::new(127, 0, 0, self.0),
@@ -55,11 +56,11 @@ impl Host {
     }
 }
 
-/// Where one reactor's socket operations complete.
+/// The completion queue for one reactor's socket operations.
 pub struct Port {
     pub host: Host,
     pub completions: RefCell<Vec<Completion>>,
-    /// Shared by the reactors of a process: one of them has something to do.
+    /// Whether any reactor of the process has work. The reactors of a process share this flag.
     pub is_ready: Rc<Cell<bool>>,
 }
 
@@ -93,14 +94,14 @@ struct Endpoint {
     peer: i32,
     peer_host: Host,
     is_client: bool,
-    /// On their way to this end, with their arrival times.
+    /// The TCP segments in transit to this end, with their arrival times.
     incoming: VecDeque<(Monotonic, Segment)>,
     received: VecDeque<Bytes>,
-    /// What a receive returns behind `received`: the end of the stream, or an error.
+    /// What a receive returns once `received` is drained: the end of the stream, or an error.
     closed: Option<Result<(), Errno>>,
     receive: Option<(Waiter, BytesMut, usize)>,
     stalled_until: Monotonic,
-    /// At the end that a broker has accepted.
+    /// Checks the responses, if a broker has accepted this end of the connection.
     tap: Option<Tap>,
 }
 
@@ -110,24 +111,24 @@ struct Listener {
     accept: Option<Waiter>,
 }
 
-/// See the module.
+/// The simulated network and the shared clock.
 pub struct Network {
     now: Monotonic,
     prng: Prng,
     latency_max: Duration,
     next_id: i32,
-    /// When to look at an endpoint or at a connection attempt.
+    /// The times at which endpoints and connection attempts must be processed.
     due: BinaryHeap<Reverse<(Monotonic, i32)>>,
     endpoints: BTreeMap<i32, Endpoint>,
     attempts: BTreeMap<i32, (Waiter, Host)>,
     listeners: BTreeMap<Host, Listener>,
-    /// From, to.
+    /// The blocked links, as (sender, receiver).
     blocked: BTreeSet<(Host, Host)>,
     powered_off: BTreeSet<Host>,
     recent_requests: VecDeque<(Host, Bytes)>,
-    /// Sends on connections that brokers have opened.
+    /// The number of sends on connections that brokers have opened.
     pub broker_requests: u64,
-    /// Equal in two runs only if they sent as many bytes at the same times.
+    /// A hash of the traffic. It is equal in two runs only if they sent the same numbers of bytes at the same times.
     pub fingerprint: u64,
 }
 
@@ -256,7 +257,7 @@ impl Network {
         }
     }
 
-    /// A socket is never full.
+    /// Writes to a socket. Send buffers are unbounded, so this never blocks.
     pub fn write(&mut self, socket: i32, data: Bytes) -> Result<usize, Errno> {
         let endpoint = self.endpoints.get_mut(&socket).ok_or(Errno::EBADF)?;
         if let Some(Err(errno)) = endpoint.closed {
@@ -344,7 +345,7 @@ impl Network {
         }
     }
 
-    /// The host's process has ended, and its kernel closes what it had open.
+    /// Closes all sockets of a host whose process has ended, as its kernel would.
     pub fn close_all(&mut self, host: Host) {
         self.close_listener(host);
         self.attempts.retain(|_, (waiter, _)| waiter.0.host != host);
@@ -355,7 +356,7 @@ impl Network {
         self.endpoints.iter().filter(|(_, endpoint)| endpoint.host == host).map(|(id, _)| *id).collect()
     }
 
-    /// A host without power answers nothing, not even with a reset.
+    /// Switches a host's power. A host without power sends nothing, not even a TCP reset.
     pub fn set_power(&mut self, host: Host, is_on: bool) {
         if is_on {
             self.powered_off.remove(&host);
@@ -375,7 +376,7 @@ impl Network {
         self.retry();
     }
 
-    /// Looks again at all that was held back.
+    /// Retries the delivery of everything that was held back.
     fn retry(&mut self) {
         let held = self.endpoints.iter().filter(|(_, endpoint)| !endpoint.incoming.is_empty());
         let ids: Vec<i32> = held.map(|(id, _)| id).chain(self.attempts.keys()).copied().collect();
@@ -403,7 +404,8 @@ impl Network {
         accepted.for_each(|end| end.stalled_until = self.now.after(time));
     }
 
-    /// Resets those connections at the end of `from`. What it has sent still arrives.
+    /// Resets the connections that `from` has opened to `to`, at the end of `from`. Data that it has already
+    /// sent still arrives.
     pub fn reset_senders(&mut self, from: Host, to: Host) {
         for socket in self.sockets_of(from) {
             if self.endpoints[&socket].is_client && self.endpoints[&socket].peer_host == to {

@@ -12,11 +12,11 @@ use super::driver::{EPOCH_MS, HostDriver};
 use super::network::{Host, Network, Port};
 use crate::log;
 
-/// Rounds over the reactors at one moment before time moves although one is still busy.
+/// The most rounds over the reactors at one instant. After that, time advances even if a reactor is still busy.
 const ROUNDS_PER_MOMENT_MAX: usize = 1_000;
 const BUSY_MOMENT: Duration = Duration::from_millis(1);
 
-/// See the module. Dropping it ends the process as SIGKILL does.
+/// A simulated process. Dropping it ends the process, like SIGKILL.
 pub struct Process {
     host: Host,
     network: Rc<RefCell<Network>>,
@@ -51,7 +51,7 @@ impl Process {
         self.spawn_reactor_on(self.host)
     }
 
-    /// The same with another host's address.
+    /// Like `spawn_reactor`, but with another host's address.
     pub fn spawn_reactor_on(&self, host: Host) -> Io {
         let port = Port { host, completions: RefCell::default(), is_ready: Rc::clone(&self.is_ready) };
         let io = Io::new(Rc::new(HostDriver::new(Rc::clone(&self.network), port, self.disk.driver())));
@@ -65,17 +65,17 @@ impl Process {
         self.reactors.take().iter().for_each(Io::shutdown);
     }
 
-    /// Something outside has woken one of its tasks.
+    /// Marks the process as runnable, after something outside it has woken one of its tasks.
     pub fn wake(&self) {
         self.is_ready.set(true);
     }
 
-    /// As SIGSTOP and SIGCONT.
+    /// Pauses or resumes the process, like SIGSTOP and SIGCONT.
     pub fn set_paused(&self, is_paused: bool) {
         self.is_paused.set(is_paused);
     }
 
-    /// When it has something to do next.
+    /// The next time at which the process has work.
     pub fn due(&self) -> Option<Monotonic> {
         match (self.is_paused.get(), self.is_ready.get()) {
             (true, _) => None,
@@ -84,7 +84,7 @@ impl Process {
         }
     }
 
-    /// Runs it until all its tasks wait.
+    /// Runs the process until all its tasks wait.
     pub fn run(&self, now: Monotonic) {
         log::enter(self.host, now);
         let on_disk = Monotonic(now.0.wrapping_add(self.disk_clock_offset));

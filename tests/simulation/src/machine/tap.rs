@@ -1,4 +1,4 @@
-//! Reads along on a connection that a broker has accepted, and has each response checked as it is sent.
+//! Observes a connection that a broker has accepted, and checks each response as it is sent.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::check;
 
-/// See the module. Every request of the simulation expects a response.
+/// Matches a connection's responses to its requests. Every request of the simulation expects a response.
 #[derive(Default)]
 pub struct Tap {
     requests: BytesMut,
@@ -32,7 +32,7 @@ impl Tap {
     }
 }
 
-/// Takes a complete frame off the stream, and returns it without its length.
+/// Removes a complete frame from the stream, and returns it without its length prefix.
 fn next_frame(stream: &mut BytesMut) -> Option<Bytes> {
     let length = 4 + u32::from_be_bytes(*stream.first_chunk()?) as usize;
     (stream.len() >= length).then(|| stream.split_to(length).freeze().slice(4..))
@@ -57,7 +57,7 @@ mod tests {
     use crate::machine::Host;
     use crate::plan::{ControlPlane, Plan};
 
-    /// A false broker answers a TxnOffsetCommit request in two pieces, with `error` in its second partition.
+    /// A fake broker sends a TxnOffsetCommit response in two pieces, with `error` in its second partition.
     fn respond(version: i16, error: ResponseError) {
         let partitions =
             [0, error.code()].map(|code| TxnOffsetCommitResponsePartition::default().with_error_code(code));

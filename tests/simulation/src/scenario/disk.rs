@@ -36,7 +36,8 @@ pub async fn the_last_isr_member_hands_over_when_its_disk_is_empty(mut stage: St
     }
 }
 
-/// The LeaderAndIsr of a new partition allows an empty log. The previous process is still registered, and in the ISR.
+/// The late LeaderAndIsr is for a new partition, so it allows an empty log. The broker's previous process is
+/// still registered, and in the ISR.
 pub async fn a_late_request_for_the_previous_disk_creates_no_log(mut stage: Stage) {
     let cluster = std::rc::Rc::clone(&stage.cluster);
     let partition = create_topic(&cluster, "t", &[vec![1, 2, 3]], &[("retention.ms", "-1")]).await.remove(0);
@@ -50,7 +51,7 @@ pub async fn a_late_request_for_the_previous_disk_creates_no_log(mut stage: Stag
     cluster.sleep_ms(500).await;
 }
 
-/// A log that is left would be in the way of the next topic of that name.
+/// A leftover log would conflict with the next topic of that name.
 pub async fn a_topic_is_deleted_only_when_its_logs_are_gone(mut stage: Stage) {
     let (cluster, client) = (&stage.cluster, &mut stage.client);
     let create =
@@ -70,7 +71,7 @@ pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     let cluster = std::rc::Rc::clone(&stage.cluster);
     let directory = cluster.log(1, &partition).expect("a replica").directory();
-    // Until a checkpoint has taken the records out of the journal.
+    // Wait until a checkpoint has released the records from the journal.
     cluster.sleep_ms(7_000).await;
     cluster.brokers().for_each(|id| cluster.cut_power(id));
     cluster.truncate_segment(1, &directory, true);

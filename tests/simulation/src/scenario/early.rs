@@ -13,7 +13,7 @@ use crate::missed_restart::{
 };
 use crate::workload::{eventually, producer};
 
-/// More than the one commit that is in flight, which a crash may complete.
+/// More batches than the one commit in flight, which may still complete at a crash.
 const STALLED_BATCHES: usize = 3;
 
 pub async fn a_leader_that_lost_replicated_batches_gives_up_its_epoch(mut stage: Stage) {
@@ -35,7 +35,7 @@ pub async fn a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch(mut 
     overwrite(&mut stage, &partition).await;
 }
 
-/// What the first recovery leaves must still show the epoch, also after a clean shutdown.
+/// The state that the first recovery leaves must still show the epoch, even after a clean shutdown.
 pub async fn a_leader_gives_up_its_epoch_after_several_restarts(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     append_uncommitted(&stage, &partition).await;
@@ -51,7 +51,7 @@ pub async fn a_leader_gives_up_its_epoch_after_several_restarts(mut stage: Stage
     go_on(&mut stage, &partition).await;
 }
 
-/// After the crash nothing in the log would show that the broker has led in the epoch.
+/// Otherwise, nothing in the log would show after a crash that the broker has led in the epoch.
 pub async fn the_first_batch_of_an_epoch_is_committed_before_it_is_replicated(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     stage.cluster.stop(2).await;
@@ -85,7 +85,7 @@ pub async fn the_only_isr_member_replicates_only_what_it_has_committed(mut stage
     crash_and_go_on(&mut stage, &partition).await;
 }
 
-/// The follower gets the uncommitted batches in response to a fetch from further back, and then falls silent.
+/// The follower gets the uncommitted batches in response to a fetch from an earlier offset, and then stops fetching.
 pub async fn the_isr_shrinks_to_the_leader_only_after_its_commit(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     stage.block(2, 1);
@@ -116,7 +116,7 @@ pub async fn consumers_wait_for_the_leaders_own_commit(mut stage: Stage) {
     stage.cluster.cut_power(1);
 }
 
-/// Both return, and the leader is elected again. The follower truncates what only it has.
+/// Both brokers restart, and the same leader is elected again. The follower truncates the records that only it has.
 pub async fn a_follower_truncates_what_a_reelected_leader_has_lost(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     append_uncommitted(&stage, &partition).await;
@@ -163,7 +163,7 @@ async fn go_on(stage: &mut Stage, partition: &Partition) {
     overwrite(stage, partition).await;
 }
 
-/// Whoever leads assigns the lost offsets before the follower can fetch.
+/// The current leader reuses the lost offsets for new records before the follower can fetch.
 async fn overwrite(stage: &mut Stage, partition: &Partition) {
     for _ in 0..3 * STALLED_BATCHES {
         let write = async |client: &mut Client| producer::write(client, partition, Acks::Leader).await;

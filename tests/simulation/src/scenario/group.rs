@@ -35,8 +35,8 @@ pub async fn a_new_leader_delivers_what_its_predecessor_has_left(stage: Stage) {
     fail_over_a_queue(stage).await;
 }
 
-/// In the middle of a backlog the leader loses its connections to the other brokers, so that it can store no share state, and
-/// then its power.
+/// During a backlog, the leader loses its connections to the other brokers, so that it cannot store share
+/// state. Then it loses power.
 async fn fail_over_a_queue(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
     for _ in 0..40 {
@@ -92,7 +92,7 @@ async fn repeat_an_initialization(mut stage: Stage, interrupt: fn(&Cluster, i32,
     group.finish().await;
 }
 
-/// Returns as soon as it is sent, with its receiver.
+/// Waits for the first InitializeShareGroupState request, and returns it with its receiver as soon as it is sent.
 async fn first_initialization(cluster: &Cluster) -> (Host, Bytes) {
     loop {
         let requests = cluster.network.borrow().recent_requests();

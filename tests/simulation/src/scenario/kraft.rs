@@ -27,7 +27,8 @@ impl Stage {
     }
 }
 
-/// Broker 2 is in the ELR, and is elected without the records that the leader took with `acks=1` after it had left.
+/// Broker 2 is in the ELR, and is elected without the records that the leader accepted with `acks=1` after it
+/// left the ISR.
 pub async fn the_high_watermark_stands_still_below_the_minimum_isr(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     cluster.stop(3).await;
@@ -45,7 +46,8 @@ pub async fn the_high_watermark_stands_still_below_the_minimum_isr(mut stage: St
     stage.wait_for_leader(&partition, 2).await;
 }
 
-/// The controller has added broker 3, but its response is lost, the repeated proposal is stale, and the record is late.
+/// The controller has added broker 3 to the ISR, but its response is lost, the retried request is stale, and
+/// the metadata record is late.
 pub async fn a_proposed_member_counts_until_the_log_tells(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     stage.block(3, 1);
@@ -76,7 +78,7 @@ pub async fn a_deletion_that_the_quorum_loses_deletes_nothing(mut stage: Stage) 
     cluster.quorum().resume_commits();
     let deletion = cluster.io.timeout(Duration::from_millis(500), stage.client.delete_topic("t")).await;
     assert!(deletion.is_err(), "a leader without a quorum commits nothing");
-    // The broker that has forwarded the request would repeat it.
+    // Kill the brokers, because the one that forwarded the request would retry it.
     cluster.brokers().for_each(|id| cluster.kill(id));
     cluster.quorum().elect();
     cluster.quorum().recover_voters();
@@ -129,7 +131,8 @@ pub async fn brokers_follow_the_quorum_to_its_next_leader(mut stage: Stage) {
     }
 }
 
-/// With its mark it stays in the ELR, and so leads although the last leader is still down.
+/// With its clean shutdown marker, the replica stays in the ELR, and so is elected although the last leader
+/// is still down.
 pub async fn a_clean_shutdown_keeps_a_replica_electable(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     for id in [3, 2, 1] {
@@ -174,7 +177,8 @@ pub async fn a_removed_replica_in_the_elr_blocks_elections_until_it_crashes(mut 
     stage.wait_for_leader(&partition, 3).await;
 }
 
-/// Broker 2 has never fetched from the new leader, whose metadata does not show that it has moved from the ISR to the ELR.
+/// Broker 2 has never fetched from the new leader, whose metadata does not yet show broker 2's move from the
+/// ISR to the ELR.
 pub async fn a_deletion_waits_for_an_elr_member_that_late_metadata_hides(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[3, 1, 2]).await, Rc::clone(&stage.cluster));
     stage.block(2, 1);
@@ -191,7 +195,7 @@ pub async fn a_deletion_waits_for_an_elr_member_that_late_metadata_hides(mut sta
     stage.unblock(2, 1);
 }
 
-/// As in Kafka, and the deleted records return with it.
+/// This matches Kafka. The deleted records reappear if that replica is elected.
 pub async fn a_deletion_does_not_wait_for_a_fenced_elr_member(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     cluster.stop(3).await;

@@ -1,4 +1,4 @@
-//! Requests of the controller, broker 3, that arrive after it has given up on them and has sent later ones.
+//! Requests of the controller (broker 3) that arrive after they have timed out and later ones have been sent.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ const STOP_REPLICA: u8 = 5;
 const UPDATE_METADATA: u8 = 6;
 
 impl Stage {
-    /// Creates and deletes a topic while the first request about it is stuck on its way to broker 1, and then delivers that.
+    /// Creates and deletes a topic while the first request about it is delayed on its way to broker 1, and
+    /// then delivers that request.
     async fn overtake_creation(&mut self, replicas: &[i32]) {
         let (cluster, from, to) = (&self.cluster, Host::broker(3), Host::broker(1));
         cluster.sleep_ms(500).await;
@@ -62,7 +63,7 @@ pub async fn late_metadata_does_not_bring_back_a_deleted_topic(mut stage: Stage)
     stage.overtake_creation(&[3]).await;
 }
 
-/// That log would be in the way of the next topic of its name.
+/// Such a log would conflict with the next topic of the same name.
 pub async fn a_late_role_creates_no_log_of_a_deleted_topic(mut stage: Stage) {
     stage.overtake_creation(&[2, 1]).await;
     let partition = Partition { topic: "old".to_owned(), partition: 0 };

@@ -26,7 +26,7 @@ use crate::machine::Host;
 use crate::plan::{ControlPlane, Plan};
 use crate::workload::{create_topic, eventually, producer};
 
-/// See the module.
+/// One scripted run, with its control plane and its optional canary.
 pub struct Scenario {
     name: &'static str,
     pub control_plane: ControlPlane,
@@ -143,7 +143,7 @@ pub struct Stage {
 
 impl Scenario {
     /// # Panics
-    /// When it fails.
+    /// If the scenario fails.
     pub fn run(&'static self, seed: u64) {
         Cluster::run(Plan::calm(seed, self.control_plane), async |cluster| {
             let mut stage = Stage { client: Client::new(&cluster), cluster: Rc::clone(&cluster) };
@@ -161,7 +161,7 @@ impl Scenario {
 }
 
 impl Stage {
-    /// Waits until every broker knows all others. That comes later than their registration.
+    /// Waits until every broker's metadata lists all others, which happens some time after they register.
     async fn wait_for_broker_metadata(&mut self) {
         let count = self.cluster.brokers().count();
         for broker in self.cluster.brokers() {
@@ -173,7 +173,7 @@ impl Stage {
         }
     }
 
-    /// A partition with some segments of records, which it keeps for ever.
+    /// Creates a partition with several segments of records and unlimited retention.
     async fn partition(&mut self, replicas: &[i32]) -> Partition {
         let settings =
             [("retention.ms", "-1"), ("min.insync.replicas", if replicas.len() > 2 { "2" } else { "1" })];

@@ -62,7 +62,7 @@ impl Stage {
     }
 }
 
-/// If it led, broker 2 would truncate acknowledged records.
+/// If the replica with the older copy became the leader, broker 2 would truncate acknowledged records.
 pub async fn the_last_isr_member_hands_over_when_its_log_is_an_older_copy(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     stage.restore_older_copies(&partition, &[1]).await;
@@ -74,7 +74,7 @@ pub async fn two_older_copies_hand_over_to_the_complete_replica(mut stage: Stage
     stage.restore_older_copies(&partition, &[1, 2]).await;
 }
 
-/// The operator has given up the last records, and the logs are equal.
+/// The operator has accepted the loss of the last records, and all logs are equal.
 pub async fn one_replica_leads_when_all_are_older_copies(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
     let promises = stage.cluster.history.borrow_mut().of(&partition).clone();
@@ -82,7 +82,7 @@ pub async fn one_replica_leads_when_all_are_older_copies(mut stage: Stage) {
     *stage.cluster.history.borrow_mut().of(&partition) = promises;
 }
 
-/// Broker 1 follows broker 2 without reaching it, and stays in the ELR. Then broker 2 crashes.
+/// Broker 1 follows broker 2 but cannot reach it, and stays in the ELR. Then broker 2 crashes.
 pub async fn an_older_copy_in_the_elr_is_not_elected_before_it_has_caught_up(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
     stage.restore_older_copies(&partition, &[1]).await;
@@ -95,7 +95,8 @@ pub async fn an_older_copy_in_the_elr_is_not_elected_before_it_has_caught_up(mut
     cluster.kill(2);
     stage.wait_for_leader(&partition, -1).await;
     stage.unblock(1, 2);
-    // The crash takes broker 2 out of the ELR, so broker 1 is elected with its short log in order to hand over. The invariant on the
-    // length of logs would object to that. The audit still requires every record.
+    // The crash removes broker 2 from the ELR, so broker 1 is elected with its short log in order to hand
+    // over. That would violate the invariant on log length, so disable it. The audit still requires every
+    // record.
     cluster.history.borrow_mut().of(&partition).high_watermark = 0;
 }

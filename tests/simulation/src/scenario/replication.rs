@@ -37,7 +37,7 @@ pub async fn retention_waits_for_the_topics_settings(mut stage: Stage) {
     stage.unblock(3, 1);
 }
 
-/// Writes a transaction and asks for its end, which the coordinator stores but cannot complete yet.
+/// Writes a transaction and sends EndTxn. The coordinator stores the decision, but cannot complete it yet.
 async fn decide(
     stage: &mut Stage,
     partition: &Partition,
@@ -61,13 +61,14 @@ async fn decide(
     let _incomplete = stage.cluster.io.timeout(std::time::Duration::from_millis(1_500), end).await;
 }
 
-/// The leader dies with a marker that its follower lacks, truncates it after the restart, and copies the next leader's.
+/// The leader crashes with a marker that its follower lacks. After its restart, it truncates that marker and
+/// replicates the new leader's.
 pub async fn aborted_records_stay_hidden_after_a_truncation(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     decide(&mut stage, &partition, Outcome::NotCommitted, |stage| stage.block(1, 2)).await;
     let end = |broker| stage.cluster.log(broker, &partition).map(|log| log.end());
     assert!(stage.cluster.within_ms(1_000, || end(1) > end(2)).await, "the leader gets no marker");
-    // Time to store it.
+    // Give the coordinator time to store the decision.
     stage.cluster.sleep_ms(200).await;
     stage.cluster.kill(1);
     stage.wait_for_leader(&partition, 2).await;
@@ -75,8 +76,8 @@ pub async fn aborted_records_stay_hidden_after_a_truncation(mut stage: Stage) {
     stage.unblock(1, 2);
 }
 
-/// The coordinator hears of `__transaction_state` before it hears of other topics, as from a controller that sends its
-/// metadata in parts.
+/// The coordinator receives the metadata of `__transaction_state` before that of other topics, as from a
+/// controller that sends metadata in parts.
 pub async fn a_restarted_coordinator_writes_every_marker(mut stage: Stage) {
     let partition = stage.partition(&[1]).await;
     decide(&mut stage, &partition, Outcome::Committed, |stage| stage.cluster.kill(1)).await;
@@ -145,13 +146,13 @@ pub async fn an_old_deletion_mark_spares_a_new_topic(mut stage: Stage) {
     })
     .await;
     stage.cluster.history.borrow_mut().topics.insert("new".to_owned(), true);
-    // The deletion of another topic makes the controller read all marks again.
+    // The deletion of another topic makes the controller reread all nodes under `/admin/delete_topics`.
     stage.client.create_topic("other", &[vec![1]], &[]).await.expect("a creation");
     stage.client.delete_topic("other").await.expect("a deletion");
     stage.cluster.sleep_ms(2_000).await;
 }
 
-/// The follower began at the leader's log start offset, and refused the batch that begins before it for ever.
+/// The follower starts at the leader's log start offset, and must accept a first batch that begins before it.
 pub async fn a_new_replica_copies_a_log_that_starts_inside_a_batch(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     let records = stage.cluster.history.borrow_mut().new_records(3, Fate::Possible);
@@ -162,7 +163,7 @@ pub async fn a_new_replica_copies_a_log_that_starts_inside_a_batch(mut stage: St
     stage.client.reassign(&partition, Some(&[1, 2, 3])).await.expect("a reassignment");
 }
 
-/// The leader has forgotten where its epoch began, so the follower is truncated only to the log start offset.
+/// The leader has lost the start offset of its epoch, so the follower is truncated only to the log start offset.
 pub async fn a_diverged_replica_follows_a_log_that_starts_inside_a_batch(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
     let cluster = std::rc::Rc::clone(&stage.cluster);
@@ -193,7 +194,7 @@ pub async fn min_insync_replicas_holds_before_and_after_the_append(mut stage: St
     }
 }
 
-/// Its followers lack what it acknowledged alone, so the partition stays offline until it returns.
+/// The followers lack the records that the leader acknowledged alone, so the partition stays offline until it returns.
 pub async fn nobody_replaces_a_leader_that_shrank_the_isr_to_itself(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     let cluster = std::rc::Rc::clone(&stage.cluster);
@@ -208,7 +209,7 @@ pub async fn nobody_replaces_a_leader_that_shrank_the_isr_to_itself(mut stage: S
     stage.wait_for_leader(&partition, 1).await;
 }
 
-/// A leader that is cut off from everybody loses its session before it could shrink the ISR.
+/// A fully isolated leader loses its session before it can shrink the ISR.
 pub async fn a_follower_replaces_a_leader_that_is_cut_off(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     let others = [&[Host::broker(2), Host::broker(3)], stage.cluster.plan.control_hosts()].concat();
@@ -218,7 +219,7 @@ pub async fn a_follower_replaces_a_leader_that_is_cut_off(mut stage: Stage) {
     others.iter().for_each(|other| stage.cluster.network.borrow_mut().unblock(Host::broker(1), *other));
 }
 
-/// The broker's session had expired, so no UpdateMetadata told it.
+/// The broker's session had expired, so it received no UpdateMetadata about the deletion.
 pub async fn a_topic_deleted_during_a_pause_is_forgotten(mut stage: Stage) {
     stage.client.create_topic("old", &[vec![3]], &[]).await.expect("a creation");
     stage.cluster.sleep_ms(500).await;

@@ -9,12 +9,12 @@ use crate::check;
 use crate::client::{Client, Reply, Resource};
 use crate::history::Partition;
 
-/// Settings that change nothing at the values that they are given here.
+/// Settings that have no effect at the values that the workload uses.
 const HARMLESS_KEYS: [&str; 3] = ["delete.retention.ms", "max.message.bytes", "segment.ms"];
 
 pub async fn delete_records(workload: Rc<Workload>) {
     let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
-    while workload.goes_on(4_000).await {
+    while workload.continues_after(4_000).await {
         let partition = workload.any_partition();
         let Ok(leader) = client.leader(partition).await else { continue };
         let high_watermark = cluster.history.borrow_mut().of(partition).high_watermark;
@@ -44,7 +44,7 @@ pub async fn delete_below(
 pub async fn alter_settings(workload: Rc<Workload>) {
     let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
     let mut number = 100_000_000;
-    while workload.goes_on(6_000).await {
+    while workload.continues_after(6_000).await {
         for key in HARMLESS_KEYS {
             number += 1;
             let value = number.to_string();
@@ -61,11 +61,11 @@ pub async fn alter_settings(workload: Rc<Workload>) {
     }
 }
 
-/// A name is used again only as long as every request about it was answered.
+/// A topic name is reused only if every request about it got a response.
 pub async fn create_and_delete_topics(workload: Rc<Workload>) {
     let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
     let mut number = 0;
-    while workload.goes_on(4_000).await {
+    while workload.continues_after(4_000).await {
         let name = format!("passing-{number}");
         let existed = cluster.history.borrow_mut().topics.remove(&name);
         if existed.is_none()
@@ -73,7 +73,7 @@ pub async fn create_and_delete_topics(workload: Rc<Workload>) {
             && cluster.znodes().controller().is_some()
             && cluster.random(|prng| prng.chance(0.1))
         {
-            // What a controller leaves behind that dies between removing a topic and its mark.
+            // Simulates a controller that crashed between removing a topic and removing its deletion marker.
             cluster.zookeeper().change(&[Op::create(format!("/admin/delete_topics/{name}"), "")]);
             cluster.sleep_ms(500).await;
         }
@@ -94,7 +94,7 @@ pub async fn create_and_delete_topics(workload: Rc<Workload>) {
 /// Reassigns partitions, cancels reassignments, and elects preferred leaders.
 pub async fn move_partitions(workload: Rc<Workload>) {
     let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
-    while workload.goes_on(3_000).await {
+    while workload.continues_after(3_000).await {
         let partition = workload.any_partition();
         let _may_be_refused = match cluster.random(|prng| prng.below(10)) {
             0..=3 => client.reassign(partition, Some(&random_replicas(cluster))).await,

@@ -15,7 +15,7 @@ const EARLIEST: i64 = -2;
 pub async fn run(workload: Rc<Workload>, isolation: Isolation) {
     let mut client = Client::new(&workload.cluster);
     let mut positions: BTreeMap<Partition, i64> = BTreeMap::new();
-    while workload.goes_on_at_pace(200).await {
+    while workload.continues_after_scaled(200).await {
         let partition = workload.any_partition();
         let _retried =
             poll(&mut client, partition, positions.entry(partition.clone()).or_default(), isolation).await;
@@ -52,10 +52,10 @@ async fn poll(
     Ok(())
 }
 
-/// Checks that neither end of a log goes back.
+/// Checks that neither the earliest nor the latest offset of a log decreases.
 pub async fn watch_offsets(workload: Rc<Workload>) {
     let mut client = Client::new(&workload.cluster);
-    while workload.goes_on_at_pace(80).await {
+    while workload.continues_after_scaled(80).await {
         let _retried = check_offsets(&mut client, workload.any_partition()).await;
     }
 }
@@ -103,7 +103,7 @@ async fn check_offsets(client: &mut Client, partition: &Partition) -> Reply<()> 
 pub async fn commit_offsets(workload: Rc<Workload>) {
     let mut client = Client::new(&workload.cluster);
     let mut number = 0;
-    while workload.goes_on_at_pace(300).await {
+    while workload.continues_after_scaled(300).await {
         number += 1;
         let (group, partition) = (format!("group-{number}"), workload.any_partition());
         if client.commit_offset(&group, partition, number).await.is_ok() {

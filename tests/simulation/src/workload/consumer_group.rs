@@ -24,38 +24,38 @@ const MEMBERS: usize = 3;
 /// The partition of `__consumer_offsets` that has [`GROUP`].
 const COORDINATOR_PARTITION: i32 = 1;
 
-/// `group.consumer.session.timeout.ms`
+/// The value of `group.consumer.session.timeout.ms`.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a member may be consuming.
+/// The partitions that a member may be consuming.
 #[derive(Debug, Default)]
 struct Claim {
     epoch: i32,
     partitions: BTreeSet<i32>,
-    /// Those that no late request of its own can give up.
+    /// The partitions that no delayed request of this member can release.
     exclusive: BTreeSet<i32>,
-    /// Its session may expire then, and it owns nothing until the next heartbeat succeeds.
+    /// When the member's session may expire. After that, it owns nothing until its next heartbeat succeeds.
     until: Option<Monotonic>,
 }
 
-/// An OffsetCommit request. Its offset is its position among those of its partition.
+/// An OffsetCommit request. It commits its own index in the list of its partition's commits as the offset.
 struct Commit {
     sent: Monotonic,
     acknowledged: Option<Monotonic>,
 }
 
-/// What the members have been told.
+/// The group's state as its members have observed it.
 struct Group {
     cluster: Rc<Cluster>,
     topic: Topic,
     claims: RefCell<[Claim; MEMBERS]>,
     commits: RefCell<BTreeMap<i32, Vec<Commit>>>,
     joins: Cell<usize>,
-    /// Members no longer leave, crash or lose responses.
+    /// Once set, members do not leave, crash or lose responses.
     is_calm: Cell<bool>,
 }
 
-/// See the module.
+/// The running consumer group workload.
 pub struct ConsumerGroup {
     group: Rc<Group>,
     members: Vec<Task<()>>,
@@ -103,8 +103,8 @@ impl ConsumerGroup {
 }
 
 impl Group {
-    /// Says later whether `broker` has been the coordinator since this call. One that has been replaced still answers
-    /// requests that change nothing, as in Kafka.
+    /// Returns a function that checks whether `broker` has been the coordinator since this call. As in Kafka,
+    /// a replaced coordinator still serves requests that change nothing.
     fn watch_coordinator(&self, broker: i32) -> impl Fn() -> bool + use<> {
         let partition =
             Partition { topic: "__consumer_offsets".to_owned(), partition: COORDINATOR_PARTITION };
@@ -140,7 +140,7 @@ impl Group {
         claims.iter().all(is_settled) && owned.into_iter().eq(0..self.topic.partitions)
     }
 
-    /// The stored offset may not be one that an acknowledged commit had replaced before it was requested.
+    /// Checks that the fetched offset was not superseded by a commit that was acknowledged before the fetch.
     async fn check_offset(&self, client: &mut Client, index: i32) -> Reply<()> {
         let (partition, broker) = (self.topic.partition(index), client.group_coordinator(GROUP).await?);
         let (asked, is_current) = (self.cluster.now(), self.watch_coordinator(broker));
@@ -191,11 +191,13 @@ struct Member<'a> {
     identity: Identity,
     coordinator: Option<i32>,
     assigned: BTreeSet<i32>,
-    /// Those that are assigned, and those that it has not revoked yet.
+    /// The partitions that are assigned to the member, and those that it has not revoked yet.
     owned: BTreeSet<i32>,
-    /// None after an error: the next request is a full one.
+    /// The owned partitions last sent to the coordinator. `None` after an error, so that the next heartbeat
+    /// is a full one.
     reported: Option<BTreeSet<i32>>,
-    /// Missing from a request that may still arrive. The protocol cannot tell that from a revocation.
+    /// Partitions that are missing from a request that may still arrive. The protocol cannot distinguish that
+    /// from a revocation.
     disowned: BTreeSet<i32>,
     session_until: Option<Monotonic>,
 }
@@ -205,12 +207,12 @@ impl Member<'_> {
         self.group.cluster.random(|prng| prng.chance(probability))
     }
 
-    fn mishap(&self, probability: f64) -> bool {
+    fn fails_randomly(&self, probability: f64) -> bool {
         !self.group.is_calm.get() && self.chance(probability)
     }
 
     async fn consume(&mut self) {
-        while !self.mishap(0.03) {
+        while !self.fails_randomly(0.03) {
             let before = self.owned.clone();
             if let Err(error) = self.heartbeat().await {
                 self.recover(error);
@@ -227,7 +229,7 @@ impl Member<'_> {
                 self.owned.clone_from(&self.assigned);
                 self.publish();
             }
-            let pause_ms = if self.mishap(0.01) { 5_000 } else { 500 };
+            let pause_ms = if self.fails_randomly(0.01) { 5_000 } else { 500 };
             self.group.cluster.sleep_between_ms(0, pause_ms).await;
         }
     }
@@ -258,7 +260,7 @@ impl Member<'_> {
         {
             self.disowned.extend((0..topic.partitions).filter(|index| !self.owned.contains(index)));
         }
-        let (epoch, assigned) = if self.mishap(0.05) { Err(ResponseError::NetworkException) } else { reply }?;
+        let (epoch, assigned) = if self.fails_randomly(0.05) { Err(ResponseError::NetworkException) } else { reply }?;
         (self.coordinator, self.identity.epoch, self.reported) =
             (Some(broker), epoch, Some(self.owned.clone()));
         if is_current() {

@@ -1,4 +1,5 @@
-//! Model clients that run while faults happen. Each notes in the [`History`](crate::history::History) what it is promised.
+//! Model clients that run during faults. Each records the guarantees that it receives in the
+//! [`History`](crate::history::History).
 
 pub mod admin;
 mod consumer;
@@ -18,18 +19,19 @@ pub use share_group::ShareGroup;
 
 use crate::client::{Acks, Client, Isolation, Reply};
 use crate::cluster::Cluster;
-use crate::history::{Partition, Promises};
+use crate::history::{Partition, Guarantees};
 
-/// Keeps its records for ever.
+/// A topic with unlimited retention.
 pub const KEPT: &str = "kept";
-/// Has the brokers' short retention.
+/// A topic with the brokers' short default retention.
 const EXPIRING: &str = "expiring";
 
-/// See the module.
+/// The topics and shared state of the model clients.
 pub struct Workload {
     cluster: Rc<Cluster>,
     partitions: Vec<Partition>,
-    /// Two thirds of them. The others are written to at the start, and then hardly ever.
+    /// The two thirds of the partitions that get regular writes. The others are written at the start, and
+    /// rarely afterwards.
     busy: Vec<Partition>,
     is_stopping: Cell<bool>,
 }
@@ -54,7 +56,7 @@ impl Workload {
         })
         .await;
         wait_for_metadata(&mut client, probe::NAME).await;
-        // These create the internal topics.
+        // These first requests create the internal topics.
         eventually(&mut client, "a first offset fetch", async |client| {
             client.committed_offset("g", &partitions[0]).await
         })
@@ -95,15 +97,15 @@ impl Workload {
         self.is_stopping.set(true);
     }
 
-    /// Waits for up to `pause_ms`. False: the workload has ended.
-    async fn goes_on(&self, pause_ms: u64) -> bool {
+    /// Sleeps for up to `pause_ms`. Returns false if the workload has ended.
+    async fn continues_after(&self, pause_ms: u64) -> bool {
         self.cluster.sleep_between_ms(0, pause_ms).await;
         !self.is_stopping.get()
     }
 
-    /// As [`goes_on`](Self::goes_on), between two requests for records.
-    async fn goes_on_at_pace(&self, pause_ms: u64) -> bool {
-        self.goes_on(pause_ms * self.cluster.plan.pause_factor).await
+    /// Like [`continues_after`](Self::goes_on), but scaled by the plan's pause factor, for producers and consumers.
+    async fn continues_after_scaled(&self, pause_ms: u64) -> bool {
+        self.continues_after(pause_ms * self.cluster.plan.pause_factor).await
     }
 
     fn any_partition(&self) -> &Partition {
@@ -134,7 +136,7 @@ pub async fn create_topic(
     let partitions =
         (0..assignments.len() as i32).map(|partition| Partition { topic: name.to_owned(), partition });
     let mut history = cluster.history.borrow_mut();
-    history.partitions.extend(partitions.clone().map(|partition| (partition, Promises::default())));
+    history.partitions.extend(partitions.clone().map(|partition| (partition, Guarantees::default())));
     partitions.collect()
 }
 
@@ -148,7 +150,7 @@ async fn wait_for_metadata(client: &mut Client, topic: &str) {
     }
 }
 
-/// Repeats a request that has to succeed in a cluster without faults.
+/// Retries a request that must succeed in a cluster without faults.
 pub async fn eventually<T>(
     client: &mut Client,
     what: &str,

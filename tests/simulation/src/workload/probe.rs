@@ -1,5 +1,6 @@
-//! Clients for the APIs and versions that no other client uses. They expect nothing and go on after most errors: their purpose is the
-//! check of error codes, which sees every response. They change only a topic, a group and a transactional id of their own.
+//! Clients for the APIs and versions that no other client uses. They assert nothing and continue after most
+//! errors, because they exist only to feed the error code check. They change only their own topic, group and
+//! transactional id.
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -13,7 +14,7 @@ use super::{ConsumerGroup, ShareGroup, Workload};
 use crate::client::{Acks, Batch, Client, Producer, Reply, check, topic_name};
 use crate::history::Partition;
 
-/// The name of their topic, group and transactional id.
+/// The name of the probes' topic, group and transactional id.
 pub const NAME: &str = "probed";
 
 const PAUSE_MS: u64 = 150;
@@ -43,7 +44,7 @@ impl Probe {
         versions: RangeInclusive<i16>,
         request: R,
     ) -> Reply<R::Response> {
-        if !self.workload.goes_on(PAUSE_MS).await {
+        if !self.workload.continues_after(PAUSE_MS).await {
             return Err(ResponseError::NetworkException);
         }
         let broker = if self.any_of(0..=19) == 0 { self.workload.cluster.any_broker() } else { broker };
@@ -58,7 +59,7 @@ impl Probe {
 /// Transactions with records and offsets, in both protocols.
 pub async fn transactions(workload: Rc<Workload>) {
     let mut probe = Probe::new(workload);
-    while probe.workload.goes_on_at_pace(300).await {
+    while probe.workload.continues_after_scaled(300).await {
         let _retried = transact(&mut probe).await;
     }
 }
@@ -111,7 +112,7 @@ async fn transact(probe: &mut Probe) -> Reply<()> {
 /// A member of a classic group, and an operator who deletes that group.
 pub async fn classic_group(workload: Rc<Workload>) {
     let mut probe = Probe::new(workload);
-    while probe.workload.goes_on_at_pace(300).await {
+    while probe.workload.continues_after_scaled(300).await {
         let _retried = join_and_leave(&mut probe).await;
     }
 }
@@ -154,7 +155,7 @@ async fn join_and_leave(probe: &mut Probe) -> Reply<()> {
 /// Requests that change nothing, to any broker.
 pub async fn descriptions(workload: Rc<Workload>) {
     let mut probe = Probe::new(workload);
-    while probe.workload.goes_on_at_pace(20).await {
+    while probe.workload.continues_after_scaled(20).await {
         let broker = probe.workload.cluster.any_broker();
         let _ignored = match probe.any_of(0..=2) {
             0 => describe_coordinators(&mut probe, broker).await,

@@ -12,7 +12,7 @@ use crate::history::{Fate, Partition, RecordId};
 /// Sends each batch once, so a record that appears twice is a fault.
 pub async fn run_plain(workload: Rc<Workload>, acks: Acks) {
     let mut client = Client::new(&workload.cluster);
-    while workload.goes_on_at_pace(300).await {
+    while workload.continues_after_scaled(300).await {
         let _unknown = write(&mut client, workload.partition_to_write(), acks).await;
     }
 }
@@ -30,7 +30,8 @@ pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Re
         Err(ResponseError::NotEnoughReplicas) => {
             cluster.history.borrow_mut().refuse(&records, "NOT_ENOUGH_REPLICAS")
         }
-        // A real producer sends the batch again, and so duplicates it. A leader with a failing disk steps down by itself.
+        // A real producer would resend the batch, which duplicates it if it was stored. A leader with a
+        // failing disk steps down by itself.
         Err(ResponseError::NotLeaderOrFollower)
             if has_led_throughout() && !cluster.plan.has_disk_faults() =>
         {
@@ -44,9 +45,9 @@ pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Re
     reply.map(drop)
 }
 
-/// Says later whether `broker` has been the partition's leader, and has known it, since this call.
+/// Returns a function that checks whether `broker` has been the partition's leader, and aware of it, since this call.
 pub fn watch_leader(cluster: &Rc<Cluster>, broker: i32, partition: &Partition) -> impl Fn() -> bool + use<> {
-    // A broker that has not heard of an earlier epoch yet may still follow in that one.
+    // A broker that has not yet learned that it leads may still act as a follower in an earlier epoch.
     let known_epoch = cluster.log(broker, partition).map_or(-1, |log| log.leader_epoch());
     let (cluster, partition) = (Rc::clone(cluster), partition.clone());
     move || {
@@ -63,12 +64,12 @@ pub async fn run_idempotent(workload: Rc<Workload>) {
     let producer = loop {
         match client.init_producer(None).await {
             Ok(producer) => break producer,
-            Err(_) if workload.goes_on(200).await => (),
+            Err(_) if workload.continues_after(200).await => (),
             Err(_) => return,
         }
     };
     let mut sequences = Sequences::default();
-    while workload.goes_on_at_pace(150).await {
+    while workload.continues_after_scaled(150).await {
         let partition = workload.partition_to_write();
         let records = new_records(&client, Fate::Possible);
         let sequence = sequences.next(&producer, partition, &records);
@@ -123,7 +124,7 @@ pub async fn write_in_sequence(
             Err(ResponseError::OutOfOrderSequenceNumber) => {
                 panic!("{partition}: {sequence:?} is refused as out of order")
             }
-            Err(error) if !error.is_retriable() || !workload.goes_on(200).await => return Err(error),
+            Err(error) if !error.is_retriable() || !workload.continues_after(200).await => return Err(error),
             Err(_) => (),
         }
     }

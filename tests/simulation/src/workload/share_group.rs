@@ -15,7 +15,7 @@ use super::eventually;
 use super::producer::watch_leader;
 use crate::check::RECOVERY_TIME_MAX;
 use crate::client::{
-    Client, Identity, JOIN_EPOCH, Reply, Resource, ShareSession, Shared, Topic, Verdict, Verdicts,
+    Client, Identity, JOIN_EPOCH, Reply, Resource, ShareSession, Shared, Topic, AcknowledgeType, Acknowledgements,
 };
 use crate::cluster::Cluster;
 use crate::history::{Fate, Outcome, RecordId};
@@ -23,17 +23,17 @@ use crate::history::{Fate, Outcome, RecordId};
 const GROUP: &str = "workers";
 const MEMBERS: usize = 3;
 
-/// What has happened to one offset.
+/// The delivery state of one offset.
 #[derive(Clone, Copy, Debug, Default)]
 struct Delivery {
     count: usize,
-    /// A member has accepted or rejected it, and that may have been stored.
+    /// Whether a member has accepted or rejected the record, which the broker may have stored.
     may_be_finished: bool,
-    /// When that was acknowledged.
+    /// When the broker confirmed the acceptance or rejection.
     finished: Option<Monotonic>,
 }
 
-/// What the members have been told.
+/// The group's state as its members have observed it.
 struct Group {
     cluster: Rc<Cluster>,
     topic: Topic,
@@ -43,11 +43,11 @@ struct Group {
     /// Fetches without a response, by partition. Each may have used up a delivery of any record.
     lost_fetches: RefCell<BTreeMap<i32, usize>>,
     joins: Cell<usize>,
-    /// Members no longer crash, and accept everything.
+    /// Once set, members do not crash, and accept every record.
     is_calm: Cell<bool>,
 }
 
-/// See the module.
+/// The running share group workload.
 pub struct ShareGroup {
     group: Rc<Group>,
     members: Vec<Task<()>>,
@@ -155,7 +155,8 @@ impl Group {
         })
     }
 
-    /// `asked`: when the fetch was sent. None if its leader may have been replaced: that one may deliver anything again.
+    /// Records a delivery. `asked` is when the fetch was sent, or `None` if the leader may have been
+    /// replaced: a deposed leader may redeliver anything.
     fn deliver(&self, index: i32, (offset, record): (i64, Option<RecordId>), asked: Option<Monotonic>) {
         let (partition, mut deliveries) = (self.topic.partition(index), self.deliveries.borrow_mut());
         let delivery = deliveries.entry((index, offset)).or_default();
@@ -178,10 +179,10 @@ impl Group {
         }
     }
 
-    /// Changes the deliveries that `verdicts` finish in one partition.
-    fn update(&self, index: i32, verdicts: &Verdicts, change: impl Fn(&mut Delivery)) {
+    /// Applies `change` to the deliveries of one partition that `verdicts` accept or reject.
+    fn update(&self, index: i32, verdicts: &Acknowledgements, change: impl Fn(&mut Delivery)) {
         let finishing =
-            verdicts.get(&index).into_iter().flatten().filter(|(_, verdict)| **verdict != Verdict::Release);
+            verdicts.get(&index).into_iter().flatten().filter(|(_, verdict)| **verdict != AcknowledgeType::Release);
         finishing.for_each(|(offset, _)| {
             change(self.deliveries.borrow_mut().entry((index, *offset)).or_default())
         });
@@ -200,7 +201,7 @@ async fn run(group: Rc<Group>) {
             assigned: BTreeSet::new(),
             sessions: BTreeMap::new(),
         };
-        while !member.mishap(0.03) {
+        while !member.fails_randomly(0.03) {
             if let Err(error) = member.heartbeat().await {
                 member.recover(error);
             }
@@ -215,15 +216,15 @@ struct Member<'a> {
     group: &'a Group,
     client: Client,
     identity: Identity,
-    /// None after an error: the next heartbeat is a full one.
+    /// The group coordinator. `None` after an error, so that the next heartbeat is a full one.
     coordinator: Option<i32>,
     assigned: BTreeSet<i32>,
-    /// By broker, each with the verdicts that it has not sent yet.
-    sessions: BTreeMap<i32, (ShareSession, Verdicts)>,
+    /// The share session with each broker, and the acknowledgements that have not been sent to it yet.
+    sessions: BTreeMap<i32, (ShareSession, Acknowledgements)>,
 }
 
 impl Member<'_> {
-    fn mishap(&self, probability: f64) -> bool {
+    fn fails_randomly(&self, probability: f64) -> bool {
         !self.group.is_calm.get() && self.group.cluster.random(|prng| prng.chance(probability))
     }
 
@@ -279,13 +280,14 @@ impl Member<'_> {
         }
     }
 
-    /// Sends `verdicts` with a fetch, and perhaps the next ones in a request of their own.
+    /// Sends the acknowledgements in `verdicts` with a fetch, and sometimes the next ones in a separate
+    /// ShareAcknowledge.
     async fn visit(
         &mut self,
         broker: i32,
         wanted: &BTreeSet<i32>,
         session: &mut ShareSession,
-        verdicts: &mut Verdicts,
+        verdicts: &mut Acknowledgements,
     ) -> Reply<()> {
         if !wanted.is_empty() {
             *verdicts = self.fetch(broker, wanted, session, verdicts).await?;
@@ -305,14 +307,14 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Returns the verdicts on what it has acquired.
+    /// Fetches, and returns the acknowledgements for the acquired records.
     async fn fetch(
         &mut self,
         broker: i32,
         wanted: &BTreeSet<i32>,
         session: &mut ShareSession,
-        verdicts: &Verdicts,
-    ) -> Reply<Verdicts> {
+        verdicts: &Acknowledgements,
+    ) -> Reply<Acknowledgements> {
         let (group, topic) = (self.group, &self.group.topic);
         self.client.connect(broker).await?;
         let leads: Vec<_> = (0..topic.partitions)
@@ -324,7 +326,7 @@ impl Member<'_> {
         if matches!(reply, Err(ResponseError::NetworkException)) {
             wanted.iter().for_each(|index| *group.lost_fetches.borrow_mut().entry(*index).or_default() += 1);
         }
-        let (response, mut next) = (reply?, Verdicts::new());
+        let (response, mut next) = (reply?, Acknowledgements::new());
         for Shared { index, acquired, .. } in response.iter().filter(|shared| !shared.acquired.is_empty()) {
             tracing::debug!(
                 "{} acquires {acquired:?} of partition {index} from broker {broker}",
@@ -334,32 +336,32 @@ impl Member<'_> {
                 group.deliver(*index, (*offset, *record), leads[*index as usize]().then_some(asked));
                 next.entry(*index)
                     .or_default()
-                    .insert(*offset, record.map_or(Verdict::Gap, |_| self.verdict()));
+                    .insert(*offset, record.map_or(AcknowledgeType::Gap, |_| self.verdict()));
             }
         }
         self.acknowledged(verdicts, &response);
-        // A member that is stuck lets its locks expire.
-        next.retain(|_, _| !self.mishap(0.03));
+        // Occasionally simulate a stuck member, which lets its acquisition locks expire.
+        next.retain(|_, _| !self.fails_randomly(0.03));
         Ok(next)
     }
 
-    fn verdict(&self) -> Verdict {
-        if self.mishap(0.2) {
-            Verdict::Release
-        } else if self.mishap(0.05) {
-            Verdict::Reject
+    fn verdict(&self) -> AcknowledgeType {
+        if self.fails_randomly(0.2) {
+            AcknowledgeType::Release
+        } else if self.fails_randomly(0.05) {
+            AcknowledgeType::Reject
         } else {
-            Verdict::Accept
+            AcknowledgeType::Accept
         }
     }
 
-    fn sending(&self, verdicts: &Verdicts) {
+    fn sending(&self, verdicts: &Acknowledgements) {
         verdicts.keys().for_each(|index| {
             self.group.update(*index, verdicts, |delivery| delivery.may_be_finished = true)
         });
     }
 
-    fn acknowledged(&self, verdicts: &Verdicts, response: &[Shared]) {
+    fn acknowledged(&self, verdicts: &Acknowledgements, response: &[Shared]) {
         let now = self.group.cluster.now();
         for Shared { index, .. } in
             response.iter().filter(|shared| shared.is_acknowledged && verdicts.contains_key(&shared.index))

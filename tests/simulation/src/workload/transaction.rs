@@ -9,10 +9,11 @@ use crate::history::{Fate, Outcome};
 
 pub async fn run(workload: Rc<Workload>, transactional_id: &'static str) {
     let mut client = Client::new(&workload.cluster);
-    while workload.goes_on_at_pace(300).await {
+    while workload.continues_after_scaled(300).await {
         let Ok(producer) = client.init_producer(Some(transactional_id)).await else { continue };
         let mut sequences = Sequences::default();
-        // Within one producer epoch a late request or marker ends the wrong transaction, in Kafka 3.2.0 too (KIP-890).
+        // Within one producer epoch, a late request or marker can end the wrong transaction, as in Kafka
+        // 3.2.0 (KIP-890).
         let reuses_epoch = !workload.cluster.plan.delays_requests();
         while transact(&workload, &mut client, &producer, &mut sequences).await == Ok(true) && reuses_epoch {}
     }
@@ -41,7 +42,7 @@ async fn transact(
         )
         .await?;
     }
-    if !workload.goes_on(400).await || cluster.random(|prng| prng.chance(0.1)) {
+    if !workload.continues_after(400).await || cluster.random(|prng| prng.chance(0.1)) {
         return Ok(false);
     }
     let commits = cluster.random(|prng| prng.chance(0.5));
@@ -53,5 +54,5 @@ async fn transact(
     tracing::debug!("Transaction {number} of {producer:?} ends; commit: {commits}");
     client.end_transaction(producer, commits).await?;
     note(Outcome::Committed);
-    Ok(workload.goes_on_at_pace(200).await)
+    Ok(workload.continues_after_scaled(200).await)
 }
