@@ -16,7 +16,7 @@ use thalweg_replication::RoleSource;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, first_of, join_all};
 
-use crate::channel::{ChannelError, Connection, ask_for_leader};
+use crate::channel::{ChannelError, Connection, discover_leader};
 use crate::config::KraftConfig;
 use crate::features;
 use crate::member::{Incarnation, Member};
@@ -97,7 +97,7 @@ async fn check_cluster(quorum: &Quorum) -> Result<(), FatalError> {
     let (refusal, is_answered) = (Cell::new(None), Latch::new());
     let ask = async |at| {
         let Ok(mut connection) = Connection::open(quorum, &at, "preflight").await else { return };
-        refusal.set(match ask_for_leader(quorum, &mut connection).await {
+        refusal.set(match discover_leader(quorum, &mut connection).await {
             Err(error @ ChannelError::OtherCluster(_)) => Some(error.to_string()),
             Ok(_) => features::incompatibility(connection.versions()),
             Err(_) => return,

@@ -5,7 +5,7 @@
 use thalweg_config::Properties;
 
 /// Keys that the controllers read from their own configuration files.
-const OF_CONTROLLERS: &[&str] = &[
+const CONTROLLER_KEYS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "controller.quota.window.num",
     "controller.quota.window.size.seconds",
@@ -19,7 +19,7 @@ const OF_CONTROLLERS: &[&str] = &[
 ];
 
 /// Keys that no node of a KRaft cluster reads, in addition to `zookeeper.*`.
-const OF_OTHER_MODES: &[&str] = &[
+const OTHER_MODE_KEYS: &[&str] = &[
     "broker.id.generation.enable",
     "cluster.controller.enable",
     "leader.imbalance.per.broker.percentage",
@@ -34,11 +34,11 @@ pub(crate) fn warnings(properties: &Properties) -> impl Iterator<Item = String> 
         (!names.is_empty()).then(|| format!("{}: {text}", names.join(", ").escape_debug()))
     };
     let of_controllers = line(
-        |name| OF_CONTROLLERS.contains(&name),
+        |name| CONTROLLER_KEYS.contains(&name),
         "the KRaft controllers apply their own values, and not this broker's. Set these keys on every controller, and remove them here",
     );
     let of_other_modes = line(
-        |name| OF_OTHER_MODES.contains(&name) || name.starts_with("zookeeper."),
+        |name| OTHER_MODE_KEYS.contains(&name) || name.starts_with("zookeeper."),
         "no effect in a KRaft cluster. Remove these keys",
     );
     of_controllers.into_iter().chain(of_other_modes)
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn every_ignored_key_is_a_broker_key_and_in_the_manual() {
         let manual = include_str!("../../../docs/kraft.md");
-        for key in OF_CONTROLLERS.iter().chain(OF_OTHER_MODES) {
+        for key in CONTROLLER_KEYS.iter().chain(OTHER_MODE_KEYS) {
             assert!(
                 thalweg_config::broker_key(key).is_some() && manual.contains(&format!("`{key}`")),
                 "{key}"

@@ -41,7 +41,7 @@ pub(crate) struct AlterPartitions {
 type Batch = BTreeMap<PartitionId, (IsrProposal, OneshotSender<IsrOutcome>)>;
 
 /// For each partition, the partition epoch of a proposal that may still be on its way to the controller.
-type Unanswered = HashMap<PartitionId, i32>;
+type InDoubt = HashMap<PartitionId, i32>;
 
 impl AlterPartitions {
     /// Queues a proposal for partition `index` of its topic, and waits for the outcome.
@@ -55,7 +55,7 @@ impl AlterPartitions {
     /// Sends the queued proposals, for as long as the shard runs.
     pub(crate) async fn run(&self, member: &Member, membership: &Membership, directories: &Directories) {
         let (channel, mut is_failing) = (member.channel("alter partition"), false);
-        let mut unanswered = Unanswered::new();
+        let mut unanswered = InDoubt::new();
         loop {
             let batch = self.next_batch().await;
             unanswered.retain(|id, epoch| partition_epoch(&member.metadata.image(), *id) == Some(*epoch));
@@ -97,7 +97,7 @@ impl AlterPartitions {
     }
 }
 
-/// Also returns how many copies of the request were sent.
+/// Sends one AlterPartition request, with retries. Also returns how many copies of it were sent.
 async fn send(
     channel: &Channel,
     request: AlterPartitionRequest,
@@ -158,7 +158,7 @@ fn request(broker_id: i32, broker_epoch: i64, batch: &Batch) -> AlterPartitionRe
 fn deliver(
     batch: Batch,
     response: &AlterPartitionResponse,
-    unanswered: &Unanswered,
+    unanswered: &InDoubt,
     directories: &Directories,
 ) {
     let outcomes = response.topics.iter().flat_map(|topic| {

@@ -14,7 +14,7 @@ use thalweg_engine::log::Log;
 use thalweg_metadata::MetadataImage;
 use thalweg_runtime::{join_in_batches, on_all_shards};
 
-use crate::bounds::directory::STRAYS_AT_A_TIME;
+use crate::bounds::directory::CONCURRENT_STRAY_RENAMES;
 use crate::member::Member;
 
 /// Why a log is a stray.
@@ -42,7 +42,7 @@ pub(crate) async fn set_aside(member: &Rc<Member>, image: &Arc<MetadataImage>) {
             let logs = there.storage.logs().into_iter();
             let strays = logs.filter_map(|log| Some((reason(&image, log.id(), log.name())?, log)));
             let renames: Vec<_> = strays.map(|(reason, log)| rename(&there, log, reason)).collect();
-            join_in_batches(renames.into_iter(), STRAYS_AT_A_TIME).await;
+            join_in_batches(renames.into_iter(), CONCURRENT_STRAY_RENAMES).await;
         }
     })
     .await;

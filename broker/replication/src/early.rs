@@ -32,7 +32,7 @@ pub(crate) struct EarlyReplication {
     /// The leader epoch and partition epoch of the last proposal to shrink the ISR to just the leader.
     /// Regardless of the response, a duplicate of that request may take effect until the partition has a
     /// later state.
-    proposed_alone_at: Cell<(i32, i32)>,
+    sole_isr_proposal: Cell<(i32, i32)>,
 }
 
 impl EarlyReplication {
@@ -40,7 +40,7 @@ impl EarlyReplication {
     pub(crate) fn new(last_epoch: i32) -> EarlyReplication {
         EarlyReplication {
             inherited_epoch: Cell::new(Some(last_epoch)),
-            proposed_alone_at: Cell::new((-1, -1)),
+            sole_isr_proposal: Cell::new((-1, -1)),
         }
     }
 
@@ -58,13 +58,13 @@ impl EarlyReplication {
 
     pub(crate) fn note_proposal(&self, proposal: &IsrProposal) {
         if proposal.isr.len() == 1 {
-            self.proposed_alone_at.set((proposal.leader_epoch, proposal.partition_epoch));
+            self.sole_isr_proposal.set((proposal.leader_epoch, proposal.partition_epoch));
         }
     }
 
     /// Whether the leader may replicate early. `assignment` is the state that the controller has confirmed.
     pub(crate) fn is_allowed(&self, assignment: &Assignment) -> bool {
-        let is_current = (assignment.leader_epoch, assignment.partition_epoch) > self.proposed_alone_at.get();
+        let is_current = (assignment.leader_epoch, assignment.partition_epoch) > self.sole_isr_proposal.get();
         is_current && assignment.isr.len() > 1 || Canary::SoleIsrMemberReplicatesEarly.is_active()
     }
 }

@@ -35,7 +35,7 @@ mod replica;
 mod replica_manager;
 #[cfg(test)]
 mod simulation;
-mod standing;
+mod electability;
 mod statistics;
 mod throttle;
 

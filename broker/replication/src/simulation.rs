@@ -46,7 +46,7 @@ enum Role {
 }
 
 enum Message {
-    Order(i32, Assignment),
+    LeaderAndIsr(i32, Assignment),
     Fetch {
         from: i32,
         broker_epoch: i64,
@@ -55,7 +55,7 @@ enum Message {
         offset: i64,
         last_epoch: i32,
     },
-    Answer {
+    FetchResponse {
         to: i32,
         epoch: i32,
         offset: i64,
@@ -101,7 +101,7 @@ impl Broker {
     }
 
     /// Advances the high watermark if possible.
-    fn show(&mut self, now: Monotonic) {
+    fn advance_high_watermark(&mut self, now: Monotonic) {
         if let Some(Role::Leads(leadership)) = &self.role {
             let end = offset(self.committed);
             self.high_watermark = self.high_watermark.max(leadership.high_watermark(end, now).min(end));
@@ -119,13 +119,13 @@ struct World {
     next_id: u64,
     /// Leaders replicate batches that they may still lose in a crash. Without further rules that is unsafe,
     /// so it serves as a canary.
-    is_hasty: bool,
+    replicates_early: bool,
     /// Records that were acknowledged with `acks=all` or visible to a consumer, by offset.
     seen: BTreeMap<i64, Record>,
 }
 
 impl World {
-    fn new(seed: u64, is_hasty: bool) -> World {
+    fn new(seed: u64, replicates_early: bool) -> World {
         let all: Vec<i32> = (1..=BROKERS).collect();
         let state = Assignment {
             leader: 1,
@@ -142,16 +142,16 @@ impl World {
             state,
             messages: Vec::new(),
             next_id: 0,
-            is_hasty,
+            replicates_early,
             seen: BTreeMap::new(),
         };
-        world.tell_all();
+        world.broadcast_state();
         world
     }
 
     /// The controller sends the current state to every broker.
-    fn tell_all(&mut self) {
-        let orders = self.state.replicas.iter().map(|id| Message::Order(*id, self.state.clone()));
+    fn broadcast_state(&mut self) {
+        let orders = self.state.replicas.iter().map(|id| Message::LeaderAndIsr(*id, self.state.clone()));
         self.messages.extend(orders);
     }
 
@@ -174,7 +174,7 @@ impl World {
         }
         state.leader_epoch += 1;
         state.partition_epoch += 1;
-        self.tell_all();
+        self.broadcast_state();
     }
 
     fn alter(&mut self, from: i32, alteration: &IsrProposal) {
@@ -190,7 +190,7 @@ impl World {
         self.messages.push(Message::Altered { to: from, epoch: alteration.leader_epoch, now_is });
     }
 
-    fn take_on(&mut self, id: i32, order: Assignment) {
+    fn take_role(&mut self, id: i32, order: Assignment) {
         let now = self.now;
         let broker = self.brokers.get_mut(&id).unwrap();
         if broker.epoch() >= order.leader_epoch {
@@ -208,48 +208,48 @@ impl World {
                 *role = Some(Role::Leads(Leadership::begin(id, uuid::Uuid::nil(), order, end, now, LAG_MAX)))
             }
         }
-        broker.show(now);
+        broker.advance_high_watermark(now);
     }
 
     /// Responds to a follower as the Fetch handler does.
-    fn serve(&mut self, (from, to): (i32, i32), epoch: i32, asked: i64, last_epoch: i32) {
+    fn serve(&mut self, (from, to): (i32, i32), epoch: i32, fetch_offset: i64, last_epoch: i32) {
         let now = self.now;
         let broker = self.brokers.get_mut(&to).unwrap();
         if broker.epoch() != epoch {
             return;
         }
-        let given = if self.is_hasty { broker.log.len() } else { broker.committed };
+        let given = if self.replicates_early { broker.log.len() } else { broker.committed };
         let end = offset(given);
         let Some(Role::Leads(leadership)) = &mut broker.role else { return };
         let theirs = broker.epochs.end_of(last_epoch, epoch, end);
-        let parts = last_epoch >= 0 && (theirs.epoch < last_epoch || theirs.end_offset < asked);
+        let parts = last_epoch >= 0 && (theirs.epoch < last_epoch || theirs.end_offset < fetch_offset);
         let mut records = Vec::new();
         let diverging = parts.then_some(EpochEnd { epoch: theirs.epoch, end_offset: theirs.end_offset });
         if !parts {
-            if asked > offset(broker.log.len()) {
+            if fetch_offset > offset(broker.log.len()) {
                 return;
             }
-            assert!(leadership.record_fetch(from, asked, end, now));
-            let from = usize::try_from(asked).unwrap();
+            assert!(leadership.record_fetch(from, fetch_offset, end, now));
+            let from = usize::try_from(fetch_offset).unwrap();
             let most = from + self.prng.below(4) as usize;
             records.extend_from_slice(broker.log.get(from..given.min(most)).unwrap_or_default());
-            broker.show(now);
+            broker.advance_high_watermark(now);
         }
         let high_watermark = broker.high_watermark;
-        self.messages.push(Message::Answer {
+        self.messages.push(Message::FetchResponse {
             to: from,
             epoch,
-            offset: asked,
+            offset: fetch_offset,
             last_epoch,
             records,
             high_watermark,
             diverging,
         });
-        self.let_change(to);
+        self.propose_isr(to);
     }
 
     /// The leader proposes another ISR.
-    fn let_change(&mut self, id: i32) {
+    fn propose_isr(&mut self, id: i32) {
         let now = self.now;
         let broker = self.brokers.get_mut(&id).unwrap();
         let (end, high_watermark) = (offset(broker.committed), broker.high_watermark);
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    fn ask(&mut self, id: i32) {
+    fn send_fetch(&mut self, id: i32) {
         let broker = &self.brokers[&id];
         let Some(Role::Follows { leader, epoch }) = broker.role else { return };
         if leader >= 0 && broker.runs {
@@ -281,9 +281,9 @@ impl World {
 
     fn deliver(&mut self, message: Message) {
         let to = match &message {
-            Message::Order(to, _)
+            Message::LeaderAndIsr(to, _)
             | Message::Fetch { to, .. }
-            | Message::Answer { to, .. }
+            | Message::FetchResponse { to, .. }
             | Message::Altered { to, .. } => Some(*to),
             Message::Alter { .. } => None,
         };
@@ -291,7 +291,7 @@ impl World {
             return;
         }
         match message {
-            Message::Order(to, order) => self.take_on(to, order),
+            Message::LeaderAndIsr(to, order) => self.take_role(to, order),
             Message::Fetch { from, to, epoch, offset, last_epoch, .. } => {
                 self.serve((from, to), epoch, offset, last_epoch)
             }
@@ -303,21 +303,21 @@ impl World {
                     && leadership.assignment().leader_epoch == epoch
                 {
                     leadership.end_proposal(now_is);
-                    broker.show(now);
+                    broker.advance_high_watermark(now);
                 }
             }
-            Message::Answer { to, epoch, offset: asked, last_epoch, records, high_watermark, diverging } => {
+            Message::FetchResponse { to, epoch, offset: fetch_offset, last_epoch, records, high_watermark, diverging } => {
                 let broker = self.brokers.get_mut(&to).unwrap();
                 let follows = matches!(&broker.role, Some(Role::Follows { epoch: now, .. }) if *now == epoch);
                 // There is one connection, so only the response to the latest request counts.
                 let position = (offset(broker.committed), broker.epochs.latest().unwrap_or(-1));
-                if !follows || (asked, last_epoch) != position || broker.committed != broker.log.len() {
+                if !follows || (fetch_offset, last_epoch) != position || broker.committed != broker.log.len() {
                     return;
                 }
                 if let Some(theirs) = diverging {
-                    let ours = broker.epochs.end_of(theirs.epoch, i32::MAX, asked);
+                    let ours = broker.epochs.end_of(theirs.epoch, i32::MAX, fetch_offset);
                     let ours = EpochEnd { epoch: ours.epoch, end_offset: ours.end_offset };
-                    broker.cut(truncation_offset(theirs, ours, asked));
+                    broker.cut(truncation_offset(theirs, ours, fetch_offset));
                 } else {
                     records.into_iter().for_each(|record| broker.append(record));
                     broker.committed = broker.log.len();
@@ -344,7 +344,7 @@ impl World {
         let broker = self.brokers.get_mut(&id).unwrap();
         if broker.runs {
             broker.committed = broker.log.len();
-            broker.show(now);
+            broker.advance_high_watermark(now);
         }
     }
 
@@ -360,7 +360,7 @@ impl World {
                 !matches!(message, Message::Alter { from: it, .. } | Message::Altered { to: it, .. } if *it == id)
             });
             // The controller sends the full state to a broker that registers.
-            self.messages.push(Message::Order(id, self.state.clone()));
+            self.messages.push(Message::LeaderAndIsr(id, self.state.clone()));
             return;
         }
         let end = offset(broker.committed);
@@ -369,7 +369,7 @@ impl World {
         broker.high_watermark = stored;
         broker.role = None;
         // Drop the role changes that were on their way to the crashed process.
-        self.messages.retain(|message| !matches!(message, Message::Order(to, _) if *to == id));
+        self.messages.retain(|message| !matches!(message, Message::LeaderAndIsr(to, _) if *to == id));
         // The broker may restart before the controller detects the crash, and keep leading in the same epoch.
         if self.prng.chance(0.5) {
             self.control();
@@ -384,9 +384,9 @@ impl World {
                 let at = self.prng.below(self.messages.len() as u64) as usize;
                 // Role changes stay in order for each broker.
                 let at = match &self.messages[at] {
-                    Message::Order(to, _) => {
+                    Message::LeaderAndIsr(to, _) => {
                         let same =
-                            |message: &Message| matches!(message, Message::Order(other, _) if other == to);
+                            |message: &Message| matches!(message, Message::LeaderAndIsr(other, _) if other == to);
                         self.messages.iter().position(same).unwrap()
                     }
                     _ => at,
@@ -399,15 +399,15 @@ impl World {
                 let at = self.prng.below(self.messages.len() as u64) as usize;
                 if !matches!(
                     self.messages[at],
-                    Message::Order(..) | Message::Alter { .. } | Message::Altered { .. }
+                    Message::LeaderAndIsr(..) | Message::Alter { .. } | Message::Altered { .. }
                 ) {
                     self.messages.remove(at);
                 }
             }
-            52..72 => self.ask(id),
+            52..72 => self.send_fetch(id),
             72..83 => self.produce(),
             83..94 => self.commit(id),
-            94..97 => self.let_change(id),
+            94..97 => self.propose_isr(id),
             97 => self.crash_or_start(id),
             98 => self.control(),
             _ => self.now = self.now.after(Duration::from_secs(self.prng.below(40))),
@@ -442,8 +442,8 @@ impl World {
 }
 
 /// Runs one seed. Returns the number of visible records and the number of epochs.
-fn live(seed: u64, is_hasty: bool) -> (usize, i32) {
-    let mut world = World::new(seed, is_hasty);
+fn live(seed: u64, replicates_early: bool) -> (usize, i32) {
+    let mut world = World::new(seed, replicates_early);
     (0..800).for_each(|_| world.step());
     (world.seen.len(), world.state.leader_epoch)
 }

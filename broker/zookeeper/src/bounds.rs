@@ -22,7 +22,7 @@ pub(crate) const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
 pub(crate) const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The longest backoff between two rounds over ZooKeeper's servers.
-pub(crate) const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const ZOOKEEPER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The initial timeout for ZooKeeper's response to a session request. It doubles each time it expires, so a
 /// slow server is still reached. ZooKeeper 3.6 neither responds on nor closes a connection that it accepts
@@ -33,7 +33,7 @@ pub(crate) const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The backoff before a ZooKeeper request is retried.
-pub(crate) const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const ZOOKEEPER_RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long a shutdown waits for ZooKeeper to close the session.
 pub(crate) const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ pub(crate) const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 pub(crate) const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
 
 /// The interval between attempts to register a broker id that is taken.
-pub(crate) const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const REGISTRATION_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How long a starting broker waits for a registration with its id or address to expire, in addition to twice
 /// its own session timeout. The other broker's session timeout is unknown; Kafka's default is 18 s.
@@ -55,7 +55,7 @@ pub(crate) const LOCAL_ZOOKEEPER_WAIT: Duration = Duration::from_secs(18);
 
 /// How long a starting broker waits for missing topics while no new metadata arrives. A controller omits a
 /// topic whose nodes it cannot parse, and that must not keep all other topics from being served.
-pub(crate) const METADATA_SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const METADATA_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a cluster member must be unready for the same reason before it logs a warning.
 pub(crate) const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);

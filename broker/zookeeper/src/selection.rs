@@ -15,7 +15,7 @@ use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_security::client::zookeeper_login;
 
-use crate::bounds::{LOCAL_ZOOKEEPER_WAIT, ZOOKEEPER_REPEAT_PAUSE};
+use crate::bounds::{LOCAL_ZOOKEEPER_WAIT, ZOOKEEPER_RETRY_BACKOFF};
 use crate::client::ConnectString;
 use crate::cluster::{SESSION_FILE, SessionStore};
 use crate::config_check::{self, MODE};
@@ -106,13 +106,13 @@ impl Mode {
         dirs: &[PathBuf],
         is_stopping: impl Fn() -> bool,
     ) -> Result<Mode, ModeError> {
-        Mode::decide(config, dirs, |zookeeper, limit| comes_up(zookeeper, limit, is_stopping))
+        Mode::decide(config, dirs, |zookeeper, limit| starts_listening(zookeeper, limit, is_stopping))
     }
 
     fn decide(
         config: &BrokerConfig,
         dirs: &[PathBuf],
-        comes_up: impl FnOnce(&ConnectString, Duration) -> bool,
+        starts_listening: impl FnOnce(&ConnectString, Duration) -> bool,
     ) -> Result<Mode, ModeError> {
         let standalone = |why: &str| Ok(Mode::Standalone(why.to_owned()));
         if config_check::is_ruled_out(config) {
@@ -135,7 +135,7 @@ impl Mode {
                 "log.dirs hold the metadata of a standalone broker, so zookeeper.connect has no effect",
             ),
             (_, None) if of_member.is_some() => member("log.dirs belong to a cluster member"),
-            (_, None) if !zookeeper.is_local() || comes_up(zookeeper, limit) => {
+            (_, None) if !zookeeper.is_local() || starts_listening(zookeeper, limit) => {
                 member("zookeeper.connect is set")
             }
             (_, None) if config.authorizer.is_some() => Err(ModeError::Authorizer(limit)),
@@ -154,7 +154,7 @@ impl Mode {
 
 /// Whether a server accepts a connection within `limit`. Also true once `is_stopping`, so that an interrupted
 /// wait does not select standalone mode.
-fn comes_up(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -> bool) -> bool {
+fn starts_listening(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -> bool) -> bool {
     let began = Instant::now();
     if listens(zookeeper) {
         return true;
@@ -165,7 +165,7 @@ fn comes_up(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -
          (zookeeper.connection.timeout.ms). To start standalone without this wait, remove zookeeper.connect or set cluster.mode=standalone"
     );
     while began.elapsed() < limit {
-        std::thread::sleep(ZOOKEEPER_REPEAT_PAUSE);
+        std::thread::sleep(ZOOKEEPER_RETRY_BACKOFF);
         if is_stopping() || listens(zookeeper) {
             return true;
         }
@@ -193,14 +193,14 @@ mod tests {
     const EMBEDDED: &str = "__cluster_metadata-0/00000000000000000000.log";
 
     /// The mode that is selected with these settings, in a directory with these files.
-    fn mode(settings: &[(&str, &str)], files: &[&str], comes_up: bool) -> String {
+    fn mode(settings: &[(&str, &str)], files: &[&str], starts_listening: bool) -> String {
         let dir = tempfile::tempdir().unwrap();
         for file in files.iter().map(|file| dir.path().join(file)) {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, "").unwrap();
         }
         let config = resolve(settings.iter().copied().collect(), 1).unwrap().0;
-        match Mode::decide(&config, &[dir.path().to_owned()], |_, _| comes_up) {
+        match Mode::decide(&config, &[dir.path().to_owned()], |_, _| starts_listening) {
             Ok(Mode::Standalone(why)) => format!("standalone: {why}"),
             Ok(Mode::Member(_, why)) => format!("member: {why}"),
             Err(error) => format!("refused: {error:?}"),
@@ -246,12 +246,12 @@ mod tests {
     fn a_zookeeper_that_begins_to_listen_during_the_wait_is_found() {
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let zookeeper = ConnectString::parse(&address.to_string()).unwrap();
-        assert!(!comes_up(&zookeeper, Duration::from_millis(1), || false));
+        assert!(!starts_listening(&zookeeper, Duration::from_millis(1), || false));
         let late = OnceCell::new();
         let start_late = || {
             late.get_or_init(|| TcpListener::bind(address).unwrap());
             false
         };
-        assert!(comes_up(&zookeeper, Duration::from_secs(60), start_late));
+        assert!(starts_listening(&zookeeper, Duration::from_secs(60), start_late));
     }
 }

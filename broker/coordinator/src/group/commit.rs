@@ -71,7 +71,7 @@ pub(super) async fn finish(
 ) -> Result<(), GroupError> {
     match submitted {
         Ok(Some(stored)) => wait_for(stored).await,
-        unwritten => groups.settled(partition, group).await.and(unwritten.map(drop)),
+        unwritten => groups.wait_until_stored(partition, group).await.and(unwritten.map(drop)),
     }
 }
 
@@ -177,7 +177,7 @@ pub async fn fetch(
     let id = groups.locate_group(&group)?;
     let fetched = groups.with_partition(id, move |owner, partition| async move {
         let fetched = fetch_local(&partition, &group, query);
-        owner.settled(&partition, &group).await.and(fetched)
+        owner.wait_until_stored(&partition, &group).await.and(fetched)
     });
     fetched.await
 }

@@ -68,11 +68,11 @@ impl GroupCoordinator {
     ) -> Result<R, Refusal> {
         let id = self.locate_group(&group)?;
         let _long = self.mesh().long_call(self.owning_shard(id)).await;
-        let settled = self.with_partition(id, move |owner, partition| async move {
+        let stored = self.with_partition(id, move |owner, partition| async move {
             let result = work(&owner, &partition, &group);
-            owner.settled(&partition, &group).await.map(|()| result)
+            owner.wait_until_stored(&partition, &group).await.map(|()| result)
         });
-        settled.await?
+        stored.await?
     }
 
     /// Like [`with_group`](Self::with_group), for a request that this shard has deferred behind other tasks.
@@ -95,7 +95,7 @@ impl GroupCoordinator {
     }
 
     /// Waits until the group's in-memory state is durable and replicated. That costs nothing for a classic group.
-    pub(super) async fn settled(
+    pub(super) async fn wait_until_stored(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
         name: &str,
@@ -106,7 +106,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Queues the barrier that [`settled`](Self::settled) waits for, if one is needed.
+    /// Queues the barrier that [`wait_until_stored`](Self::wait_until_stored) waits for, if one is needed.
     pub(super) fn barrier(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
@@ -150,11 +150,11 @@ impl GroupCoordinator {
         let claimant = if group.member_count() > 0 { Claimant::Established } else { Claimant::New };
         let outcome = event(&mut group, &self.environment(partition, &slot.name, claimant), &mut out);
         drop(group);
-        self.carry_out(partition, slot, &before, &out);
+        self.execute_output(partition, slot, &before, &out);
         outcome
     }
 
-    fn carry_out(
+    fn execute_output(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
         slot: &Rc<Slot>,
@@ -240,7 +240,7 @@ impl GroupCoordinator {
     }
 
     /// Writes the tombstones of a consumer group or a share group. An empty classic group with its offsets takes its place.
-    pub(super) fn dissolve(self: &Rc<Self>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
+    pub(super) fn replace_with_empty_group(self: &Rc<Self>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
         self.change(partition, slot, |group, _, out| {
             match group {
                 Group::Classic(_) => return,
@@ -290,7 +290,7 @@ impl GroupCoordinator {
             "Removing all members of a consumer group, because group.version is disabled. Its offsets stay, and consumers can \
              join it with group.protocol=classic."
         );
-        self.dissolve(partition, slot);
+        self.replace_with_empty_group(partition, slot);
     }
 }
 

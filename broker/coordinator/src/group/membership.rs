@@ -14,7 +14,7 @@ use super::consumer::{self, ConsumerGroup};
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
 use super::machine::{Context, Output};
-use super::response::{Response, respond, respond_when_settled, submit_and_wait};
+use super::response::{Response, respond, respond_when_stored, submit_and_wait};
 use super::slot::{Group, Kind, Slot};
 use super::unsupported::{self, Unsupported};
 
@@ -103,14 +103,14 @@ fn join_local(
             group.classic_join(&join, context, out)
         })?,
         Kind::Consumer if join.member_id.is_empty() => {
-            groups.dissolve(&partition, &slot);
+            groups.replace_with_empty_group(&partition, &slot);
             return join_classic(groups, &partition, &slot, ticket, join);
         }
         Kind::Consumer => Joined::refused(join.member_id, GroupError::UnknownMember),
         Kind::Share => Joined::refused(StrBytes::new(), GroupError::InconsistentProtocol),
     };
     joined.error.inspect(|error| groups.log_if_out_of_memory(group, *error));
-    respond_when_settled(groups, partition, slot, ticket, Response::Join(joined));
+    respond_when_stored(groups, partition, slot, ticket, Response::Join(joined));
     Ok(())
 }
 
@@ -173,7 +173,7 @@ fn sync_local(
         let synced = apply_consumer(groups, &partition, &slot, |group, context, _| {
             group.classic_sync(&sync, context)
         })?;
-        respond_when_settled(groups, partition, slot, ticket, Response::Sync(synced));
+        respond_when_stored(groups, partition, slot, ticket, Response::Sync(synced));
         return Ok(());
     }
     let bytes: usize = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();

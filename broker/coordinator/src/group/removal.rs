@@ -72,7 +72,7 @@ pub(super) fn remove_group(
         if slot.group.borrow().member_count() > 0 {
             return Err(GroupError::NonEmpty);
         }
-        groups.dissolve(partition, slot);
+        groups.replace_with_empty_group(partition, slot);
     }
     groups.apply(partition, slot, |group, clock, _| group.begin_deletion(clock))??;
     let offsets = slot.offsets.borrow().keys();

@@ -78,7 +78,7 @@ pub(super) async fn submit_and_wait(
 }
 
 /// Sends the response of a consumer group to a classic member, once the group's records are stored.
-pub(super) fn respond_when_settled(
+pub(super) fn respond_when_stored(
     groups: &Rc<GroupCoordinator>,
     partition: Rc<GroupPartition>,
     slot: Rc<Slot>,
@@ -87,7 +87,7 @@ pub(super) fn respond_when_settled(
 ) {
     let owner = Rc::clone(groups);
     let send = async move {
-        let response = match (owner.settled(&partition, &slot.name).await, response) {
+        let response = match (owner.wait_until_stored(&partition, &slot.name).await, response) {
             (Ok(()), response) => response,
             (Err(error), Response::Join(_)) => Response::Join(Joined::refused(StrBytes::new(), error)),
             (Err(error), Response::Sync(_)) => Response::Sync(Synced::refused(error)),

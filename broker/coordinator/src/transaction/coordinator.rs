@@ -78,7 +78,7 @@ impl Slot {
         Slot { id, state, lock: Semaphore::new(1), _id_charge: id_charge, partitions_charge }
     }
 
-    /// Replaces the state with one that is stored.
+    /// Replaces the in-memory state with `next`, which has been stored in the log.
     pub(super) fn set(&self, next: Transaction) {
         self.partitions_charge.set(partition_bytes(&next));
         self.state.replace(next);

@@ -19,4 +19,4 @@ pub(crate) const ASSIGNMENT_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) const RESERVED_DIRECTORY_IDS: u128 = 100;
 
 /// How many stray logs a shard closes and renames concurrently.
-pub(crate) const STRAYS_AT_A_TIME: usize = 16;
+pub(crate) const CONCURRENT_STRAY_RENAMES: usize = 16;

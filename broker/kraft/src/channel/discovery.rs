@@ -19,7 +19,7 @@ use crate::quorum::{Leader, Quorum};
 const FETCH: Api = Api { name: "Fetch", key: ApiKey::Fetch as i16, min: 17, max: 17 };
 
 /// Returns the quorum leader according to the controller behind `connection`, and records it in `quorum`.
-pub(crate) async fn ask_for_leader(
+pub(crate) async fn discover_leader(
     quorum: &Quorum,
     connection: &mut Connection,
 ) -> Result<Leader, ChannelError> {

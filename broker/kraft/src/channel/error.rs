@@ -40,7 +40,7 @@ impl ChannelError {
     }
 
     /// Whether no controller has responded, which is less informative than any other failure.
-    pub(crate) fn is_silence(&self) -> bool {
+    pub(crate) fn is_unreachable(&self) -> bool {
         use io::ErrorKind::{ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
         let is_response =
             |kind| matches!(kind, ConnectionReset | InvalidData | PermissionDenied | UnexpectedEof);

@@ -23,7 +23,7 @@ use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_runtime::first_of;
 
 pub(crate) use connection::{Api, Connection};
-pub(crate) use discovery::ask_for_leader;
+pub(crate) use discovery::discover_leader;
 pub(crate) use error::ChannelError;
 
 use crate::bounds::lifecycle::RETRY_BACKOFF_MAX;
@@ -36,14 +36,14 @@ pub(crate) struct Channel {
     /// The idle connection, with the leader that it was made to.
     idle: RefCell<Option<(Leader, Connection)>>,
     /// The epoch of the leader that the latest attempt went to, unless that attempt succeeded.
-    suspect: Cell<Option<i32>>,
+    failed_leader_epoch: Cell<Option<i32>>,
     lock: Semaphore,
 }
 
 impl Channel {
     pub(crate) fn new(quorum: &Rc<Quorum>, purpose: &'static str) -> Channel {
-        let (idle, suspect) = Default::default();
-        Channel { quorum: Rc::clone(quorum), purpose, idle, suspect, lock: Semaphore::new(1) }
+        let (idle, failed_leader_epoch) = Default::default();
+        Channel { quorum: Rc::clone(quorum), purpose, idle, failed_leader_epoch, lock: Semaphore::new(1) }
     }
 
     /// Sends a request, and retries it after a connection error or NOT_CONTROLLER until `timeout` expires.
@@ -81,7 +81,7 @@ impl Channel {
                     }
                     // Keep the more informative error: an unreachable controller must not hide why another
                     // one rejects the request.
-                    Err(error) if error.is_silence() && !last.is_silence() => {}
+                    Err(error) if error.is_unreachable() && !last.is_unreachable() => {}
                     Err(error) => last = error,
                 }
                 first_of(self.quorum.changed(), io.sleep(backoff)).await;
@@ -99,7 +99,7 @@ impl Channel {
         error_code: &impl Fn(&A) -> i16,
     ) -> Result<A, ChannelError> {
         let (leader, mut connection) = self.connection().await?;
-        self.suspect.set(Some(leader.epoch));
+        self.failed_leader_epoch.set(Some(leader.epoch));
         let mut response =
             Err(io::Error::other("the active controller has changed during the request").into());
         first_of(async { response = connection.call(api, timeout, request).await }, self.replaced(&leader))
@@ -108,7 +108,7 @@ impl Channel {
         if error_code(&response) == ResponseError::NotController.code() {
             return Err(ChannelError::NoLeader);
         }
-        self.suspect.set(None);
+        self.failed_leader_epoch.set(None);
         self.idle.replace(Some((leader, connection)));
         Ok(response)
     }
@@ -128,7 +128,7 @@ impl Channel {
         if let Some(idle) = self.idle.take().filter(|(leader, _)| !self.is_replaced(leader)) {
             return Ok(idle);
         }
-        let is_trusted = |known: &Leader| self.suspect.get().is_none_or(|epoch| known.epoch > epoch);
+        let is_trusted = |known: &Leader| self.failed_leader_epoch.get().is_none_or(|epoch| known.epoch > epoch);
         let leader = match self.quorum.leader().filter(is_trusted) {
             Some(leader) => leader,
             None => match self.discover().await {
@@ -137,7 +137,7 @@ impl Channel {
                 Err(error) => self.quorum.leader().ok_or(error)?,
             },
         };
-        self.suspect.set(Some(leader.epoch));
+        self.failed_leader_epoch.set(Some(leader.epoch));
         let connection = Connection::open(&self.quorum, &leader.at, self.purpose).await?;
         Ok((leader, connection))
     }
@@ -146,7 +146,7 @@ impl Channel {
     async fn discover(&self) -> Result<(Leader, Connection), ChannelError> {
         let at = self.quorum.next_address().ok_or(ChannelError::NoLeader)?;
         let mut asked = Connection::open(&self.quorum, &at, self.purpose).await?;
-        let named = ask_for_leader(&self.quorum, &mut asked).await?;
+        let named = discover_leader(&self.quorum, &mut asked).await?;
         Ok((self.quorum.leader().unwrap_or(named), asked))
     }
 }

@@ -44,7 +44,7 @@ struct Controllers {
     /// The leader's id and epoch.
     leader: Cell<(u16, i32)>,
     behaviors: [Cell<Behavior>; 4],
-    carried_out: Cell<usize>,
+    executed: Cell<usize>,
 }
 
 impl Controllers {
@@ -84,7 +84,7 @@ impl Controllers {
             (1, _) => self.current_leader().encode(out, version),
             _ if self.leader.get().0 != id => allocated.with_error_code(41).encode(out, version),
             _ => {
-                self.carried_out.set(self.carried_out.get() + 1);
+                self.executed.set(self.executed.get() + 1);
                 (behavior.replace(Behavior::Responds) != Behavior::LosesResponse)
                     .then(|| allocated.encode(out, version))?
             }
@@ -221,7 +221,7 @@ fn a_partitioned_voter_with_a_higher_epoch_does_not_hide_the_leader() {
 fn a_request_whose_response_is_lost_is_retried() {
     let rig = Rig::new(1);
     rig.set(1, Behavior::LosesResponse);
-    assert_eq!((rig.call().unwrap(), rig.controllers.carried_out.get()), (1, 2));
+    assert_eq!((rig.call().unwrap(), rig.controllers.executed.get()), (1, 2));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn the_error_says_if_an_address_belongs_to_another_cluster_or_to_a_broker() {
     assert!(matches!(rig.call(), Err(ChannelError::OtherCluster(at)) if at.port == 1));
     (1..=2).for_each(|id| rig.set(id, Behavior::Broker));
     assert!(matches!(rig.call(), Err(ChannelError::NoController(_))));
-    assert_eq!((rig.controllers.carried_out.get(), rig.channel.quorum.epoch()), (0, 0));
+    assert_eq!((rig.controllers.executed.get(), rig.channel.quorum.epoch()), (0, 0));
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Forwarder {
         let bytes = alterations.iter().map(|alteration| size(&alteration.edits)).sum();
         let alter = self.run(bytes, async move |there| {
             let plans = there.plan_all(alterations).await;
-            there.carry_out(caller.as_ref(), plans, validate_only).await
+            there.execute(caller.as_ref(), plans, validate_only).await
         });
         alter.await.unwrap_or_else(|error| vec![Err(error.into()); count])
     }
@@ -79,7 +79,7 @@ impl Forwarder {
         };
         let plans: Vec<_> = changes.into_iter().map(plan).collect();
         let alter =
-            self.run(bytes, async move |there| there.carry_out(Some(&caller), plans, validate_only).await);
+            self.run(bytes, async move |there| there.execute(Some(&caller), plans, validate_only).await);
         alter.await.unwrap_or_else(|error| vec![Err(error.into()); count])
     }
 
@@ -105,7 +105,7 @@ impl Forwarder {
         plans
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         caller: Option<&Caller>,
         plans: Vec<Result<Plan, AlterationError>>,

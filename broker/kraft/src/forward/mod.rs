@@ -52,7 +52,7 @@ pub(crate) struct Forwarder {
     idle: RefCell<Vec<Channel>>,
     connections: Semaphore,
     /// The remaining budget for pending requests, in bytes.
-    room: Semaphore,
+    budget: Semaphore,
     creations: automatic::Creations,
 }
 
@@ -71,7 +71,7 @@ impl Forwarder {
             progress,
             idle: RefCell::default(),
             connections: Semaphore::new(CONNECTIONS_MAX),
-            room: Semaphore::new(REQUEST_BYTES_MAX),
+            budget: Semaphore::new(REQUEST_BYTES_MAX),
             creations: automatic::Creations::default(),
         })
     }
@@ -102,7 +102,7 @@ impl Forwarder {
     /// client can read its own writes made through another broker.
     pub(crate) async fn refresh(self: &Rc<Self>) {
         let refresh = |there: Rc<Self>| async move { there.progress.catch_up(&there.io, REFRESH_MAX).await };
-        // Without the latest changes, the caller still has a consistent image.
+        // A timeout is ignored: without the latest changes, the caller still has a consistent image.
         let _is_current = detached_call_on(self, CONTROLLER_SHARD, refresh).await;
     }
 
@@ -113,9 +113,9 @@ impl Forwarder {
         work: impl AsyncFnOnce(Rc<Forwarder>) -> R + Send + 'static,
     ) -> Result<R, ForwardError> {
         let start = move |there: Rc<Self>| async move {
-            let (room, (result, received), io) = (there.admit(bytes)?, oneshot(), there.io.clone());
+            let (budget, (result, received), io) = (there.admit(bytes)?, oneshot(), there.io.clone());
             let task = async move {
-                let _room = room;
+                let _room = budget;
                 result.send(work(there).await)
             };
             io.spawn("forwarded request", task).detach();
@@ -128,7 +128,7 @@ impl Forwarder {
     /// bounds the number of requests.
     fn admit(&self, bytes: usize) -> Result<OwnedPermit, ForwardError> {
         let bytes = bytes.clamp(REQUEST_BYTES_MAX / REQUESTS_MAX, REQUEST_BYTES_MAX);
-        self.room.try_acquire(bytes).ok_or(ForwardError::Busy)
+        self.budget.try_acquire(bytes).ok_or(ForwardError::Busy)
     }
 
     /// Waits until the image includes everything that was committed before this call. Returns false on a timeout.

@@ -26,7 +26,7 @@ const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: ApiKey::CreateTopics
 pub(super) type Created = Result<(Creation, i16), CreationError>;
 
 /// The requested durability of each topic, or why it is invalid.
-type Wanted = HashMap<TopicName, Result<String, AlterationError>>;
+type RequestedDurability = HashMap<TopicName, Result<String, AlterationError>>;
 
 impl Forwarder {
     /// Forwards the topic creation to the controller, and then stores the durability of the topics that specify one.
@@ -91,7 +91,7 @@ impl Forwarder {
     }
 
     /// Stores the durability of the topics that were created, and reports it in their results.
-    async fn complete(&self, results: &mut [CreatableTopicResult], wanted: &Wanted, validate_only: bool) {
+    async fn complete(&self, results: &mut [CreatableTopicResult], wanted: &RequestedDurability, validate_only: bool) {
         let value_of = |result: &CreatableTopicResult| {
             wanted.get(&result.name).filter(|_| result.error_code == 0)?.clone().ok()
         };
@@ -122,7 +122,7 @@ pub(super) fn size(request: &CreateTopicsRequest) -> usize {
 }
 
 /// Removes `durability` from each topic's settings. As for any other key, the last of several values wins.
-fn take_durability(topics: &mut [CreatableTopic]) -> Wanted {
+fn take_durability(topics: &mut [CreatableTopic]) -> RequestedDurability {
     let take = |topic: &mut CreatableTopic| {
         let config = topic.configs.extract_if(.., |config| &*config.name == durability::KEY).last()?;
         Some((topic.name.clone(), durability::parse(config.value.as_deref())))

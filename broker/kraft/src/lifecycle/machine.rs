@@ -22,17 +22,17 @@ use crate::features::FeatureRange;
 
 /// The parts of a registration that may change while the broker runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Offer {
+pub(super) struct RegistrationData {
     pub listeners: Vec<AdvertisedListener>,
     pub features: Vec<FeatureRange>,
 }
 
 /// The state of the broker.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Facts {
+pub(super) struct LocalState {
     /// The desired contents of the registration. None until the broker is ready to lead: its replicas have
     /// their roles and its listeners are open.
-    pub offer: Option<Offer>,
+    pub registration_data: Option<RegistrationData>,
     /// The last metadata offset that is published.
     pub offset: i64,
     pub is_stopping: bool,
@@ -57,7 +57,7 @@ pub(super) struct Heartbeat {
 
 /// The controller's response to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Verdict {
+pub(super) struct HeartbeatResult {
     pub is_fenced: bool,
     pub may_shut_down: bool,
 }
@@ -105,7 +105,7 @@ pub(super) struct Machine {
     session: Duration,
     dir_failure_timeout: Duration,
     /// The broker epoch, and the contents of the current registration.
-    registered: Option<(i64, Offer)>,
+    registered: Option<(i64, RegistrationData)>,
     /// The broker epoch of a previous process that exited without a controlled shutdown.
     crashed_epoch: Option<i64>,
     is_duplicate: bool,
@@ -170,15 +170,15 @@ impl Machine {
 
     /// Whether the controller has accepted no request for a whole session timeout, and so has probably fenced
     /// the broker.
-    pub(super) fn is_cut_off(&self, now: Monotonic) -> bool {
+    pub(super) fn is_session_expired(&self, now: Monotonic) -> bool {
         now.since(self.contact) >= self.session
     }
 
-    pub(super) fn next(&mut self, now: Monotonic, facts: &Facts) -> Step {
-        if facts.is_stopping {
+    pub(super) fn next(&mut self, now: Monotonic, local_state: &LocalState) -> Step {
+        if local_state.is_stopping {
             self.stopping_since.get_or_insert(now);
         }
-        if self.registered.is_some() && facts.failed_dirs.len() > self.reported_failures {
+        if self.registered.is_some() && local_state.failed_dirs.len() > self.reported_failures {
             self.unreported_since.get_or_insert(now);
         }
         if let Some(ending) = self.ending.or_else(|| self.overdue(now)) {
@@ -188,7 +188,7 @@ impl Machine {
             return Step::Wait(self.not_before);
         }
         match self.epoch() {
-            Some(epoch) => self.next_when_registered(now, epoch, facts),
+            Some(epoch) => self.next_when_registered(now, epoch, local_state),
             None => self.next_when_unregistered(),
         }
     }
@@ -217,40 +217,40 @@ impl Machine {
         })
     }
 
-    fn next_when_registered(&mut self, now: Monotonic, epoch: i64, facts: &Facts) -> Step {
-        let is_registered = facts.offer.as_ref() == self.registered.as_ref().map(|(_, offer)| offer);
+    fn next_when_registered(&mut self, now: Monotonic, epoch: i64, local_state: &LocalState) -> Step {
+        let is_registered = local_state.registration_data.as_ref() == self.registered.as_ref().map(|(_, registration_data)| registration_data);
         self.may_lead |= is_registered;
         let heartbeat = Heartbeat {
             epoch,
-            offset: facts.offset,
+            offset: local_state.offset,
             wants_fence: !self.may_lead,
-            wants_shutdown: facts.is_stopping,
-            failed_dirs: facts.failed_dirs.clone(),
-            cordoned_dirs: facts.cordoned_dirs.clone(),
+            wants_shutdown: local_state.is_stopping,
+            failed_dirs: local_state.failed_dirs.clone(),
+            cordoned_dirs: local_state.cordoned_dirs.clone(),
         };
-        let interval = if facts.is_stopping { self.interval.min(POLL_INTERVAL) } else { self.interval };
+        let interval = if local_state.is_stopping { self.interval.min(POLL_INTERVAL) } else { self.interval };
         let due = self.contact.after(interval);
         // Send a heartbeat before amending the registration: an amendment omits failed directories, and the
         // controller ignores the failure of an unknown directory.
-        if now >= due || self.has_news(&heartbeat, facts) {
+        if now >= due || self.differs_from_accepted(&heartbeat, local_state) {
             return Step::Heartbeat(heartbeat);
         }
-        match facts.offer.is_some() && !is_registered && !facts.is_stopping {
+        match local_state.registration_data.is_some() && !is_registered && !local_state.is_stopping {
             true if now >= self.amend_not_before => Step::Register,
             true => Step::Wait(due.min(self.amend_not_before)),
             false => Step::Wait(due),
         }
     }
 
-    fn has_news(&self, heartbeat: &Heartbeat, facts: &Facts) -> bool {
+    fn differs_from_accepted(&self, heartbeat: &Heartbeat, local_state: &LocalState) -> bool {
         let Some(accepted) = &self.accepted else { return true };
-        let offset_matters = facts.is_awaited || self.is_fenced && self.may_lead;
+        let offset_matters = local_state.is_awaited || self.is_fenced && self.may_lead;
         let offset = if offset_matters { heartbeat.offset } else { accepted.offset };
         *accepted != Heartbeat { offset, ..heartbeat.clone() }
     }
 
     /// Handles the outcome of [`Step::Register`]: the broker epoch and the registered contents.
-    pub(super) fn on_registration(&mut self, now: Monotonic, outcome: Result<(i64, Offer), Fault>) {
+    pub(super) fn on_registration(&mut self, now: Monotonic, outcome: Result<(i64, RegistrationData), Fault>) {
         match (outcome, self.epoch()) {
             // The controller no longer had this incarnation's registration, and has registered it as a new one.
             (Ok((epoch, _)), Some(own)) if epoch != own => self.ending = Some(Ending::Replaced),
@@ -279,7 +279,7 @@ impl Machine {
 
     /// Handles the outcome of [`Step::EndSession`]. A rejection means that the conflicting session is not the
     /// crashed process's.
-    pub(super) fn on_session_end(&mut self, outcome: Result<Verdict, Fault>) {
+    pub(super) fn on_session_end(&mut self, outcome: Result<HeartbeatResult, Fault>) {
         self.is_duplicate = false;
         if outcome != Err(Fault::Unreachable) {
             self.crashed_epoch = None;
@@ -287,24 +287,24 @@ impl Machine {
     }
 
     /// The outcome of [`Step::Heartbeat`].
-    pub(super) fn on_heartbeat(&mut self, now: Monotonic, sent: Heartbeat, outcome: Result<Verdict, Fault>) {
+    pub(super) fn on_heartbeat(&mut self, now: Monotonic, sent: Heartbeat, outcome: Result<HeartbeatResult, Fault>) {
         match outcome {
-            Ok(verdict) => self.on_verdict(now, sent, verdict),
+            Ok(result) => self.on_heartbeat_result(now, sent, result),
             Err(Fault::Refused(ResponseError::StaleBrokerEpoch | ResponseError::BrokerIdNotRegistered)) => {
                 self.ending = Some(Ending::Replaced);
             }
-            Err(_) if sent.wants_shutdown && self.is_cut_off(now) => self.ending = Some(Ending::Abandoned),
+            Err(_) if sent.wants_shutdown && self.is_session_expired(now) => self.ending = Some(Ending::Abandoned),
             Err(_) => (self.accepted, self.not_before) = (None, now.after(self.interval.min(POLL_INTERVAL))),
         }
     }
 
-    fn on_verdict(&mut self, now: Monotonic, sent: Heartbeat, verdict: Verdict) {
-        if verdict.may_shut_down {
+    fn on_heartbeat_result(&mut self, now: Monotonic, sent: Heartbeat, result: HeartbeatResult) {
+        if result.may_shut_down {
             // If this broker has not requested the shutdown, another process has ended its session.
             self.ending = Some(if sent.wants_shutdown { Ending::Granted } else { Ending::Replaced });
         }
         (self.reported_failures, self.unreported_since) = (sent.failed_dirs.len(), None);
-        (self.is_fenced, self.contact, self.accepted) = (verdict.is_fenced, now, Some(sent));
+        (self.is_fenced, self.contact, self.accepted) = (result.is_fenced, now, Some(sent));
         self.not_before = now.after(HEARTBEAT_GAP_MIN);
     }
 }

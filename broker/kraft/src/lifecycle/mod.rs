@@ -19,7 +19,7 @@ use thalweg_metadata::{AdvertisedListener, MetadataImage, feature};
 use thalweg_runtime::first_of;
 use uuid::Uuid;
 
-use self::machine::{Ending, Facts, Heartbeat, Machine, Offer, Step};
+use self::machine::{Ending, LocalState, Heartbeat, Machine, RegistrationData, Step};
 use self::report::FailureLog;
 use self::request::{Failure, Requests, Storage};
 use self::session::SessionFile;
@@ -115,17 +115,17 @@ impl Registration {
         let io = &self.member.io;
         let ending = loop {
             let changed = first_of(self.changed.notified(), self.progress.changed());
-            let facts = self.facts();
-            let step = self.machine.borrow_mut().next(io.now(), &facts);
+            let local_state = self.local_state();
+            let step = self.machine.borrow_mut().next(io.now(), &local_state);
             self.member
                 .host()
-                .inspect(|host| host.set_not_ready(report::obstacle(&self.machine.borrow(), io.now())));
+                .inspect(|host| host.set_not_ready(report::not_ready_reason(&self.machine.borrow(), io.now())));
             match step {
                 Step::Register => self.register(previous_epoch).await,
                 Step::EndSession(heartbeat) => self.end_session(&heartbeat).await,
                 Step::Heartbeat(heartbeat) => self.heartbeat(heartbeat).await,
                 Step::Wait(until) => {
-                    let failed = self.directories.more_failed_than(facts.failed_dirs.len());
+                    let failed = self.directories.more_failed_than(local_state.failed_dirs.len());
                     first_of(io.sleep_until(until), first_of(changed, failed)).await;
                 }
                 Step::End(ending) => break ending,
@@ -134,11 +134,11 @@ impl Registration {
         self.end(ending);
     }
 
-    fn facts(&self) -> Facts {
+    fn local_state(&self) -> LocalState {
         let (image, id) = (self.member.metadata.image(), self.member.broker_id());
         let is_prepared = self.listeners.borrow().is_some();
-        Facts {
-            offer: is_prepared.then(|| self.offer()),
+        LocalState {
+            registration_data: is_prepared.then(|| self.registration_data()),
             offset: self.progress.offset(),
             is_stopping: self.is_stopping.get(),
             is_awaited: image
@@ -159,19 +159,19 @@ impl Registration {
 
     /// The contents of the registration. The first one is sent before there is an image or an open listener,
     /// so it uses the controller's ApiVersions response and `server.properties`.
-    fn offer(&self) -> Offer {
+    fn registration_data(&self) -> RegistrationData {
         if let Some(listeners) = self.listeners.borrow().clone() {
             let image = self.member.metadata.image();
-            return Offer { listeners, features: features::announced(|name| image.feature_level(name)) };
+            return RegistrationData { listeners, features: features::announced(|name| image.feature_level(name)) };
         }
         let versions = self.member.quorum.controller_versions();
         let level = |name: &str| versions.as_ref().map_or(0, |versions| features::finalized(versions, name));
-        Offer { listeners: configured_listeners(&self.member.config), features: features::announced(level) }
+        RegistrationData { listeners: configured_listeners(&self.member.config), features: features::announced(level) }
     }
 
     async fn register(&self, previous_epoch: i64) {
         let storage = Storage { usable_dirs: self.directories.usable(), previous_epoch };
-        let outcome = self.requests.register(&storage, || self.offer()).await;
+        let outcome = self.requests.register(&storage, || self.registration_data()).await;
         let (id, now, is_first) =
             (self.member.broker_id(), self.member.io.now(), self.machine.borrow().epoch().is_none());
         match &outcome {

@@ -12,14 +12,14 @@ use crate::bounds::lifecycle::FAILURE_REASONS_MAX;
 
 pub(super) const UNREGISTERED: NotReady = NotReady("the broker is not registered with the controller");
 const FENCED: NotReady = NotReady("the broker is fenced");
-const CUT_OFF: NotReady =
+const SESSION_EXPIRED: NotReady =
     NotReady("no controller has accepted a heartbeat for longer than broker.session.timeout.ms");
 
 /// Why the broker is not ready.
-pub(super) fn obstacle(machine: &Machine, now: Monotonic) -> Option<NotReady> {
+pub(super) fn not_ready_reason(machine: &Machine, now: Monotonic) -> Option<NotReady> {
     match machine.epoch() {
         None => Some(UNREGISTERED),
-        Some(_) if machine.is_cut_off(now) => Some(CUT_OFF),
+        Some(_) if machine.is_session_expired(now) => Some(SESSION_EXPIRED),
         Some(_) => machine.is_fenced().then_some(FENCED),
     }
 }

@@ -12,7 +12,7 @@ use thalweg_messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use thalweg_metadata::AdvertisedListener;
 use uuid::Uuid;
 
-use super::machine::{Fault, Heartbeat, Offer, Verdict};
+use super::machine::{Fault, Heartbeat, RegistrationData, HeartbeatResult};
 use crate::channel::{Api, Channel, ChannelError};
 use crate::features::{self, FeatureRange};
 use crate::member::Member;
@@ -65,22 +65,22 @@ impl Requests {
         self.member.kraft.session_timeout / 2
     }
 
-    /// Registers, and returns the broker epoch and the registered contents. `offer` is called once a
+    /// Registers, and returns the broker epoch and the registered contents. `registration_data` is called once a
     /// controller has reported the cluster's feature levels.
     pub(super) async fn register(
         &self,
         storage: &Storage,
-        offer: impl Fn() -> Offer,
-    ) -> Result<(i64, Offer), Failure> {
-        let offered = RefCell::new(offer());
+        registration_data: impl Fn() -> RegistrationData,
+    ) -> Result<(i64, RegistrationData), Failure> {
+        let registered_data = RefCell::new(registration_data());
         let request = |_| {
-            offered.replace(offer());
-            registration(&self.member, storage, &offered.borrow())
+            registered_data.replace(registration_data());
+            registration(&self.member, storage, &registered_data.borrow())
         };
         let error_code = |response: &BrokerRegistrationResponse| response.error_code;
         let response = self.channel.call(REGISTRATION, self.timeout(), request, error_code).await?;
         match ResponseError::try_from_code(response.error_code) {
-            None => Ok((response.broker_epoch, offered.into_inner())),
+            None => Ok((response.broker_epoch, registered_data.into_inner())),
             Some(ResponseError::UnsupportedVersion) => Err(self.feature_refusal()),
             Some(error) => Err(self.refusal(error)),
         }
@@ -101,7 +101,7 @@ impl Requests {
         }
     }
 
-    pub(super) async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Verdict, Failure> {
+    pub(super) async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatResult, Failure> {
         let request = |version| BrokerHeartbeatRequest {
             broker_id: self.member.broker_id(),
             broker_epoch: heartbeat.epoch,
@@ -114,7 +114,7 @@ impl Requests {
         let error_code = |response: &BrokerHeartbeatResponse| response.error_code;
         let response = self.channel.call(HEARTBEAT, self.timeout(), request, error_code).await?;
         match ResponseError::try_from_code(response.error_code) {
-            None => Ok(Verdict { is_fenced: response.is_fenced, may_shut_down: response.should_shut_down }),
+            None => Ok(HeartbeatResult { is_fenced: response.is_fenced, may_shut_down: response.should_shut_down }),
             Some(error) => Err(self.refusal(error)),
         }
     }
@@ -127,7 +127,7 @@ impl Requests {
     }
 }
 
-fn registration(member: &Member, storage: &Storage, offer: &Offer) -> BrokerRegistrationRequest {
+fn registration(member: &Member, storage: &Storage, registration_data: &RegistrationData) -> BrokerRegistrationRequest {
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let listener = |at: &AdvertisedListener| {
         let listener =
@@ -144,8 +144,8 @@ fn registration(member: &Member, storage: &Storage, offer: &Offer) -> BrokerRegi
         .with_broker_id(member.broker_id().into())
         .with_cluster_id(text(member.cluster_id()))
         .with_incarnation_id(member.incarnation_id())
-        .with_listeners(offer.listeners.iter().map(listener).collect())
-        .with_features(offer.features.iter().map(feature).collect())
+        .with_listeners(registration_data.listeners.iter().map(listener).collect())
+        .with_features(registration_data.features.iter().map(feature).collect())
         .with_rack(member.config.rack.as_deref().map(text))
         .with_log_dirs(storage.usable_dirs.clone())
         .with_previous_broker_epoch(storage.previous_epoch)

@@ -322,7 +322,7 @@ fn catch_up_waits_for_a_probe_sent_after_the_call_and_then_for_the_image() {
 }
 
 /// Applies one random event to the quorum. `id` is unique for each.
-fn disturb(leader: &mut Leader, random: &mut Prng, id: u128) {
+fn inject_event(leader: &mut Leader, random: &mut Prng, id: u128) {
     let is_open = leader.is_in_transaction(leader.end());
     match random.below(12) {
         0..=2 => leader.append(
@@ -355,7 +355,7 @@ fn simulate(seed: u64) -> (usize, usize) {
     let (mut truncations, mut snapshots) = (0, 0);
     for round in 100..140 {
         (0..random.below(4))
-            .for_each(|event| disturb(&mut leader, &mut random, round * 4 + u128::from(event)));
+            .for_each(|event| inject_event(&mut leader, &mut random, round * 4 + u128::from(event)));
         if random.below(8) == 0 {
             subject.observer.abandon_snapshot();
         }

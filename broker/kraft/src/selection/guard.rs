@@ -11,7 +11,7 @@ use thalweg_engine::handover::{GUARD_NAME, KRAFT_MARK_NAME};
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
 
-use super::{QUORUM_STATE, ROLES, Roles, is_told_to_be_standalone, split};
+use super::{QUORUM_STATE, ROLES, Roles, is_explicitly_standalone, split};
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
@@ -24,7 +24,7 @@ pub const DIRECTORY_GUARD: Selector =
 fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     let roles = Roles::of(config);
     // Without `process.roles`, a Kafka broker runs in ZooKeeper mode, and configures a quorum only to migrate to it.
-    if is_told_to_be_standalone(config) || roles == Roles::None && config.cluster.zookeeper_connect.is_some()
+    if is_explicitly_standalone(config) || roles == Roles::None && config.cluster.zookeeper_connect.is_some()
     {
         return Ok(());
     }
@@ -77,7 +77,7 @@ fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
 fn kafkas_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
     // A standalone broker does not open `metadata.log.dir`, so that directory is not checked if standalone
     // mode is explicitly configured.
-    let separate = split::metadata_log_dir(config).filter(|_| !is_told_to_be_standalone(config));
+    let separate = split::metadata_log_dir(config).filter(|_| !is_explicitly_standalone(config));
     let mut logs = dirs.iter().chain(&separate).map(|dir| dir.join(METADATA_LOG));
     let log = logs.find(|log| log.join(QUORUM_STATE).exists())?;
     let in_cluster = match Roles::of(config) {
@@ -96,7 +96,7 @@ fn kafkas_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
 /// The error message for a directory in which Thalweg has run as a KRaft broker.
 fn brokers_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
     let is_marked = |dir: &&PathBuf| [KRAFT_MARK_NAME, GUARD_NAME].iter().any(|name| dir.join(name).exists());
-    let dir = dirs.iter().find(is_marked).filter(|_| !is_told_to_be_standalone(config))?;
+    let dir = dirs.iter().find(is_marked).filter(|_| !is_explicitly_standalone(config))?;
     Some(format!(
         "{} belongs to a broker of a KRaft cluster, and {ROLES}=broker is not set. Set it, with that cluster's controllers. To leave \
          the cluster for good with this broker's replicas, but without topic settings and ACLs, set cluster.mode=standalone",

@@ -54,12 +54,12 @@ impl Roles {
 }
 
 /// Whether standalone mode is explicitly configured, which overrides any cluster settings.
-fn is_told_to_be_standalone(config: &BrokerConfig) -> bool {
+fn is_explicitly_standalone(config: &BrokerConfig) -> bool {
     config.cluster.mode == "standalone"
 }
 
 fn claims(config: &BrokerConfig) -> bool {
-    config.cluster.mode == MODE || Roles::of(config) == Roles::Broker && !is_told_to_be_standalone(config)
+    config.cluster.mode == MODE || Roles::of(config) == Roles::Broker && !is_explicitly_standalone(config)
 }
 
 fn check(config: &BrokerConfig) -> Result<(), ConfigError> {

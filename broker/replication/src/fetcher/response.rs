@@ -62,7 +62,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     replica.is_append_failing.set(false);
     replica.lag.set((data.high_watermark - log.end()).max(0));
     if diverges {
-        // It may take further truncations until the log is a prefix of the leader's.
+        // Fetch again: further truncations may be needed until the log is a prefix of the leader's.
         return Next::Continue;
     }
     let verified_end = replica.unverified_from.get().unwrap_or(i64::MAX);

@@ -15,16 +15,16 @@ use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::volume::Volume;
 
-use super::lost_log::Remedy;
+use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, metadata_role};
 use crate::bounds::{KAFKA_SESSION_TIMEOUT, LOG_CREATION_BACKOFF};
 use crate::early::EarlyReplication;
 use crate::leadership::Assignment;
 use crate::replica::Replica;
-use crate::standing::Standing;
+use crate::electability::Electability;
 
 /// Why a replica does not take its role.
-pub(super) enum Obstacle {
+pub(super) enum OfflineReason {
     DirectoryFailed(String),
     Damaged(String),
     /// The disk is full. This stops a leader while another ISR member is alive, and any replica whose
@@ -59,23 +59,23 @@ pub(super) struct Offline {
     /// a failed one would have expired.
     pub successor_known_at: Monotonic,
     /// The next step if the replica has lost its log.
-    pub remedy: Remedy,
+    pub recovery_action: RecoveryAction,
 }
 
 /// The reason why the replica cannot take its role, if any. `may_be_empty`: the partition is new, or its
 /// leader was elected uncleanly.
-pub(super) fn obstacle(
+pub(super) fn offline_reason(
     replicas: &ReplicaManager,
     id: PartitionId,
     assignment: &Assignment,
     may_be_empty: bool,
-) -> Option<Obstacle> {
+) -> Option<OfflineReason> {
     let image = replicas.metadata.image();
     let broker_id = image.broker.id;
     let (is_replicated, is_in_isr) = (assignment.replicas.len() > 1, assignment.isr.contains(&broker_id));
     let follows_log = replicas.follows_metadata_log();
     if follows_log && metadata_role::is_tiered(&image, id) {
-        return Some(Obstacle::Tiered);
+        return Some(OfflineReason::Tiered);
     }
     let name = |topic: &str| TopicPartition { topic: topic.to_owned(), partition: id.index };
     if replicas.storage.log(id).is_none()
@@ -83,50 +83,50 @@ pub(super) fn obstacle(
         && let Err(failure) = replicas.storage.check_links(&name(&topic.name))
     {
         // The partition directory is a broken symbolic link. The log is not lost: it comes back with the link's target.
-        return Some(Obstacle::NotCreated(failure.to_string()));
+        return Some(OfflineReason::NotCreated(failure.to_string()));
     }
-    let standing = Standing::of(&image, id);
+    let electability = Electability::of(&image, id);
     let is_lost = lacks_records(replicas, id)
         && is_replicated
-        && (is_in_isr || standing.is_reserve && !standing.may_rebuild)
+        && (is_in_isr || electability.is_fallback_leader && !electability.may_rebuild)
         && !may_be_empty
-        && remedy(replicas, id) != Remedy::Create
+        && recovery_action(replicas, id) != RecoveryAction::Create
         && !may_be_on_offline_directory(replicas, id);
     if is_lost && !Canary::EmptyReplicaLeads.is_active() {
-        return Some(Obstacle::LogLost);
+        return Some(OfflineReason::LogLost);
     }
     let log = replicas.storage.log(id)?;
     if let Some(failure) = log.volume().failure() {
-        return Some(Obstacle::DirectoryFailed(failure.to_string()));
+        return Some(OfflineReason::DirectoryFailed(failure.to_string()));
     }
     if let Some(corruption) =
         log.corruption().filter(|_| is_replicated && !Canary::DamagedReplicaLeads.is_active())
     {
-        return Some(Obstacle::Damaged(corruption.to_string()));
+        return Some(OfflineReason::Damaged(corruption.to_string()));
     }
     let is_successor = |id: &i32| *id != broker_id && image.live_broker(*id).is_some();
     let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
     let replica = replicas.table.get(id);
     let needs_new_epoch = match &replica {
-        _ if follows_log => is_replicated && replicas.restrictions.is_spent(id, assignment.leader_epoch),
+        _ if follows_log => is_replicated && replicas.restrictions.is_epoch_retired(id, assignment.leader_epoch),
         Some(replica) => replica.early.needs_new_epoch(assignment),
         None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
     };
     if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
         // A KRaft controller elects this replica again if there is no other.
         let can_hand_over = follows_log || can_hand_over && is_successor_known(replicas, id);
-        return Some(Obstacle::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
+        return Some(OfflineReason::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
     let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
     if is_truncating && !log.has_room() {
-        return Some(Obstacle::DiskFull);
+        return Some(OfflineReason::DiskFull);
     }
     // The last member of the ISR keeps serving the readable part of a corrupt log.
     let damage = replicas.damage.borrow().get(&id).cloned();
-    if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr && !standing.is_last_reserve) {
-        return Some(Obstacle::Damaged(damage));
+    if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr && !electability.is_last_fallback_leader) {
+        return Some(OfflineReason::Damaged(damage));
     }
-    (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(Obstacle::DiskFull)
+    (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(OfflineReason::DiskFull)
 }
 
 /// Whether another ISR member is known to be alive. A crashed broker stays registered until its session
@@ -150,16 +150,16 @@ pub(super) fn may_be_on_offline_directory(replicas: &ReplicaManager, id: Partiti
             && metadata_role::is_directory_online(&replicas.metadata.image(), id))
 }
 
-pub(super) fn remedy(replicas: &ReplicaManager, id: PartitionId) -> Remedy {
-    replicas.offline.borrow().get(&id).map_or(Remedy::Wait, |offline| offline.remedy)
+pub(super) fn recovery_action(replicas: &ReplicaManager, id: PartitionId) -> RecoveryAction {
+    replicas.offline.borrow().get(&id).map_or(RecoveryAction::Wait, |offline| offline.recovery_action)
 }
 
-fn refuses(obstacle: &Obstacle, remedy: Remedy) -> bool {
-    match obstacle {
-        Obstacle::LogLost => remedy != Remedy::HandOver,
+fn refuses(offline_reason: &OfflineReason, recovery_action: RecoveryAction) -> bool {
+    match offline_reason {
+        OfflineReason::LogLost => recovery_action != RecoveryAction::HandOver,
         // The controller bumps the epoch when it removes failed brokers from the ISR. Kafka's controller may
         // process a refusal only after that, and would then take the last ISR member offline.
-        Obstacle::EpochUsed { can_hand_over, .. } => *can_hand_over,
+        OfflineReason::EpochUsed { can_hand_over, .. } => *can_hand_over,
         _ => true,
     }
 }
@@ -168,12 +168,12 @@ fn refuses(obstacle: &Obstacle, remedy: Remedy) -> bool {
 pub(super) fn take_offline(
     replicas: &ReplicaManager,
     role: &RoleAssignment,
-    obstacle: &Obstacle,
+    offline_reason: &OfflineReason,
 ) -> Result<(), ResponseError> {
-    let remedy = remedy(replicas, role.id);
-    let is_refused = refuses(obstacle, remedy);
+    let recovery_action = recovery_action(replicas, role.id);
+    let is_refused = refuses(offline_reason, recovery_action);
     let backoff =
-        if matches!(obstacle, Obstacle::NotCreated(_)) { LOG_CREATION_BACKOFF } else { Duration::ZERO };
+        if matches!(offline_reason, OfflineReason::NotCreated(_)) { LOG_CREATION_BACKOFF } else { Duration::ZERO };
     let retry_at = replicas.io.now().after(backoff);
     let known_at = replicas.offline.borrow().get(&role.id).map(|offline| offline.successor_known_at);
     let session_timeout = replicas.config.cluster.session_timeout.max(KAFKA_SESSION_TIMEOUT);
@@ -184,16 +184,16 @@ pub(super) fn take_offline(
         name: role.name.clone(),
         assignment: role.assignment.clone(),
         is_refused,
-        has_directory_failed: matches!(obstacle, Obstacle::DirectoryFailed(_)),
+        has_directory_failed: matches!(offline_reason, OfflineReason::DirectoryFailed(_)),
         is_new: role.is_new,
-        remedy,
+        recovery_action,
     };
     let before = replicas.offline.borrow_mut().insert(role.id, offline);
     if before.as_ref().is_none_or(|before| before.is_refused != is_refused) {
         replicas.has_eligibility_changed.set(true);
     }
     if before.is_none() {
-        tracing::warn!("The replica of {} on this broker is offline: {obstacle}.", role.name);
+        tracing::warn!("The replica of {} on this broker is offline: {offline_reason}.", role.name);
     }
     if is_refused { Err(ResponseError::KafkaStorageError) } else { Ok(()) }
 }
@@ -220,7 +220,7 @@ pub(super) fn latest_assignment(
 }
 
 /// The leaders on this shard that should give up leadership because their disks are full or their logs are corrupt.
-pub(super) fn unfit_leaders(replicas: &ReplicaManager) -> Vec<PartitionId> {
+pub(super) fn leaders_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
     let has_room = |volume: &Rc<Volume>| volume.has_room_everywhere();
     // This avoids checking thousands of healthy leaders every second.
     if replicas.damage.borrow().is_empty() && replicas.storage.volumes().iter().all(has_room) {
@@ -228,7 +228,7 @@ pub(super) fn unfit_leaders(replicas: &ReplicaManager) -> Vec<PartitionId> {
     }
     let is_unfit = |replica: &Rc<Replica>| {
         let found =
-            replica.as_leader(|leadership| obstacle(replicas, replica.id, leadership.assignment(), false));
+            replica.as_leader(|leadership| offline_reason(replicas, replica.id, leadership.assignment(), false));
         found.flatten().is_some()
     };
     replicas.table.leaders().into_iter().filter(is_unfit).map(|replica| replica.id).collect()
@@ -246,41 +246,41 @@ pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
         else {
             return false;
         };
-        let would_refuse = match obstacle(replicas, *id, &now, false) {
-            Some(obstacle) => refuses(&obstacle, offline.remedy),
+        let would_refuse = match offline_reason(replicas, *id, &now, false) {
+            Some(offline_reason) => refuses(&offline_reason, offline.recovery_action),
             None => replicas.storage.log(*id).is_none() && !can_create,
         };
         let is_due = replicas.io.now() >= offline.retry_at;
-        is_due && (would_refuse != offline.is_refused || offline.remedy == Remedy::Create && can_create)
+        is_due && (would_refuse != offline.is_refused || offline.recovery_action == RecoveryAction::Create && can_create)
     };
     replicas.has_eligibility_changed.take()
         || replicas.offline.borrow().iter().any(is_different)
-        || !unfit_leaders(replicas).is_empty()
+        || !leaders_to_resign(replicas).is_empty()
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for OfflineReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::DirectoryFailed(cause) => write!(f, "its log directory has failed: {cause}"),
-            Obstacle::Damaged(cause) => write!(
+            OfflineReason::DirectoryFailed(cause) => write!(f, "its log directory has failed: {cause}"),
+            OfflineReason::Damaged(cause) => write!(
                 f,
                 "its log is damaged: {cause}. Stop the broker, move the partition's directory out of log.dirs and restart the broker. \
                  It then fetches the log from the leader"
             ),
-            Obstacle::DiskFull => {
+            OfflineReason::DiskFull => {
                 write!(f, "its disk is full, so leadership moves to another in-sync replica. Free disk space")
             }
-            Obstacle::LogLost => write!(
+            OfflineReason::LogLost => write!(
                 f,
                 "the controller may elect it, but its log is missing or incomplete, for example after a disk replacement or the restore of an older copy. It rejoins as a follower once another replica is elected"
             ),
-            Obstacle::EpochUsed { epoch, .. } => write!(
+            OfflineReason::EpochUsed { epoch, .. } => write!(
                 f,
                 "the controller has missed this broker's restart, and followers may have records of leader epoch {epoch} that it lacks. \
                  It rejoins once the controller has elected a leader in a new epoch"
             ),
-            Obstacle::NotCreated(cause) => write!(f, "its log cannot be created: {cause}"),
-            Obstacle::Tiered => write!(
+            OfflineReason::NotCreated(cause) => write!(f, "its log cannot be created: {cause}"),
+            OfflineReason::Tiered => write!(
                 f,
                 "its topic has remote.storage.enable=true, and Thalweg has no tiered storage. Reassign the partition to Kafka brokers"
             ),

@@ -115,7 +115,7 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
                 replicas.io.sleep(PROPOSAL_BACKOFF).await;
                 if is_open() {
                     replica.as_leader_mut(|leadership| leadership.end_proposal(None));
-                    settle(&replicas, &replica);
+                    on_leader_state_change(&replicas, &replica);
                 }
                 return;
             }
@@ -125,7 +125,7 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
 
 /// Handles a change of the leader's state: wakes waiting requests, advances the high watermark, and proposes
 /// to expand the ISR if possible.
-pub(super) fn settle(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
+pub(super) fn on_leader_state_change(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
     replica.changed.notify_all();
     replica.update_high_watermark(replicas.io.recent());
     maybe_expand(replicas, replica);
@@ -169,5 +169,5 @@ async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replic
         leadership.end_proposal(confirmed);
         log_expansion(&replica, &before.isr, &leadership.assignment().isr);
     }
-    settle(&replicas, &replica);
+    on_leader_state_change(&replicas, &replica);
 }

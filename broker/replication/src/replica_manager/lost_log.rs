@@ -34,12 +34,12 @@ use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
 use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
 use crate::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
-use crate::standing::Standing;
+use crate::electability::Electability;
 use choice::{Choice, LogEnd};
 
 /// The next step for a replica that has lost its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(super) enum RecoveryAction {
     Wait,
     /// No other replica has more records, so this one continues with its own log, or an empty one.
     Create,
@@ -59,7 +59,7 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
             replicas.io.sleep(DISK_CHECK_INTERVAL).await;
             // Before the connector has its settings, every replica would seem unreachable.
             if !replicas.connector.is_pending() {
-                survey(&replicas, &mut reported, &mut unelected).await;
+                run_recovery_round(&replicas, &mut reported, &mut unelected).await;
             }
         }
         replicas.is_recovering.set(false);
@@ -69,7 +69,7 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
 
 /// Runs one round of recovery. `reported`: partitions whose unreachable replica has been logged. `unelected`:
 /// for how many consecutive rounds this broker has been ready to hand a partition over without being elected.
-async fn survey(
+async fn run_recovery_round(
     replicas: &Rc<ReplicaManager>,
     reported: &mut BTreeSet<PartitionId>,
     unelected: &mut BTreeMap<PartitionId, u32>,
@@ -91,9 +91,9 @@ async fn survey(
     for (id, name, now) in lost {
         let members = members(replicas, id, &now);
         let found = all_ends(replicas, id, &now, |broker| ends.get(&(name.clone(), broker)).copied());
-        let remedy = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch)) {
-            Ok(Choice::Lead) => Remedy::Create,
-            Ok(Choice::Wait) => Remedy::Wait,
+        let recovery_action = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch)) {
+            Ok(Choice::Lead) => RecoveryAction::Create,
+            Ok(Choice::Wait) => RecoveryAction::Wait,
             Ok(Choice::HandOverTo(best)) => {
                 if now.leader == broker_id {
                     tracing::warn!(
@@ -112,23 +112,23 @@ async fn survey(
                         );
                     }
                 }
-                Remedy::HandOver
+                RecoveryAction::HandOver
             }
             Err(unreachable) => {
                 if reported.insert(id) {
-                    let remedy = match replicas.follows_metadata_log() {
+                    let recovery_action = match replicas.follows_metadata_log() {
                         true => "set unclean.leader.election.enable=true for the topic",
                         false => "run an unclean leader election",
                     };
                     tracing::warn!(
                         "Partition {name} is offline: this broker has lost its log, and broker {unreachable}, which may have the records, \
-                         does not respond. Start that broker. If its data is lost too, {remedy}."
+                         does not respond. Start that broker. If its data is lost too, {recovery_action}."
                     );
                 }
-                Remedy::Wait
+                RecoveryAction::Wait
             }
         };
-        replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.remedy = remedy);
+        replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.recovery_action = recovery_action);
     }
     // The responses are ignored: the next round reads the outcome from the metadata.
     let proposals =
@@ -178,12 +178,12 @@ fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, To
     let mut lost = Vec::new();
     let mut offline = replicas.offline.borrow_mut();
     for (id, offline) in offline.iter_mut().filter(|(id, _)| eligibility::lacks_records(replicas, **id)) {
-        let is_reserve = Standing::of(&replicas.metadata.image(), *id).is_reserve;
-        let is_electable = |now: &Assignment| is_reserve || now.isr.contains(&broker_id);
+        let is_fallback_leader = Electability::of(&replicas.metadata.image(), *id).is_fallback_leader;
+        let is_electable = |now: &Assignment| is_fallback_leader || now.isr.contains(&broker_id);
         let now = eligibility::latest_assignment(replicas, *id, &offline.assignment);
         match now.filter(|now| is_electable(now) && [-1, broker_id].contains(&now.leader)) {
             Some(now) => lost.push((*id, offline.name.clone(), now)),
-            None => offline.remedy = Remedy::Wait,
+            None => offline.recovery_action = RecoveryAction::Wait,
         }
     }
     lost

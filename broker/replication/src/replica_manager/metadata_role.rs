@@ -17,12 +17,12 @@ use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards};
 use uuid::Uuid;
 
-use super::lost_log::Remedy;
+use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, eligibility, isr};
 use crate::bounds::ROLE_CHANGES_MAX;
 use crate::leadership::{Assignment, Registration};
 use crate::replica::{NO_LEADER, Replica};
-use crate::standing::Standing;
+use crate::electability::Electability;
 use crate::statistics::Reassigning;
 
 /// The reason why the broker applies a partition's state from the image.
@@ -41,19 +41,19 @@ pub enum Arrival {
 #[derive(Default)]
 pub(super) struct Restrictions {
     /// For each partition, a leader epoch in which this broker must not lead any more.
-    spent_epochs: RefCell<ByPartition<i32>>,
+    retired_epochs: RefCell<ByPartition<i32>>,
     /// Replicas whose logs may lack records that the controller assumes they have. They stay marked as lost
     /// until they are in the ISR.
     rebuilding: RefCell<HashSet<PartitionId>>,
 }
 
 impl Restrictions {
-    pub(super) fn spend_epoch(&self, id: PartitionId, leader_epoch: i32) {
-        self.spent_epochs.borrow_mut().insert(id, leader_epoch);
+    pub(super) fn retire_epoch(&self, id: PartitionId, leader_epoch: i32) {
+        self.retired_epochs.borrow_mut().insert(id, leader_epoch);
     }
 
-    pub(super) fn is_spent(&self, id: PartitionId, leader_epoch: i32) -> bool {
-        self.spent_epochs.borrow().get(&id) == Some(&leader_epoch)
+    pub(super) fn is_epoch_retired(&self, id: PartitionId, leader_epoch: i32) -> bool {
+        self.retired_epochs.borrow().get(&id) == Some(&leader_epoch)
     }
 
     pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
@@ -61,7 +61,7 @@ impl Restrictions {
     }
 
     pub(super) fn forget(&self, id: PartitionId) {
-        self.spent_epochs.borrow_mut().remove(&id);
+        self.retired_epochs.borrow_mut().remove(&id);
         self.rebuilding.borrow_mut().remove(&id);
     }
 }
@@ -118,7 +118,7 @@ fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
     let image = replicas.metadata.snapshot();
     for replica in replicas.table.leaders() {
         replica.as_leader_mut(|leadership| leadership.update_registrations(|id| registration(&image, id)));
-        isr::settle(replicas, &replica);
+        isr::on_leader_state_change(replicas, &replica);
     }
     for &leader in brokers {
         if let Some(endpoint) = endpoint(replicas, &image, leader)
@@ -146,7 +146,7 @@ pub(super) async fn update(
         && leader == replicas.broker_id()
         && !Canary::RestartedLeaderKeepsEpoch.is_active()
     {
-        replicas.restrictions.spend_epoch(id, leader_epoch);
+        replicas.restrictions.retire_epoch(id, leader_epoch);
     }
     track_rebuilding(replicas, &role, arrival);
     replicas.take_role(role).await
@@ -179,20 +179,20 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) ->
 /// Tracks whether the replica is rebuilding its log. An eligible leader replica stays marked as lost across a
 /// restart, which identifies an interrupted rebuild.
 fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: Arrival) {
-    let (id, standing) = (role.id, Standing::of(&replicas.metadata.image(), role.id));
+    let (id, electability) = (role.id, Electability::of(&replicas.metadata.image(), role.id));
     let is_in_isr = role.assignment.isr.contains(&replicas.broker_id());
     // A replica that is marked lost gets into the ISR only by catching up.
     let has_caught_up =
-        is_in_isr && standing.is_marked_lost && role.assignment.leader != replicas.broker_id();
+        is_in_isr && electability.is_marked_lost && role.assignment.leader != replicas.broker_id();
     // A partition's only replica has no source to rebuild from, and would stay marked as lost forever.
     let is_done = has_caught_up
         || role.assignment.replicas.len() == 1
-        || !is_in_isr && !standing.is_reserve
-        || eligibility::remedy(replicas, id) == Remedy::Create;
+        || !is_in_isr && !electability.is_fallback_leader
+        || eligibility::recovery_action(replicas, id) == RecoveryAction::Create;
     let may_be_partial = arrival == Arrival::AtStart
         || replicas.storage.log(id).is_none() && !role.is_new
         || replicas.storage.is_rewound(id);
-    let begins = may_be_partial && standing.is_marked_lost && standing.is_reserve;
+    let begins = may_be_partial && electability.is_marked_lost && electability.is_fallback_leader;
     let mut rebuilding = replicas.restrictions.rebuilding.borrow_mut();
     let has_changed = if is_done { rebuilding.remove(&id) } else { begins && rebuilding.insert(id) };
     if has_changed {
@@ -213,7 +213,7 @@ pub(super) fn update_within_epoch(
             leadership.update(assignment);
         });
         apply_min_isr(replicas, replica);
-        isr::settle(replicas, replica);
+        isr::on_leader_state_change(replicas, replica);
     } else if replicas.membership().is_some_and(|membership| membership.is_stopping())
         && !is_still_awaited(replicas, &assignment)
     {
@@ -244,7 +244,7 @@ pub(super) async fn retry(replicas: &Rc<ReplicaManager>) -> bool {
             replicas.undeleted.borrow_mut().remove(&id);
         }
     }
-    let (mut due, now) = (eligibility::unfit_leaders(replicas), replicas.io.now());
+    let (mut due, now) = (eligibility::leaders_to_resign(replicas), replicas.io.now());
     due.extend(
         replicas.offline.borrow().iter().filter(|(_, offline)| now >= offline.retry_at).map(|(id, _)| *id),
     );

@@ -48,7 +48,7 @@ pub struct Dependencies {
     /// Opens connections to other brokers.
     pub connector: Arc<Connector>,
     pub control_plane: Rc<dyn ControlPlane>,
-    /// None on a standalone broker.
+    /// The broker-wide replication state, or None on a standalone broker.
     pub membership: Option<Arc<Membership>>,
 }
 
@@ -59,7 +59,7 @@ pub struct ReplicaManager {
     metadata: Arc<Metadata>,
     connector: Arc<Connector>,
     control_plane: Rc<dyn ControlPlane>,
-    /// None on a standalone broker.
+    /// The broker-wide replication state, or None on a standalone broker.
     membership: Option<Arc<Membership>>,
     table: Rc<ReplicaTable>,
     fetchers: Fetchers,
@@ -138,7 +138,7 @@ impl ReplicaManager {
             .detach();
     }
 
-    /// None on a broker that does not replicate.
+    /// The broker-wide replication state, or None on a broker that does not replicate.
     pub fn membership(&self) -> Option<&Arc<Membership>> {
         self.membership.as_ref()
     }

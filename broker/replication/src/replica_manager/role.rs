@@ -15,7 +15,7 @@ use thalweg_metadata::log_options;
 use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards, scatter};
 
-use super::eligibility::{self, Obstacle};
+use super::eligibility::{self, OfflineReason};
 use super::{Arrival, ReplicaManager, isr, lost_log, metadata_role};
 use crate::bounds::ROLE_CHANGES_MAX;
 use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
@@ -52,7 +52,7 @@ pub struct RoleAssignment {
     pub is_new: bool,
     /// The leader was elected uncleanly: losing records is accepted.
     pub is_unclean: bool,
-    /// None if the leader is not alive.
+    /// The leader's address, or None if the leader is not alive.
     pub leader_endpoint: Option<Endpoint>,
     /// The options for the log, used if it has to be created.
     pub log_options: Arc<LogOptions>,
@@ -158,8 +158,8 @@ impl ReplicaManager {
         let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
         // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
         let log_lock = loop {
-            if let Some(obstacle) = eligibility::obstacle(self, role.id, &role.assignment, may_be_empty) {
-                return self.refuse(&role, &obstacle).await;
+            if let Some(offline_reason) = eligibility::offline_reason(self, role.id, &role.assignment, may_be_empty) {
+                return self.refuse(&role, &offline_reason).await;
             }
             let Some(replica) = &known else { break None };
             if is_same_epoch && membership.follows_metadata_log() {
@@ -237,20 +237,20 @@ impl ReplicaManager {
     async fn refuse(
         self: &Rc<Self>,
         role: &RoleAssignment,
-        obstacle: &Obstacle,
+        offline_reason: &OfflineReason,
     ) -> Result<(), ResponseError> {
         if let Some(replica) = self.table.get(role.id) {
             if replica.is_leader() && self.follows_metadata_log() {
                 // Stopping discards any ISR proposal in flight, so the replica must not lead in this epoch again.
-                self.restrictions.spend_epoch(role.id, replica.leader_epoch());
+                self.restrictions.retire_epoch(role.id, replica.leader_epoch());
             }
             replica.stop(role.assignment.leader_epoch);
             self.subscriptions.notify(&replica).await;
         }
-        if matches!(obstacle, Obstacle::LogLost) {
+        if matches!(offline_reason, OfflineReason::LogLost) {
             lost_log::start(self);
         }
-        eligibility::take_offline(self, role, obstacle)
+        eligibility::take_offline(self, role, offline_reason)
     }
 
     /// Opens the replica on the existing log, or on a new one.
@@ -275,7 +275,7 @@ impl ReplicaManager {
             self.storage.create(&role.name, role.id, options).await
         };
         let log = created.await.map_err(|error| {
-            let _refused = eligibility::take_offline(self, role, &Obstacle::NotCreated(error.to_string()));
+            let _refused = eligibility::take_offline(self, role, &OfflineReason::NotCreated(error.to_string()));
             ResponseError::KafkaStorageError
         })?;
         self.storage.accept_rewound(role.id).await;

@@ -22,7 +22,7 @@ struct Cluster {
     /// For each broker, the index of its image in the metadata log.
     applied: BTreeMap<i32, usize>,
     /// The outcomes of AlterPartition that are on their way to a leader.
-    answers: Vec<(i32, IsrProposal, IsrOutcome)>,
+    responses: Vec<(i32, IsrProposal, IsrOutcome)>,
     /// The brokers whose last shutdown was clean.
     clean: Vec<i32>,
 }
@@ -34,7 +34,7 @@ impl Cluster {
         world.messages.clear();
         let quorum = Quorum::new(world.state.clone());
         let mut cluster =
-            Cluster { world, quorum, applied: BTreeMap::new(), answers: Vec::new(), clean: Vec::new() };
+            Cluster { world, quorum, applied: BTreeMap::new(), responses: Vec::new(), clean: Vec::new() };
         (1..=BROKERS).for_each(|id| cluster.apply(id, 0));
         cluster
     }
@@ -51,7 +51,7 @@ impl Cluster {
         let (is_same_epoch, high_watermark) =
             (broker.epoch() == image.state.leader_epoch, broker.high_watermark);
         if !is_same_epoch {
-            self.world.take_on(id, image.state.clone());
+            self.world.take_role(id, image.state.clone());
         }
         let broker = self.world.brokers.get_mut(&id).unwrap();
         if let Some(Role::Leads(leadership)) = &mut broker.role {
@@ -60,7 +60,7 @@ impl Cluster {
             leadership.update_registrations(|id| image.brokers.get(&id).copied());
             // Restore the high watermark, which `take_role` has advanced without regard to the minimum ISR.
             broker.high_watermark = high_watermark;
-            broker.show(now);
+            broker.advance_high_watermark(now);
         }
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
                 let is_sent = self.world.prng.chance(0.9);
                 let outcome = is_sent.then(|| self.quorum.alter(from, &alteration));
                 let outcome = outcome.filter(|_| self.world.prng.chance(0.6)).unwrap_or(IsrOutcome::Failed);
-                self.answers.push((from, alteration, outcome));
+                self.responses.push((from, alteration, outcome));
             }
             Message::Fetch { from, broker_epoch, to, epoch, .. } => {
                 let registration = self.quorum.log[self.applied[&to]].brokers.get(&from).copied();
@@ -105,7 +105,7 @@ impl Cluster {
             Step::Repeat(_) => self.world.messages.push(Message::Alter { from: id, alteration: proposal }),
             Step::Withdraw => leadership.end_proposal(None),
         }
-        broker.show(self.world.now);
+        broker.advance_high_watermark(self.world.now);
     }
 
     /// Stops a broker. Its fetches in flight are still delivered.
@@ -134,7 +134,7 @@ impl Cluster {
         }
         (broker.runs, broker.broker_epoch) = (true, self.quorum.register(id, is_clean));
         // The broker's old requests have a stale broker epoch, and their responses were lost with the connections.
-        self.world.messages.retain(|message| !matches!(message, Message::Alter { from: it, .. } | Message::Answer { to: it, .. } if *it == id));
+        self.world.messages.retain(|message| !matches!(message, Message::Alter { from: it, .. } | Message::FetchResponse { to: it, .. } if *it == id));
         self.apply(id, self.quorum.log.len() - 1);
         if self.world.prng.chance(0.7) {
             self.quorum.unfence(id);
@@ -151,16 +151,16 @@ impl Cluster {
                 let message = self.world.messages.remove(at);
                 self.deliver(message);
             }
-            80..88 if !self.answers.is_empty() => {
-                let at = self.pick(self.answers.len());
-                let answer = self.answers.remove(at);
+            80..88 if !self.responses.is_empty() => {
+                let at = self.pick(self.responses.len());
+                let answer = self.responses.remove(at);
                 self.answer(answer);
             }
-            0..125 => self.world.ask(id),
+            0..125 => self.world.send_fetch(id),
             125..143 => self.world.produce(),
             143..165 => self.world.commit(id),
             165..177 => self.read_log(id),
-            177..181 => self.world.let_change(id),
+            177..181 => self.world.propose_isr(id),
             181..190 if runs => self.quorum.unfence(id),
             181..190 => self.start(id),
             190..192 if runs => self.stop(id),

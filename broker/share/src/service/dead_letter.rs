@@ -33,7 +33,7 @@ type Content = (Option<Vec<u8>>, Option<Vec<u8>>);
 impl SharePartitions {
     /// Starts the task that writes the dead letters of `partition`, if any are pending and the task is not running.
     pub(super) fn write_dead_letters(self: &Rc<Self>, partition: &Rc<SharePartition>) {
-        if partition.writes_dead_letters.get() || self.due_letters(partition).is_empty() {
+        if partition.writes_dead_letters.get() || self.pending_dead_letters(partition).is_empty() {
             return;
         }
         partition.writes_dead_letters.set(true);
@@ -46,7 +46,7 @@ impl SharePartitions {
         self.io.spawn("dead letters", task).detach();
     }
 
-    fn due_letters(&self, partition: &SharePartition) -> Vec<DeadLetters> {
+    fn pending_dead_letters(&self, partition: &SharePartition) -> Vec<DeadLetters> {
         let may_write = !partition.superseded.is_set() && !self.is_stopping.get();
         let letters = partition.if_loaded(|window| window.dead_letters(DEAD_LETTERS_MAX));
         letters.filter(|_| may_write).unwrap_or_default()
@@ -54,8 +54,8 @@ impl SharePartitions {
 
     async fn drain_dead_letters(self: &Rc<Self>, partition: &Rc<SharePartition>) {
         let mut backoff = DEAD_LETTER_BACKOFF_MIN;
-        while let letters @ [_, ..] = self.due_letters(partition).as_slice() {
-            match self.send_letters(partition, letters).await {
+        while let letters @ [_, ..] = self.pending_dead_letters(partition).as_slice() {
+            match self.send_dead_letters(partition, letters).await {
                 Ok(last) => {
                     backoff = DEAD_LETTER_BACKOFF_MIN;
                     let update = partition.if_loaded(|window| window.archive(up_to(letters, last))).flatten();
@@ -76,7 +76,7 @@ impl SharePartitions {
     }
 
     /// Writes as many of `letters` as fit in one batch. Returns the last offset that may now be archived.
-    async fn send_letters(
+    async fn send_dead_letters(
         self: &Rc<Self>,
         partition: &SharePartition,
         letters: &[DeadLetters],
@@ -94,7 +94,7 @@ impl SharePartitions {
             topic: &partition.log.name().topic,
             index: partition.key.partition,
         };
-        let mut batch = LetterBatch::new(source, destination.batch_bytes_max, self.io.wall_clock_ms());
+        let mut batch = DeadLetterBatch::new(source, destination.batch_bytes_max, self.io.wall_clock_ms());
         let offsets =
             letters.iter().flat_map(|one| (one.span.first..=one.span.last).map(move |offset| (offset, one)));
         let added = offsets.take_while(|(offset, one)| {
@@ -200,16 +200,16 @@ struct Source<'a> {
 }
 
 /// A batch of dead letters that is being built.
-struct LetterBatch<'a> {
+struct DeadLetterBatch<'a> {
     source: Source<'a>,
     records: BatchBuilder,
     bytes_max: usize,
     timestamp_ms: i64,
 }
 
-impl<'a> LetterBatch<'a> {
-    fn new(source: Source<'a>, bytes_max: usize, timestamp_ms: i64) -> LetterBatch<'a> {
-        LetterBatch { source, records: BatchBuilder::new(), bytes_max, timestamp_ms }
+impl<'a> DeadLetterBatch<'a> {
+    fn new(source: Source<'a>, bytes_max: usize, timestamp_ms: i64) -> DeadLetterBatch<'a> {
+        DeadLetterBatch { source, records: BatchBuilder::new(), bytes_max, timestamp_ms }
     }
 
     /// Adds a dead letter with Kafka's headers, and returns whether it fits. The first one always fits. As in

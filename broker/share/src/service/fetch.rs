@@ -44,7 +44,7 @@ pub struct ShareFetch {
     partitions: Vec<(PartitionId, Status)>,
     has_probed: bool,
     /// The id and wake-up signal of the fetch. Set once the fetch has to wait.
-    alarm: Option<(FetchId, Rc<Notify>)>,
+    wake_up: Option<(FetchId, Rc<Notify>)>,
 }
 
 impl ShareFetch {
@@ -57,7 +57,7 @@ impl ShareFetch {
     ) -> ShareFetch {
         let partitions = partitions.into_iter().map(|id| (id, Status::Probed(Probed::Blocked))).collect();
         let (service, session) = (Rc::clone(service), Arc::clone(session));
-        ShareFetch { service, session, limits, partitions, has_probed: false, alarm: None }
+        ShareFetch { service, session, limits, partitions, has_probed: false, wake_up: None }
     }
 
     /// Checks each partition without an error for available records, and loads its state if necessary. With
@@ -116,7 +116,7 @@ impl ShareFetch {
             .map(|at| (self.service.owning_shard(self.partitions[at].0), at))
             .collect();
         let (demand, partition_bytes_max) = (self.limits.demand, bytes_max / readable.len().max(1));
-        let mut budget = Budget { demand, partition_bytes_max, is_untouched: true, waiter: self.waiter() };
+        let mut budget = Budget { demand, partition_bytes_max, is_unused: true, waiter: self.waiter() };
         let mut has_result = false;
         for run in readable.chunk_by(|one, next| one.0 == next.0) {
             if budget.demand.records_max <= 0 {
@@ -139,11 +139,11 @@ impl ShareFetch {
     /// Resolves when another probe may find more records. The first call returns at once, so that the next
     /// probe registers the fetch as a waiter.
     pub async fn wait(&mut self) {
-        let Some((_, alarm)) = &self.alarm else {
-            self.alarm = Some(self.service.alarms.add(self.service.id));
+        let Some((_, wake_up)) = &self.wake_up else {
+            self.wake_up = Some(self.service.wake_ups.add(self.service.id));
             return;
         };
-        alarm.notified().await;
+        wake_up.notified().await;
     }
 
     /// Record bytes that have been acquired.
@@ -166,14 +166,14 @@ impl ShareFetch {
     }
 
     fn waiter(&self) -> Option<FetchId> {
-        self.alarm.as_ref().map(|(fetch, _)| *fetch)
+        self.wake_up.as_ref().map(|(fetch, _)| *fetch)
     }
 
     /// Leaves the wait queues of the partitions. If the fetch was woken for records that it has not acquired,
     /// the next waiter is woken.
     fn stop_waiting(&mut self) {
-        let Some((fetch, _)) = self.alarm.take() else { return };
-        self.service.alarms.remove(fetch);
+        let Some((fetch, _)) = self.wake_up.take() else { return };
+        self.service.wake_ups.remove(fetch);
         let queued = self.partitions.iter().filter(|(_, status)| matches!(status, Status::Probed(_)));
         let queued =
             queued.map(|(id, _)| (self.service.owning_shard(*id), (Arc::clone(&self.session), *id, fetch)));

@@ -40,7 +40,7 @@ use thalweg_runtime::{LogLimiter, Shard};
 pub use fetch::{FetchLimits, Fetched, ShareFetch};
 use partition::SharePartition;
 pub use read::Delivery;
-use waiter::Alarms;
+use waiter::WakeUps;
 
 use crate::session::ShareSessions;
 use crate::window::Rules;
@@ -92,7 +92,7 @@ pub struct SharePartitions {
     control_plane: Rc<dyn ControlPlane>,
     share_state: Rc<ShareCoordinator>,
     partitions: RefCell<BTreeMap<Key, Rc<SharePartition>>>,
-    alarms: Alarms,
+    wake_ups: WakeUps,
     /// Connections to the leaders of dead-letter partitions.
     leaders: PeerPool,
     counters: RefCell<ShareStatistics>,
@@ -126,7 +126,7 @@ impl SharePartitions {
             control_plane,
             share_state,
             partitions: RefCell::default(),
-            alarms: Alarms::default(),
+            wake_ups: WakeUps::default(),
             leaders: PeerPool::default(),
             counters: RefCell::default(),
             is_sweeping: Cell::new(false),

@@ -66,7 +66,7 @@ pub(super) struct Budget {
     pub demand: Demand,
     pub partition_bytes_max: usize,
     /// Nothing has been acquired yet, so the first batch is returned even if it exceeds the byte limit.
-    pub is_untouched: bool,
+    pub is_unused: bool,
     pub waiter: Option<FetchId>,
 }
 
@@ -110,7 +110,7 @@ impl SharePartitions {
             let taken = self.take(&session, id, budget).await;
             if let Ok(Some(delivery)) = &taken {
                 budget.demand.records_max -= delivery.count();
-                budget.is_untouched &= delivery.acquired.is_empty();
+                budget.is_unused &= delivery.acquired.is_empty();
             }
             results.push(taken);
         }
@@ -203,7 +203,7 @@ async fn read(
             Err(_) if read.bytes() > 0 => break,
             Err(error) => return Err(error),
         };
-        if slice.total_bytes == 0 || slice.total_bytes > room && !(budget.is_untouched && read.bytes() == 0) {
+        if slice.total_bytes == 0 || slice.total_bytes > room && !(budget.is_unused && read.bytes() == 0) {
             break;
         }
         let aborted = if isolation == Isolation::Committed {

@@ -42,26 +42,26 @@ pub(super) struct Waiter {
 
 /// The waiting fetches that began on this shard.
 #[derive(Default)]
-pub(super) struct Alarms {
+pub(super) struct WakeUps {
     last_number: Cell<u64>,
     waiting: RefCell<HashMap<u64, Rc<Notify>>>,
 }
 
-impl Alarms {
+impl WakeUps {
     pub(super) fn add(&self, origin: ShardId) -> (FetchId, Rc<Notify>) {
-        let (number, alarm) = (self.last_number.get() + 1, Rc::new(Notify::new()));
+        let (number, wake_up) = (self.last_number.get() + 1, Rc::new(Notify::new()));
         self.last_number.set(number);
-        self.waiting.borrow_mut().insert(number, Rc::clone(&alarm));
-        (FetchId { origin, number }, alarm)
+        self.waiting.borrow_mut().insert(number, Rc::clone(&wake_up));
+        (FetchId { origin, number }, wake_up)
     }
 
     pub(super) fn remove(&self, fetch: FetchId) {
         self.waiting.borrow_mut().remove(&fetch.number);
     }
 
-    fn ring(&self, fetch: FetchId) {
-        if let Some(alarm) = self.waiting.borrow().get(&fetch.number) {
-            alarm.notify_one();
+    fn notify_fetch(&self, fetch: FetchId) {
+        if let Some(wake_up) = self.waiting.borrow().get(&fetch.number) {
+            wake_up.notify_one();
         }
     }
 }
@@ -131,13 +131,13 @@ impl SharePartitions {
 
     fn wake(self: &Rc<Self>, fetch: FetchId) {
         if fetch.origin == self.id {
-            return self.alarms.ring(fetch);
+            return self.wake_ups.notify_fetch(fetch);
         }
         let service = Rc::clone(self);
         let call = async move {
             // A shard that has stopped has no fetch to wake.
             let _gone =
-                call_on(&service, fetch.origin, move |there| async move { there.alarms.ring(fetch) }).await;
+                call_on(&service, fetch.origin, move |there| async move { there.wake_ups.notify_fetch(fetch) }).await;
         };
         self.io.spawn("share fetch wake", call).detach();
     }

@@ -38,7 +38,7 @@ pub struct Acknowledgement {
 }
 
 impl Acknowledgement {
-    /// None if the range is empty, or the number of types does not fit it.
+    /// Creates an acknowledgement. None if the range is empty, or the number of types does not fit it.
     pub fn new(first: i64, last: i64, types: Vec<AcknowledgeType>) -> Option<Acknowledgement> {
         let count = last.checked_sub(first).filter(|_| first <= last)?.checked_add(1)?;
         let fits = types.len() == 1 || i64::try_from(types.len()) == Ok(count);

@@ -252,7 +252,7 @@ impl World {
         self.counts[2] += 1;
     }
 
-    /// With no more faults and members that accept everything, the queue empties.
+    /// Runs without faults, with members that accept every record, until the queue is empty.
     fn drain(&mut self) {
         self.reload();
         for _ in 0..2000 {

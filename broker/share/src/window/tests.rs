@@ -16,7 +16,7 @@ pub(super) const RULES: Rules = Rules {
 };
 
 /// First offset, last offset and delivery count.
-type Got = Vec<(i64, i64, i16)>;
+type Deliveries = Vec<(i64, i64, i16)>;
 
 /// A window over a log of batches of ten records.
 struct Queue {
@@ -44,18 +44,18 @@ impl Queue {
         Queue { window: Window::load(start, state, &RULES).unwrap(), log, rules: RULES, now: Monotonic(0) }
     }
 
-    fn demand(&mut self, member: &str, demand: Demand) -> Got {
+    fn demand(&mut self, member: &str, demand: Demand) -> Deliveries {
         let Some(from) = self.window.next_offset(&self.rules) else { return Vec::new() };
         let log = &self.log[self.log.partition_point(|batch| batch.span.last < from)..];
         let acquired = self.window.acquire((&member.into(), demand), (from, log), self.now, &self.rules);
         acquired.iter().map(|one| (one.first_offset, one.last_offset, one.delivery_count)).collect()
     }
 
-    fn fetch(&mut self, member: &str, records_max: i64) -> Got {
+    fn fetch(&mut self, member: &str, records_max: i64) -> Deliveries {
         self.demand(member, Demand { records_max, is_exact: false, batch_size: 500 })
     }
 
-    fn fetch_exactly(&mut self, member: &str, records_max: i64) -> Got {
+    fn fetch_exactly(&mut self, member: &str, records_max: i64) -> Deliveries {
         self.demand(member, Demand { records_max, is_exact: true, batch_size: 500 })
     }
 
@@ -71,7 +71,7 @@ impl Queue {
     }
 
     /// Acknowledges a range of records, and completes the write.
-    fn say(&mut self, member: &str, first: i64, last: i64, kind: AcknowledgeType) -> Update {
+    fn acknowledge_and_store(&mut self, member: &str, first: i64, last: i64, kind: AcknowledgeType) -> Update {
         let update = self.begin(member, &[(first, last, &[kind])]).unwrap().unwrap();
         self.window.complete(&update, true);
         update
@@ -109,7 +109,7 @@ fn record_limit_mode_is_exact_and_leaves_the_rest_of_the_batch_to_others() {
     let mut queue = Queue::new(2);
     assert_eq!(queue.fetch_exactly("a", 3), [(0, 2, 1)]);
     assert_eq!(queue.fetch_exactly("b", 9), [(3, 9, 1), (10, 11, 1)]);
-    queue.say("a", 0, 2, Release);
+    queue.acknowledge_and_store("a", 0, 2, Release);
     assert_eq!(queue.fetch_exactly("b", 2), [(0, 1, 2)]);
     assert_eq!(queue.fetch("a", 2), [(2, 2, 2), (12, 19, 1)]);
 }
@@ -129,9 +129,9 @@ fn the_finished_count_compensates_for_a_trailing_stored_start_offset() {
     let mut queue = Queue::new(3);
     queue.fetch("a", 30);
     let figures = |update: Update| (update.start_offset, update.finished);
-    assert_eq!(figures(queue.say("a", 0, 9, Accept)), (0, 10));
-    assert_eq!(figures(queue.say("a", 20, 24, Reject)), (10, 5));
-    assert_eq!(figures(queue.say("a", 10, 19, Accept)), (10, 15));
+    assert_eq!(figures(queue.acknowledge_and_store("a", 0, 9, Accept)), (0, 10));
+    assert_eq!(figures(queue.acknowledge_and_store("a", 20, 24, Reject)), (10, 5));
+    assert_eq!(figures(queue.acknowledge_and_store("a", 10, 19, Accept)), (10, 15));
     assert_eq!(queue.window.start_offset(), 25);
 }
 
@@ -139,11 +139,11 @@ fn the_finished_count_compensates_for_a_trailing_stored_start_offset() {
 fn the_lock_limit_counts_from_the_oldest_unfinished_record() {
     let mut queue = Queue::new(20);
     assert_eq!(queue.fetch("a", 500), [(0, 99, 1)]);
-    queue.say("a", 1, 99, Accept);
+    queue.acknowledge_and_store("a", 1, 99, Accept);
     assert_eq!(queue.fetch("b", 500), []);
-    queue.say("a", 0, 0, Release);
+    queue.acknowledge_and_store("a", 0, 0, Release);
     assert_eq!(queue.fetch("b", 500), [(0, 0, 2)], "what is in flight is delivered again, and nothing new");
-    queue.say("b", 0, 0, Accept);
+    queue.acknowledge_and_store("b", 0, 0, Accept);
     assert_eq!(queue.fetch("b", 500), [(100, 199, 1)]);
 }
 
@@ -153,9 +153,9 @@ fn an_acceptance_that_is_being_stored_frees_locks_but_does_not_move_the_start_of
     queue.fetch("a", 500);
     let first = queue.begin("a", &[(0, 99, &[Accept])]).unwrap().unwrap();
     assert_eq!(queue.fetch("b", 10), [(100, 109, 1)]);
-    queue.say("b", 100, 104, Accept);
+    queue.acknowledge_and_store("b", 100, 104, Accept);
     assert_eq!(
-        queue.say("b", 105, 109, Accept).start_offset,
+        queue.acknowledge_and_store("b", 105, 109, Accept).start_offset,
         0,
         "or a failure of the first would lose records"
     );
@@ -181,7 +181,7 @@ fn after_a_failed_write_the_member_still_holds_its_records() {
     let update = queue.begin("a", &[(0, 9, &[Accept])]).unwrap().unwrap();
     queue.window.complete(&update, false);
     assert_eq!(queue.fetch("b", 10), []);
-    queue.say("a", 0, 9, Accept);
+    queue.acknowledge_and_store("a", 0, 9, Accept);
     assert_eq!(queue.window.start_offset(), 10);
 }
 
@@ -218,9 +218,9 @@ fn errors_have_kafkas_codes_and_messages() {
     check(&mut queue, "a", 20, 25, InvalidRequest, "first offset in request is past");
     check(&mut queue, "a", 15, 25, InvalidRequest, "last offset in request is past");
     check(&mut queue, "b", 0, 4, InvalidRecordState, "not the owner of batch record");
-    queue.say("a", 10, 19, Accept);
+    queue.acknowledge_and_store("a", 10, 19, Accept);
     check(&mut queue, "a", 10, 19, InvalidRecordState, "The batch is not in the acquired state");
-    queue.say("a", 5, 9, Release);
+    queue.acknowledge_and_store("a", 5, 9, Release);
     check(&mut queue, "b", 0, 4, InvalidRecordState, "not the owner of offset");
     check(&mut queue, "a", 0, 5, InvalidRecordState, "The offset is not acquired");
 }
@@ -230,7 +230,7 @@ fn any_member_may_acknowledge_records_before_the_start_offset() {
     let mut queue = Queue::loaded(3, 15, &[]);
     assert_eq!(queue.begin("b", &[(0, 14, &[Release])]), Ok(None));
     assert_eq!(queue.fetch("a", 1), [(15, 19, 1)]);
-    assert_eq!(queue.say("a", 0, 19, Accept).batches, [stored(15, 19, 2, 1)]);
+    assert_eq!(queue.acknowledge_and_store("a", 0, 19, Accept).batches, [stored(15, 19, 2, 1)]);
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn a_shrunk_delivery_has_no_other_records() {
 fn a_read_covers_the_whole_batch_of_a_record_that_is_available_again() {
     let mut queue = Queue::new(3);
     queue.fetch("a", 30);
-    queue.say("a", 0, 29, Release);
+    queue.acknowledge_and_store("a", 0, 29, Release);
     let demand = Demand { records_max: 1, is_exact: true, batch_size: 1 };
     assert_eq!(queue.window.last_offset_needed(0, demand, &RULES), 29);
 }
@@ -298,7 +298,7 @@ fn deliveries_do_not_shrink_with_a_delivery_limit_of_two() {
     let mut queue = Queue::loaded(1, 0, &[stored(0, 9, 0, 1)]);
     queue.rules.deliveries_max = 2;
     assert_eq!(queue.fetch("a", 500), [(0, 9, 2)]);
-    assert_eq!(queue.say("a", 0, 9, Release).batches, [stored(0, 9, 4, 2)]);
+    assert_eq!(queue.acknowledge_and_store("a", 0, 9, Release).batches, [stored(0, 9, 4, 2)]);
 }
 
 #[test]
@@ -351,10 +351,10 @@ fn retention_removes_records_in_any_state() {
 fn offsets_that_compaction_has_removed_are_skipped() {
     let mut queue = Queue::new(2);
     queue.fetch("a", 20);
-    queue.say("a", 0, 19, Release);
+    queue.acknowledge_and_store("a", 0, 19, Release);
     queue.log = vec![batch(10, 19), batch(1000, 1009)];
     assert_eq!(queue.fetch("a", 10), [(10, 19, 2)]);
-    queue.say("a", 10, 19, Accept);
+    queue.acknowledge_and_store("a", 10, 19, Accept);
     assert_eq!(queue.fetch("a", 10), [(1000, 1009, 1)], "a gap wider than the limit of locks");
 }
 
@@ -363,8 +363,8 @@ fn aborted_batches_are_archived_instead_of_delivered() {
     let mut queue = Queue::new(4);
     (queue.log[1].is_aborted, queue.log[3].is_aborted) = (true, true);
     assert_eq!(queue.fetch("a", 500), [(0, 9, 1), (20, 29, 1)]);
-    queue.say("a", 0, 9, Accept);
-    queue.say("a", 20, 29, Accept);
+    queue.acknowledge_and_store("a", 0, 9, Accept);
+    queue.acknowledge_and_store("a", 20, 29, Accept);
     assert_eq!(queue.window.start_offset(), 40);
 }
 
@@ -417,5 +417,5 @@ fn acknowledgements_cannot_divide_a_huge_batch_without_bound() {
     let types: Vec<_> = (0..=last).map(|offset| [Accept, Release][offset as usize % 2]).collect();
     assert_eq!(queue.begin("a", &[(0, last, &types)]).unwrap_err().error, InvalidRequest);
     assert!(queue.window.ranges.len() <= RANGES_MAX + 1);
-    assert_eq!(queue.say("a", 0, last, Accept).batches, [stored(0, last, 2, 1)]);
+    assert_eq!(queue.acknowledge_and_store("a", 0, last, Accept).batches, [stored(0, last, 2, 1)]);
 }

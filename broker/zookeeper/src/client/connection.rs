@@ -19,7 +19,7 @@ use super::reply::unrooted;
 use super::request::{kind, xid};
 use super::session::{Change, Credentials, Event, Shared};
 use super::transport::{Frames, handshake, request};
-use crate::bounds::{ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_PAUSE_MAX};
+use crate::bounds::{ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_BACKOFF_MAX};
 
 /// How a connection ended.
 pub(super) enum End {
@@ -122,7 +122,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
 
 /// The backoff is random, so that the clients of a restarted server do not all reconnect at once.
 async fn back_off(io: &Io) {
-    io.sleep(ZOOKEEPER_PAUSE_MAX.mul_f64((io.random() % 1000) as f64 / 1000.0)).await;
+    io.sleep(ZOOKEEPER_BACKOFF_MAX.mul_f64((io.random() % 1000) as f64 / 1000.0)).await;
 }
 
 fn expire(shared: &Shared) {

@@ -20,7 +20,7 @@ use super::request::{self, Access, Op, kind};
 use super::requirement::Requirement;
 use super::watches::{Watched, Watches};
 use super::{ConnectString, connection};
-use crate::bounds::ZOOKEEPER_REPEAT_PAUSE;
+use crate::bounds::ZOOKEEPER_RETRY_BACKOFF;
 
 /// The settings of a session.
 #[derive(Clone, Debug)]
@@ -311,7 +311,7 @@ impl ZooKeeper {
         loop {
             match call(self).await {
                 Err(ZkError::ConnectionLoss | ZkError::SessionExpired) => {
-                    self.shared.io.sleep(ZOOKEEPER_REPEAT_PAUSE).await;
+                    self.shared.io.sleep(ZOOKEEPER_RETRY_BACKOFF).await;
                 }
                 response => return response,
             }

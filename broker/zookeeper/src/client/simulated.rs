@@ -29,7 +29,7 @@ use super::tree::Tree;
 
 struct Session {
     timeout: Duration,
-    heard: Monotonic,
+    last_heard: Monotonic,
     /// The session's current connection.
     connection: u64,
     /// The frames that are waiting to be sent to the client.
@@ -39,7 +39,7 @@ struct Session {
     data: BTreeSet<String>,
     children: BTreeSet<String>,
     /// Whether the session's connection has authenticated.
-    is_known: bool,
+    is_authenticated: bool,
 }
 
 /// A ZooKeeper server on a simulated network.
@@ -58,7 +58,7 @@ pub struct SimulatedZooKeeper {
     pub login: RefCell<Option<Login>>,
     /// The ACLs with which nodes were created.
     pub access: RefCell<BTreeMap<String, Access>>,
-    news: Notify,
+    output_ready: Notify,
 }
 
 impl SimulatedZooKeeper {
@@ -73,7 +73,7 @@ impl SimulatedZooKeeper {
             handshake_delay: Cell::default(),
             login: RefCell::default(),
             access: RefCell::default(),
-            news: Notify::new(),
+            output_ready: Notify::new(),
         });
         let (listener, _) =
             io.driver().listen(address, ListenOptions { backlog: 64, ..ListenOptions::default() }).unwrap();
@@ -123,7 +123,7 @@ impl SimulatedZooKeeper {
 
     fn expire(&self) {
         let now = self.io.now();
-        let silent = |session: &Session| now.since(session.heard) > session.timeout;
+        let silent = |session: &Session| now.since(session.last_heard) > session.timeout;
         let silent: Vec<i64> =
             self.sessions.borrow().iter().filter(|(_, there)| silent(there)).map(|(id, _)| *id).collect();
         silent.into_iter().for_each(|session| self.end_session(session));
@@ -132,7 +132,7 @@ impl SimulatedZooKeeper {
     /// Breaks every connection; the sessions stay.
     pub fn disconnect(&self) {
         self.sessions.borrow_mut().values_mut().for_each(|session| session.connection = 0);
-        self.news.notify_all();
+        self.output_ready.notify_all();
     }
 
     /// Fires the watches of the nodes that have changed.
@@ -148,7 +148,7 @@ impl SimulatedZooKeeper {
                 }
             }
         }
-        self.news.notify_all();
+        self.output_ready.notify_all();
     }
 
     async fn serve(self: Rc<Self>, socket: Rc<Transport>) -> io::Result<()> {
@@ -162,8 +162,8 @@ impl SimulatedZooKeeper {
             self.io.sleep(delay).await;
         }
         let connection = self.next() as u64;
-        let (answer, id) = self.welcome(&hello, connection).map_err(io::Error::other)?;
-        socket.send_counting(vec![framed(&answer)], |_| ()).await?;
+        let (response, id) = self.handle_handshake(&hello, connection).map_err(io::Error::other)?;
+        socket.send_counting(vec![framed(&response)], |_| ()).await?;
         let Some(id) = id else { return Ok(()) };
         let reading = Rc::clone(&self);
         let _reader = self.io.spawn("reader", async move {
@@ -180,12 +180,12 @@ impl SimulatedZooKeeper {
         {
             session.connection = 0;
         }
-        self.news.notify_all();
+        self.output_ready.notify_all();
     }
 
     async fn write(&self, id: i64, connection: u64, socket: &Transport) -> io::Result<()> {
         loop {
-            let news = self.news.notified();
+            let output_ready = self.output_ready.notified();
             let (outbox, closed) = match self.sessions.borrow_mut().get_mut(&id) {
                 Some(session) if session.connection == connection => {
                     (std::mem::take(&mut session.outbox), session.closed)
@@ -193,7 +193,7 @@ impl SimulatedZooKeeper {
                 _ => return Ok(()),
             };
             if outbox.is_empty() {
-                news.await;
+                output_ready.await;
                 continue;
             }
             socket.send_counting(outbox, |_| ()).await?;
@@ -210,16 +210,16 @@ impl SimulatedZooKeeper {
             if !self.is_current(id, connection) || self.loses() {
                 return Ok(());
             }
-            let answer = self.answer(id, &frame).map_err(io::Error::other)?;
+            let response = self.respond(id, &frame).map_err(io::Error::other)?;
             self.publish();
             if self.loses() {
                 return Ok(());
             }
             if let Some(session) = self.sessions.borrow_mut().get_mut(&id) {
-                session.heard = self.io.now();
-                session.outbox.push(framed(&answer));
+                session.last_heard = self.io.now();
+                session.outbox.push(framed(&response));
             }
-            self.news.notify_all();
+            self.output_ready.notify_all();
         }
     }
 
@@ -227,7 +227,7 @@ impl SimulatedZooKeeper {
         self.sessions.borrow().get(&id).is_some_and(|session| session.connection == connection)
     }
 
-    fn welcome(&self, hello: &[u8], connection: u64) -> Result<(Vec<u8>, Option<i64>), ZkError> {
+    fn handle_handshake(&self, hello: &[u8], connection: u64) -> Result<(Vec<u8>, Option<i64>), ZkError> {
         let from = &mut Reader::new(hello);
         let (_, _, timeout_ms) = (from.int()?, from.long()?, from.int()?);
         let (id, password) = (from.long()?, from.buffer()?.to_vec());
@@ -241,16 +241,16 @@ impl SimulatedZooKeeper {
         let id = if known { id } else { self.next() };
         let session = sessions.entry(id).or_insert_with(|| Session {
             timeout: Duration::from_millis(timeout_ms.unsigned_abs().into()),
-            heard: self.io.now(),
+            last_heard: self.io.now(),
             connection,
             outbox: Vec::new(),
             closed: false,
             data: BTreeSet::new(),
             children: BTreeSet::new(),
-            is_known: false,
+            is_authenticated: false,
         });
-        session.is_known = false;
-        (session.heard, session.connection) = (self.io.now(), connection);
+        session.is_authenticated = false;
+        (session.last_heard, session.connection) = (self.io.now(), connection);
         session.outbox.clear();
         session.data.clear();
         session.children.clear();
@@ -258,7 +258,7 @@ impl SimulatedZooKeeper {
         Ok((to.into_bytes(), Some(id)))
     }
 
-    fn answer(&self, id: i64, frame: &[u8]) -> Result<Vec<u8>, ZkError> {
+    fn respond(&self, id: i64, frame: &[u8]) -> Result<Vec<u8>, ZkError> {
         let from = &mut Reader::new(frame);
         let (number, kind) = (from.int()?, from.int()?);
         self.tree.borrow_mut().now_ms = self.io.wall_clock_ms();
@@ -273,7 +273,7 @@ impl SimulatedZooKeeper {
 
     fn perform(&self, id: i64, kind: i32, from: &mut Reader<'_>) -> Result<Vec<u8>, ZkError> {
         let mut to = Writer::default();
-        if kind != kind::SASL && self.login.borrow().is_some() && !self.knows(id) {
+        if kind != kind::SASL && self.login.borrow().is_some() && !self.is_session_authenticated(id) {
             return Err(ZkError::NoAuth);
         }
         match kind {
@@ -330,8 +330,8 @@ impl SimulatedZooKeeper {
         Ok(to.into_bytes())
     }
 
-    fn knows(&self, id: i64) -> bool {
-        self.sessions.borrow().get(&id).is_some_and(|session| session.is_known)
+    fn is_session_authenticated(&self, id: i64) -> bool {
+        self.sessions.borrow().get(&id).is_some_and(|session| session.is_authenticated)
     }
 
     /// Responds to an empty token with a challenge, and to the correct digest with a proof.
@@ -352,7 +352,7 @@ impl SimulatedZooKeeper {
         if user != exchange.login.user || response != exchange.proof("AUTHENTICATE") {
             return Err(ZkError::NoAuth);
         }
-        self.sessions.borrow_mut().get_mut(&id).ok_or(ZkError::SessionExpired)?.is_known = true;
+        self.sessions.borrow_mut().get_mut(&id).ok_or(ZkError::SessionExpired)?.is_authenticated = true;
         Ok(format!("rspauth={}", exchange.proof("")).into_bytes())
     }
 
@@ -372,7 +372,7 @@ impl SimulatedZooKeeper {
                 };
                 let all = [Access::Everybody, Access::CreatorAndReaders, Access::Creator];
                 let access = all.into_iter().find(is_meant).unwrap();
-                if access != Access::Everybody && !self.knows(id) {
+                if access != Access::Everybody && !self.is_session_authenticated(id) {
                     return Err(ZkError::InvalidAcl);
                 }
                 self.access.borrow_mut().insert(path.clone(), access);

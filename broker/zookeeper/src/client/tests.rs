@@ -73,7 +73,7 @@ async fn wait_for(zk: &ZooKeeper, wanted: impl Fn(&Event) -> bool) -> Event {
 }
 
 /// Runs every operation once, against a simulated and a real server alike.
-async fn speak(io: Io, connect: String) {
+async fn run_all_operations(io: Io, connect: String) {
     let zk = ZooKeeper::start(&io, options(&connect, 6000));
     zk.ensure_chroot().await.unwrap();
     zk.ensure(&["/a/b/c", "/a/b/d"]).await.unwrap();
@@ -133,8 +133,8 @@ async fn speak(io: Io, connect: String) {
 fn every_operation_works_against_the_simulated_server() {
     for seed in 0..30 {
         let rig = Rig::new(seed);
-        rig.run(speak(rig.runner.io(0).clone(), "127.0.0.1:2181".to_owned()));
-        rig.run(speak(rig.runner.io(0).clone(), "127.0.0.1:2181/kafka/one".to_owned()));
+        rig.run(run_all_operations(rig.runner.io(0).clone(), "127.0.0.1:2181".to_owned()));
+        rig.run(run_all_operations(rig.runner.io(0).clone(), "127.0.0.1:2181/kafka/one".to_owned()));
     }
 }
 
@@ -145,8 +145,8 @@ fn every_operation_works_against_a_real_zookeeper() {
     let connect =
         std::env::var("THALWEG_ZOOKEEPER").expect("THALWEG_ZOOKEEPER must name a ZooKeeper as HOST:PORT");
     let io = Io::new(DriverChoice::Auto.open().unwrap());
-    io.block_on(speak(io.clone(), connect.clone())).unwrap();
-    io.block_on(speak(io.clone(), format!("{connect}/kafka/one"))).unwrap();
+    io.block_on(run_all_operations(io.clone(), connect.clone())).unwrap();
+    io.block_on(run_all_operations(io.clone(), format!("{connect}/kafka/one"))).unwrap();
     io.shutdown();
 }
 

@@ -11,14 +11,14 @@ use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, 
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
-use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_REPEAT_PAUSE};
+use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_RETRY_BACKOFF};
 use crate::client::{Op, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
 
 /// For each pattern type, the parent node of its resources and the parent node of its notifications.
-const PLACES: [(PatternKind, &str, &str); 2] = [
+const PATTERN_PATHS: [(PatternKind, &str, &str); 2] = [
     (PatternKind::Literal, "/kafka-acl", "/kafka-acl-changes"),
     (PatternKind::Prefixed, "/kafka-acl-extended/prefixed", "/kafka-acl-extended-changes"),
 ];
@@ -30,7 +30,7 @@ pub(super) struct AclNotifications {
     /// Notifications may have been missed while there was no session.
     are_lost: Cell<bool>,
     /// For each pattern type, the first sequence number that has not been read.
-    next: [Cell<u64>; PLACES.len()],
+    next: [Cell<u64>; PATTERN_PATHS.len()],
     /// Resources whose node cannot be read, and why. A manual repair writes no notification, so they are polled.
     unreadable: RefCell<BTreeMap<Resource, String>>,
 }
@@ -44,7 +44,7 @@ impl AclNotifications {
 
     /// Handles a watch event. Returns whether `path` concerns ACLs.
     pub(super) fn changed(&self, path: &str) -> bool {
-        let is_ours = PLACES.iter().any(|(_, _, notifications)| *notifications == path);
+        let is_ours = PATTERN_PATHS.iter().any(|(_, _, notifications)| *notifications == path);
         if is_ours {
             self.stale.mark();
         }
@@ -79,7 +79,7 @@ struct ExtendedNotification {
 }
 
 fn place(pattern: PatternKind) -> (&'static str, &'static str) {
-    let (_, resources, notifications) = if pattern == PatternKind::Literal { PLACES[0] } else { PLACES[1] };
+    let (_, resources, notifications) = if pattern == PatternKind::Literal { PATTERN_PATHS[0] } else { PATTERN_PATHS[1] };
     (resources, notifications)
 }
 
@@ -164,7 +164,7 @@ async fn resources_with_acls(
     may_be_absent: bool,
 ) -> Result<BTreeSet<Resource>, ClusterError> {
     let mut found = BTreeSet::new();
-    for (pattern, resources, _) in PLACES {
+    for (pattern, resources, _) in PATTERN_PATHS {
         let kinds = match zk.with_retries(|zk| zk.children(resources, false)).await {
             Err(ZkError::NoNode) if may_be_absent => continue,
             kinds => kinds?,
@@ -214,7 +214,7 @@ impl Cluster {
             let kinds = kinds.clone().map(|kind| format!("{resources}/{}", kind.name()));
             kinds.chain([(*notifications).to_owned()]).collect::<Vec<_>>()
         };
-        let paths: Vec<String> = PLACES.iter().flat_map(of).collect();
+        let paths: Vec<String> = PATTERN_PATHS.iter().flat_map(of).collect();
         let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
         Ok(self.zk.ensure(&paths).await?)
     }
@@ -319,7 +319,7 @@ impl Cluster {
                     self.zk.ensure(&[&format!("{kinds}/{}", resource.kind.name())]).await?;
                 }
                 Err(ZkError::ConnectionLoss | ZkError::SessionExpired) => {
-                    self.io.sleep(ZOOKEEPER_REPEAT_PAUSE).await;
+                    self.io.sleep(ZOOKEEPER_RETRY_BACKOFF).await;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -347,7 +347,7 @@ impl Cluster {
     pub async fn changed_acls(&self) -> Result<ChangedAcls, ClusterError> {
         let mut changed: BTreeSet<Resource> = self.acls.unreadable.borrow().keys().cloned().collect();
         let mut are_lost = self.acls.are_lost.replace(false);
-        for ((pattern, _, folder), next) in PLACES.iter().zip(&self.acls.next) {
+        for ((pattern, _, folder), next) in PATTERN_PATHS.iter().zip(&self.acls.next) {
             let take = |path: &str, data: &[u8]| match read_notification(*pattern, path, data) {
                 Ok(resource) => drop(changed.insert(resource)),
                 Err(error) => {

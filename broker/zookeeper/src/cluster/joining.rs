@@ -14,7 +14,7 @@ use thalweg_security::digest_md5::Login;
 use super::access;
 use super::configs::{self, Settings};
 use super::session_store::SessionStore;
-use crate::bounds::{REGISTRATION_PAUSE, STALE_REGISTRATION_MARGIN, ZOOKEEPER_CLOSE_MAX};
+use crate::bounds::{REGISTRATION_BACKOFF, STALE_REGISTRATION_MARGIN, ZOOKEEPER_CLOSE_MAX};
 use crate::client::{ConnectString, Credentials, Event, Op, Options, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ClusterIdNode, path};
@@ -53,7 +53,7 @@ impl JoinOptions {
         let left_behind = self.store.load().await.map(|credentials| credentials.id);
         let (zk, _) = self.connect(io, config, None).await?;
         let checked =
-            await_vacancy(io, &zk, self.broker_id, |owner| Some(owner) == left_behind, addresses).await;
+            await_no_conflict(io, &zk, self.broker_id, |owner| Some(owner) == left_behind, addresses).await;
         close(io, &zk).await;
         checked
     }
@@ -106,7 +106,7 @@ impl JoinOptions {
 
     /// Reads the cluster id, or writes it if this is the first broker. Later sessions of `zk` are used only
     /// with a ZooKeeper that has this id.
-    pub(super) async fn settle_cluster_id(&self, zk: &ZooKeeper) -> Result<String, ClusterError> {
+    pub(super) async fn read_or_create_cluster_id(&self, zk: &ZooKeeper) -> Result<String, ClusterError> {
         let id = match &self.cluster_id {
             Some(stored) => stored.clone(),
             None => {
@@ -201,7 +201,7 @@ async fn propose_cluster_id(zk: &ZooKeeper, proposed: &str) -> Result<String, Cl
 /// Waits until no other broker is registered with this id or one of these addresses. A crashed broker stays
 /// registered until its session expires, so only a registration that lasts longer is an error. `is_own`
 /// returns whether a session is this broker's.
-pub(super) async fn await_vacancy(
+pub(super) async fn await_no_conflict(
     io: &Io,
     zk: &ZooKeeper,
     id: Option<i32>,
@@ -210,18 +210,18 @@ pub(super) async fn await_vacancy(
 ) -> Result<(), ClusterError> {
     let limit = 2 * zk.session_timeout() + STALE_REGISTRATION_MARGIN;
     // Count attempts instead of elapsed time, because no session expires while ZooKeeper is down.
-    let mut looks = 0;
+    let mut attempts = 0;
     while let Some(conflict) = find_conflict(zk, id, &is_own, addresses).await? {
-        if REGISTRATION_PAUSE * looks >= limit {
+        if REGISTRATION_BACKOFF * attempts >= limit {
             return Err(conflict);
         }
-        if looks == 0 {
+        if attempts == 0 {
             tracing::warn!(
                 "Waiting up to {limit:?} for the ZooKeeper session of a previous broker process to expire: {conflict}"
             );
         }
-        looks += 1;
-        io.sleep(REGISTRATION_PAUSE).await;
+        attempts += 1;
+        io.sleep(REGISTRATION_BACKOFF).await;
     }
     Ok(())
 }

@@ -17,10 +17,10 @@ use super::acls::AclNotifications;
 use super::configs::ConfigNotifications;
 use super::contact::{Contact, Epochs};
 use super::features::FeatureWatch;
-use super::joining::{JoinOptions, await_vacancy};
+use super::joining::{JoinOptions, await_no_conflict};
 use super::session_store::SessionStore;
 use super::tokens::TokenNotifications;
-use crate::bounds::{REGISTRATION_PAUSE, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
+use crate::bounds::{REGISTRATION_BACKOFF, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::client::{CreateMode, Event, Op, OpReply, ZkError, ZooKeeper};
 use crate::controller::{ActiveController, Candidate};
 use crate::error::ClusterError;
@@ -72,7 +72,7 @@ impl Cluster {
         member: JoinOptions,
     ) -> Result<Rc<Cluster>, ClusterError> {
         let (zk, credentials) = member.connect(io, config, member.store.load().await).await?;
-        let cluster_id = member.settle_cluster_id(&zk).await?;
+        let cluster_id = member.read_or_create_cluster_id(&zk).await?;
         member.store.store_or_give_up(io, credentials.clone()).await;
         zk.ensure(&path::PERSISTENT).await?;
         let id = match member.broker_id {
@@ -111,9 +111,9 @@ impl Cluster {
         io.spawn("controller watch", Rc::clone(&cluster).follow_controller()).detach();
         io.spawn("configurations", Rc::clone(&cluster).follow_configs()).detach();
         if config.may_control {
-            io.spawn("controller", Rc::clone(&cluster).stand_for_election(member.connector)).detach();
+            io.spawn("controller", Rc::clone(&cluster).run_for_controller(member.connector)).detach();
         }
-        cluster.look_again();
+        cluster.invalidate_watched_state();
         Ok(cluster)
     }
 
@@ -185,7 +185,7 @@ impl Cluster {
     /// [`ClusterError::AddressTaken`] if the conflict lasts longer than a crashed broker stays registered.
     pub async fn check_addresses(&self, node: &BrokerNode) -> Result<(), ClusterError> {
         let addresses: Vec<_> = node.endpoints().into_iter().map(|at| (at.host, at.port)).collect();
-        await_vacancy(&self.io, &self.zk, Some(self.id), |_| true, &addresses).await
+        await_no_conflict(&self.io, &self.zk, Some(self.id), |_| true, &addresses).await
     }
 
     /// Registers the broker, now and after each session expiry. Resolves when it is registered.
@@ -281,7 +281,7 @@ impl Cluster {
         self.notifications.read(&self.zk, &self.io).await
     }
 
-    fn look_again(&self) {
+    fn invalidate_watched_state(&self) {
         self.registration.mark();
         self.election.mark();
         self.notifications.stale.mark();
@@ -299,7 +299,7 @@ impl Cluster {
                     self.session.set(session);
                     self.change_contact(|contact| contact.expires = None);
                     self.notifications.has_missed.set(true);
-                    self.look_again();
+                    self.invalidate_watched_state();
                 }
                 Event::Connected { .. } => self.change_contact(|contact| contact.expires = None),
                 // Track the session's expiry locally: a client learns of it only from a server, and may not reach one.
@@ -328,7 +328,7 @@ impl Cluster {
         }
     }
 
-    async fn stand_for_election(self: Rc<Self>, connector: Arc<Connector>) {
+    async fn run_for_controller(self: Rc<Self>, connector: Arc<Connector>) {
         let is_member = || self.broker_epoch().is_some();
         self.candidate.run(&self.io, &self.zk, self.id, &connector, is_member).await;
     }
@@ -378,7 +378,7 @@ impl Cluster {
                     tracing::warn!("Failed to register broker {} in ZooKeeper: {error}. Retrying.", self.id)
                 }
             }
-            self.io.sleep(REGISTRATION_PAUSE).await;
+            self.io.sleep(REGISTRATION_BACKOFF).await;
             self.registration.mark();
         }
     }
@@ -395,7 +395,7 @@ impl Cluster {
             Err(error) => {
                 tracing::warn!("Failed to update the registration of broker {}: {error}. Retrying", self.id);
                 self.is_node_outdated.set(true);
-                self.io.sleep(REGISTRATION_PAUSE).await;
+                self.io.sleep(REGISTRATION_BACKOFF).await;
                 self.registration.mark();
             }
         }

@@ -96,7 +96,7 @@ impl Outbox {
     }
 
     /// Notes that the last request has succeeded.
-    pub(super) fn answered(&mut self) {
+    pub(super) fn note_success(&mut self) {
         self.has_full_metadata = true;
         self.in_flight_topics.clear();
     }
@@ -158,7 +158,7 @@ mod tests {
         assert!(first == Subject::Metadata(all));
         outbox.requeue(first.clone());
         assert!(outbox.take() == Some(first));
-        outbox.answered();
+        outbox.note_success();
         assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(0), false)])));
     }
 
@@ -176,7 +176,7 @@ mod tests {
         assert!(!outbox.is_propagated(&Rc::from("t")) && outbox.is_propagated(&Rc::from("s")));
         assert_eq!(outbox.take(), Some(Subject::Metadata(vec![name(1)])));
         assert!(!outbox.is_propagated(&Rc::from("t")), "nobody knows whether it has arrived");
-        outbox.answered();
+        outbox.note_success();
         assert!(outbox.is_propagated(&Rc::from("t")));
         let stops = outbox.take().unwrap();
         // The replica gets a role again before the StopReplica has been delivered.

@@ -56,7 +56,7 @@ struct Node {
 }
 
 /// An elected controller, which may have been replaced since.
-struct Ruler {
+struct Controller {
     id: i32,
     session: i64,
     fence: i32,
@@ -69,7 +69,7 @@ struct World {
     tree: Tree,
     next_session: i64,
     nodes: BTreeMap<i32, Node>,
-    rulers: Vec<Ruler>,
+    controllers: Vec<Controller>,
     next_record: u32,
     acknowledged: [BTreeSet<u32>; ASSIGNMENT.len()],
     leaders: BTreeMap<(usize, i32), i32>,
@@ -96,7 +96,7 @@ impl World {
             tree,
             next_session: 1,
             nodes: (1..=BROKERS).map(|id| (id, Node::default())).collect(),
-            rulers: Vec::new(),
+            controllers: Vec::new(),
             next_record: 0,
             acknowledged: Default::default(),
             leaders: BTreeMap::new(),
@@ -122,7 +122,7 @@ impl World {
         let node = self.nodes.get_mut(&id).unwrap();
         node.is_up = false;
         node.replicas.iter_mut().for_each(|replica| replica.role = None);
-        self.rulers.retain(|ruler| ruler.id != id);
+        self.controllers.retain(|ruler| ruler.id != id);
     }
 
     /// A broker comes back with an empty disk, unless it has the last log of an ISR. The controllers notice the restart at once.
@@ -138,7 +138,7 @@ impl World {
         self.tree.end_session(self.nodes[&id].session);
         self.nodes.get_mut(&id).unwrap().replicas.fill(Replica { is_lost: true, ..Replica::default() });
         self.register(id);
-        (0..self.rulers.len()).for_each(|at| self.read_brokers(at));
+        (0..self.controllers.len()).for_each(|at| self.read_brokers(at));
     }
 
     fn stand(&mut self, id: i32) {
@@ -157,7 +157,7 @@ impl World {
         self.tree.multi(session, &ops).unwrap();
         self.elections += 1;
         let state = State::new(id, epoch, "PLAINTEXT".to_owned());
-        self.rulers.push(Ruler { id, session, fence, state });
+        self.controllers.push(Controller { id, session, fence, state });
     }
 
     fn leadership(&self, index: usize) -> Option<Leadership> {
@@ -177,19 +177,19 @@ impl World {
             (id, (self.tree.get(&path::broker(id)).unwrap().1.czxid, BrokerNode::new(&[], None, 0)))
         });
         let found = found.collect();
-        self.rulers[at].state.set_brokers(found);
+        self.controllers[at].state.set_brokers(found);
     }
 
     /// Runs one round of a controller: it reads ZooKeeper and writes its changes. Another controller may be
     /// elected in between.
-    fn rule(&mut self, at: usize) {
+    fn run_controller_round(&mut self, at: usize) {
         self.read_brokers(at);
-        if self.rulers[at].state.topic(TOPIC).is_none() {
+        if self.controllers[at].state.topic(TOPIC).is_none() {
             let partitions = self.partitions();
-            self.rulers[at].state.set_topic(TOPIC, Uuid::from_u128(200), partitions);
+            self.controllers[at].state.set_topic(TOPIC, Uuid::from_u128(200), partitions);
         }
-        self.rulers[at].state.set_loaded();
-        let mut due = self.rulers[at].state.due();
+        self.controllers[at].state.set_loaded();
+        let mut due = self.controllers[at].state.due();
         if self.is_unclean {
             for change in &mut due {
                 let live = |id: &&i32| self.nodes[id].is_up;
@@ -202,7 +202,7 @@ impl World {
             self.stand(candidate);
         }
         if self.write(at, due) {
-            let completed_reassignments = self.rulers[at].state.completed_reassignments();
+            let completed_reassignments = self.controllers[at].state.completed_reassignments();
             completed_reassignments.into_iter().all(|step| self.write_move(at, step));
         }
     }
@@ -215,7 +215,7 @@ impl World {
         }
         let name: Name = (TOPIC.into(), index as i32);
         let target = (!target.is_empty()).then_some(&target[..]);
-        if let Ok(step) = self.rulers[at].state.reassign(&name, target) {
+        if let Ok(step) = self.controllers[at].state.reassign(&name, target) {
             self.write_move(at, step);
         }
     }
@@ -230,18 +230,18 @@ impl World {
         }
         step.assigned.write(&mut topic, index);
         let ops = [
-            Op::check(path::CONTROLLER_EPOCH, self.rulers[at].fence),
+            Op::check(path::CONTROLLER_EPOCH, self.controllers[at].fence),
             Op::set(path::topic(TOPIC), node::write(&topic), version),
             Op::set(path::state(TOPIC, index), node::write(&step.new.node()), step.new.version),
         ];
-        match self.tree.multi(self.rulers[at].session, &ops) {
+        match self.tree.multi(self.controllers[at].session, &ops) {
             Err(failure) if failure.at == Some(0) => {
-                self.rulers.remove(at);
+                self.controllers.remove(at);
                 return false;
             }
             Ok(replies) => {
                 let Some(OpReply::Set(stat)) = replies.last() else { unreachable!("the last was a set") };
-                self.rulers[at].state.reassigned(step, stat.version);
+                self.controllers[at].state.reassigned(step, stat.version);
                 self.moves += 1;
             }
             Err(_) => self.read_again(at, &step.name),
@@ -252,7 +252,7 @@ impl World {
     fn read_again(&mut self, at: usize, name: &Name) {
         let found = self.leadership(name.1 as usize);
         let partitions = self.partitions();
-        let state = &mut self.rulers[at].state;
+        let state = &mut self.controllers[at].state;
         state.reread(name, found);
         state.set_topic(TOPIC, Uuid::from_u128(200), partitions);
     }
@@ -272,28 +272,28 @@ impl World {
         for change in changes {
             let index = change.name.1;
             let (path, data) = (path::state(TOPIC, index), node::write(&change.new.node()));
-            let mut ops = vec![Op::check(path::CONTROLLER_EPOCH, self.rulers[at].fence)];
+            let mut ops = vec![Op::check(path::CONTROLLER_EPOCH, self.controllers[at].fence)];
             if change.is_first {
                 ops.push(Op::create(path::partition(TOPIC, index), ""));
                 ops.push(Op::create(path, data));
             } else {
                 ops.push(Op::set(path, data, change.new.version));
             }
-            let written = self.tree.multi(self.rulers[at].session, &ops);
+            let written = self.tree.multi(self.controllers[at].session, &ops);
             let is_unknown = self.prng.chance(0.1);
             match written {
                 Err(failure) if failure.at == Some(0) && !is_unknown => {
-                    self.rulers.remove(at);
+                    self.controllers.remove(at);
                     return false;
                 }
                 Ok(replies) if !is_unknown => {
                     let version =
                         if let Some(OpReply::Set(stat)) = replies.last() { stat.version } else { 0 };
-                    self.rulers[at].state.written(change, version);
+                    self.controllers[at].state.written(change, version);
                 }
                 _ => {
                     let found = self.leadership(index as usize);
-                    self.rulers[at].state.reread(&change.name, found);
+                    self.controllers[at].state.reread(&change.name, found);
                 }
             }
         }
@@ -302,7 +302,7 @@ impl World {
 
     /// Delivers a controller's request to a broker. The request or its response may be lost.
     fn deliver(&mut self, at: usize, id: i32, is_calm: bool) -> bool {
-        let Some((epoch, about, message)) = self.rulers[at].state.next_message(id) else { return false };
+        let Some((epoch, about, message)) = self.controllers[at].state.next_message(id) else { return false };
         let arrives = is_calm || self.prng.chance(0.8);
         let node = self.nodes.get_mut(&id).unwrap();
         let is_taken = arrives && node.is_up && epoch >= node.epoch;
@@ -322,11 +322,11 @@ impl World {
             }
         }
         if !is_taken || !is_calm && self.prng.chance(0.1) {
-            self.rulers[at].state.failed(id, epoch, about);
+            self.controllers[at].state.failed(id, epoch, about);
             return true;
         }
-        let state = &mut self.rulers[at].state;
-        state.answered(id);
+        let state = &mut self.controllers[at].state;
+        state.note_success(id);
         if let Message::LeaderAndIsr(request) = &message {
             for told in request.topics.iter().flat_map(|topic| &topic.partitions) {
                 state.set_served(
@@ -424,7 +424,7 @@ impl World {
         if new_isr == role.isr {
             return;
         }
-        let asked = PartitionAlteration {
+        let proposal = PartitionAlteration {
             index: index as i32,
             leader_epoch: role.epoch,
             new_isr: new_isr.clone(),
@@ -433,18 +433,18 @@ impl World {
         };
         let request = AlterPartitionRequest { broker_id: id, broker_epoch: node.epoch, topics: Vec::new() };
         self.role(id, index).wanted = Some(new_isr);
-        if !self.rulers[at].state.is_current(id, request.broker_epoch) {
+        if !self.controllers[at].state.is_current(id, request.broker_epoch) {
             return;
         }
-        let validated = self.rulers[at].state.validate_alteration(&request, TOPIC, &asked);
-        let answer = match validated {
-            Err(answer) => answer,
+        let validated = self.controllers[at].state.validate_alteration(&request, TOPIC, &proposal);
+        let response = match validated {
+            Err(response) => response,
             Ok(change) => {
                 let name = change.name.clone();
                 if !self.write(at, vec![change]) {
                     return;
                 }
-                self.rulers[at].state.altered(&name)
+                self.controllers[at].state.altered(&name)
             }
         };
         if self.prng.chance(0.1) {
@@ -452,11 +452,11 @@ impl World {
         }
         let role = self.role(id, index);
         // After an error, the leader's ISR stays uncertain until it receives a new role.
-        if answer.error_code == 0
-            && answer.leader_epoch == role.epoch
-            && answer.partition_epoch >= role.version
+        if response.error_code == 0
+            && response.leader_epoch == role.epoch
+            && response.partition_epoch >= role.version
         {
-            (role.isr, role.version, role.wanted) = (answer.isr, answer.partition_epoch, None);
+            (role.isr, role.version, role.wanted) = (response.isr, response.partition_epoch, None);
         }
     }
 
@@ -467,7 +467,7 @@ impl World {
     fn step(&mut self) {
         let id = self.prng.between(1, BROKERS as u64) as i32;
         let index = self.prng.below(ASSIGNMENT.len() as u64) as usize;
-        let ruler = (!self.rulers.is_empty()).then(|| self.prng.below(self.rulers.len() as u64) as usize);
+        let ruler = (!self.controllers.is_empty()).then(|| self.prng.below(self.controllers.len() as u64) as usize);
         match (self.prng.below(40), ruler) {
             (0, _) if self.prng.chance(0.3) => self.replace_disk(id),
             (0, _) => self.crash(id),
@@ -475,11 +475,11 @@ impl World {
             (1 | 2, _) => self.tree.end_session(self.nodes[&id].session),
             (3..=5, _) => self.register(id),
             (6 | 7, _) => self.stand(id),
-            (8..=14, Some(at)) => self.rule(at),
+            (8..=14, Some(at)) => self.run_controller_round(at),
             (15..=25, Some(at)) => drop(self.deliver(at, id, false)),
             (26 | 27, Some(at)) => self.alter(at, id, index),
-            (28, Some(at)) => drop(self.rulers[at].state.stop_broker(id, -1)),
-            (39, Some(at)) if self.rulers[at].state.topic(TOPIC).is_some() => self.reassign(at, index),
+            (28, Some(at)) => drop(self.controllers[at].state.stop_broker(id, -1)),
+            (39, Some(at)) if self.controllers[at].state.topic(TOPIC).is_some() => self.reassign(at, index),
             (29..=32, _) => self.fetch(id, index),
             _ => (0..3).for_each(|_| self.produce(id, index)),
         }
@@ -491,13 +491,13 @@ impl World {
             self.tree.end_session(self.nodes[&id].session);
             self.register(id);
         }
-        self.rulers.clear();
+        self.controllers.clear();
         self.stand(1);
         for _ in 0..20 {
-            if self.rulers.is_empty() {
+            if self.controllers.is_empty() {
                 panic!("seed {}: the only controller was fenced", self.seed);
             }
-            self.rule(0);
+            self.run_controller_round(0);
             (1..=BROKERS).for_each(|id| while self.deliver(0, id, true) {});
             for (id, index) in
                 (1..=BROKERS).flat_map(|id| (0..ASSIGNMENT.len()).map(move |index| (id, index)))

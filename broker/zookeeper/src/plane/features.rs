@@ -17,7 +17,7 @@ use crate::node::path;
 const GROUPS: &str = "Consumer groups with group.protocol=consumer and share groups";
 
 /// The brokers' support for the new group types, or why it could not be read from ZooKeeper.
-type Finding = Result<GroupSupport, String>;
+type SupportResult = Result<GroupSupport, String>;
 
 /// Decides the features, before the listeners open, and keeps them current for as long as the shard runs.
 pub(super) async fn start(member: &Rc<ClusterMember>) {
@@ -37,7 +37,7 @@ pub(super) async fn start(member: &Rc<ClusterMember>) {
 }
 
 /// Reads the brokers' support again, and updates the features. None once the session is closed.
-async fn refresh(member: &ClusterMember, cluster: &Cluster, last: Option<&Finding>) -> Option<Finding> {
+async fn refresh(member: &ClusterMember, cluster: &Cluster, last: Option<&SupportResult>) -> Option<SupportResult> {
     let finding = match cluster.group_support().await {
         Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
         finding => finding.map_err(|error| error.to_string()),
@@ -56,7 +56,7 @@ async fn refresh(member: &ClusterMember, cluster: &Cluster, last: Option<&Findin
     Some(finding)
 }
 
-fn describe(finding: &Finding) -> String {
+fn describe(finding: &SupportResult) -> String {
     match finding {
         Err(error) => {
             format!("{GROUPS} are disabled until the brokers' versions can be read from ZooKeeper: {error}")

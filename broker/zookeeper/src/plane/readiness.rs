@@ -12,7 +12,7 @@ use thalweg_metadata::MetadataImage;
 use thalweg_runtime::first_of;
 
 use super::member::ClusterMember;
-use crate::bounds::{METADATA_SILENCE_MAX, NOT_READY_WARNING_AFTER};
+use crate::bounds::{METADATA_IDLE_TIMEOUT, NOT_READY_WARNING_AFTER};
 use crate::client::ZkError;
 use crate::cluster::{Cluster, Contact};
 
@@ -82,11 +82,11 @@ async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(
             missing.pop_first();
         };
         if progress.replace((missing.len(), index)) != Some((missing.len(), index)) {
-            deadline = member.io.now().after(METADATA_SILENCE_MAX);
+            deadline = member.io.now().after(METADATA_IDLE_TIMEOUT);
         }
         if member.io.timeout(deadline.since(member.io.now()), changed).await.is_err() {
             tracing::warn!(
-                "The controller has sent no metadata for partition {topic}-{index} within {METADATA_SILENCE_MAX:?}, although \
+                "The controller has sent no metadata for partition {topic}-{index} within {METADATA_IDLE_TIMEOUT:?}, although \
                  ZooKeeper has it. Serving clients without it; check the controller's log"
             );
             return Ok(());
@@ -105,7 +105,7 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
         let (contact, now) = (cluster.contact(), member.io.now());
         let is_holding = !admitted.is_set();
         let needs_roles = || was_ready_in != contact.broker_epoch && has_replicas(&member.metadata.image());
-        let not_ready = obstacle(&contact, now, is_holding, needs_roles);
+        let not_ready = not_ready_reason(&contact, now, is_holding, needs_roles);
         host.set_not_ready(not_ready);
         if std::mem::replace(&mut reported, not_ready) != not_ready {
             warn_at = not_ready.map(|_| now.after(NOT_READY_WARNING_AFTER));
@@ -142,7 +142,7 @@ fn has_replicas(image: &MetadataImage) -> bool {
 }
 
 /// The first reason why the broker is not ready, if any.
-fn obstacle(
+fn not_ready_reason(
     contact: &Contact,
     now: Monotonic,
     is_holding: bool,

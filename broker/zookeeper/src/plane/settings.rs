@@ -33,7 +33,7 @@ use crate::sanitizer::{plain, sanitized};
 const READ_AT_ONCE: usize = 100;
 
 /// Used if a topic's settings are unknown: no record is deleted, and every acknowledgement is durable.
-const KEEP_EVERYTHING: [(&str, &str); 4] =
+const RETAIN_ALL_SETTINGS: [(&str, &str); 4] =
     [("cleanup.policy", "delete"), ("durability", "disk"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// An entity whose settings the image keeps.
@@ -364,7 +364,7 @@ async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settin
              repaired and the configuration is altered, or the broker restarts"
         ),
     }
-    Some(KEEP_EVERYTHING.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
+    Some(RETAIN_ALL_SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
 }
 
 /// The log options of the topic with this name and id. Waits for ZooKeeper if the metadata does not have the
@@ -387,7 +387,7 @@ pub(super) async fn log_options(member: &Rc<ClusterMember>, name: &str, id: Uuid
     let settings = read.await.ok().flatten();
     let settings = match &settings {
         Some(settings) => settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect(),
-        None => KEEP_EVERYTHING.to_vec(),
+        None => RETAIN_ALL_SETTINGS.to_vec(),
     };
     known().unwrap_or_else(|| {
         Arc::clone(&member.metadata.image().config.stored_topic_config(settings, |_, _| {}).log)

@@ -26,7 +26,7 @@ pub(super) async fn handle(
     let mut stops = Vec::new();
     let named = request.topics.iter().map(|topic| topic.name.clone()).collect();
     let mut stored = replicas.stored_partitions(named).await;
-    spare_recreated(&member, &request, &mut stored).await?;
+    exclude_recreated(&member, &request, &mut stored).await?;
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = stored
@@ -59,7 +59,7 @@ pub(super) async fn handle(
 /// StopReplica has no topic ids, so a delayed request may refer to an earlier topic of the same name. Removes
 /// from `stored` the replicas that it cannot refer to: in ZooKeeper their topic is not being deleted, or has
 /// not reached the request's leader epoch.
-async fn spare_recreated(
+async fn exclude_recreated(
     member: &Rc<ClusterMember>,
     request: &StopReplicaRequest,
     stored: &mut HashMap<TopicPartition, PartitionId>,

@@ -85,9 +85,9 @@ impl Balancer {
         if free.is_empty() {
             return;
         }
-        let (ranking, mut takers) = (self.rank(topic), Takers::default());
+        let (ranking, mut receivers) = (self.rank(topic), Receivers::default());
         for cell in free {
-            self.give(cell, takers.next(&ranking).1);
+            self.give(cell, receivers.next(&ranking).1);
         }
     }
 
@@ -117,14 +117,14 @@ impl Balancer {
         for cell in self.table.topics[topic].cells.clone() {
             held.entry(self.table.owners[cell].unwrap_or_default()).or_default().push(cell);
         }
-        let (mut ranking, mut takers) = (self.rank(topic), Takers::default());
-        let mut givers = Givers::new(ranking.len());
-        while let Some((load, giver)) = givers.next(&ranking) {
+        let (mut ranking, mut receivers) = (self.rank(topic), Receivers::default());
+        let mut donors = Donors::new(ranking.len());
+        while let Some((load, giver)) = donors.next(&ranking) {
             let Some(cell) = held.get_mut(&giver).and_then(Vec::pop) else {
-                givers.dismiss_last(&mut ranking);
+                donors.exclude_last(&mut ranking);
                 continue;
             };
-            let (taker_load, taker) = takers.next(&ranking);
+            let (taker_load, taker) = receivers.next(&ranking);
             if load <= taker_load + 1 {
                 break;
             }
@@ -137,13 +137,13 @@ impl Balancer {
 /// Iterates over the members that receive partitions, least loaded first. Each round visits all members with
 /// the current load, and then increments that load.
 #[derive(Default)]
-struct Takers {
+struct Receivers {
     load: usize,
     /// The positions in the ranking that this round has yet to visit. Each round starts at position 0.
     round: Range<usize>,
 }
 
-impl Takers {
+impl Receivers {
     /// The next member to receive a partition, as `(load, member)`.
     fn next(&mut self, ranking: &Ranking) -> (usize, usize) {
         if self.round.is_empty() {
@@ -156,8 +156,8 @@ impl Takers {
     }
 }
 
-/// Iterates over the members that give up partitions, most loaded first. The counterpart of [`Takers`].
-struct Givers {
+/// Iterates over the members that give up partitions, most loaded first. The counterpart of [`Receivers`].
+struct Donors {
     load: usize,
     /// The positions in the ranking of the members that currently give up partitions.
     active: Range<usize>,
@@ -165,9 +165,9 @@ struct Givers {
     last: usize,
 }
 
-impl Givers {
-    fn new(members: usize) -> Givers {
-        Givers { load: 0, active: members..members, last: members }
+impl Donors {
+    fn new(members: usize) -> Donors {
+        Donors { load: 0, active: members..members, last: members }
     }
 
     /// The next member to give up a partition, as `(load, member)`.
@@ -183,7 +183,7 @@ impl Givers {
     }
 
     /// Excludes the last visited member, because it has no partition of the topic left.
-    fn dismiss_last(&mut self, ranking: &mut Ranking) {
+    fn exclude_last(&mut self, ranking: &mut Ranking) {
         self.active.end -= 1;
         ranking.swap(self.last, self.active.end);
     }

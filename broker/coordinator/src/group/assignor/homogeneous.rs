@@ -21,9 +21,9 @@ pub(super) fn assign(spec: &GroupSpec<'_>) -> Vec<Assignment> {
         release_surplus(&table, held, quota, &mut free);
         missing.push(quota.saturating_sub(count));
     }
-    let takers =
+    let receivers =
         order.iter().zip(missing).flat_map(|(member, missing)| std::iter::repeat_n(*member, missing));
-    for (cell, member) in free.into_iter().zip(takers) {
+    for (cell, member) in free.into_iter().zip(receivers) {
         table.owners[cell] = Some(member);
     }
     table.into_assignments(order.len())

@@ -33,7 +33,7 @@ pub struct StoreId(pub u64);
 /// A JoinGroup request. The group copies the strings and bytes that it keeps.
 #[derive(Debug, Clone)]
 pub struct Join {
-    /// Empty for a new member.
+    /// The member id. Empty for a new member.
     pub member_id: StrBytes,
     pub instance_id: Option<StrBytes>,
     pub client_id: StrBytes,

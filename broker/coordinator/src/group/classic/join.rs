@@ -5,7 +5,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::action::{Action, Clock, Identity, Join, Joined, Ticket};
 use super::member::{Member, join_bytes, own, own_protocols};
-use super::session::on_grid;
+use super::session::round_up_to_tick;
 use super::state::{Group, Phase};
 use crate::bounds::{GROUP_MEMBERS_MAX, NEW_MEMBER_JOIN_TIMEOUT};
 use crate::group::error::GroupError;
@@ -94,7 +94,7 @@ impl Group {
         if !join.requires_member_id {
             return self.add(clock, ticket, id, &join, out);
         }
-        let due = on_grid(clock.now.after(millis(join.session_timeout_ms)));
+        let due = round_up_to_tick(clock.now.after(millis(join.session_timeout_ms)));
         self.pending.insert(id.clone(), due);
         self.arm(due);
         out.push(Action::RespondToJoin(ticket, Joined::refused(id, GroupError::MemberIdRequired)));
@@ -171,7 +171,7 @@ impl Group {
         }
         // A new member cannot send heartbeats yet. A client that times out and retries leaves a member behind, which is removed
         // at this deadline.
-        let due = on_grid(clock.now.after(NEW_MEMBER_JOIN_TIMEOUT));
+        let due = round_up_to_tick(clock.now.after(NEW_MEMBER_JOIN_TIMEOUT));
         self.insert(Member {
             id,
             instance_id: join.instance_id.as_ref().map(own),

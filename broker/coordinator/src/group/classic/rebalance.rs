@@ -190,7 +190,7 @@ impl Group {
             return;
         }
         for id in silent {
-            self.dismiss(id.as_bytes(), out);
+            self.evict(id.as_bytes(), out);
             out.push(Action::TimedOut(id, Timeout::Sync));
         }
         self.prepare_if_possible(clock, out);

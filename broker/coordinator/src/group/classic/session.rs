@@ -38,7 +38,7 @@ impl Group {
         let is_small = self.members.len() < GROUP_TICK_MEMBERS;
         let Some(member) = self.members.get_mut(id.as_bytes()) else { return };
         let due = clock.now.after(millis(member.session_timeout_ms));
-        let due = if is_small { due } else { on_grid(due) };
+        let due = if is_small { due } else { round_up_to_tick(due) };
         member.session_due = Some(due);
         self.arm(due);
     }
@@ -73,7 +73,7 @@ impl Group {
 
     /// Removes a member and rebalances its partitions.
     pub(super) fn remove(&mut self, clock: Clock, id: &[u8], out: &mut Vec<Action>) {
-        if !self.dismiss(id, out) {
+        if !self.evict(id, out) {
             return;
         }
         match self.phase {
@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// Removes a member and fails its waiting requests. Returns false if there is no such member.
-    pub(super) fn dismiss(&mut self, id: &[u8], out: &mut Vec<Action>) -> bool {
+    pub(super) fn evict(&mut self, id: &[u8], out: &mut Vec<Action>) -> bool {
         let Some(member) = self.take(id) else { return false };
         if let Some(ticket) = member.joining {
             // If the client is still alive, it joins as a new member.
@@ -158,6 +158,6 @@ impl Group {
 }
 
 /// Rounds a deadline up to a multiple of `GROUP_TICK_MS`, so that a large group scans its members only a few times a second.
-pub(super) fn on_grid(Monotonic(at_ns): Monotonic) -> Monotonic {
+pub(super) fn round_up_to_tick(Monotonic(at_ns): Monotonic) -> Monotonic {
     Monotonic(at_ns.next_multiple_of(GROUP_TICK_MS * 1_000_000))
 }

@@ -191,8 +191,8 @@ impl World {
     }
 
     fn beat(&mut self, client: usize) {
-        let told = self.group.heartbeat(self.clock(), &self.identity(client));
-        if matches!(told, Err(GroupError::UnknownMember | GroupError::FencedInstance)) {
+        let response = self.group.heartbeat(self.clock(), &self.identity(client));
+        if matches!(response, Err(GroupError::UnknownMember | GroupError::FencedInstance)) {
             self.clients[client].member_id = StrBytes::new();
         }
     }
@@ -330,7 +330,7 @@ impl World {
     }
 
     /// Runs with all clients silent: writes still complete, and time passes.
-    fn run_out(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..200 {
             while !self.stores.is_empty() {
                 self.store();
@@ -358,7 +358,7 @@ fn a_group_holds_its_invariants_and_is_never_stuck() {
     seeds.run(|seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
-        world.run_out();
+        world.run_until_idle();
     });
 }
 
@@ -369,5 +369,5 @@ fn canary_a_lost_response_is_detected() {
     let mut world = World::new(1);
     world.join(0);
     world.ticket(1);
-    world.run_out();
+    world.run_until_idle();
 }

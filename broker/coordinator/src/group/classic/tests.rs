@@ -19,7 +19,7 @@ const DELAY_MS: u64 = 3_000;
 const SESSION_MS: i32 = 10_000;
 const REBALANCE_MS: i32 = 60_000;
 
-struct Room {
+struct Fixture {
     group: Group,
     now: Monotonic,
     next: u64,
@@ -33,16 +33,16 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-impl Room {
-    fn new() -> Room {
-        Room::with_size(100)
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture::with_size(100)
     }
 
-    fn with_size(members_max: usize) -> Room {
+    fn with_size(members_max: usize) -> Fixture {
         let limits =
             Limits { members_max, member_bytes_max: 1 << 20, initial_delay: Duration::from_millis(DELAY_MS) };
         let group = Group::new(limits);
-        Room {
+        Fixture {
             group,
             now: Monotonic(1),
             next: 0,
@@ -133,7 +133,7 @@ impl Room {
         record
     }
 
-    fn told(&mut self, ticket: u64) -> Joined {
+    fn response(&mut self, ticket: u64) -> Joined {
         let at = self.joined.iter().position(|(number, _)| *number == ticket).expect("no answer to the join");
         self.joined.remove(at).1
     }
@@ -148,7 +148,7 @@ impl Room {
         let tickets: Vec<_> = (0..count).map(|_| self.join(self.request(""))).collect();
         self.pass(DELAY_MS);
         self.pass(DELAY_MS);
-        let mut members: Vec<_> = tickets.into_iter().map(|ticket| self.told(ticket)).collect();
+        let mut members: Vec<_> = tickets.into_iter().map(|ticket| self.response(ticket)).collect();
         members.sort_by_key(|member| member.member_id != member.leader);
         let ids: Vec<_> = members.iter().map(|member| (&member.member_id, "mine")).collect();
         let mine: Vec<_> = members.iter().map(|member| self.sync(member, &ids)).collect();
@@ -166,127 +166,127 @@ fn identity(who: &Joined) -> Identity {
 
 #[test]
 fn a_dynamic_member_first_gets_its_id_and_then_waits_for_other_members() {
-    let mut room = Room::new();
-    let first = room.join(Join { requires_member_id: true, ..room.request("") });
-    let told = room.told(first);
-    assert_eq!(told.error, Some(GroupError::MemberIdRequired));
-    assert!(told.member_id.starts_with("c-"));
-    let again = room.join(room.request(&told.member_id));
-    assert_eq!(room.group.phase(), Phase::PreparingRebalance);
-    room.pass(DELAY_MS - 1);
-    assert!(room.joined.is_empty(), "the initial delay is waited for");
-    room.pass(1);
-    let joined = room.told(again);
+    let mut fixture = Fixture::new();
+    let first = fixture.join(Join { requires_member_id: true, ..fixture.request("") });
+    let response = fixture.response(first);
+    assert_eq!(response.error, Some(GroupError::MemberIdRequired));
+    assert!(response.member_id.starts_with("c-"));
+    let again = fixture.join(fixture.request(&response.member_id));
+    assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
+    fixture.pass(DELAY_MS - 1);
+    assert!(fixture.joined.is_empty(), "the initial delay is waited for");
+    fixture.pass(1);
+    let joined = fixture.response(again);
     assert_eq!((joined.error, joined.generation, joined.members.len()), (None, 1, 1));
     assert_eq!(joined.leader, joined.member_id);
-    assert_eq!(room.group.phase(), Phase::CompletingRebalance);
+    assert_eq!(fixture.group.phase(), Phase::CompletingRebalance);
 }
 
 #[test]
 fn new_members_extend_the_initial_delay_up_to_the_rebalance_timeout() {
-    let mut room = Room::new();
-    room.join(Join { rebalance_timeout_ms: 7_000, ..room.request("") });
+    let mut fixture = Fixture::new();
+    fixture.join(Join { rebalance_timeout_ms: 7_000, ..fixture.request("") });
     for _ in 0..2 {
-        room.pass(DELAY_MS - 1);
-        room.join(Join { rebalance_timeout_ms: 7_000, ..room.request("") });
-        room.pass(1);
-        assert!(room.joined.is_empty());
+        fixture.pass(DELAY_MS - 1);
+        fixture.join(Join { rebalance_timeout_ms: 7_000, ..fixture.request("") });
+        fixture.pass(1);
+        assert!(fixture.joined.is_empty());
     }
-    room.pass(1_000);
-    assert_eq!(room.joined.len(), 3, "3 s + 3 s + what was left of 7 s");
+    fixture.pass(1_000);
+    assert_eq!(fixture.joined.len(), 3, "3 s + 3 s + what was left of 7 s");
 }
 
 #[test]
 fn an_assignment_is_sent_only_after_it_is_stored() {
-    let mut room = Room::new();
-    let ticket = room.join(room.request(""));
-    room.pass(DELAY_MS);
-    let leader = room.told(ticket);
-    let sync = room.sync(&leader, &[(&leader.member_id, "all")]);
-    assert!(room.synced.is_empty(), "told before it is stored");
-    let record = room.stored(Ok(()));
+    let mut fixture = Fixture::new();
+    let ticket = fixture.join(fixture.request(""));
+    fixture.pass(DELAY_MS);
+    let leader = fixture.response(ticket);
+    let sync = fixture.sync(&leader, &[(&leader.member_id, "all")]);
+    assert!(fixture.synced.is_empty(), "told before it is stored");
+    let record = fixture.stored(Ok(()));
     assert_eq!((record.generation, &record.members[0].assignment[..]), (1, &b"all"[..]));
-    assert_eq!(room.got(sync).assignment, "all");
-    assert_eq!(room.group.phase(), Phase::Stable);
+    assert_eq!(fixture.got(sync).assignment, "all");
+    assert_eq!(fixture.group.phase(), Phase::Stable);
 }
 
 #[test]
 fn an_assignment_that_cannot_be_stored_fails_the_sync_and_triggers_a_rebalance() {
-    let mut room = Room::new();
-    let ticket = room.join(room.request(""));
-    room.pass(DELAY_MS);
-    let leader = room.told(ticket);
-    let sync = room.sync(&leader, &[(&leader.member_id, "all")]);
-    room.stored(Err(StoreError::Storage));
-    assert_eq!(room.got(sync).error, Some(GroupError::NotCoordinator));
-    assert_eq!(room.group.phase(), Phase::PreparingRebalance);
+    let mut fixture = Fixture::new();
+    let ticket = fixture.join(fixture.request(""));
+    fixture.pass(DELAY_MS);
+    let leader = fixture.response(ticket);
+    let sync = fixture.sync(&leader, &[(&leader.member_id, "all")]);
+    fixture.stored(Err(StoreError::Storage));
+    assert_eq!(fixture.got(sync).error, Some(GroupError::NotCoordinator));
+    assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
 }
 
 #[test]
 fn a_new_member_makes_the_others_rejoin() {
-    let mut room = Room::new();
-    let members = room.stable(2);
-    let third = room.join(room.request(""));
-    assert_eq!(room.group.heartbeat(room.clock(), &identity(&members[0])), Err(GroupError::Rebalance));
-    let first = room.join(room.request(&members[0].member_id));
-    assert!(room.joined.is_empty());
-    let second = room.join(room.request(&members[1].member_id));
-    let told: Vec<_> = [first, second, third].map(|ticket| room.told(ticket)).into();
-    assert!(told.iter().all(|told| told.generation == 2 && told.leader == members[0].member_id));
-    assert_eq!(told.iter().map(|told| told.members.len()).collect::<Vec<_>>(), [3, 0, 0]);
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(2);
+    let third = fixture.join(fixture.request(""));
+    assert_eq!(fixture.group.heartbeat(fixture.clock(), &identity(&members[0])), Err(GroupError::Rebalance));
+    let first = fixture.join(fixture.request(&members[0].member_id));
+    assert!(fixture.joined.is_empty());
+    let second = fixture.join(fixture.request(&members[1].member_id));
+    let response: Vec<_> = [first, second, third].map(|ticket| fixture.response(ticket)).into();
+    assert!(response.iter().all(|response| response.generation == 2 && response.leader == members[0].member_id));
+    assert_eq!(response.iter().map(|response| response.members.len()).collect::<Vec<_>>(), [3, 0, 0]);
 }
 
 #[test]
 fn only_a_member_without_heartbeats_is_removed_after_the_session_timeout() {
-    let mut room = Room::new();
-    let members = room.stable(2);
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(2);
     for _ in 0..3 {
-        room.pass(4_000);
-        let _told = room.group.heartbeat(room.clock(), &identity(&members[0]));
+        fixture.pass(4_000);
+        let _told = fixture.group.heartbeat(fixture.clock(), &identity(&members[0]));
     }
-    assert_eq!(room.group.phase(), Phase::PreparingRebalance);
-    assert_eq!(room.group.heartbeat(room.clock(), &identity(&members[1])), Err(GroupError::UnknownMember));
-    assert_eq!(room.lost, [(members[1].member_id.clone(), Timeout::Heartbeat)]);
-    let again = room.join(room.request(&members[0].member_id));
-    assert_eq!(room.told(again).members.len(), 1);
+    assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
+    assert_eq!(fixture.group.heartbeat(fixture.clock(), &identity(&members[1])), Err(GroupError::UnknownMember));
+    assert_eq!(fixture.lost, [(members[1].member_id.clone(), Timeout::Heartbeat)]);
+    let again = fixture.join(fixture.request(&members[0].member_id));
+    assert_eq!(fixture.response(again).members.len(), 1);
 }
 
 #[test]
 fn a_member_that_does_not_rejoin_within_the_rebalance_timeout_is_removed() {
-    let mut room = Room::new();
-    let members = room.stable(2);
-    let again = room.join(room.request(&members[0].member_id));
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(2);
+    let again = fixture.join(fixture.request(&members[0].member_id));
     for _ in 0..6 {
-        room.pass(9_999);
-        let _told = room.group.heartbeat(room.clock(), &identity(&members[1]));
+        fixture.pass(9_999);
+        let _told = fixture.group.heartbeat(fixture.clock(), &identity(&members[1]));
     }
-    assert!(room.joined.is_empty());
-    room.pass(6);
-    assert_eq!(room.told(again).members.len(), 1);
-    assert_eq!(room.lost, [(members[1].member_id.clone(), Timeout::Join)]);
+    assert!(fixture.joined.is_empty());
+    fixture.pass(6);
+    assert_eq!(fixture.response(again).members.len(), 1);
+    assert_eq!(fixture.lost, [(members[1].member_id.clone(), Timeout::Join)]);
 }
 
 #[test]
 fn a_member_that_never_sends_sync_group_is_removed() {
-    let mut room = Room::new();
-    let ticket = room.join(room.request(""));
-    room.pass(DELAY_MS);
-    let leader = room.told(ticket);
+    let mut fixture = Fixture::new();
+    let ticket = fixture.join(fixture.request(""));
+    fixture.pass(DELAY_MS);
+    let leader = fixture.response(ticket);
     for _ in 0..7 {
-        room.pass(9_000);
-        let _told = room.group.heartbeat(room.clock(), &identity(&leader));
+        fixture.pass(9_000);
+        let _told = fixture.group.heartbeat(fixture.clock(), &identity(&leader));
     }
-    assert_eq!(room.group.phase(), Phase::Empty);
-    assert_eq!(room.lost, [(leader.member_id, Timeout::Sync)]);
+    assert_eq!(fixture.group.phase(), Phase::Empty);
+    assert_eq!(fixture.lost, [(leader.member_id, Timeout::Sync)]);
 }
 
 #[test]
 fn a_static_member_rejoins_without_a_rebalance() {
-    let mut room = Room::new();
-    let request = |room: &Room, member: &str| Join { instance_id: Some(text("i")), ..room.request(member) };
-    let ticket = room.join(request(&room, ""));
-    room.pass(DELAY_MS);
-    let old = room.told(ticket);
+    let mut fixture = Fixture::new();
+    let request = |fixture: &Fixture, member: &str| Join { instance_id: Some(text("i")), ..fixture.request(member) };
+    let ticket = fixture.join(request(&fixture, ""));
+    fixture.pass(DELAY_MS);
+    let old = fixture.response(ticket);
     let who = Identity { instance_id: Some(text("i")), ..identity(&old) };
     let sync = Sync {
         member: who.clone(),
@@ -295,41 +295,41 @@ fn a_static_member_rejoins_without_a_rebalance() {
         assignments: vec![(old.member_id.clone(), Bytes::from_static(b"all"))],
     };
     let mut out = Vec::new();
-    room.group.sync(room.clock(), Ticket { shard: ShardId(0), number: 99 }, sync, &mut out);
-    room.take(out);
-    room.stored(Ok(()));
-    let back = room.join(Join { can_skip_assignment: true, ..request(&room, "") });
-    assert!(room.joined.is_empty(), "told before it is stored");
-    let record = room.stored(Ok(()));
-    let new = room.told(back);
+    fixture.group.sync(fixture.clock(), Ticket { shard: ShardId(0), number: 99 }, sync, &mut out);
+    fixture.take(out);
+    fixture.stored(Ok(()));
+    let back = fixture.join(Join { can_skip_assignment: true, ..request(&fixture, "") });
+    assert!(fixture.joined.is_empty(), "told before it is stored");
+    let record = fixture.stored(Ok(()));
+    let new = fixture.response(back);
     assert_eq!((new.error, new.generation, new.skip_assignment), (None, old.generation, true));
     assert_ne!(new.member_id, old.member_id);
     assert_eq!(
         (&record.members[0].member_id, &record.members[0].assignment[..]),
         (&new.member_id, &b"all"[..])
     );
-    assert_eq!(room.group.heartbeat(room.clock(), &who), Err(GroupError::FencedInstance));
-    assert_eq!(room.group.phase(), Phase::Stable);
+    assert_eq!(fixture.group.heartbeat(fixture.clock(), &who), Err(GroupError::FencedInstance));
+    assert_eq!(fixture.group.phase(), Phase::Stable);
 }
 
 #[test]
 fn a_full_group_rejects_new_members() {
-    let mut room = Room::with_size(2);
-    room.stable(2);
-    let third = room.join(room.request(""));
-    assert_eq!(room.told(third).error, Some(GroupError::Full));
-    assert_eq!(room.group.phase(), Phase::Stable);
+    let mut fixture = Fixture::with_size(2);
+    fixture.stable(2);
+    let third = fixture.join(fixture.request(""));
+    assert_eq!(fixture.response(third).error, Some(GroupError::Full));
+    assert_eq!(fixture.group.phase(), Phase::Stable);
 }
 
 #[test]
 fn a_join_with_incompatible_protocols_is_rejected() {
-    let mut room = Room::new();
-    room.stable(1);
-    let other = room.join(Join { protocol_type: text("connect"), ..room.request("") });
-    assert_eq!(room.told(other).error, Some(GroupError::InconsistentProtocol));
-    let other = room.join(Join { protocols: vec![(text("sticky"), Bytes::new())], ..room.request("") });
-    assert_eq!(room.told(other).error, Some(GroupError::InconsistentProtocol));
-    let empty = Room::new().group.supports(&text("consumer"), &[]);
+    let mut fixture = Fixture::new();
+    fixture.stable(1);
+    let other = fixture.join(Join { protocol_type: text("connect"), ..fixture.request("") });
+    assert_eq!(fixture.response(other).error, Some(GroupError::InconsistentProtocol));
+    let other = fixture.join(Join { protocols: vec![(text("sticky"), Bytes::new())], ..fixture.request("") });
+    assert_eq!(fixture.response(other).error, Some(GroupError::InconsistentProtocol));
+    let empty = Fixture::new().group.supports(&text("consumer"), &[]);
     assert!(!empty, "a member without a protocol");
 }
 
@@ -338,76 +338,76 @@ fn a_join_with_incompatible_protocols_is_rejected() {
 /// after the last member has left.
 #[test]
 fn a_group_with_only_a_pending_member_id_left_accepts_a_join() {
-    let mut room = Room::new();
-    let members = room.stable(2);
-    let asking = room.join(Join { requires_member_id: true, ..room.request("") });
-    let id = room.told(asking).member_id;
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(2);
+    let asking = fixture.join(Join { requires_member_id: true, ..fixture.request("") });
+    let id = fixture.response(asking).member_id;
     for member in &members {
-        room.leave(member);
+        fixture.leave(member);
     }
-    assert_eq!((room.group.phase(), room.group.members.len()), (Phase::PreparingRebalance, 0));
-    let range = room.join(room.request(&id));
-    let told = room.told(range);
-    assert_eq!((told.error, told.generation, told.members.len()), (None, 2, 1));
+    assert_eq!((fixture.group.phase(), fixture.group.members.len()), (Phase::PreparingRebalance, 0));
+    let range = fixture.join(fixture.request(&id));
+    let response = fixture.response(range);
+    assert_eq!((response.error, response.generation, response.members.len()), (None, 2, 1));
 }
 
 /// The same regression as above, when the members of a new group leave before the initial delay is over.
 #[test]
 fn a_group_that_became_empty_during_its_initial_delay_accepts_a_join() {
-    let mut room = Room::new();
-    let asking = room.join(Join { requires_member_id: true, ..room.request("") });
-    let id = room.told(asking).member_id;
-    let first = room.join(room.request(&id));
-    room.leave(&Joined::refused(id, GroupError::UnknownMember));
-    assert_eq!(room.told(first).error, Some(GroupError::UnknownMember));
-    assert_eq!((room.group.phase(), room.group.members.len()), (Phase::PreparingRebalance, 0));
-    let other = Join { protocols: vec![(text("sticky"), Bytes::new())], ..room.request("") };
-    let second = room.join(other);
-    room.pass(DELAY_MS);
-    room.pass(DELAY_MS);
-    let told = room.told(second);
-    assert_eq!((told.error, told.generation, told.members.len()), (None, 1, 1));
+    let mut fixture = Fixture::new();
+    let asking = fixture.join(Join { requires_member_id: true, ..fixture.request("") });
+    let id = fixture.response(asking).member_id;
+    let first = fixture.join(fixture.request(&id));
+    fixture.leave(&Joined::refused(id, GroupError::UnknownMember));
+    assert_eq!(fixture.response(first).error, Some(GroupError::UnknownMember));
+    assert_eq!((fixture.group.phase(), fixture.group.members.len()), (Phase::PreparingRebalance, 0));
+    let other = Join { protocols: vec![(text("sticky"), Bytes::new())], ..fixture.request("") };
+    let second = fixture.join(other);
+    fixture.pass(DELAY_MS);
+    fixture.pass(DELAY_MS);
+    let response = fixture.response(second);
+    assert_eq!((response.error, response.generation, response.members.len()), (None, 1, 1));
 }
 
 #[test]
 fn only_members_may_commit_to_a_non_empty_group() {
-    let mut room = Room::new();
+    let mut fixture = Fixture::new();
     let nobody = Identity { generation: -1, ..Identity::default() };
-    assert_eq!(room.group.check_commit(room.clock(), &nobody), Ok(()));
-    let members = room.stable(1);
-    assert_eq!(room.group.check_commit(room.clock(), &nobody), Err(GroupError::UnknownMember));
-    assert_eq!(room.group.check_commit(room.clock(), &identity(&members[0])), Ok(()));
+    assert_eq!(fixture.group.check_commit(fixture.clock(), &nobody), Ok(()));
+    let members = fixture.stable(1);
+    assert_eq!(fixture.group.check_commit(fixture.clock(), &nobody), Err(GroupError::UnknownMember));
+    assert_eq!(fixture.group.check_commit(fixture.clock(), &identity(&members[0])), Ok(()));
     let old = Identity { generation: 0, ..identity(&members[0]) };
-    assert_eq!(room.group.check_commit(room.clock(), &old), Err(GroupError::IllegalGeneration));
-    let again = room.join(room.request(&members[0].member_id));
-    let now = room.told(again);
-    assert_eq!(room.group.check_commit(room.clock(), &identity(&now)), Err(GroupError::Rebalance));
+    assert_eq!(fixture.group.check_commit(fixture.clock(), &old), Err(GroupError::IllegalGeneration));
+    let again = fixture.join(fixture.request(&members[0].member_id));
+    let now = fixture.response(again);
+    assert_eq!(fixture.group.check_commit(fixture.clock(), &identity(&now)), Err(GroupError::Rebalance));
 }
 
 #[test]
 fn the_empty_group_is_stored_when_the_last_member_leaves() {
-    let mut room = Room::new();
-    let members = room.stable(1);
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(1);
     let mut out = Vec::new();
-    assert_eq!(room.group.leave(room.clock(), &identity(&members[0]), &mut out), Ok(()));
-    room.take(out);
-    assert_eq!(room.group.phase(), Phase::Empty);
-    let record = room.stored(Ok(()));
+    assert_eq!(fixture.group.leave(fixture.clock(), &identity(&members[0]), &mut out), Ok(()));
+    fixture.take(out);
+    assert_eq!(fixture.group.phase(), Phase::Empty);
+    let record = fixture.stored(Ok(()));
     assert_eq!((record.generation, record.members.len()), (2, 0));
 }
 
 #[test]
 fn a_loaded_group_is_stable_and_its_members_start_new_sessions() {
-    let mut room = Room::new();
-    let members = room.stable(2);
-    let record = room.group.metadata(None);
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(2);
+    let record = fixture.group.metadata(None);
     let limits = Limits { members_max: 10, member_bytes_max: 1 << 20, initial_delay: Duration::ZERO };
-    room.group = Group::loaded(limits, Some(record), room.clock());
-    assert_eq!((room.group.phase(), room.group.generation()), (Phase::Stable, 1));
-    assert_eq!(room.group.heartbeat(room.clock(), &identity(&members[1])), Ok(()));
-    assert!(room.group.is_subscribed("t") && !room.group.is_subscribed("u"));
-    room.pass(10_000 + bounds::GROUP_TICK_MS);
-    assert_eq!(room.group.phase(), Phase::Empty);
+    fixture.group = Group::loaded(limits, Some(record), fixture.clock());
+    assert_eq!((fixture.group.phase(), fixture.group.generation()), (Phase::Stable, 1));
+    assert_eq!(fixture.group.heartbeat(fixture.clock(), &identity(&members[1])), Ok(()));
+    assert!(fixture.group.is_subscribed("t") && !fixture.group.is_subscribed("u"));
+    fixture.pass(10_000 + bounds::GROUP_TICK_MS);
+    assert_eq!(fixture.group.phase(), Phase::Empty);
 }
 
 fn committed(commit_ms: i64) -> CommittedOffset {
@@ -416,40 +416,40 @@ fn committed(commit_ms: i64) -> CommittedOffset {
 
 #[test]
 fn offsets_expire_as_in_kip_211() {
-    let (mut room, mut offsets) = (Room::new(), Offsets::default());
+    let (mut fixture, mut offsets) = (Fixture::new(), Offsets::default());
     offsets.load("t", 0, committed(1_000));
-    assert_eq!(room.group.expired_offsets(&offsets, 1_999, 1_000), []);
+    assert_eq!(fixture.group.expired_offsets(&offsets, 1_999, 1_000), []);
     assert_eq!(
-        room.group.expired_offsets(&offsets, 2_000, 1_000),
+        fixture.group.expired_offsets(&offsets, 2_000, 1_000),
         [(text("t"), 0)],
         "nobody manages this group"
     );
-    let members = room.stable(1);
+    let members = fixture.stable(1);
     offsets.load("u", 0, committed(1_000));
-    assert_eq!(room.group.expired_offsets(&offsets, 1 << 40, 1_000), [(text("u"), 0)], "t is subscribed to");
+    assert_eq!(fixture.group.expired_offsets(&offsets, 1 << 40, 1_000), [(text("u"), 0)], "t is subscribed to");
     let mut out = Vec::new();
-    room.group.leave(room.clock(), &identity(&members[0]), &mut out).unwrap();
-    let empty_since = room.clock().wall_ms;
-    assert_eq!(room.group.expired_offsets(&offsets, empty_since + 999, 1_000), []);
-    assert_eq!(room.group.expired_offsets(&offsets, empty_since + 1_000, 1_000).len(), 2);
+    fixture.group.leave(fixture.clock(), &identity(&members[0]), &mut out).unwrap();
+    let empty_since = fixture.clock().wall_ms;
+    assert_eq!(fixture.group.expired_offsets(&offsets, empty_since + 999, 1_000), []);
+    assert_eq!(fixture.group.expired_offsets(&offsets, empty_since + 1_000, 1_000).len(), 2);
     offsets.begin("t", 0);
-    assert_eq!(room.group.expired_offsets(&offsets, 1 << 40, 1_000).len(), 1, "one is being committed");
+    assert_eq!(fixture.group.expired_offsets(&offsets, 1 << 40, 1_000).len(), 1, "one is being committed");
 }
 
 #[test]
 fn a_group_with_members_allows_offset_deletion_only_for_unsubscribed_topics() {
-    let mut room = Room::new();
-    assert_eq!(room.group.check_offset_delete("t"), Ok(()));
-    let members = room.stable(1);
-    assert_eq!(room.group.check_offset_delete("t"), Err(GroupError::Subscribed));
-    assert_eq!(room.group.check_offset_delete("u"), Ok(()));
-    assert_eq!(room.group.begin_deletion(room.clock()), Err(GroupError::NonEmpty));
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.group.check_offset_delete("t"), Ok(()));
+    let members = fixture.stable(1);
+    assert_eq!(fixture.group.check_offset_delete("t"), Err(GroupError::Subscribed));
+    assert_eq!(fixture.group.check_offset_delete("u"), Ok(()));
+    assert_eq!(fixture.group.begin_deletion(fixture.clock()), Err(GroupError::NonEmpty));
     let mut out = Vec::new();
-    room.group.leave(room.clock(), &identity(&members[0]), &mut out).unwrap();
-    assert_eq!(room.group.begin_deletion(room.clock()), Ok(()));
-    assert_eq!(room.group.begin_deletion(room.clock()), Err(GroupError::NotFound));
-    let late = room.join(room.request(""));
-    assert_eq!(room.told(late).error, Some(GroupError::NotAvailable));
+    fixture.group.leave(fixture.clock(), &identity(&members[0]), &mut out).unwrap();
+    assert_eq!(fixture.group.begin_deletion(fixture.clock()), Ok(()));
+    assert_eq!(fixture.group.begin_deletion(fixture.clock()), Err(GroupError::NotFound));
+    let late = fixture.join(fixture.request(""));
+    assert_eq!(fixture.response(late).error, Some(GroupError::NotAvailable));
 }
 
 #[test]
@@ -466,7 +466,7 @@ fn a_commit_in_flight_restores_a_removed_offset() {
 }
 
 /// Support for the tests below, in which a static member rejoins under a new member id.
-impl Room {
+impl Fixture {
     fn static_request(&self) -> Join {
         Join { instance_id: Some(text("i")), ..self.request("") }
     }
@@ -478,7 +478,7 @@ impl Room {
         self.pass(DELAY_MS);
         self.pass(DELAY_MS);
         let tickets = leader.into_iter().chain([stays]);
-        let mut members: Vec<_> = tickets.map(|ticket| self.told(ticket)).collect();
+        let mut members: Vec<_> = tickets.map(|ticket| self.response(ticket)).collect();
         members.sort_by_key(|member| member.member_id != member.leader);
         let mine = self.sync(&members[0], &[]);
         self.stored(Ok(()));
@@ -491,130 +491,130 @@ impl Room {
 /// waiting member. The response did not start a new session, so the member was never removed.
 #[test]
 fn a_rejoined_static_member_starts_a_new_session() {
-    let mut room = Room::new();
-    room.stable_with_static(false);
-    let back = room.join(room.static_request());
-    room.pass(11_000);
-    room.stored(Ok(()));
-    assert_eq!(room.told(back).error, None);
-    room.pass(9_000);
-    assert_eq!(room.group.phase(), Phase::Stable);
-    room.pass(2_000);
-    assert_eq!(room.group.phase(), Phase::Empty);
+    let mut fixture = Fixture::new();
+    fixture.stable_with_static(false);
+    let back = fixture.join(fixture.static_request());
+    fixture.pass(11_000);
+    fixture.stored(Ok(()));
+    assert_eq!(fixture.response(back).error, None);
+    fixture.pass(9_000);
+    assert_eq!(fixture.group.phase(), Phase::Stable);
+    fixture.pass(2_000);
+    assert_eq!(fixture.group.phase(), Phase::Empty);
 }
 
 /// Regression: the member's JoinGroup request never got a response.
 #[test]
 fn a_static_member_that_is_removed_while_it_rejoins_gets_an_error_response() {
-    let mut room = Room::new();
-    let members = room.stable_with_static(true);
+    let mut fixture = Fixture::new();
+    let members = fixture.stable_with_static(true);
     let leader = members.iter().find(|member| !member.member_id.starts_with("i-")).unwrap();
-    let back = room.join(room.static_request());
+    let back = fixture.join(fixture.static_request());
     for _ in 0..8 {
-        room.pass(9_000);
-        let _told = room.group.heartbeat(room.clock(), &identity(leader));
+        fixture.pass(9_000);
+        let _told = fixture.group.heartbeat(fixture.clock(), &identity(leader));
     }
-    assert_eq!(room.told(back).error, Some(GroupError::UnknownMember), "it never asked for its assignment");
-    room.stored(Ok(()));
-    assert!(room.joined.is_empty());
+    assert_eq!(fixture.response(back).error, Some(GroupError::UnknownMember), "it never asked for its assignment");
+    fixture.stored(Ok(()));
+    assert!(fixture.joined.is_empty());
 }
 
 /// Regression: the failed write restored the member's old id, which the client no longer used.
 #[test]
 fn a_failed_static_member_write_changes_nothing_once_a_rebalance_has_responded() {
-    let mut room = Room::new();
-    room.stable_with_static(false);
-    let back = room.join(room.static_request());
-    let other = room.join(room.request(""));
-    let (back, other) = (room.told(back), room.told(other));
+    let mut fixture = Fixture::new();
+    fixture.stable_with_static(false);
+    let back = fixture.join(fixture.static_request());
+    let other = fixture.join(fixture.request(""));
+    let (back, other) = (fixture.response(back), fixture.response(other));
     assert_eq!((back.error, back.generation, other.generation), (None, 2, 2));
-    room.stored(Err(StoreError::Storage));
+    fixture.stored(Err(StoreError::Storage));
     let who = Identity { instance_id: Some(text("i")), ..identity(&back) };
-    assert_eq!(room.group.heartbeat(room.clock(), &who), Ok(()));
+    assert_eq!(fixture.group.heartbeat(fixture.clock(), &who), Ok(()));
 }
 
 #[test]
 fn a_loaded_group_that_is_too_large_rebalances_and_rejects_the_last_members_to_rejoin() {
-    let mut room = Room::new();
-    let members = room.stable(3);
-    let limits = Limits { members_max: 2, ..room.group.limits };
-    room.group = Group::loaded(limits, Some(room.group.metadata(None)), room.clock());
-    assert_eq!(room.group.phase(), Phase::PreparingRebalance);
-    assert_eq!(room.group.check_commit(room.clock(), &identity(&members[2])), Ok(()));
-    let tickets: Vec<_> = members.iter().map(|member| room.join(room.request(&member.member_id))).collect();
-    let told: Vec<_> = tickets.into_iter().map(|ticket| room.told(ticket)).collect();
-    assert_eq!((told[2].error, told[2].member_id.as_str()), (Some(GroupError::Full), ""));
-    assert_eq!((told[0].generation, told[0].members.len(), told[1].error), (2, 2, None));
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(3);
+    let limits = Limits { members_max: 2, ..fixture.group.limits };
+    fixture.group = Group::loaded(limits, Some(fixture.group.metadata(None)), fixture.clock());
+    assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
+    assert_eq!(fixture.group.check_commit(fixture.clock(), &identity(&members[2])), Ok(()));
+    let tickets: Vec<_> = members.iter().map(|member| fixture.join(fixture.request(&member.member_id))).collect();
+    let response: Vec<_> = tickets.into_iter().map(|ticket| fixture.response(ticket)).collect();
+    assert_eq!((response[2].error, response[2].member_id.as_str()), (Some(GroupError::Full), ""));
+    assert_eq!((response[0].generation, response[0].members.len(), response[1].error), (2, 2, None));
 }
 
 #[test]
 fn the_metadata_of_a_rejoining_member_counts_against_the_memory_limit() {
-    let mut room = Room::new();
-    let members = room.stable(2);
-    let bringing = |room: &Room, member: &Joined, bytes: usize| Join {
+    let mut fixture = Fixture::new();
+    let members = fixture.stable(2);
+    let bringing = |fixture: &Fixture, member: &Joined, bytes: usize| Join {
         protocols: vec![(text("range"), Bytes::from(vec![0; bytes]))],
-        ..room.request(&member.member_id)
+        ..fixture.request(&member.member_id)
     };
-    let first = room.join(bringing(&room, &members[0], 1_000_000));
-    assert!(room.joined.is_empty());
-    let second = room.join(bringing(&room, &members[1], 1_000_000));
-    assert_eq!(room.told(second).error, Some(GroupError::Full));
-    assert_eq!(room.told(first).members.len(), 1);
-    let again = room.join(bringing(&room, &members[0], 1_000_001));
-    assert_eq!(room.told(again).error, None);
+    let first = fixture.join(bringing(&fixture, &members[0], 1_000_000));
+    assert!(fixture.joined.is_empty());
+    let second = fixture.join(bringing(&fixture, &members[1], 1_000_000));
+    assert_eq!(fixture.response(second).error, Some(GroupError::Full));
+    assert_eq!(fixture.response(first).members.len(), 1);
+    let again = fixture.join(bringing(&fixture, &members[0], 1_000_001));
+    assert_eq!(fixture.response(again).error, None);
 }
 
 #[test]
 fn pending_member_ids_count_against_the_memory_limit() {
-    let mut room = Room::new();
-    let asking = |room: &Room| Join {
+    let mut fixture = Fixture::new();
+    let asking = |fixture: &Fixture| Join {
         client_id: StrBytes::from_string("c".repeat(16 << 10)),
         requires_member_id: true,
-        ..room.request("")
+        ..fixture.request("")
     };
-    let asked: Vec<_> = (0..100).map(|_| room.join(asking(&room))).collect();
-    let told = asked.into_iter().map(|ticket| room.told(ticket).error);
-    let given = told.filter(|error| *error == Some(GroupError::MemberIdRequired)).count();
+    let asked: Vec<_> = (0..100).map(|_| fixture.join(asking(&fixture))).collect();
+    let response = asked.into_iter().map(|ticket| fixture.response(ticket).error);
+    let given = response.filter(|error| *error == Some(GroupError::MemberIdRequired)).count();
     assert!((50..64).contains(&given), "{given} ids of 16 KiB in 1 MiB");
-    room.pass(10_000 + bounds::GROUP_TICK_MS);
-    let ticket = room.join(asking(&room));
-    assert_eq!(room.told(ticket).error, Some(GroupError::MemberIdRequired), "they are forgotten");
+    fixture.pass(10_000 + bounds::GROUP_TICK_MS);
+    let ticket = fixture.join(asking(&fixture));
+    assert_eq!(fixture.response(ticket).error, Some(GroupError::MemberIdRequired), "they are forgotten");
 }
 
 /// Each deadline makes the group scan all pending ids and members, so deadlines must be coalesced.
 #[test]
 fn pending_member_ids_expire_in_batches() {
-    let mut room = Room::new();
+    let mut fixture = Fixture::new();
     for _ in 0..1000 {
-        room.pass(1);
-        let ticket = room.join(Join { requires_member_id: true, ..room.request("") });
-        room.told(ticket);
+        fixture.pass(1);
+        let ticket = fixture.join(Join { requires_member_id: true, ..fixture.request("") });
+        fixture.response(ticket);
     }
     let mut ticks = 0;
-    while let Some(due) = room.group.due() {
-        room.now = room.now.max(due);
-        room.pass(0);
+    while let Some(due) = fixture.group.due() {
+        fixture.now = fixture.now.max(due);
+        fixture.pass(0);
         ticks += 1;
     }
-    assert!(room.group.is_idle());
+    assert!(fixture.group.is_idle());
     assert!(ticks <= 11, "{ticks} looks for a second's worth of ids");
 }
 
 #[test]
 fn empty_protocols_count_against_the_memory_limit() {
-    let mut room = Room::new();
-    let ticket = room.join(Join { protocols: vec![(text(""), Bytes::new()); 10_000], ..room.request("") });
-    assert_eq!(room.told(ticket).error, Some(GroupError::Full));
+    let mut fixture = Fixture::new();
+    let ticket = fixture.join(Join { protocols: vec![(text(""), Bytes::new()); 10_000], ..fixture.request("") });
+    assert_eq!(fixture.response(ticket).error, Some(GroupError::Full));
 }
 
 #[test]
 fn assignments_count_toward_the_members_memory() {
-    let mut room = Room::new();
-    let ticket = room.join(room.request(""));
-    room.pass(DELAY_MS);
-    room.pass(DELAY_MS);
-    let (member, before) = (room.told(ticket), room.group.held_bytes());
-    room.sync(&member, &[(&member.member_id, "mine")]);
-    room.stored(Ok(()));
-    assert_eq!(room.group.held_bytes(), before + "mine".len());
+    let mut fixture = Fixture::new();
+    let ticket = fixture.join(fixture.request(""));
+    fixture.pass(DELAY_MS);
+    fixture.pass(DELAY_MS);
+    let (member, before) = (fixture.response(ticket), fixture.group.held_bytes());
+    fixture.sync(&member, &[(&member.member_id, "mine")]);
+    fixture.stored(Ok(()));
+    assert_eq!(fixture.group.held_bytes(), before + "mine".len());
 }

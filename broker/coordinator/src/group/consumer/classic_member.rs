@@ -138,7 +138,7 @@ impl ConsumerGroup {
         }
         let current = &member.current;
         if current.epoch < self.assignment_epoch && current.state != MemberState::Unrevoked {
-            return Err(self.ask_to_rejoin(&id, cx));
+            return Err(self.require_rejoin(&id, cx));
         }
         let assignment = encode_assignment(&current.assignment(), subscription, cx.topics);
         self.renew_classic_session(&id, cx);
@@ -163,7 +163,7 @@ impl ConsumerGroup {
         // classic, one has to rejoin to trigger that.
         let renews_target = self.index.classic_members == self.members.len()
             && (self.is_target_due(cx) || self.is_epoch_outdated(cx.topics));
-        if has_next_step || renews_target { Err(self.ask_to_rejoin(&id, cx)) } else { Ok(()) }
+        if has_next_step || renews_target { Err(self.require_rejoin(&id, cx)) } else { Ok(()) }
     }
 
     /// The sender of a SyncGroup or Heartbeat request, if its generation is current.
@@ -191,7 +191,7 @@ impl ConsumerGroup {
     }
 
     /// Returns the error that makes the member rejoin, and starts its rebalance timeout unless that is running.
-    fn ask_to_rejoin(&mut self, id: &StrBytes, cx: &Context) -> GroupError {
+    fn require_rejoin(&mut self, id: &StrBytes, cx: &Context) -> GroupError {
         let due = self
             .members
             .get(id)

@@ -17,7 +17,7 @@ use super::owned::{Owned, Partition};
 use super::record::Record;
 use super::request::{Heartbeat, HeartbeatResponse};
 use super::state::ConsumerGroup;
-use super::tally::Tally;
+use super::multiset::Multiset;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;
 use crate::group::record::{GroupMetadata, MemberMetadata};
@@ -300,7 +300,7 @@ fn classic_state(members: &[(&StrBytes, &Member)], generation: i32, cx: &Context
 
 /// Of the protocols that all members support, the one that most of them prefer.
 fn select_protocol(members: &[(&StrBytes, &Member)]) -> Option<StrBytes> {
-    let (mut support, mut votes) = (Tally::default(), Tally::default());
+    let (mut support, mut votes) = (Multiset::default(), Multiset::default());
     for name in members.iter().flat_map(|(_, member)| member.profile.protocol_names()) {
         support.add(name);
     }

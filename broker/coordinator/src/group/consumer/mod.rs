@@ -29,7 +29,7 @@ mod settings;
 mod simulation;
 mod state;
 mod subscription;
-mod tally;
+mod multiset;
 mod target;
 #[cfg(test)]
 mod testing;

@@ -19,8 +19,8 @@ use super::owned::Owners;
 use super::record::Record;
 use super::regex::Refresh;
 use super::subscription::Subscriptions;
-use super::tally::Tally;
-use super::target::Stall;
+use super::multiset::Multiset;
+use super::target::AssignmentBackoff;
 use crate::group::assignor::Assignment;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;
@@ -50,7 +50,7 @@ pub(crate) struct ConsumerGroup {
     pub(super) checked_version: u64,
     /// The target assignment is known to be wrong, so the next heartbeat raises the epoch.
     pub(super) needs_epoch: bool,
-    pub(super) stall: Option<Stall>,
+    pub(super) assignment_backoff: Option<AssignmentBackoff>,
     pub(super) refresh: Refresh,
     pub(super) downgrade: Option<Box<Downgrade>>,
 }
@@ -65,11 +65,11 @@ pub(super) struct Index {
     /// The number of partitions in all target assignments.
     pub targeted: usize,
     /// The number of members in state Stable, by member epoch.
-    pub stable: Tally<i32>,
-    pub assignors: Tally<StrBytes>,
+    pub stable: Multiset<i32>,
+    pub assignors: Multiset<StrBytes>,
     pub classic_members: usize,
     /// The number of classic members that support each protocol.
-    pub protocols: Tally<StrBytes>,
+    pub protocols: Multiset<StrBytes>,
     pub profile_bytes: usize,
 }
 

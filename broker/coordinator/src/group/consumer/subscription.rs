@@ -8,7 +8,7 @@ use std::rc::Rc;
 use kafka_protocol::protocol::StrBytes;
 
 use super::member::{Profile, TopicNames};
-use super::tally::Tally;
+use super::multiset::Multiset;
 use crate::group::machine::own;
 use crate::group::topics::{Topics, metadata_hash};
 
@@ -19,13 +19,13 @@ const NAME_BYTES: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     /// The number of members with each list of topic names.
-    lists: Tally<TopicNames>,
+    lists: Multiset<TopicNames>,
     /// The number of members with each regular expression.
-    pub regexes: Tally<StrBytes>,
+    pub regexes: Multiset<StrBytes>,
     /// The sorted names that each regular expression matches.
     resolved: BTreeMap<StrBytes, Vec<StrBytes>>,
     /// For each topic name, the number of lists and resolved regular expressions that contain it.
-    names: Tally<StrBytes>,
+    names: Multiset<StrBytes>,
     bytes: usize,
     /// The hash of `names`, with the version of the metadata that it is valid for.
     hash: Option<(u64, i64)>,
@@ -112,7 +112,7 @@ impl Subscriptions {
     }
 
     /// The names that any member subscribes to.
-    pub(super) fn names(&self) -> &Tally<StrBytes> {
+    pub(super) fn names(&self) -> &Multiset<StrBytes> {
         &self.names
     }
 

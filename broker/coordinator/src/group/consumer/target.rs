@@ -19,7 +19,7 @@ use crate::group::topics::Topics;
 
 /// Why the target assignment of an epoch exceeds a limit, and when it is tried again.
 #[derive(Debug)]
-pub(super) struct Stall {
+pub(super) struct AssignmentBackoff {
     epoch: i32,
     until: Monotonic,
     refusal: Refusal,
@@ -72,7 +72,7 @@ impl ConsumerGroup {
         let waits = self.assignment_ms != 0
             && age_ms.is_some_and(|ms| ms < cx.settings.assignment_interval.as_millis());
         let is_stalled =
-            self.stall.as_ref().is_some_and(|it| it.epoch == self.epoch && cx.clock.now < it.until);
+            self.assignment_backoff.as_ref().is_some_and(|it| it.epoch == self.epoch && cx.clock.now < it.until);
         self.epoch > self.assignment_epoch && !waits && !is_stalled
     }
 
@@ -88,14 +88,14 @@ impl ConsumerGroup {
         out: &mut Output,
     ) -> Result<(), Refusal> {
         if self.is_target_due(cx) {
-            self.stall = self.assign(cx, out).err().map(|refusal| {
+            self.assignment_backoff = self.assign(cx, out).err().map(|refusal| {
                 out.notice(format!("Failed to compute the target assignment. {}", reason(&refusal)));
-                Stall { epoch: self.epoch, until: cx.clock.now.after(ASSIGNMENT_RETRY_INTERVAL), refusal }
+                AssignmentBackoff { epoch: self.epoch, until: cx.clock.now.after(ASSIGNMENT_RETRY_INTERVAL), refusal }
             });
         }
         let is_idle = || self.members.get(id).is_some_and(|member| member.current.owned().next().is_none());
-        match &self.stall {
-            Some(stall) if stall.epoch == self.epoch && is_idle() => Err(stall.refusal.clone()),
+        match &self.assignment_backoff {
+            Some(assignment_backoff) if assignment_backoff.epoch == self.epoch && is_idle() => Err(assignment_backoff.refusal.clone()),
             _ => Ok(()),
         }
     }

@@ -29,7 +29,7 @@ struct Rewriter<'p> {
     out: String,
     operand: Operand,
     ignores_case: bool,
-    /// For each open group, `ignores_case` outside of it.
+    /// For each open group, the value of `ignores_case` to restore when it closes.
     open: Vec<bool>,
     names: HashSet<&'p str>,
 }

@@ -10,7 +10,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::ledger::Ledger;
+use super::state_partitions::StatePartitions;
 use super::route::{Locked, with_lock};
 use super::state::{Context, ShareGroup};
 use crate::bounds::GROUPS_PER_YIELD;
@@ -42,11 +42,11 @@ impl ShareGroup {
         out: &mut Output,
     ) -> Result<Vec<Candidate>, Refusal> {
         self.check_empty()?;
-        let Some(ledger) = &self.ledger else { return Ok(Vec::new()) };
+        let Some(state_partitions) = &self.state_partitions else { return Ok(Vec::new()) };
         let unknown = ResponseError::UnknownTopicOrPartition;
         let candidate = |name: StrBytes| match context.topics.get(&name) {
             Some(topic)
-                if ledger.initialized.contains_key(&topic.id) || ledger.deleting.contains_key(&topic.id) =>
+                if state_partitions.initialized.contains_key(&topic.id) || state_partitions.deleting.contains_key(&topic.id) =>
             {
                 (name, Ok(topic))
             }
@@ -54,8 +54,8 @@ impl ShareGroup {
             None => (name, Err(unknown.into())),
         };
         let candidates: Vec<Candidate> = names.into_iter().map(candidate).collect();
-        self.update_ledger(context, out, |ledger| {
-            candidates.iter().flat_map(|(_, topic)| topic).for_each(|topic| ledger.begin_deletion(topic.id));
+        self.update_state_partitions(context, out, |state_partitions| {
+            candidates.iter().flat_map(|(_, topic)| topic).for_each(|topic| state_partitions.begin_deletion(topic.id));
         });
         Ok(candidates)
     }
@@ -70,20 +70,20 @@ impl ShareGroup {
         self.check_empty()?;
         let ids: Vec<Uuid> = self.topics_with_state().into_keys().collect();
         if !ids.is_empty() {
-            self.update_ledger(context, out, |ledger| ids.iter().for_each(|id| ledger.begin_deletion(*id)));
+            self.update_state_partitions(context, out, |state_partitions| ids.iter().for_each(|id| state_partitions.begin_deletion(*id)));
         }
         Ok(ids.into_iter().filter_map(|id| Some(context.topics.by_id(id)?.1)).collect())
     }
 
     /// Removes topics that have no share state any more from the state partition metadata.
     pub(super) fn forget_topics(&mut self, ids: &[Uuid], context: &Context<'_>, out: &mut Output) {
-        if self.ledger.is_some() {
-            self.update_ledger(context, out, |ledger| ids.iter().for_each(|id| ledger.forget(*id)));
+        if self.state_partitions.is_some() {
+            self.update_state_partitions(context, out, |state_partitions| ids.iter().for_each(|id| state_partitions.forget(*id)));
         }
     }
 
     fn topics_with_state(&self) -> BTreeMap<Uuid, StrBytes> {
-        self.ledger.as_ref().map(Ledger::topics).unwrap_or_default()
+        self.state_partitions.as_ref().map(StatePartitions::topics).unwrap_or_default()
     }
 }
 
@@ -157,7 +157,7 @@ async fn delete_while_disabled(
         // A member may have joined meanwhile, and needs new state.
         return group.forget_topics(&ids).await.map_err(|refusal| refusal.error);
     }
-    groups.dissolve(partition, slot);
+    groups.replace_with_empty_group(partition, slot);
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use thalweg_engine::canary::Canary;
 use thalweg_net::LogLimiter;
 use uuid::Uuid;
 
-use super::ledger::{Ledger, entry_bytes};
+use super::state_partitions::{StatePartitions, entry_bytes};
 use super::record::Writer;
 use super::route::{Locked, with_lock};
 use super::state::{Context, ShareGroup};
@@ -65,20 +65,20 @@ impl ShareGroup {
 
     /// Whether an initialization has begun and has not succeeded yet.
     pub(crate) fn is_initializing(&self) -> bool {
-        self.ledger.as_ref().is_some_and(|ledger| !ledger.initializing.is_empty())
+        self.state_partitions.as_ref().is_some_and(|state_partitions| !state_partitions.initializing.is_empty())
     }
 
     /// The partitions that need an initialization, with their start offsets. A partition that is added to a
     /// subscribed topic starts at 0, so that the group gets all of its records.
     fn missing(&self, context: &Context<'_>) -> StartOffsets {
-        let none = Ledger::default();
-        let ledger = self.ledger.as_ref().unwrap_or(&none);
+        let none = StatePartitions::default();
+        let state_partitions = self.state_partitions.as_ref().unwrap_or(&none);
         let topics = self.subscribed.iter().filter_map(|name| context.topics.get(name));
         let missing = topics.map(|topic| {
-            let start = if ledger.initialized.contains_key(&topic.id) { 0 } else { NO_START_OFFSET };
+            let start = if state_partitions.initialized.contains_key(&topic.id) { 0 } else { NO_START_OFFSET };
             (
                 topic.id,
-                ledger.missing(topic, context.clock.now).into_iter().map(|index| (index, start)).collect(),
+                state_partitions.missing(topic, context.clock.now).into_iter().map(|index| (index, start)).collect(),
             )
         });
         missing.filter(|(_, offsets): &(Uuid, BTreeMap<i32, i64>)| !offsets.is_empty()).collect()
@@ -87,15 +87,15 @@ impl ShareGroup {
     /// Begins to initialize the subscribed partitions that need it, as far as they fit into the state
     /// partition metadata record.
     pub(super) fn begin_initialization(&mut self, context: &Context<'_>, out: &mut Output) -> Initialization {
-        let (mut offsets, mut room) = (self.missing(context), self.ledger_room(context));
+        let (mut offsets, mut room) = (self.missing(context), self.state_partitions_room(context));
         let wanted = offsets.len();
         offsets.retain(|id, offsets| {
             let left = room.checked_sub(growth(*id, offsets, context));
             room = left.unwrap_or(room);
             left.is_some()
         });
-        let was_full = std::mem::replace(&mut self.is_ledger_full, offsets.len() < wanted);
-        if self.is_ledger_full && !was_full {
+        let was_full = std::mem::replace(&mut self.is_state_partitions_full, offsets.len() < wanted);
+        if self.is_state_partitions_full && !was_full {
             out.notice(format!("{} subscribed topics are not assigned. {FULL}", wanted - offsets.len()));
         }
         self.begin(offsets, context, out)
@@ -110,31 +110,31 @@ impl ShareGroup {
     ) -> Result<Initialization, Refusal> {
         self.check_empty()?;
         let growth: usize = offsets.iter().map(|(id, offsets)| growth(*id, offsets, context)).sum();
-        if growth > self.ledger_room(context) {
+        if growth > self.state_partitions_room(context) {
             return Err(GroupError::InvalidRequest.with(FULL.to_owned()));
         }
         Ok(self.begin(offsets, context, out))
     }
 
-    fn ledger_room(&self, context: &Context<'_>) -> usize {
-        let used = self.ledger.as_ref().map_or(0, Ledger::record_bytes);
+    fn state_partitions_room(&self, context: &Context<'_>) -> usize {
+        let used = self.state_partitions.as_ref().map_or(0, StatePartitions::record_bytes);
         context.settings.value_bytes_max.saturating_sub(used).min(context.room)
     }
 
     fn begin(&mut self, offsets: StartOffsets, context: &Context<'_>, out: &mut Output) -> Initialization {
-        let is_repeated = |ledger: &Ledger| offsets.keys().any(|id| ledger.initializing.contains_key(id));
-        if self.ledger.as_ref().is_some_and(is_repeated) && !Canary::InitializationKeepsEpoch.is_active() {
+        let is_repeated = |state_partitions: &StatePartitions| offsets.keys().any(|id| state_partitions.initializing.contains_key(id));
+        if self.state_partitions.as_ref().is_some_and(is_repeated) && !Canary::InitializationKeepsEpoch.is_active() {
             self.raise_epoch(context, out);
         }
         let until = context.clock.now.after(context.settings.initialize_retry_interval);
-        let begin = |ledger: &mut Ledger| {
+        let begin = |state_partitions: &mut StatePartitions| {
             for (id, offsets) in &offsets {
                 let name = context.topics.by_id(*id).map_or("", |(name, _)| name);
-                ledger.begin_initialization(*id, name, &Vec::from_iter(offsets.keys().copied()), until);
+                state_partitions.begin_initialization(*id, name, &Vec::from_iter(offsets.keys().copied()), until);
             }
         };
         if !offsets.is_empty() {
-            self.update_ledger(context, out, begin);
+            self.update_state_partitions(context, out, begin);
         }
         Initialization { state_epoch: self.epoch, offsets }
     }
@@ -147,29 +147,29 @@ impl ShareGroup {
         context: &Context<'_>,
         out: &mut Output,
     ) {
-        self.update_ledger(context, out, |ledger| {
+        self.update_state_partitions(context, out, |state_partitions| {
             for (id, offsets) in &begun.offsets {
                 if offsets.keys().any(|index| failures.contains_key(&(*id, *index))) {
-                    ledger.in_flight.remove(id);
+                    state_partitions.in_flight.remove(id);
                 } else {
-                    ledger.complete_initialization(*id, &Vec::from_iter(offsets.keys().copied()));
+                    state_partitions.complete_initialization(*id, &Vec::from_iter(offsets.keys().copied()));
                 }
             }
         });
     }
 
     /// Changes the state partition metadata, and stores it if its record has changed.
-    pub(super) fn update_ledger(
+    pub(super) fn update_state_partitions(
         &mut self,
         context: &Context<'_>,
         out: &mut Output,
-        update: impl FnOnce(&mut Ledger),
+        update: impl FnOnce(&mut StatePartitions),
     ) {
-        let ledger = self.ledger.get_or_insert_default();
-        let before = ledger.clone();
-        update(ledger);
-        if *ledger != (Ledger { in_flight: ledger.in_flight.clone(), ..before }) {
-            Writer::new(context.name, out).ledger(ledger);
+        let state_partitions = self.state_partitions.get_or_insert_default();
+        let before = state_partitions.clone();
+        update(state_partitions);
+        if *state_partitions != (StatePartitions { in_flight: state_partitions.in_flight.clone(), ..before }) {
+            Writer::new(context.name, out).state_partitions(state_partitions);
             self.changed();
         }
     }

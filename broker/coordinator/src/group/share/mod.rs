@@ -7,7 +7,7 @@
 //!
 //! Members share partitions, so nothing is revoked: a member takes its whole target in its next heartbeat. A
 //! partition is assigned only once the share coordinator has its state. The group's [state partition
-//! metadata](ledger) records which partitions have state.
+//! metadata](state_partitions) records which partitions have state.
 //!
 //! Invariants: that metadata lists a partition from before its state is created until after it is deleted, so
 //! both operations can be resumed after a failover; a heartbeat never initializes a partition that is already
@@ -16,7 +16,7 @@
 mod deletion;
 mod heartbeat;
 mod initialization;
-mod ledger;
+mod state_partitions;
 mod member;
 mod membership;
 mod offset;

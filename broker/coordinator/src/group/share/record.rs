@@ -10,15 +10,15 @@ use thalweg_messages::record::{
     self, Record, ShareGroupCurrentMemberAssignmentKey as CurrentKey,
     ShareGroupCurrentMemberAssignmentValue as CurrentValue, ShareGroupMemberMetadataKey as SubscriptionKey,
     ShareGroupMemberMetadataValue as SubscriptionValue, ShareGroupMetadataKey as EpochKey,
-    ShareGroupMetadataValue as EpochValue, ShareGroupStatePartitionMetadataKey as LedgerKey,
-    ShareGroupStatePartitionMetadataValue as LedgerValue, ShareGroupTargetAssignmentMemberKey as TargetKey,
+    ShareGroupMetadataValue as EpochValue, ShareGroupStatePartitionMetadataKey as StatePartitionsKey,
+    ShareGroupStatePartitionMetadataValue as StatePartitionsValue, ShareGroupTargetAssignmentMemberKey as TargetKey,
     ShareGroupTargetAssignmentMemberValue as TargetValue,
     ShareGroupTargetAssignmentMetadataKey as TargetEpochKey,
     ShareGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
 use uuid::Uuid;
 
-use super::ledger::{Entry, Ledger};
+use super::state_partitions::{Entry, StatePartitions};
 use super::member::{Current, Member, Subscription};
 use super::state::{Context, ShareGroup};
 use crate::group::assignor::Assignment;
@@ -78,21 +78,21 @@ impl Writer<'_> {
         self.out.put(&CurrentKey { group_id: self.group.clone(), member_id: member.clone() }, &value);
     }
 
-    pub(super) fn ledger(&mut self, ledger: &Ledger) {
+    pub(super) fn state_partitions(&mut self, state_partitions: &StatePartitions) {
         let info = |(id, entry): (&Uuid, &Entry)| TopicPartitionsInfo {
             topic_id: *id,
             topic_name: entry.name.clone(),
             partitions: entry.partitions.iter().copied().collect(),
         };
-        let deleting = ledger.deleting.clone().into_iter();
-        let value = LedgerValue {
-            initializing_topics: ledger.initializing.iter().map(info).collect(),
-            initialized_topics: ledger.initialized.iter().map(info).collect(),
+        let deleting = state_partitions.deleting.clone().into_iter();
+        let value = StatePartitionsValue {
+            initializing_topics: state_partitions.initializing.iter().map(info).collect(),
+            initialized_topics: state_partitions.initialized.iter().map(info).collect(),
             deleting_topics: deleting
                 .map(|(topic_id, topic_name)| TopicInfo { topic_id, topic_name })
                 .collect(),
         };
-        self.out.put(&LedgerKey { group_id: self.group.clone() }, &value);
+        self.out.put(&StatePartitionsKey { group_id: self.group.clone() }, &value);
     }
 
     /// Emits a member's tombstones. Kafka fails to load them in any other order.
@@ -109,7 +109,7 @@ impl ShareGroup {
         let mut writer = Writer::new(name, out);
         self.members.keys().for_each(|member| writer.remove_member(member));
         out.delete(&TargetEpochKey { group_id: own(name) });
-        out.delete(&LedgerKey { group_id: own(name) });
+        out.delete(&StatePartitionsKey { group_id: own(name) });
         out.delete(&EpochKey { group_id: own(name) });
     }
 }
@@ -120,7 +120,7 @@ impl ShareGroup {
 pub(crate) struct Replay {
     epoch: Option<EpochValue>,
     target_epoch: Option<TargetEpochValue>,
-    ledger: Option<LedgerValue>,
+    state_partitions: Option<StatePartitionsValue>,
     subscriptions: BTreeMap<StrBytes, SubscriptionValue>,
     targets: BTreeMap<StrBytes, TargetValue>,
     currents: BTreeMap<StrBytes, CurrentValue>,
@@ -135,7 +135,7 @@ impl Replay {
         match record::prefix(key).map_err(|error| error.to_string())? {
             EpochKey::TYPE => self.epoch = value.map(read).transpose()?,
             TargetEpochKey::TYPE => self.target_epoch = value.map(read).transpose()?,
-            LedgerKey::TYPE => self.ledger = value.map(read).transpose()?,
+            StatePartitionsKey::TYPE => self.state_partitions = value.map(read).transpose()?,
             SubscriptionKey::TYPE => {
                 set(&mut self.subscriptions, read::<SubscriptionKey>(key)?.member_id, value)?
             }
@@ -148,7 +148,7 @@ impl Replay {
 
     /// The group with fresh sessions. None if it has been deleted.
     pub(crate) fn finish(mut self, context: &Context<'_>) -> Option<ShareGroup> {
-        if self.epoch.is_none() && self.ledger.is_none() && self.subscriptions.is_empty() {
+        if self.epoch.is_none() && self.state_partitions.is_none() && self.subscriptions.is_empty() {
             return None;
         }
         let mut group = ShareGroup::new();
@@ -158,7 +158,7 @@ impl Replay {
         if let Some(value) = self.target_epoch {
             (group.target_epoch, group.target_ms) = (value.assignment_epoch, value.assignment_timestamp);
         }
-        group.ledger = self.ledger.map(|value| ledger(value, context));
+        group.state_partitions = self.state_partitions.map(|value| state_partitions(value, context));
         for (id, value) in self.subscriptions {
             let member = Member {
                 subscription: value.into(),
@@ -203,12 +203,12 @@ fn target(value: TargetValue) -> Assignment {
 
 /// Restores the state partition metadata. The previous coordinator may still have initializations in flight,
 /// so they are retried only after the retry interval.
-fn ledger(value: LedgerValue, context: &Context<'_>) -> Ledger {
+fn state_partitions(value: StatePartitionsValue, context: &Context<'_>) -> StatePartitions {
     let entry = |info: TopicPartitionsInfo| {
         (info.topic_id, Entry { name: info.topic_name, partitions: info.partitions.into_iter().collect() })
     };
     let until = context.clock.now.after(context.settings.initialize_retry_interval);
-    Ledger {
+    StatePartitions {
         in_flight: value.initializing_topics.iter().map(|info| (info.topic_id, until)).collect(),
         initializing: value.initializing_topics.into_iter().map(entry).collect(),
         initialized: value.initialized_topics.into_iter().map(entry).collect(),

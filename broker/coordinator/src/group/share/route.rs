@@ -77,7 +77,7 @@ impl Locked {
             check_exists(&partition, &self.name)?;
         }
         let result = self.groups.apply_share(&partition, &self.name, create, event);
-        self.groups.settled(&partition, &self.name).await?;
+        self.groups.wait_until_stored(&partition, &self.name).await?;
         result
     }
 

@@ -126,11 +126,11 @@ impl World {
 fn stored(group: &ShareGroup) -> String {
     let members =
         group.members.iter().map(|(id, member)| (id, &member.subscription, &member.current, &member.target));
-    let ledger = group.ledger.clone().unwrap_or_default();
+    let state_partitions = group.state_partitions.clone().unwrap_or_default();
     let epochs = (group.epoch, group.metadata_hash, group.target_epoch, group.target_ms);
     format!(
         "{:?}",
-        (epochs, members.collect::<Vec<_>>(), ledger.initializing, ledger.initialized, ledger.deleting)
+        (epochs, members.collect::<Vec<_>>(), state_partitions.initializing, state_partitions.initialized, state_partitions.deleting)
     )
 }
 

@@ -8,7 +8,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_metadata::MetadataImage;
 use uuid::Uuid;
 
-use super::ledger::Ledger;
+use super::state_partitions::StatePartitions;
 use super::member::Member;
 use crate::group::assignor::order::{hash_map_order, string_hash};
 use crate::group::assignor::simple;
@@ -58,11 +58,11 @@ pub(crate) struct ShareGroup {
     pub(super) target_ms: i64,
     pub(super) members: BTreeMap<StrBytes, Member>,
     /// The state partition metadata. None until it is first stored.
-    pub(super) ledger: Option<Ledger>,
+    pub(super) state_partitions: Option<StatePartitions>,
     /// The version of the topics for which the hash and the target are known to be current; 0 after any change.
     pub(super) checked_version: u64,
     /// Whether a warning has been logged that the state partition metadata record is full.
-    pub(super) is_ledger_full: bool,
+    pub(super) is_state_partitions_full: bool,
     /// The topics that any member subscribes to.
     pub(super) subscribed: BTreeSet<StrBytes>,
     bytes: usize,
@@ -100,9 +100,9 @@ impl ShareGroup {
             target_epoch: 1,
             target_ms: 0,
             members: BTreeMap::new(),
-            ledger: None,
+            state_partitions: None,
             checked_version: 0,
-            is_ledger_full: false,
+            is_state_partitions_full: false,
             subscribed: BTreeSet::new(),
             bytes: 0,
         }
@@ -142,8 +142,8 @@ impl ShareGroup {
 
     /// Recomputes the memory usage and invalidates the topic check. Call it after any change that is stored.
     pub(super) fn changed(&mut self) {
-        let ledger_bytes = 4 * self.ledger.as_ref().map_or(0, Ledger::record_bytes);
-        self.bytes = ledger_bytes + self.members.values().map(Member::bytes).sum::<usize>();
+        let state_partitions_bytes = 4 * self.state_partitions.as_ref().map_or(0, StatePartitions::record_bytes);
+        self.bytes = state_partitions_bytes + self.members.values().map(Member::bytes).sum::<usize>();
         self.checked_version = 0;
     }
 

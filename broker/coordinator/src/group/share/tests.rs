@@ -430,7 +430,7 @@ fn a_topic_that_is_deleted_during_its_initialization_is_not_recorded_again() {
     let begun = fixture.begin();
     fixture.apply(|group, context, out| group.forget_topics(&[topic], context, out));
     fixture.complete(&begun, &Failures::new());
-    assert_eq!(fixture.group.ledger, Some(super::ledger::Ledger::default()));
+    assert_eq!(fixture.group.state_partitions, Some(super::state_partitions::StatePartitions::default()));
 }
 
 #[test]

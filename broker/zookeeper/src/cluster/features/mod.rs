@@ -70,7 +70,8 @@ impl Cluster {
         self.features.stale.mark();
     }
 
-    /// Reads the brokers and the replicas of the internal topics, watches them, and brings the ledger up to date.
+    /// Reads and watches the brokers and the replicas of the internal topics, and updates the
+    /// `/thalweg/group_support` node.
     ///
     /// # Errors
     /// [`ClusterError`]; a connection loss is retried. A node that cannot be parsed is left untouched.
@@ -88,7 +89,8 @@ impl Cluster {
 
     async fn update_ledger(&self) -> Result<Ledger, ClusterError> {
         loop {
-            // Read the ledger first, so that the registrations are at least as new as those that it was written for.
+            // Read the stored state first, so that the registrations are at least as new as those that it was
+            // written for.
             let stored = self.read_ledger().await?;
             let Some(now) = self.read_registrations().await? else { continue };
             let (before, version) = stored.unzip();
@@ -112,7 +114,7 @@ impl Cluster {
         }
     }
 
-    /// Reads the ledger, with the version of its node.
+    /// Reads the `/thalweg/group_support` node, with its version.
     async fn read_ledger(&self) -> Result<Option<(Ledger, i32)>, ClusterError> {
         let found = self.zk.with_retries(|zk| zk.get(path::GROUP_SUPPORT, false)).await?;
         let Some((data, stat)) = found else { return Ok(None) };

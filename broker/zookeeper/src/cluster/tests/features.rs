@@ -45,7 +45,7 @@ impl Brokers {
     }
 
     /// Waits for a watch to fire, and returns the live and the stopped brokers that block the new group types.
-    async fn obstacles(&self) -> [Vec<i32>; 2] {
+    async fn blocking_brokers(&self) -> [Vec<i32>; 2] {
         self.observer.group_support_changed().await;
         let support = self.observer.group_support().await.unwrap();
         [support.incapable, support.unknown]
@@ -71,7 +71,7 @@ fn with_three(test: impl AsyncFnOnce(Brokers) + 'static) {
         brokers.observer.register(broker()).await;
         (2..=3).for_each(|id| brokers.start(id, THALWEG));
         brokers.create(OFFSETS_TOPIC, &[1, 2, 3]);
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
         test(brokers).await;
     });
 }
@@ -80,9 +80,9 @@ fn with_three(test: impl AsyncFnOnce(Brokers) + 'static) {
 fn a_running_kafka_broker_disables_the_new_group_types_even_without_a_replica() {
     with_three(async |brokers| {
         brokers.start(4, KAFKA);
-        assert_eq!(brokers.obstacles().await, [vec![4], vec![]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![4], vec![]]);
         brokers.stop(4);
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
     });
 }
 
@@ -90,11 +90,11 @@ fn a_running_kafka_broker_disables_the_new_group_types_even_without_a_replica() 
 fn a_stopped_thalweg_broker_keeps_the_new_group_types_enabled_across_observed_restarts() {
     with_three(async |brokers| {
         brokers.stop(3);
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
         brokers.start(4, KAFKA);
-        assert_eq!(brokers.obstacles().await, [vec![4], vec![]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![4], vec![]]);
         brokers.stop(4);
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
     });
 }
 
@@ -103,11 +103,11 @@ fn a_stopped_broker_that_last_ran_kafka_disables_the_new_group_types_until_it_is
     with_three(async |brokers| {
         brokers.stop(3);
         brokers.start(3, KAFKA);
-        assert_eq!(brokers.obstacles().await, [vec![3], vec![]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![3], vec![]]);
         brokers.stop(3);
-        assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![], vec![3]]);
         brokers.start(3, THALWEG);
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
     });
 }
 
@@ -116,10 +116,10 @@ fn a_broker_that_was_never_seen_counts_only_with_a_replica_of_an_internal_topic(
     with_three(async |brokers| {
         brokers.create("orders", &[8]);
         brokers.create(SHARE_STATE_TOPIC, &[1, 9]);
-        assert_eq!(brokers.obstacles().await, [vec![], vec![9]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![], vec![9]]);
         let moved = node::write(&TopicNode::new(uuid::Uuid::from_u128(200), &[vec![1, 2]]));
         brokers.server.change(&[Op::set(format!("/k{}", path::topic(SHARE_STATE_TOPIC)), moved, -1)]);
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
     });
 }
 
@@ -127,7 +127,7 @@ fn a_broker_that_was_never_seen_counts_only_with_a_replica_of_an_internal_topic(
 fn after_a_full_restart_the_first_broker_enables_the_new_group_types_before_it_registers() {
     with_three(async |mut brokers| {
         brokers.restart_all(|_| {}).await;
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
     });
 }
 
@@ -139,9 +139,9 @@ fn an_unobserved_kafka_run_makes_the_group_support_of_all_stopped_brokers_unknow
             brokers.stop(3);
         };
         brokers.restart_all(kafka_runs).await;
-        assert_eq!(brokers.obstacles().await, [vec![], vec![2, 3]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![], vec![2, 3]]);
         brokers.start(2, THALWEG);
-        assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
+        assert_eq!(brokers.blocking_brokers().await, [vec![], vec![3]]);
     });
 }
 
@@ -155,7 +155,7 @@ fn an_unobserved_thalweg_run_does_not_disable_the_new_group_types() {
             brokers.register(3).await.leave().await;
         }
         brokers.register(2).await;
-        assert_eq!(brokers.obstacles().await, NONE);
+        assert_eq!(brokers.blocking_brokers().await, NONE);
     });
 }
 
@@ -170,7 +170,7 @@ fn a_thalweg_registration_does_not_hide_an_unobserved_kafka_registration() {
             brokers.stop(3);
             brokers.start(3, KAFKA);
             brokers.stop(3);
-            assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
+            assert_eq!(brokers.blocking_brokers().await, [vec![], vec![3]]);
         });
     }
 }
@@ -181,10 +181,10 @@ fn the_group_records_marker_is_created_only_after_a_coordinator_has_seen_such_a_
         let is_marked = || brokers.server.tree.borrow().get("/k/thalweg/group_records").is_some();
         assert!(!brokers.observer.group_support().await.unwrap().has_records && !is_marked());
         brokers.observer.note_group_records();
-        brokers.obstacles().await;
+        brokers.blocking_brokers().await;
         assert!(brokers.observer.group_support().await.unwrap().has_records && is_marked());
         brokers.server.change(&[Op::delete("/k/thalweg/group_records")]);
-        brokers.obstacles().await;
+        brokers.blocking_brokers().await;
         assert!(!is_marked());
     });
 }

@@ -41,7 +41,7 @@ impl ActiveController {
             match self.exchange(id, epoch, &mut channel, &message).await {
                 _ if !self.is_current(id, epoch) => return,
                 Ok(true) => {
-                    self.state.borrow_mut().answered(id);
+                    self.state.borrow_mut().note_success(id);
                     if matches!(message, Message::UpdateMetadata(_)) {
                         // A topic deletion may be waiting for this update.
                         self.work.notify_all();

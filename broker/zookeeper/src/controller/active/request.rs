@@ -19,14 +19,14 @@ use crate::bounds::CONTROLLER_REQUEST_TIMEOUT;
 pub(super) type Elected = (Name, Result<(), ResponseError>);
 
 /// A partition and its target replicas. None cancels its reassignment.
-pub(super) type Wanted = (Name, Option<Vec<i32>>);
+pub(super) type ReassignmentTarget = (Name, Option<Vec<i32>>);
 
 /// A queued request, and the channel for its response.
 pub(super) enum Command {
     Alter(AlterPartitionRequest, OneshotSender<AlterPartitionResponse>),
     Stop(i32, i64, OneshotSender<Result<Vec<Name>, ResponseError>>),
     Elect(Election, Option<Vec<(String, i32)>>, OneshotSender<Vec<Elected>>),
-    Reassign(Vec<Wanted>, OneshotSender<Vec<Result<(), ReassignmentError>>>),
+    Reassign(Vec<ReassignmentTarget>, OneshotSender<Vec<Result<(), ReassignmentError>>>),
 }
 
 impl ActiveController {
@@ -67,7 +67,7 @@ impl ActiveController {
     /// If this broker is no longer the active controller.
     pub async fn reassign(
         &self,
-        requested: Vec<Wanted>,
+        requested: Vec<ReassignmentTarget>,
     ) -> Result<Vec<Result<(), ReassignmentError>>, ResponseError> {
         let (sender, response) = oneshot();
         self.submit(Command::Reassign(requested, sender));
@@ -148,9 +148,9 @@ impl ActiveController {
 
     async fn begin_reassignments(
         &self,
-        requested: Vec<Wanted>,
+        requested: Vec<ReassignmentTarget>,
     ) -> Result<Vec<Result<(), ReassignmentError>>, Failure> {
-        let step = |(name, target): &Wanted| self.state.borrow().reassign(name, target.as_deref());
+        let step = |(name, target): &ReassignmentTarget| self.state.borrow().reassign(name, target.as_deref());
         let validated: Vec<Result<ReassignmentStep, ReassignmentError>> =
             requested.iter().map(step).collect();
         let superseded: BTreeSet<&Name> = validated.iter().flatten().map(|step| &step.name).collect();

@@ -55,8 +55,8 @@ impl State {
     }
 
     /// Notes that the last request to the broker has succeeded.
-    pub(crate) fn answered(&mut self, id: i32) {
-        self.outboxes.get_mut(&id).into_iter().for_each(Outbox::answered);
+    pub(crate) fn note_success(&mut self, id: i32) {
+        self.outboxes.get_mut(&id).into_iter().for_each(Outbox::note_success);
     }
 
     /// Whether every live broker has the latest metadata of a topic.

@@ -124,14 +124,14 @@ impl Rig {
     fn deliver(&mut self, id: i32) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Some((_, _, message)) = self.state.next_message(id) {
-            self.answer(id, &message);
+            self.respond(id, &message);
             messages.push(message);
         }
         messages
     }
 
-    fn answer(&mut self, id: i32, message: &Message) {
-        self.state.answered(id);
+    fn respond(&mut self, id: i32, message: &Message) {
+        self.state.note_success(id);
         match message {
             Message::LeaderAndIsr(request) => {
                 for topic in &request.topics {
@@ -192,11 +192,11 @@ impl Rig {
     }
 
     /// The response to an AlterPartition of the leader of `t-0`.
-    fn send(&mut self, asked: &PartitionAlteration) -> AlteredPartition {
+    fn send(&mut self, proposal: &PartitionAlteration) -> AlteredPartition {
         let request = AlterPartitionRequest { broker_id: self.led().0, broker_epoch: 0, topics: Vec::new() };
-        match self.state.validate_alteration(&request, "t", asked) {
+        match self.state.validate_alteration(&request, "t", proposal) {
             Ok(change) => self.write(change),
-            Err(answer) => return answer,
+            Err(response) => return response,
         }
         self.state.altered(&name())
     }

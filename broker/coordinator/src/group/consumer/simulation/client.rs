@@ -43,7 +43,7 @@ pub(super) struct Client {
     regex: &'static str,
     assignor: Option<StrBytes>,
     /// The client's last assignment, and the partitions that it last reported as owned.
-    told: BTreeSet<Partition>,
+    last_assignment: BTreeSet<Partition>,
     reported: BTreeSet<Partition>,
     /// The client's next heartbeat must have all fields, or it has to rejoin.
     is_dirty: bool,
@@ -71,7 +71,7 @@ impl Client {
     }
 
     fn abandon(&mut self) {
-        (self.owned, self.told, self.epoch, self.next) = Default::default();
+        (self.owned, self.last_assignment, self.epoch, self.next) = Default::default();
     }
 
     pub(super) fn subscribe(&mut self, prng: &mut Prng) {
@@ -136,7 +136,7 @@ impl Client {
 
 impl World {
     fn has_fault(&mut self, one_in: usize) -> bool {
-        !self.is_calm && self.prng.one_in(one_in)
+        !self.is_fault_free && self.prng.one_in(one_in)
     }
 
     /// The client sends its next request.
@@ -147,16 +147,16 @@ impl World {
     fn poll_consumer(&mut self, index: usize) {
         let (hesitates, is_lost) = (self.has_fault(2), self.has_fault(10));
         let client = &mut self.clients[index];
-        client.owned.retain(|partition| hesitates || client.told.contains(partition));
+        client.owned.retain(|partition| hesitates || client.last_assignment.contains(partition));
         match self.coordinator.heartbeat(&client.heartbeat()) {
             _ if is_lost => client.disconnect(),
             Ok(response) => {
                 client.epoch = response.member_epoch;
                 let Some(assignment) = response.assignment else { return };
-                client.told =
+                client.last_assignment =
                     assignment.iter().flat_map(|(id, all)| all.iter().map(|index| (*id, *index))).collect();
-                self.acquired += client.told.difference(&client.owned).count();
-                client.owned.extend(&client.told);
+                self.acquired += client.last_assignment.difference(&client.owned).count();
+                client.owned.extend(&client.last_assignment);
             }
             Err(_) => client.abandon(),
         }

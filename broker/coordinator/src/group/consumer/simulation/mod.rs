@@ -49,7 +49,7 @@ struct World {
     clients: Vec<Client>,
     prng: Prng,
     /// Fault injection is off: responses are not lost, and clients act without delay.
-    is_calm: bool,
+    is_fault_free: bool,
     /// How often a consumer group has given a client a partition.
     acquired: usize,
 }
@@ -67,7 +67,7 @@ impl World {
         }
         let classic_quarters = prng.below(4);
         let clients = (0..CLIENTS).map(|index| Client::new(index, classic_quarters, &mut prng)).collect();
-        World { coordinator, clients, prng, is_calm: false, acquired: 0 }
+        World { coordinator, clients, prng, is_fault_free: false, acquired: 0 }
     }
 
     fn step(&mut self) {
@@ -131,8 +131,8 @@ impl World {
     }
 
     /// Every client polls three times a second.
-    fn run_calmly(&mut self, seconds: usize) {
-        self.is_calm = true;
+    fn run_without_faults(&mut self, seconds: usize) {
+        self.is_fault_free = true;
         for _ in 0..seconds {
             for client in (0..3 * CLIENTS).map(|turn| turn % CLIENTS) {
                 self.poll(client);
@@ -144,7 +144,7 @@ impl World {
     }
 
     fn converge(&mut self) {
-        self.run_calmly(28);
+        self.run_without_faults(28);
         let Group::Consumer(group) = &self.coordinator.group else { return };
         assert_eq!(group.state_name(), "Stable");
         assert_eq!(group.members.len(), CLIENTS);
@@ -159,12 +159,12 @@ impl World {
             );
         }
         let records = self.coordinator.log.0.len();
-        self.run_calmly(1);
+        self.run_without_faults(1);
         assert_eq!(self.coordinator.log.0.len(), records, "a stable group writes");
     }
 
     /// Lets all sessions expire, which must empty the group.
-    fn run_out(&mut self) {
+    fn expire_all_sessions(&mut self) {
         for _ in 0..3 {
             self.coordinator.pass(SESSION);
         }
@@ -194,7 +194,7 @@ fn a_partition_never_has_two_owners_and_the_group_converges() {
         (0..STEPS).for_each(|_| world.step());
         world.converge();
         let counts = [world.acquired, world.coordinator.upgrades, world.coordinator.downgrades];
-        world.run_out();
+        world.expire_all_sessions();
         counts
     });
     for (at, (what, mean_min)) in

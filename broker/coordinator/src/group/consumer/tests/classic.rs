@@ -113,8 +113,8 @@ fn an_empty_classic_group_converts_under_any_policy() {
 
 #[test]
 fn a_refused_upgrade_names_its_reason_and_writes_nothing() {
-    type Spoil = fn(&mut Settings, &mut GroupMetadata);
-    let cases: [(Spoil, &str); 7] = [
+    type Mutation = fn(&mut Settings, &mut GroupMetadata);
+    let cases: [(Mutation, &str); 7] = [
         (|it, _| it.migration_policy = MigrationPolicy::Downgrade, "online upgrade is disabled."),
         (|_, it| it.protocol_type = own("connect"), "the group does not use the consumer embedded protocol."),
         (|it, _| it.members_max = 0, "the group size exceeds the consumer group maximum size."),

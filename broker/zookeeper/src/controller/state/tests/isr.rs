@@ -5,8 +5,8 @@ use super::*;
 #[test]
 fn an_isr_change_raises_only_the_partition_epoch_and_reaches_all_brokers() {
     let mut rig = Rig::new(&[1, 2]);
-    let answer = rig.send(&rig.alteration(&[1]));
-    assert_eq!((answer.error_code, answer.leader_epoch, answer.partition_epoch), (0, 0, 1));
+    let response = rig.send(&rig.alteration(&[1]));
+    assert_eq!((response.error_code, response.leader_epoch, response.partition_epoch), (0, 0, 1));
     assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []"]);
 }
 
@@ -14,11 +14,11 @@ fn an_isr_change_raises_only_the_partition_epoch_and_reaches_all_brokers() {
 #[test]
 fn a_retry_of_a_successful_request_succeeds_again() {
     let mut rig = Rig::new(&[1, 2]);
-    let asked = rig.alteration(&[1]);
-    let first = rig.send(&asked);
-    assert_eq!(rig.send(&asked), first);
+    let proposal = rig.alteration(&[1]);
+    let first = rig.send(&proposal);
+    assert_eq!(rig.send(&proposal), first);
     rig.fail_over();
-    assert_eq!(rig.send(&asked), first);
+    assert_eq!(rig.send(&proposal), first);
 }
 
 #[test]
@@ -26,14 +26,14 @@ fn invalid_requests_change_nothing() {
     use ResponseError::*;
     let mut rig = Rig::new(&[1, 2]);
     let valid = || Rig::new(&[1, 2]).alteration(&[1]);
-    for (asked, error) in [
+    for (proposal, error) in [
         (PartitionAlteration { index: 1, ..valid() }, UnknownTopicOrPartition),
         (PartitionAlteration { leader_epoch: -1, ..valid() }, FencedLeaderEpoch),
         (PartitionAlteration { partition_epoch: 7, ..valid() }, InvalidUpdateVersion),
         (PartitionAlteration { new_isr: vec![2], ..valid() }, InvalidRequest),
         (PartitionAlteration { leader_recovery_state: 1, ..valid() }, InvalidRequest),
     ] {
-        assert_eq!((rig.send(&asked).error_code, rig.led()), (error.code(), (1, vec![1, 2])), "{asked:?}");
+        assert_eq!((rig.send(&proposal).error_code, rig.led()), (error.code(), (1, vec![1, 2])), "{proposal:?}");
     }
     let follower = AlterPartitionRequest { broker_id: 2, broker_epoch: 0, topics: Vec::new() };
     assert_eq!(

@@ -66,7 +66,7 @@ fn a_stop_replica_that_fails_or_whose_broker_dies_is_sent_again() {
         let mut rig = Rig::new(&[1]);
         rig.state.delete_topic("t");
         let (_, _, metadata) = rig.state.next_message(1).unwrap();
-        rig.answer(1, &metadata);
+        rig.respond(1, &metadata);
         let (epoch, about, _) = rig.state.next_message(1).unwrap();
         rig.run();
         assert_eq!(rig.state.deleted(), []);

@@ -156,11 +156,11 @@ fn a_replica_without_a_log_recovers_when_the_leader_takes_it_out_of_the_isr() {
         rig.state.queue_all_roles(2);
         let (_, _, role) = rig.state.next_message(2).unwrap();
         if !is_in_flight {
-            rig.answer(2, &role);
+            rig.respond(2, &role);
         }
         rig.alter(&[1]);
         if is_in_flight {
-            rig.answer(2, &role);
+            rig.respond(2, &role);
         }
         rig.run();
         assert_eq!(rig.alter(&[1, 2]), [1, 2]);

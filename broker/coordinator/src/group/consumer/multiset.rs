@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 /// A multiset, which counts the occurrences of each key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Tally<K>(BTreeMap<K, usize>);
+pub(super) struct Multiset<K>(BTreeMap<K, usize>);
 
-impl<K> Default for Tally<K> {
-    fn default() -> Tally<K> {
-        Tally(BTreeMap::new())
+impl<K> Default for Multiset<K> {
+    fn default() -> Multiset<K> {
+        Multiset(BTreeMap::new())
     }
 }
 
-impl<K: Ord> Tally<K> {
+impl<K: Ord> Multiset<K> {
     /// Adds one occurrence. Returns whether the key is new.
     pub(super) fn add(&mut self, key: K) -> bool {
         let count = self.0.entry(key).or_default();

@@ -5,12 +5,12 @@ use thalweg_metadata::{MetadataImage, Partition, directory};
 
 /// Whether the controller may elect a replica that is outside the ISR. With ZooKeeper all fields are false.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Electability {
     /// The replica is an eligible leader replica or the last known leader: the controller elects it when the
     /// ISR is empty.
-    pub is_reserve: bool,
+    pub is_fallback_leader: bool,
     /// The replica is such a candidate, and no other broker is in the ISR or among the eligible leader replicas.
-    pub is_last_reserve: bool,
+    pub is_last_fallback_leader: bool,
     /// The replica's directory is recorded as lost, which keeps the controller from electing it.
     pub is_marked_lost: bool,
     /// The replica is marked as lost and another broker leads, so it can copy the leader's log without being
@@ -18,18 +18,18 @@ pub(crate) struct Standing {
     pub may_rebuild: bool,
 }
 
-impl Standing {
-    pub(crate) fn of(image: &MetadataImage, id: PartitionId) -> Standing {
+impl Electability {
+    pub(crate) fn of(image: &MetadataImage, id: PartitionId) -> Electability {
         let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
-        state.map(|state| Standing::in_partition(state, image.broker.id)).unwrap_or_default()
+        state.map(|state| Electability::in_partition(state, image.broker.id)).unwrap_or_default()
     }
 
-    fn in_partition(state: &Partition, broker_id: i32) -> Standing {
+    fn in_partition(state: &Partition, broker_id: i32) -> Electability {
         let placement = &state.placement;
-        let is_reserve = placement.elr.contains(&broker_id) || placement.last_known_elr.contains(&broker_id);
+        let is_fallback_leader = placement.elr.contains(&broker_id) || placement.last_known_elr.contains(&broker_id);
         let is_alone = placement.isr.iter().chain(&placement.elr).all(|id| *id == broker_id);
         let is_marked_lost = placement.directory_of(broker_id) == Some(directory::LOST);
         let may_rebuild = is_marked_lost && state.has_leader() && state.leader != broker_id;
-        Standing { is_reserve, is_last_reserve: is_reserve && is_alone, is_marked_lost, may_rebuild }
+        Electability { is_fallback_leader, is_last_fallback_leader: is_fallback_leader && is_alone, is_marked_lost, may_rebuild }
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Entry {
 
 /// Which partitions of a share group have share state (Kafka's `ShareGroupStatePartitionMetadata`).
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct Ledger {
+pub(super) struct StatePartitions {
     /// Partitions that are being initialized, and may have state. One whose start offset is being altered is
     /// also in `initialized`.
     pub initializing: BTreeMap<Uuid, Entry>,
@@ -39,7 +39,7 @@ pub(super) fn entry_bytes(name: &str, partitions: usize) -> usize {
     24 + name.len() + 4 * partitions
 }
 
-impl Ledger {
+impl StatePartitions {
     /// The partitions of `topic` that need an initialization now.
     pub(super) fn missing(&self, topic: TopicInfo, now: Monotonic) -> Vec<i32> {
         let initialized = self.initialized.get(&topic.id);
