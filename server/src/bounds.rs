@@ -10,11 +10,11 @@ pub(crate) use thalweg_net::bounds::{LOG_REPEAT_INTERVAL, RECEIVE_BYTES_MIN};
 
 /// The largest receive buffer that a connection keeps between requests, in bytes. It fits a request with one
 /// batch of 16 KiB, the producers' default `batch.size`.
-pub(crate) const RECEIVE_BYTES_BETWEEN_MAX: usize = 20 << 10;
+pub(crate) const IDLE_RECEIVE_BYTES_MAX: usize = 20 << 10;
 
 /// A receive buffer has room for up to this many requests of the current size, which is how many a client
 /// usually has in flight.
-pub(crate) const RECEIVE_TOGETHER_REQUESTS: usize = 5;
+pub(crate) const RECEIVE_PIPELINED_REQUESTS: usize = 5;
 
 /// The longest time that a response waits to be coalesced with those of requests that arrived with it.
 pub(crate) const COALESCING_WAIT_MAX: Duration = Duration::from_millis(1);
@@ -45,14 +45,14 @@ pub(crate) const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
 /// While the shard's request memory is exhausted, a connection is closed if its large request makes no progress for
 /// this long.
-pub(crate) const STALLED_REQUEST_MAX: Duration = Duration::from_secs(10);
+pub(crate) const STALLED_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// While the shard's response memory is exhausted, a client is disconnected if it reads fewer bytes than this
-/// in [`STALLED_REQUEST_MAX`].
-pub(crate) const TAKEN_BYTES_MIN: usize = 64 << 10;
+/// in [`STALLED_REQUEST_TIMEOUT`].
+pub(crate) const SLOW_READER_BYTES_MIN: usize = 64 << 10;
 
 /// The largest request body that is decoded with `kafka-protocol`, in bytes. Decoded, it takes about 15 times as much.
-pub(crate) const COLD_REQUEST_BYTES_MAX: usize = 2 << 20;
+pub(crate) const DECODED_REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// The most array elements in one request that is decoded with `kafka-protocol`.
 pub(crate) const REQUEST_ELEMENTS_MAX: usize = 100_000;
@@ -118,7 +118,7 @@ pub(crate) const FETCH_SESSION_PARTITION_BYTES: usize = 256;
 pub(crate) const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 
 /// How long a shutdown waits for running requests and unsent responses.
-pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause between two attempts to apply stored listener settings that have failed.
 pub(crate) const LISTENER_RETRY_EVERY: Duration = Duration::from_secs(5);
@@ -139,12 +139,12 @@ pub(crate) const ADDRESSES_KEPT_MAX: usize = 4096;
 /// The most bytes of a client id or an address in a log line.
 pub(crate) const LOGGED_BYTES_MAX: usize = 120;
 
-const _: () = assert!(RECEIVE_BYTES_MIN <= RECEIVE_BYTES_BETWEEN_MAX);
-const _: () = assert!(RECEIVE_BYTES_BETWEEN_MAX <= LARGE_REQUEST_BYTES);
+const _: () = assert!(RECEIVE_BYTES_MIN <= IDLE_RECEIVE_BYTES_MAX);
+const _: () = assert!(IDLE_RECEIVE_BYTES_MAX <= LARGE_REQUEST_BYTES);
 const _: () = assert!(RECEIVE_GROWTH > 1);
 const _: () = assert!(LARGE_REQUEST_BYTES < SHARD_REQUEST_BYTES);
 const _: () = assert!(OVERLAPPING_BYTES_MAX < SHARD_REQUEST_BYTES);
-const _: () = assert!(COLD_REQUEST_BYTES_MAX < SHARD_REQUEST_BYTES);
+const _: () = assert!(DECODED_REQUEST_BYTES_MAX < SHARD_REQUEST_BYTES);
 const _: () = assert!(AUTO_CREATIONS_MAX <= PARTITIONS_PER_CREATION_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MIN <= FETCH_RESPONSE_BYTES_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);
@@ -174,7 +174,7 @@ pub(crate) const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
 pub(crate) const TOPICS_PER_TURN: usize = 200;
 
 /// How long a shard's metrics sample is reused.
-pub(crate) const SAMPLE_FRESH: Duration = Duration::from_secs(1);
+pub(crate) const SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// How long a shard may take to deliver a sample.
 pub(crate) const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -206,7 +206,7 @@ pub(crate) const STATUS_PARTITIONS_MAX: usize = 100;
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 8;
 
 /// How long an HTTP client may take to send its request, and again to read the response.
-pub(crate) const HTTP_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The largest HTTP request to `metrics.listener`, in bytes.
 pub(crate) const HTTP_HEAD_BYTES_MAX: usize = 8 << 10;
@@ -222,17 +222,17 @@ const _: () = assert!(CLIENT_TEXT_BYTES_MAX + 64 <= thalweg_protocol::coordinato
 
 /// How long a client's request is held at a broker that has no metadata yet. Then its connection is closed, so that the client
 /// turns to another broker before its own request timeout.
-pub(crate) const HELD_REQUEST_MAX: Duration = Duration::from_secs(15);
+pub(crate) const HELD_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often keystore and truststore files are checked for changes.
 pub(crate) const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The most JWKS keys that are tried for a token, and the minimum interval between reloads that clients can trigger.
 pub(crate) const TOKEN_KEYS_MAX: usize = 64;
-pub(crate) const TOKEN_KEYS_READ_EVERY_MIN: Duration = Duration::from_secs(10);
+pub(crate) const TOKEN_KEYS_RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// How long a client's TLS handshake may take.
-pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for sending the TLS close notification.
 pub(crate) const TLS_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);

@@ -88,7 +88,7 @@ impl Conversions {
 
     /// A permit for [`down`]. Each conversion may decompress to `UNPACKED_BYTES_MAX`, so the caller keeps the permit
     /// until the result is charged to the memory budget.
-    pub(crate) async fn turn_down(&self) -> OwnedPermit {
+    pub(crate) async fn down_conversion_permit(&self) -> OwnedPermit {
         self.down.acquire(1).await
     }
 }

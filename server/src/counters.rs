@@ -37,7 +37,7 @@ pub(crate) struct Counters {
 #[derive(Default)]
 pub(crate) struct Requests {
     /// The latency from the start of a request until its response is ready.
-    pub answered: Histogram,
+    pub latency: Histogram,
     /// The requests that closed their connection.
     pub closed: Counter,
 }
@@ -116,7 +116,7 @@ impl Stopwatch {
             statistics.complete_request(RequestKind::Api(api_key), took, now);
         }
         if has_response {
-            requests.answered.observe(took);
+            requests.latency.observe(took);
         } else {
             requests.closed.add(1);
         }

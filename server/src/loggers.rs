@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn errors_match_kafka() {
-        let said = |logger, level| check(logger, level).unwrap_err().to_string();
-        assert_eq!(said("nope.x", Some("DEBUG")), "Logger nope.x does not exist!");
-        assert_eq!(said(ROOT, None), "Removing the log level of the root logger is not allowed");
+        let error_text = |logger, level| check(logger, level).unwrap_err().to_string();
+        assert_eq!(error_text("nope.x", Some("DEBUG")), "Logger nope.x does not exist!");
+        assert_eq!(error_text(ROOT, None), "Removing the log level of the root logger is not allowed");
         assert_eq!(
-            said("thalweg_server", Some("LOUD")),
+            error_text("thalweg_server", Some("LOUD")),
             "Cannot set the log level of thalweg_server to LOUD as it is not a supported log level. Valid log levels \
              are TRACE, ERROR, INFO, FATAL, DEBUG, WARN"
         );

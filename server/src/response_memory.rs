@@ -31,7 +31,7 @@ impl ResponseMemory {
     }
 
     /// Whether the budget is exhausted, so that slow clients block others.
-    pub(crate) fn is_spent(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.room() == 0
     }
 
@@ -113,8 +113,8 @@ impl Unsent {
     }
 
     /// Whether this connection's unsent responses block others.
-    pub(crate) fn is_in_the_way(&self) -> bool {
-        self.bytes > 0 && self.memory.is_spent()
+    pub(crate) fn blocks_others(&self) -> bool {
+        self.bytes > 0 && self.memory.is_exhausted()
     }
 }
 
@@ -138,7 +138,7 @@ mod tests {
         let (mut deaf, mut other) = (Unsent::new(&memory), Unsent::new(&memory));
         assert_eq!(memory.room(), SHARD_UNSENT_BYTES);
         deaf.add(SHARD_UNSENT_BYTES);
-        assert!(memory.room() == 0 && deaf.is_in_the_way() && !other.is_in_the_way());
+        assert!(memory.room() == 0 && deaf.blocks_others() && !other.blocks_others());
         let mut building = memory.reserve(1000);
         building.resize(SHARD_UNSENT_BYTES_MAX - SHARD_UNSENT_BYTES);
         let mut cx = Context::from_waker(Waker::noop());

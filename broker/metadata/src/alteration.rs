@@ -106,7 +106,7 @@ pub enum AlterationError {
 
 impl AlterationError {
     /// Kafka's error code and message.
-    pub fn worded(self, dialect: Dialect) -> (ResponseError, String) {
+    pub fn in_dialect(self, dialect: Dialect) -> (ResponseError, String) {
         let (code, text) = (self.code(), self.to_string());
         match self {
             _ if dialect == Dialect::Kafka3 => (code, text),
@@ -119,9 +119,9 @@ impl AlterationError {
             AlterationError::UnknownList { key, .. } => (code, format!("Unknown config name: {key}")),
             AlterationError::NoTopic(name) => match check_topic_name(&name) {
                 Ok(()) => (code, text),
-                Err(message) => (ResponseError::InvalidTopicException, message.worded(dialect)),
+                Err(message) => (ResponseError::InvalidTopicException, message.in_dialect(dialect)),
             },
-            AlterationError::Value(message) => (code, message.worded(dialect)),
+            AlterationError::Value(message) => (code, message.in_dialect(dialect)),
             _ => (code, text),
         }
     }
@@ -514,14 +514,14 @@ mod tests {
     fn errors_match_kafka() {
         use ResponseError::{InvalidConfig, InvalidRequest, UnknownTopicOrPartition};
         let set = |name: &str, value: &str| vec![edit(name, EditKind::Set, value)];
-        let said = |code, text: &str| (code, text.to_owned());
+        let error_text = |code, text: &str| (code, text.to_owned());
         assert_eq!(
             refusal(topic(), set("nope", "1")),
-            said(InvalidConfig, "Unknown topic config name: nope")
+            error_text(InvalidConfig, "Unknown topic config name: nope")
         );
         assert_eq!(
             refusal(topic(), set("retention.ms", "x")),
-            said(
+            error_text(
                 InvalidRequest,
                 "Invalid config value for resource ConfigResource(type=TOPIC, name='t'): Invalid value x for \
                  configuration retention.ms: Not a number of type LONG"
@@ -530,25 +530,25 @@ mod tests {
         let null = vec![ConfigEdit { value: None, ..edit("retention.ms", EditKind::Set, "") }];
         assert_eq!(
             refusal(topic(), null),
-            said(InvalidRequest, "Null value not supported for : retention.ms")
+            error_text(InvalidRequest, "Null value not supported for : retention.ms")
         );
         let twice = [set("retention.ms", "1"), set("retention.ms", "2")].concat();
-        assert_eq!(refusal(topic(), twice), said(InvalidRequest, "Error due to duplicate config keys"));
+        assert_eq!(refusal(topic(), twice), error_text(InvalidRequest, "Error due to duplicate config keys"));
         assert_eq!(
             refusal(topic(), vec![edit("retention.ms", EditKind::Append, "1")]),
-            said(InvalidRequest, "Config value append is not allowed for config key: retention.ms")
+            error_text(InvalidRequest, "Config value append is not allowed for config key: retention.ms")
         );
         assert_eq!(
             refusal(ConfigResource::Topic("u".into()), set("retention.ms", "1")),
-            said(UnknownTopicOrPartition, "The topic 'u' does not exist.")
+            error_text(UnknownTopicOrPartition, "The topic 'u' does not exist.")
         );
         assert_eq!(
             refusal(ConfigResource::Broker, set("broker.id", "1")),
-            said(InvalidRequest, "Cannot update these configs dynamically: Set(broker.id)")
+            error_text(InvalidRequest, "Cannot update these configs dynamically: Set(broker.id)")
         );
         assert_eq!(
             refusal(ConfigResource::Broker, set("log.retention.ms", "x")),
-            said(
+            error_text(
                 InvalidRequest,
                 "Invalid value x for configuration log.retention.ms: Not a number of type LONG"
             )

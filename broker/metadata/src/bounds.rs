@@ -15,7 +15,7 @@ pub(crate) const DYNAMIC_SETTINGS_MAX: usize = 1000;
 pub(crate) const PLACEMENTS_MAX: usize = 4096;
 
 /// Authorized resource names that a connection caches for each operation and resource type.
-pub(crate) const REMEMBERED_NAMES_MAX: usize = 100;
+pub(crate) const CACHED_NAMES_MAX: usize = 100;
 
 /// Delegation tokens that exist at the same time, and renewers of one token.
 pub(crate) const DELEGATION_TOKENS_MAX: usize = 10_000;

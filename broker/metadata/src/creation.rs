@@ -174,7 +174,7 @@ impl PartitionBudget {
     /// # Errors
     /// If the request would exceed [`PARTITIONS_PER_CREATION_MAX`].
     pub fn spend(&mut self, spec: &TopicSpec, config: &BrokerConfig) -> Result<(), CreationError> {
-        let spent = self.spent + partitions_asked(spec, config).max(1);
+        let spent = self.spent + requested_partitions(spec, config).max(1);
         if spent > PARTITIONS_PER_CREATION_MAX {
             return Err(too_many_partitions());
         }
@@ -205,7 +205,7 @@ pub fn validate(
             format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
         );
     }
-    if partitions_asked(spec, catalog.config()) > PARTITIONS_PER_CREATION_MAX {
+    if requested_partitions(spec, catalog.config()) > PARTITIONS_PER_CREATION_MAX {
         return Err(too_many_partitions());
     }
     check_topic_name(&spec.name).map_err(|message| CreationError::new(CreationFault::Name, message))?;
@@ -239,10 +239,10 @@ pub fn plan(
 }
 
 /// The number of partitions that `spec` requests; 0 if the number is invalid.
-fn partitions_asked(spec: &TopicSpec, config: &BrokerConfig) -> usize {
-    let asked = if spec.partitions == -1 { config.partitions_default } else { spec.partitions };
+fn requested_partitions(spec: &TopicSpec, config: &BrokerConfig) -> usize {
+    let requested = if spec.partitions == -1 { config.partitions_default } else { spec.partitions };
     match spec.assignments.is_empty() {
-        true => usize::try_from(asked).unwrap_or(0),
+        true => usize::try_from(requested).unwrap_or(0),
         false => spec.assignments.len(),
     }
 }
@@ -275,7 +275,7 @@ fn spread(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, Cre
         -1 => config.replication_factor_default,
         replicas => replicas,
     };
-    let (partitions, replicas) = (partitions_asked(spec, config), usize::try_from(replicas).unwrap_or(0));
+    let (partitions, replicas) = (requested_partitions(spec, config), usize::try_from(replicas).unwrap_or(0));
     if partitions == 0 && replicas > 0 {
         let message = ErrorMessage::new(
             "Number of partitions must be larger than 0.",

@@ -27,7 +27,7 @@ pub enum TokenError {
     #[error("the delegation token does not exist")]
     NotFound,
     #[error("the client is neither the owner nor a renewer of the delegation token")]
-    NotTheirs,
+    OwnerMismatch,
     #[error("the delegation token has expired")]
     Expired,
     #[error("there are too many delegation tokens, or this one has more than {TOKEN_RENEWERS_MAX} renewers")]
@@ -181,7 +181,7 @@ pub fn change_expiry(
     };
     let token = tokens.iter().find(is_it).ok_or(TokenError::NotFound)?;
     if !token.is_for(principal) {
-        return Err(TokenError::NotTheirs);
+        return Err(TokenError::OwnerMismatch);
     }
     if token.is_expired(now_ms) {
         return Err(TokenError::Expired);
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(ends("User:al", ExpiryChange::Expire(20)).ok(), Some(30));
         let removed = after("User:al", &shown, ExpiryChange::Expire(-1), NOW_MS).unwrap();
         assert_eq!(removed, (removal(&token.token_id), 0));
-        assert!(matches!(ends("User:eve", ExpiryChange::Renew(-1)), Err(TokenError::NotTheirs)));
+        assert!(matches!(ends("User:eve", ExpiryChange::Renew(-1)), Err(TokenError::OwnerMismatch)));
         assert!(matches!(
             after("User:al", b"other", ExpiryChange::Renew(-1), NOW_MS),
             Err(TokenError::NotFound)

@@ -33,7 +33,7 @@ impl ErrorMessage {
         ErrorMessage { kafka3: kafka3.into(), kafka4: Some(kafka4.into()) }
     }
 
-    pub fn worded(self, dialect: Dialect) -> String {
+    pub fn in_dialect(self, dialect: Dialect) -> String {
         dialect.choose(None, self.kafka4).unwrap_or(self.kafka3)
     }
 }

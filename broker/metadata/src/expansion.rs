@@ -35,8 +35,8 @@ pub enum ExpansionError {
          by hash."
     )]
     Internal(String),
-    #[error("Topic currently has {there} partitions, which is higher than the requested {asked}.")]
-    Fewer { there: usize, asked: i32 },
+    #[error("Topic currently has {there} partitions, which is higher than the requested {requested}.")]
+    Fewer { there: usize, requested: i32 },
     #[error("Topic already has {0} partitions.")]
     Same(usize),
     #[error("{0}")]
@@ -61,13 +61,13 @@ impl ExpansionError {
     pub fn message(self, topic: &str, dialect: Dialect) -> Option<String> {
         Some(match self {
             ExpansionError::Assignment(message) | ExpansionError::ReplicationFactor(message) => {
-                message.worded(dialect)
+                message.in_dialect(dialect)
             }
             _ if dialect == Dialect::Kafka3 => self.to_string(),
             ExpansionError::NoTopic(_) => return None,
-            ExpansionError::Fewer { there, asked } => {
+            ExpansionError::Fewer { there, requested } => {
                 format!(
-                    "The topic {topic} currently has {there} partition(s); {asked} would not be an increase."
+                    "The topic {topic} currently has {there} partition(s); {requested} would not be an increase."
                 )
             }
             ExpansionError::Same(there) => format!("Topic already has {there} partition(s)."),
@@ -116,15 +116,15 @@ pub fn validate(
         return Err(ExpansionError::Reassigning(name()));
     }
     let (there, replicas, brokers) = (topic.partitions, topic.replication_factor, catalog.live_brokers());
-    let asked = usize::try_from(expansion.count).unwrap_or(0);
-    let more = match asked.checked_sub(there) {
-        None => return Err(ExpansionError::Fewer { there, asked: expansion.count }),
+    let requested = usize::try_from(expansion.count).unwrap_or(0);
+    let more = match requested.checked_sub(there) {
+        None => return Err(ExpansionError::Fewer { there, requested: expansion.count }),
         Some(0) => return Err(ExpansionError::Same(there)),
         Some(more) => more,
     };
     let layout = match &expansion.assignments {
         Some(given) => {
-            check_assignments(given, there..asked, replicas, |id| brokers.contains(&id))
+            check_assignments(given, there..requested, replicas, |id| brokers.contains(&id))
                 .and_then(|()| Ok(check_cordons(given, catalog)?))
                 .map_err(ExpansionError::Assignment)?;
             ReplicaLayout::Given(given.clone())
@@ -225,19 +225,19 @@ mod tests {
 
     #[test]
     fn new_partitions_have_as_many_replicas_as_the_first() {
-        let said = |assignments: &[&[i32]]| {
+        let error_text = |assignments: &[&[i32]]| {
             let assignments: Vec<Vec<i32>> = assignments.iter().map(|replicas| replicas.to_vec()).collect();
             check_assignments(&assignments, 2..4, 2, |id| (1..4).contains(&id))
                 .map_err(|message| message.to_string())
         };
-        assert_eq!(said(&[&[1, 2], &[3, 1]]), Ok(()));
+        assert_eq!(error_text(&[&[1, 2], &[3, 1]]), Ok(()));
         assert_eq!(
-            said(&[&[1], &[3, 2, 1]]).unwrap_err(),
+            error_text(&[&[1], &[3, 2, 1]]).unwrap_err(),
             "Inconsistent replication factor between partitions, partition 0 has 2 while partitions [2, 3] have \
              replication factors [1, 3], respectively."
         );
         assert_eq!(
-            said(&[&[1, 2]]).unwrap_err(),
+            error_text(&[&[1, 2]]).unwrap_err(),
             "Increasing the number of partitions by 2 but 1 assignments provided."
         );
     }

@@ -45,7 +45,7 @@ pub(crate) const CONTROLLER: Target =
 pub struct Connector {
     listener: String,
     pub(crate) target: Target,
-    /// None until the stored settings are known.
+    /// The TLS and SASL settings. None until the stored settings are known.
     security: ArcSwapOption<ClientSecurity>,
 }
 

@@ -204,11 +204,11 @@ mod tests {
     use crate::election::elect_all;
     use thalweg_metadata::ImageBuilder;
 
-    const ALONE: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: None };
+    const WITHOUT_KAFKA: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: None };
     /// Directories on which Kafka last started at time 50.
     const AFTER_KAFKA: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: Some(50) };
 
-    fn nothing() -> MetadataImage {
+    fn empty_image() -> MetadataImage {
         MetadataImage::sample(1, &[])
     }
 
@@ -238,7 +238,7 @@ mod tests {
 
     /// An image with the topics of `logs`, created at time 10.
     fn known(logs: &[FoundLog]) -> MetadataImage {
-        start(&nothing(), logs, ALONE).0
+        start(&empty_image(), logs, WITHOUT_KAFKA).0
     }
 
     fn deleted(image: &MetadataImage, id: u128, at_ms: i64) -> MetadataImage {
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn a_foreign_directory_is_adopted_whole() {
         let found = [log("a", 500, 2), log("a", 500, 0), log("b", 600, 0)];
-        let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
+        let (image, findings) = start(&empty_image(), &found, AFTER_KAFKA);
         assert_eq!(topics(&image), [("a", 500, 3), ("b", 600, 1)]);
         assert!(findings.remains.is_empty() && findings.withheld.is_empty());
         let mut builder = ImageBuilder::new(image);
@@ -284,8 +284,8 @@ mod tests {
         let rest = [log("b", 600, 0)];
         assert_eq!(topics(&start(&ours, &rest, AFTER_KAFKA).0), [("b", 600, 1)]);
         // If Kafka has not run, a topic without logs is one whose creation a crash interrupted.
-        assert_eq!(topics(&start(&ours, &rest, ALONE).0).len(), 2);
-        let later = DirectoryState { foreign_start_ms: Some(9), ..ALONE };
+        assert_eq!(topics(&start(&ours, &rest, WITHOUT_KAFKA).0).len(), 2);
+        let later = DirectoryState { foreign_start_ms: Some(9), ..WITHOUT_KAFKA };
         assert_eq!(topics(&start(&ours, &rest, later).0).len(), 2);
         // The topic's logs may be in the missing directory.
         let partly = DirectoryState { is_complete: false, ..AFTER_KAFKA };
@@ -308,9 +308,9 @@ mod tests {
     fn an_interrupted_deletion_is_finished_unless_kafka_has_run_since() {
         let ours = deleted(&known(&[log("a", 500, 0), log("b", 600, 0)]), 500, 20);
         let found = [log("a", 500, 0), log("b", 600, 0)];
-        let (image, findings) = start(&ours, &found, ALONE);
+        let (image, findings) = start(&ours, &found, WITHOUT_KAFKA);
         assert_eq!((topics(&image), findings.remains), (vec![("b", 600, 1)], vec![log("a", 500, 0)]));
-        let before = DirectoryState { foreign_start_ms: Some(15), ..ALONE };
+        let before = DirectoryState { foreign_start_ms: Some(15), ..WITHOUT_KAFKA };
         assert_eq!(start(&ours, &found, before).1.remains.len(), 1);
         let (image, findings) = start(&ours, &found, AFTER_KAFKA);
         assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1), ("b", 600, 1)], vec![]));
@@ -321,7 +321,7 @@ mod tests {
     fn a_deleted_topic_whose_logs_are_restored_is_served() {
         let ours = deleted(&known(&[log("a", 500, 0)]), 500, 20);
         let ours = after(&ours, &[pending_deletion::gone(Uuid::from_u128(500))], 21);
-        let (image, findings) = start(&ours, &[log("a", 500, 0)], ALONE);
+        let (image, findings) = start(&ours, &[log("a", 500, 0)], WITHOUT_KAFKA);
         assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1)], vec![]));
     }
 
@@ -330,7 +330,7 @@ mod tests {
     fn two_topics_under_one_name_are_left_alone_and_the_others_are_served() {
         let mixed = [log("a", 500, 0), log("a", 501, 1)];
         let found = [&mixed[..], &[log("b", 600, 0)]].concat();
-        let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
+        let (image, findings) = start(&empty_image(), &found, AFTER_KAFKA);
         assert_eq!((topics(&image), findings.withheld), (vec![("b", 600, 1)], mixed.to_vec()));
         let (image, findings) = start(&known(&mixed[..1]), &mixed, AFTER_KAFKA);
         assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 1)], mixed[1..].to_vec()));
@@ -346,7 +346,7 @@ mod tests {
     #[test]
     fn a_directory_with_an_implausible_partition_index_is_not_served() {
         let found = [log("a", 500, 0), log("a", 500, i32::MAX)];
-        let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
+        let (image, findings) = start(&empty_image(), &found, AFTER_KAFKA);
         assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 1)], found[1..].to_vec()));
     }
 }

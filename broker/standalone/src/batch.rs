@@ -104,16 +104,16 @@ pub(crate) struct Replay {
 /// Replays the batches of the metadata log in order.
 pub(crate) struct Reader {
     /// The empty image that the first record, and the first of each snapshot, is applied to.
-    nothing: MetadataImage,
+    empty: MetadataImage,
     replay: Replay,
     /// The result of a snapshot whose last part has not been read.
     partial: Option<Replay>,
 }
 
 impl Reader {
-    pub(crate) fn new(nothing: MetadataImage) -> Reader {
-        let builder = ImageBuilder::new(nothing.clone());
-        Reader { nothing, replay: Replay { builder, records: 0, is_from_snapshot: false }, partial: None }
+    pub(crate) fn new(empty: MetadataImage) -> Reader {
+        let builder = ImageBuilder::new(empty.clone());
+        Reader { empty, replay: Replay { builder, records: 0, is_from_snapshot: false }, partial: None }
     }
 
     /// Applies one batch. Returns true if it completes a snapshot, which supersedes all earlier batches.
@@ -130,7 +130,7 @@ impl Reader {
         // A part applies to an image of its own, so that an unfinished snapshot changes nothing.
         let target = match key {
             WHOLE | FIRST => {
-                let builder = ImageBuilder::new(self.nothing.clone());
+                let builder = ImageBuilder::new(self.empty.clone());
                 self.partial.insert(Replay { builder, records: 0, is_from_snapshot: true })
             }
             MORE | LAST => self.partial.as_mut().ok_or(BatchFault::NoFirst)?,

@@ -57,7 +57,7 @@ pub enum SourceError {
 
 impl EmbeddedLog {
     /// Whether the log exists.
-    pub(crate) fn is_there(storage: &Storage) -> bool {
+    pub(crate) fn exists(storage: &Storage) -> bool {
         storage.log(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }).is_some()
     }
 
@@ -81,13 +81,13 @@ impl EmbeddedLog {
         self.log.high_watermark()
     }
 
-    /// Replays all records onto the empty image `nothing`.
-    pub(crate) async fn replay(&self, nothing: MetadataImage) -> Result<Replay, SourceError> {
+    /// Replays all records onto the empty image `empty`.
+    pub(crate) async fn replay(&self, empty: MetadataImage) -> Result<Replay, SourceError> {
         if let Some(corruption) = self.log.corruption() {
             return Err(SourceError::Corrupt(corruption));
         }
         let log_start = self.log.log_start();
-        let mut reader = Reader::new(nothing);
+        let mut reader = Reader::new(empty);
         let mut offset = log_start;
         self.grown_bytes.set(0);
         while offset < self.log.high_watermark() {
@@ -186,11 +186,11 @@ impl Source for EmbeddedLog {
 pub(crate) fn replay_preview(
     log: &LogPreview,
     directory: &Path,
-    nothing: MetadataImage,
+    empty: MetadataImage,
 ) -> Result<Replay, SourceError> {
     let directory = || directory.display().to_string();
     let damaged = |offset, what: String| SourceError::Damaged { directory: directory(), offset, what };
-    let (mut reader, mut offset) = (Reader::new(nothing), log.log_start);
+    let (mut reader, mut offset) = (Reader::new(empty), log.log_start);
     for batch in &log.batches {
         let mut walker = BatchHeaderWalker::checked(batch);
         while let Some(step) = walker.next_view() {

@@ -94,7 +94,7 @@ pub(crate) async fn start(
     foreign_start_ms: Option<i64>,
 ) -> Result<(EmbeddedController, MetadataStart), MetadataStartError> {
     let unusable = unusable_dirs(shard).await?;
-    if !EmbeddedLog::is_there(&shard.storage) {
+    if !EmbeddedLog::exists(&shard.storage) {
         if unusable > 0 {
             return Err(MetadataStartError::Degraded(unusable));
         }

@@ -165,15 +165,15 @@ mod tests {
     #[test]
     fn an_invalid_acl_is_rejected_as_in_kafka() {
         assert!(WRITE.binding(1).is_ok());
-        let said = |fields: Fields<'_>| fields.binding(2).unwrap_err();
+        let error_text = |fields: Fields<'_>| fields.binding(2).unwrap_err();
         assert_eq!(
-            said(Fields { kind: 4, ..WRITE }),
+            error_text(Fields { kind: 4, ..WRITE }),
             "The only valid name for the CLUSTER resource is kafka-cluster"
         );
-        assert_eq!(said(Fields { name: Some(""), ..WRITE }), "Invalid empty resource name");
-        assert_eq!(said(Fields { pattern: 1, ..WRITE }), "Invalid patternType ANY");
-        assert_eq!(said(Fields { kind: 7, ..WRITE }), "Invalid resourceType UNKNOWN");
-        assert!(said(Fields { principal: Some("a"), ..WRITE }).ends_with("but got a"));
+        assert_eq!(error_text(Fields { name: Some(""), ..WRITE }), "Invalid empty resource name");
+        assert_eq!(error_text(Fields { pattern: 1, ..WRITE }), "Invalid patternType ANY");
+        assert_eq!(error_text(Fields { kind: 7, ..WRITE }), "Invalid resourceType UNKNOWN");
+        assert!(error_text(Fields { principal: Some("a"), ..WRITE }).ends_with("but got a"));
         assert!(Fields { kind: 7, ..WRITE }.binding(3).is_ok());
     }
 

@@ -69,7 +69,7 @@ impl Batch<'_> {
                 None => Vec::new(),
             }
             .into_iter();
-        let refusal = |error: AlterationError| error.worded(request.dialect());
+        let refusal = |error: AlterationError| error.in_dialect(request.dialect());
         let next = |is_subscription| if is_subscription { subscribed.next() } else { altered.next() };
         order.into_iter().map(next).map(|result| result?.err().map(refusal)).collect()
     }
@@ -140,15 +140,15 @@ mod tests {
 
     #[test]
     fn errors_match_kafka() {
-        let said = |kind, name: &str| resource(kind, name, 7).map_err(|(_, message)| message);
-        assert_eq!(said(TOPIC, "t"), Ok(ConfigResource::Topic("t".into())));
-        assert_eq!(said(BROKER, "7"), Ok(ConfigResource::Broker));
-        assert_eq!(said(BROKER, ""), Ok(ConfigResource::Cluster));
-        assert_eq!(said(BROKER, "8"), Err("Unexpected broker id, expected 7, but received 8".into()));
-        assert_eq!(said(BROKER, "x"), Err("Node id must be an integer, but it is: x".into()));
-        assert_eq!(said(GROUP, "g"), Ok(ConfigResource::Group("g".into())));
-        assert_eq!(said(GROUP, ""), Err("Default group resources are not allowed.".into()));
-        assert_eq!(said(3, ""), Err("Unknown resource type 3".into()));
+        let error_text = |kind, name: &str| resource(kind, name, 7).map_err(|(_, message)| message);
+        assert_eq!(error_text(TOPIC, "t"), Ok(ConfigResource::Topic("t".into())));
+        assert_eq!(error_text(BROKER, "7"), Ok(ConfigResource::Broker));
+        assert_eq!(error_text(BROKER, ""), Ok(ConfigResource::Cluster));
+        assert_eq!(error_text(BROKER, "8"), Err("Unexpected broker id, expected 7, but received 8".into()));
+        assert_eq!(error_text(BROKER, "x"), Err("Node id must be an integer, but it is: x".into()));
+        assert_eq!(error_text(GROUP, "g"), Ok(ConfigResource::Group("g".into())));
+        assert_eq!(error_text(GROUP, ""), Err("Default group resources are not allowed.".into()));
+        assert_eq!(error_text(3, ""), Err("Unknown resource type 3".into()));
     }
 
     #[test]

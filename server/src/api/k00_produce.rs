@@ -443,7 +443,7 @@ async fn append(
 ) -> Vec<(usize, Awaited)> {
     let awaits = |(_, append): &(ShardId, Append)| Some((append.partition, append.in_sync_min?));
     let mut awaiting = services.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
-    let mut appended_places = Vec::new();
+    let mut appended_indexes = Vec::new();
     let outcomes = match appends.pop() {
         // Fast path: most requests have one partition.
         Some((owner, append)) if appends.is_empty() => {
@@ -462,7 +462,7 @@ async fn append(
         *result = match outcome {
             Some(Ok((appended, leader_epoch))) => {
                 let last_offset = appended.last_offset;
-                appended_places.extend(awaits.map(|(partition, in_sync_min)| {
+                appended_indexes.extend(awaits.map(|(partition, in_sync_min)| {
                     (
                         place,
                         Awaited {
@@ -478,7 +478,7 @@ async fn append(
             None => PartitionResult::Refused(ResponseError::NotLeaderOrFollower.into()),
         };
     }
-    appended_places
+    appended_indexes
 }
 
 async fn append_all(

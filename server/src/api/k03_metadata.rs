@@ -52,8 +52,8 @@ const LISTENER_ERROR_FROM: i16 = 6;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let mut requested: MetadataRequest = request.decode(SHAPE)?;
-    forget_names_beside_ids(&mut requested, request.version);
-    forget_repeated(&mut requested);
+    clear_names_of_topics_with_ids(&mut requested, request.version);
+    remove_duplicates(&mut requested);
     let access = request.access(&services.authorizer);
     let topics = match wanted(&requested, request.version) {
         Wanted::All => all_topics(&services, &access, &request, &requested),
@@ -97,7 +97,7 @@ pub(crate) fn cluster_operations(access: &Access) -> i32 {
 }
 
 /// An id takes precedence over a name. The Java client sends an empty name beside it, and not a null.
-fn forget_names_beside_ids(requested: &mut MetadataRequest, version: i16) {
+fn clear_names_of_topics_with_ids(requested: &mut MetadataRequest, version: i16) {
     let topics = requested.topics.iter_mut().flatten();
     for topic in topics.filter(|topic| version >= TOPIC_IDS_FROM && !topic.topic_id.is_nil()) {
         topic.name = None;
@@ -105,7 +105,7 @@ fn forget_names_beside_ids(requested: &mut MetadataRequest, version: i16) {
 }
 
 /// Removes duplicate topics, as Kafka does, because a topic's response is much longer than its name.
-fn forget_repeated(requested: &mut MetadataRequest) {
+fn remove_duplicates(requested: &mut MetadataRequest) {
     let mut seen = HashSet::new();
     if let Some(topics) = &mut requested.topics {
         topics.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
@@ -354,21 +354,21 @@ mod tests {
         MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str(name))))
     }
 
-    fn asking(topics: Option<Vec<MetadataRequestTopic>>) -> MetadataRequest {
+    fn request_for(topics: Option<Vec<MetadataRequestTopic>>) -> MetadataRequest {
         MetadataRequest::default().with_topics(topics)
     }
 
     #[test]
     fn an_empty_list_is_all_topics_in_version_0_only() {
-        assert!(matches!(wanted(&asking(Some(vec![])), 0), Wanted::All));
-        assert!(matches!(wanted(&asking(Some(vec![])), 1), Wanted::Listed([])));
-        assert!(matches!(wanted(&asking(None), 1), Wanted::All));
+        assert!(matches!(wanted(&request_for(Some(vec![])), 0), Wanted::All));
+        assert!(matches!(wanted(&request_for(Some(vec![])), 1), Wanted::Listed([])));
+        assert!(matches!(wanted(&request_for(None), 1), Wanted::All));
     }
 
     #[test]
     fn ids_are_refused_before_the_version_that_has_them() {
         let by_id =
-            asking(Some(vec![named("a"), MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(9))]));
+            request_for(Some(vec![named("a"), MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(9))]));
         assert!(matches!(wanted(&by_id, 11), Wanted::Malformed([_, _])));
         assert!(matches!(wanted(&by_id, 12), Wanted::Listed([_, _])));
     }
@@ -377,8 +377,8 @@ mod tests {
     #[test]
     fn an_id_takes_precedence_over_the_empty_name_beside_it() {
         let by_id = named("").with_topic_id(Uuid::from_u128(9));
-        let mut requested = asking(Some(vec![named("a"), by_id.clone()]));
-        forget_names_beside_ids(&mut requested, 12);
+        let mut requested = request_for(Some(vec![named("a"), by_id.clone()]));
+        clear_names_of_topics_with_ids(&mut requested, 12);
         assert_eq!(requested.topics, Some(vec![named("a"), by_id.with_name(None)]));
     }
 
@@ -386,8 +386,8 @@ mod tests {
     fn a_duplicate_topic_appears_once_in_the_response() {
         let by_id = |id| MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(id));
         let mut requested =
-            asking(Some(vec![named("a"), by_id(1), named("b"), named("a"), by_id(1), by_id(2)]));
-        forget_repeated(&mut requested);
+            request_for(Some(vec![named("a"), by_id(1), named("b"), named("a"), by_id(1), by_id(2)]));
+        remove_duplicates(&mut requested);
         assert_eq!(requested.topics, Some(vec![named("a"), by_id(1), named("b"), by_id(2)]));
     }
 

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::shape;
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::bounds::{COLD_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
+use crate::bounds::{DECODED_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use crate::errors;
 
 pub const API: Api = Api {
@@ -73,7 +73,7 @@ impl<'a> CommitRequest<'a> {
     /// # Errors
     /// If the body is malformed.
     pub fn decode(body: &'a [u8], version: i16) -> Result<CommitRequest<'a>, RequestError> {
-        if body.len() > COLD_REQUEST_BYTES_MAX {
+        if body.len() > DECODED_REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed(format!(
                 "the OffsetCommit request is too large ({} bytes)",
                 body.len()
@@ -278,7 +278,7 @@ fn respond(
 ) -> Result<Reply, RequestError> {
     let mut codes = codes.iter();
     let topics = requested.topics.iter().map(|topic| {
-        let answered = topic.partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
+        let responses = topic.partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
             OffsetCommitResponsePartition {
                 partition_index: partition.index,
                 error_code: code.unwrap_or(errors::NONE),
@@ -287,7 +287,7 @@ fn respond(
         OffsetCommitResponseTopic {
             name: text(topic.name),
             topic_id: topic.id.unwrap_or_default(),
-            partitions: answered.collect(),
+            partitions: responses.collect(),
         }
     });
     let response = OffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 };

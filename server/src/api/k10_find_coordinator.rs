@@ -44,7 +44,7 @@ const SHARE_FROM: i16 = 6;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let mut body: FindCoordinatorRequest = request.decode(SHAPE)?;
-    forget_repeated(&mut body);
+    remove_duplicates(&mut body);
     let (access, key_type) = (request.access(&services.authorizer), body.key_type);
     let allowed = |key: &str| match key_type {
         GROUP if !access.allows_group(Operation::Describe, key) => {
@@ -114,7 +114,7 @@ struct Node {
     port: i32,
 }
 
-fn forget_repeated(body: &mut FindCoordinatorRequest) {
+fn remove_duplicates(body: &mut FindCoordinatorRequest) {
     let mut seen = HashSet::new();
     body.coordinator_keys.retain(|key| seen.insert(key.clone()));
 }
@@ -208,7 +208,7 @@ mod tests {
     fn a_duplicate_key_appears_once_in_the_response() {
         let keys = ["a", "b", "a"].map(StrBytes::from_static_str).to_vec();
         let mut body = FindCoordinatorRequest::default().with_coordinator_keys(keys);
-        forget_repeated(&mut body);
+        remove_duplicates(&mut body);
         assert_eq!(body.coordinator_keys, ["a", "b"].map(StrBytes::from_static_str));
     }
 

@@ -68,13 +68,13 @@ fn respond(
         let error = left.first().and_then(|result| result.err());
         return response.with_error_code(errors::group_code(error));
     }
-    let answered = members.into_iter().zip(left).map(|(member, result)| {
+    let responses = members.into_iter().zip(left).map(|(member, result)| {
         MemberResponse::default()
             .with_member_id(member.member_id)
             .with_group_instance_id(member.group_instance_id)
             .with_error_code(errors::group_code(result.err()))
     });
-    response.with_members(answered.collect())
+    response.with_members(responses.collect())
 }
 
 #[cfg(test)]

@@ -92,15 +92,15 @@ mod tests {
 
     #[test]
     fn filters_match_the_listed_states_and_types() {
-        let asking = |states: &[&'static str], types: &[&'static str]| {
+        let request_for = |states: &[&'static str], types: &[&'static str]| {
             let texts =
                 |texts: &[&'static str]| texts.iter().map(|text| StrBytes::from_static_str(text)).collect();
             ListGroupsRequest::default().with_states_filter(texts(states)).with_types_filter(texts(types))
         };
-        assert!(is_wanted(&listed(), &asking(&[], &[])));
-        assert!(is_wanted(&listed(), &asking(&["Empty", "Stable"], &["classic"])));
-        assert!(!is_wanted(&listed(), &asking(&["Empty"], &[])));
-        assert!(!is_wanted(&listed(), &asking(&[], &["consumer"])));
+        assert!(is_wanted(&listed(), &request_for(&[], &[])));
+        assert!(is_wanted(&listed(), &request_for(&["Empty", "Stable"], &["classic"])));
+        assert!(!is_wanted(&listed(), &request_for(&["Empty"], &[])));
+        assert!(!is_wanted(&listed(), &request_for(&[], &["consumer"])));
     }
 
     #[test]

@@ -162,7 +162,7 @@ fn result(
             .with_error_message(Some(StrBytes::from_string(match error.code() {
                 // No message is needed: on this error, clients look up the controller and retry.
                 ResponseError::NotController => String::new(),
-                _ => error.message.worded(dialect),
+                _ => error.message.in_dialect(dialect),
             })))
             .with_num_partitions(-1)
             .with_replication_factor(-1)

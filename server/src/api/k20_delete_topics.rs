@@ -60,7 +60,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             }
             let (quota_state, is_strict) = (&request.client.quota_state, request.version >= STRICT_FROM);
             let count = partitions(&services, &topic);
-            let paid = count == 0 || quota_state.pay(count, is_strict, services.io.now());
+            let paid = count == 0 || quota_state.charge_mutations(count, is_strict, services.io.now());
             paid.then_some(topic)
                 .ok_or((ResponseError::ThrottlingQuotaExceeded, "The throttling quota has been exceeded."))
         });

@@ -81,7 +81,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
 fn allowed(access: &Access, id: Option<&str>) -> Result<(), ResponseError> {
     let may_write = || {
         access.would_allow(Operation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
-            || access.allows_some_writing()
+            || access.allows_write_to_any_topic()
     };
     match id {
         Some(id) if !access.allows_transaction(Operation::Write, id) => {

@@ -142,7 +142,7 @@ fn describe(
     match resource.resource_type {
         TOPIC => {
             check_topic_name(name)
-                .map_err(|message| (ResponseError::InvalidTopicException, message.worded(dialect)))?;
+                .map_err(|message| (ResponseError::InvalidTopicException, message.in_dialect(dialect)))?;
             match services.metadata.image().topic(name) {
                 Some(topic) if forwards => {
                     let keys = describe_topic(&services.metadata.image().config, &topic.config, |_| true);

@@ -60,8 +60,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     let mut topics: BTreeMap<TopicName, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for (name, index, refusal) in places {
-        let answered = || outcomes.next().flatten().unwrap_or(Some(ResponseError::ReplicaNotAvailable));
-        let error = refusal.map_or_else(answered, Some);
+        let next_outcome = || outcomes.next().flatten().unwrap_or(Some(ResponseError::ReplicaNotAvailable));
+        let error = refusal.map_or_else(next_outcome, Some);
         let result = AlterReplicaLogDirPartitionResult::default().with_partition_index(index);
         let code = error.map_or(errors::NONE, |error| error.code());
         topics.entry(name).or_default().push(result.with_error_code(code));

@@ -146,7 +146,7 @@ mod tests {
                 .with_config_operation(operation)
                 .with_value(value.map(StrBytes::from_static_str))
         };
-        let said = |configs: Vec<AlterableConfig>| {
+        let error_text = |configs: Vec<AlterableConfig>| {
             let requested = AlterConfigsResource::default()
                 .with_resource_type(BROKER_LOGGER)
                 .with_resource_name(StrBytes::from_static_str("7"))
@@ -155,10 +155,10 @@ mod tests {
         };
         let invalid = |text: &str| (ResponseError::InvalidRequest, text.to_owned());
         let twice = vec![edit("root", SET, Some("INFO")), edit("root", SET, Some("DEBUG"))];
-        assert_eq!(said(twice), invalid("Error due to duplicate config keys"));
-        assert_eq!(said(vec![edit("root", SET, None)]), invalid("Null value not supported for : root"));
-        assert_eq!(said(vec![edit("root", 9, Some("INFO"))]), invalid("Unknown config operation type 9"));
+        assert_eq!(error_text(twice), invalid("Error due to duplicate config keys"));
+        assert_eq!(error_text(vec![edit("root", SET, None)]), invalid("Null value not supported for : root"));
+        assert_eq!(error_text(vec![edit("root", 9, Some("INFO"))]), invalid("Unknown config operation type 9"));
         let appended = invalid("APPEND operation is not allowed for the BROKER_LOGGER resource");
-        assert_eq!(said(vec![edit("root", APPEND, Some("INFO"))]), appended);
+        assert_eq!(error_text(vec![edit("root", APPEND, Some("INFO"))]), appended);
     }
 }

@@ -266,20 +266,20 @@ mod tests {
     fn errors_match_kafka() {
         let image = MetadataImage::sample_cluster();
         let there = image.topic("t").unwrap().state(0).unwrap().placement.replicas.clone();
-        let said = |ids: &[i32]| refusal(&image, "t", Some(ids));
-        assert_eq!(said(&there), "");
-        assert_eq!(said(&[]), "Empty replica list specified in partition reassignment.");
+        let error_text = |ids: &[i32]| refusal(&image, "t", Some(ids));
+        assert_eq!(error_text(&there), "");
+        assert_eq!(error_text(&[]), "Empty replica list specified in partition reassignment.");
         assert_eq!(
-            said(&[0, 0]),
+            error_text(&[0, 0]),
             "Duplicate replica ids in partition reassignment replica list: ArrayBuffer(0, 0)"
         );
-        assert_eq!(said(&[-1]), "Invalid broker id in replica list: ArrayBuffer(-1)");
+        assert_eq!(error_text(&[-1]), "Invalid broker id in replica list: ArrayBuffer(-1)");
         let live: Vec<String> = image.brokers().keys().map(i32::to_string).collect();
         let dead = format!(
             "Replica assignment has brokers that are not alive. Replica list: ArrayBuffer(77), live broker list: Set({})",
             live.join(", ")
         );
-        assert_eq!(said(&[77]), dead);
+        assert_eq!(error_text(&[77]), dead);
         assert_eq!(refusal(&image, "no", Some(&[1, 2])), "The partition does not exist.");
         assert_eq!(refusal(&image, "t", None), "No partition reassignment is in progress.");
     }

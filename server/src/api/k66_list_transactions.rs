@@ -31,7 +31,7 @@ pub(crate) const SHAPE: &Shape =
     &[plain_array(&string()), plain_array(&fixed(8)), fixed(8).since(1), string().since(2)];
 
 /// Kafka's transient transaction states, which clients never observe.
-const PASSING: &[&str] = &["Dead", "PrepareEpochFence"];
+const TRANSIENT_STATES: &[&str] = &["Dead", "PrepareEpochFence"];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: ListTransactionsRequest = request.decode(SHAPE)?;
@@ -51,7 +51,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         producer_ids: if requested.producer_id_filters.is_empty() { Scope::All } else { Scope::Only(ids) },
         duration_ms: if request.version >= 1 { requested.duration_filter } else { -1 },
     };
-    let is_unknown = |name: &StrBytes| phase_of(name).is_none() && !PASSING.contains(&&**name);
+    let is_unknown = |name: &StrBytes| phase_of(name).is_none() && !TRANSIENT_STATES.contains(&&**name);
     let unknown = requested.state_filters.iter().filter(|name| is_unknown(name)).cloned().collect();
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
     let access = request.access(&services.authorizer);

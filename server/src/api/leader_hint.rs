@@ -32,7 +32,7 @@ pub(super) async fn find(
         failure.take_if(|(_, error)| !accompanies(*error));
     }
     let queries = failures.iter().flatten().map(|(id, _)| (services.owning_shard(*id), *id)).collect();
-    let mut of_replicas = scatter(services, queries, ask_replicas).await.into_iter().map(Option::flatten);
+    let mut of_replicas = scatter(services, queries, query_replicas).await.into_iter().map(Option::flatten);
     let image = services.metadata.image();
     let hint = |failure: Option<Failure>| {
         let (id, error) = failure?;
@@ -45,7 +45,7 @@ pub(super) async fn find(
     failures.into_iter().map(hint).collect()
 }
 
-async fn ask_replicas(
+async fn query_replicas(
     services: Rc<DataServices>,
     partitions: Vec<PartitionId>,
 ) -> Vec<Option<CurrentLeader>> {

@@ -276,12 +276,12 @@ mod tests {
     #[test]
     fn docs_dispatch_and_api_versions_agree() {
         let documented = documented();
-        let answered: BTreeMap<i16, (String, (i16, i16))> = documented
+        let supported: BTreeMap<i16, (String, (i16, i16))> = documented
             .iter()
             .filter_map(|(key, (name, _, here))| Some((*key, (name.clone(), (*here)?))))
             .collect();
         let dispatched = APIS.iter().map(|api| (api.key, (api.name.to_owned(), api.versions))).collect();
-        assert_eq!(answered, dispatched);
+        assert_eq!(supported, dispatched);
         let advertised: Vec<_> = k18_api_versions::api_keys(table::Quorum::None, None)
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))

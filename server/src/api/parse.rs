@@ -127,7 +127,7 @@ mod tests {
 
     /// APIs that this fuzz target skips: they are parsed by hand in `thalweg-protocol`, or are group APIs
     /// with their own fuzz targets, or only their shape is checked.
-    const NOT_COLD: &[&str] = &[
+    const NOT_COVERED: &[&str] = &[
         "Produce",
         "Fetch",
         "LeaderAndIsr",
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn the_fuzz_target_covers_every_other_api_in_all_versions() {
-        for api in APIS.iter().filter(|api| !NOT_COLD.contains(&api.name)) {
+        for api in APIS.iter().filter(|api| !NOT_COVERED.contains(&api.name)) {
             for version in api.versions.0..=api.versions.1 {
                 let nothing = parse(api.key, version, &Bytes::new());
                 assert!(nothing.is_some(), "{} {version} is missing in the list above", api.name);

@@ -209,12 +209,12 @@ impl Request {
 
     fn body(&self) -> Result<Bytes, RequestError> {
         let body = self.frame.slice(self.body_at.min(self.frame.len())..);
-        if body.len() > bounds::COLD_REQUEST_BYTES_MAX {
+        if body.len() > bounds::DECODED_REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed(format!(
                 "{} bytes in one {} request exceed the limit of {}",
                 body.len(),
                 self.api.name,
-                bounds::COLD_REQUEST_BYTES_MAX
+                bounds::DECODED_REQUEST_BYTES_MAX
             )));
         }
         Ok(body)

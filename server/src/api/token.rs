@@ -34,7 +34,7 @@ pub(crate) fn requester<'a>(
 pub(super) fn code(error: &TokenError) -> ResponseError {
     match error {
         TokenError::NotFound => ResponseError::DelegationTokenNotFound,
-        TokenError::NotTheirs => ResponseError::DelegationTokenOwnerMismatch,
+        TokenError::OwnerMismatch => ResponseError::DelegationTokenOwnerMismatch,
         TokenError::Expired => ResponseError::DelegationTokenExpired,
         TokenError::TooMany => ResponseError::PolicyViolation,
         TokenError::Change(error) => error.code(),

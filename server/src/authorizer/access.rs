@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Whether the client may write to any topic.
-    pub(crate) fn allows_some_writing(&self) -> bool {
+    pub(crate) fn allows_write_to_any_topic(&self) -> bool {
         self.0.as_ref().is_none_or(|rules| {
             let by_default = rules.policy.config.allows_without_acl;
             let (write, topic) = (Operation::Write, ResourceKind::Topic);
@@ -169,7 +169,7 @@ mod tests {
         let logged = [ResourceKind::Topic, ResourceKind::Cluster, ResourceKind::Group]
             .map(|kind| access.operations(kind, "x"));
         assert_eq!(logged, [3576, 8096, 3400]);
-        assert!(access.allows_cluster(Operation::ClusterAction) && access.allows_some_writing());
+        assert!(access.allows_cluster(Operation::ClusterAction) && access.allows_write_to_any_topic());
     }
 
     #[test]

@@ -169,13 +169,13 @@ impl Rig {
         self.runner.run(0, LIMIT, client).unwrap()
     }
 
-    fn ask<R: Request + 'static>(&self, version: i16, request: R) -> R::Response {
+    fn call<R: Request + 'static>(&self, version: i16, request: R) -> R::Response {
         self.connected(async move |mut peer| peer.client_request(R::KEY, version, &request).await.unwrap())
     }
 
     fn create(&self, name: &str, partitions: i32) {
         let request = CreateTopicsRequest::default().with_topics(vec![topic(name, partitions, 1)]);
-        assert_eq!(self.ask(7, request).topics[0].error_code, 0);
+        assert_eq!(self.call(7, request).topics[0].error_code, 0);
     }
 
     /// The topics that clients of broker 1 see, with their numbers of partitions, ordered by name.

@@ -12,7 +12,7 @@ fn run_with_little_memory(test: impl AsyncFnOnce(Rig) + 'static) {
 #[test]
 fn a_member_with_little_memory_applies_the_metadata_of_200_000_partitions() {
     run_with_little_memory(async |rig| {
-        rig.tell_metadata(1, &[("a", 1, 100_000), ("b", 2, 100_000)]).await;
+        rig.send_metadata(1, &[("a", 1, 100_000), ("b", 2, 100_000)]).await;
         assert_eq!(
             rig.shard.metadata.image().topics().map(|topic| topic.partitions.len()).sum::<usize>(),
             200_000

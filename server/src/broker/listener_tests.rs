@@ -60,14 +60,14 @@ fn run_stored(file: &[(&str, &str)], stored: &[(&str, &str)], test: impl AsyncFn
 
 fn run(file: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
     run_stored(file, &[], async |rig| {
-        rig.tell_metadata(1, &[]).await;
+        rig.send_metadata(1, &[]).await;
         test(rig).await;
     });
 }
 
 /// Sends a request and returns the response body, if any. `Peer` cannot be used here: it logs in on a thread,
 /// which virtual time does not wait for.
-async fn ask(rig: &Rig, socket: &Socket, (key, version): (i16, i16), body: &[u8]) -> Option<BytesMut> {
+async fn call(rig: &Rig, socket: &Socket, (key, version): (i16, i16), body: &[u8]) -> Option<BytesMut> {
     let request = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 6], body].concat();
     let exchange = async {
         socket.send_counting(vec![sized(&request).into()], false, |_| ()).await.ok()?;
@@ -87,18 +87,18 @@ fn sized(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl Rig {
-    async fn answers(&self, socket: &Socket) -> bool {
-        ask(self, socket, METADATA, &[0; 4]).await.is_some()
+    async fn responds(&self, socket: &Socket) -> bool {
+        call(self, socket, METADATA, &[0; 4]).await.is_some()
     }
 
     /// A connection that has received a response, after a login as `al` if there is a password.
     async fn served(&self, port: u16, password: Option<&str>) -> Option<Socket> {
         let socket = self.shard.io.connect(([127, 0, 0, 1], port).into()).await.ok()?;
         if let Some(password) = password {
-            ask(self, &socket, SASL_HANDSHAKE, b"\0\x05PLAIN").await?;
-            ask(self, &socket, SASL_AUTHENTICATE, &sized(format!("\0al\0{password}").as_bytes())).await?;
+            call(self, &socket, SASL_HANDSHAKE, b"\0\x05PLAIN").await?;
+            call(self, &socket, SASL_AUTHENTICATE, &sized(format!("\0al\0{password}").as_bytes())).await?;
         }
-        self.answers(&socket).await.then_some(socket)
+        self.responds(&socket).await.then_some(socket)
     }
 
     async fn admits(&self, password: &str) -> bool {
@@ -114,9 +114,9 @@ impl Rig {
         };
         let edits = settings.iter().map(edit).collect();
         let alteration = Alteration { resource: ConfigResource::Broker, edits, replaces: false };
-        let answer =
+        let altered =
             Rc::clone(&self.shard.listeners).alter_configs(None, vec![alteration], false).await.remove(0);
-        answer.map_err(|error| error.to_string())
+        altered.map_err(|error| error.to_string())
     }
 
     /// Stores settings as a tool does that writes to ZooKeeper directly.
@@ -162,13 +162,13 @@ fn the_least_recently_used_client_is_evicted_for_a_broker_and_for_a_lower_limit(
             peers.push(rig.served(CLIENTS, None).await.unwrap());
             rig.pause(1).await;
         }
-        assert!(rig.answers(&peers[0]).await);
+        assert!(rig.responds(&peers[0]).await);
         peers.push(rig.served(BROKERS, None).await.unwrap());
         let open = async || {
             let mut open = Vec::new();
             for peer in &peers {
                 rig.pause(1).await;
-                open.push(rig.answers(peer).await);
+                open.push(rig.responds(peer).await);
             }
             open
         };
@@ -199,9 +199,9 @@ fn a_listener_is_added_moved_and_removed_within_one_broker_epoch() {
         rig.alter(&[("listeners", &moved), ("advertised.listeners", &advertised)]).await.unwrap();
         assert_eq!(rig.registered().await, advertised);
         assert!(rig.served(CLIENTS, None).await.is_none() && rig.served(9094, None).await.is_some());
-        assert!(rig.answers(&client).await);
+        assert!(rig.responds(&client).await);
         rig.alter(&[("listeners", ""), ("advertised.listeners", "")]).await.unwrap();
-        assert!(!rig.answers(&client).await && rig.served(9094, None).await.is_none());
+        assert!(!rig.responds(&client).await && rig.served(9094, None).await.is_none());
         assert_eq!(rig.registered().await, ONE);
         assert_eq!(cluster(&rig.shard.lifecycle).broker_epoch(), epoch);
     });
@@ -249,7 +249,7 @@ fn stored_settings_are_applied_at_the_start_and_encoded_with_the_new_secret() {
     let file = [SECRET, ("password.encoder.old.secret", "before")];
     run_stored(&file, &[SASL[0], SASL[1], SASL[2], (JAAS, &stored)], async |rig| {
         assert_eq!(rig.registered().await, TWO);
-        rig.tell_metadata(1, &[]).await;
+        rig.send_metadata(1, &[]).await;
         assert!(rig.admits("stored").await);
         let new_secret_only = resolve([SECRET].into_iter().collect(), 1).unwrap().0.password_encoder;
         assert_eq!(new_secret_only.decode(&rig.stored().await[JAAS]).unwrap().0, users("stored"));
@@ -272,7 +272,7 @@ fn a_stored_security_setting_that_cannot_be_applied_stops_the_start() {
 fn stored_settings_that_stop_the_start_can_be_deleted_after_turning_them_off() {
     let file = [SASL[0], SASL[1], SASL[2], OLD_USERS, ("dynamic.listener.config.enable", "false")];
     run_stored(&file, &[(JAAS, &encoded("lost", &users("stored")))], async |rig| {
-        rig.tell_metadata(1, &[]).await;
+        rig.send_metadata(1, &[]).await;
         assert!(rig.admits("old").await);
         assert!(rig.alter(&[("advertised.listeners", TWO)]).await.is_err());
         rig.alter(&[(JAAS, "")]).await.unwrap();
@@ -286,7 +286,7 @@ fn a_listener_refuses_new_connections_while_its_stored_settings_cannot_be_applie
         let established = rig.served(CLIENTS, Some("old")).await.unwrap();
         rig.store_directly(&[(JAAS, &encoded("other", &users("new")))]).await;
         assert!(!rig.admits("old").await);
-        assert!(rig.answers(&established).await && rig.served(BROKERS, None).await.is_some());
+        assert!(rig.responds(&established).await && rig.served(BROKERS, None).await.is_some());
         rig.store_directly(&[]).await;
         assert!(rig.admits("old").await);
         rig.store_directly(&[(JAAS, &encoded(SECRET.1, &users("new")))]).await;

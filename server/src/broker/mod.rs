@@ -72,7 +72,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selec
         }
     };
     output::start();
-    panics::end_the_process();
+    panics::abort_on_panic();
     match run(&sources, control_planes) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

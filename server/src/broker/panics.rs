@@ -1,10 +1,10 @@
 //! A panic in any thread aborts the process. Other threads would wait for it forever, whereas an abort is an ordinary
 //! crash that the journals recover from.
 
-pub(super) fn end_the_process() {
-    let told = std::panic::take_hook();
+pub(super) fn abort_on_panic() {
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        told(panic);
+        previous_hook(panic);
         tracing::error!(
             event = "panic",
             "A thread panicked. Aborting the process; the broker recovers its logs at the next start"
@@ -25,11 +25,11 @@ mod tests {
     #[test]
     fn a_panic_outside_the_shards_aborts_the_process() {
         if std::env::var_os(INSIDE).is_some() {
-            super::end_the_process();
+            super::abort_on_panic();
             let _ = std::thread::spawn(|| panic!("on purpose")).join();
             return;
         }
-        let name = "broker::panics::tests::a_panic_beside_the_shards_ends_the_process";
+        let name = "broker::panics::tests::a_panic_outside_the_shards_aborts_the_process";
         let child = Command::new(std::env::current_exe().unwrap())
             .args([name, "--exact", "--nocapture"])
             .env(INSIDE, "1")

@@ -188,21 +188,21 @@ impl Rig {
     }
 
     /// Sends [`metadata`](Self::metadata), and gives the broker time to apply it.
-    pub(crate) async fn tell_metadata(&self, controller_epoch: i32, topics: &[Topic]) {
+    pub(crate) async fn send_metadata(&self, controller_epoch: i32, topics: &[Topic]) {
         let request = self.metadata(controller_epoch, topics);
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 
     /// Sends [`roles`](Self::roles), and gives the broker time to apply them.
-    pub(crate) async fn tell_roles(&self, controller_epoch: i32, topic: Topic) {
+    pub(crate) async fn send_roles(&self, controller_epoch: i32, topic: Topic) {
         let request = self.roles(controller_epoch, topic);
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 
     /// Makes ZooKeeper unreachable for a while, from now on.
-    pub(crate) fn cut_zookeeper(&self, seconds: u64) {
+    pub(crate) fn disconnect_zookeeper(&self, seconds: u64) {
         self.zookeeper.open.set(false);
         self.zookeeper.disconnect();
         let (io, zookeeper) = (self.shard.io.clone(), Rc::clone(&self.zookeeper));

@@ -42,7 +42,7 @@ use crate::statistics::Statistics;
 pub(crate) struct Shared {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
-    /// None for a broker that does not replicate.
+    /// The cluster membership. None for a broker that does not replicate.
     pub membership: Option<Arc<Membership>>,
     pub connector: Arc<Connector>,
     pub metrics: Arc<ShardMetrics>,

@@ -33,7 +33,7 @@ fn retention(rig: &Rig, (_, id, _): Topic) -> (Option<i64>, Option<Option<i64>>)
 fn a_topic_waits_for_its_settings_while_zookeeper_is_unreachable() {
     run(&[], async |rig| {
         rig.store(ORDERS, LONG_RETENTION);
-        rig.cut_zookeeper(3);
+        rig.disconnect_zookeeper(3);
         let request = rig.metadata(1, &[ORDERS]);
         assert_eq!(rig.connect().await.request(&request).await.unwrap().error_code, 0);
         let image = rig.shard.metadata.snapshot();
@@ -48,9 +48,9 @@ fn a_topic_whose_settings_are_unreadable_or_gone_keeps_every_record() {
         rig.store(broken, "not JSON");
         rig.store(("replaced", 4, 1), r#""retention.ms":"1""#);
         for topic in [broken, deleted, replaced] {
-            rig.tell_roles(1, topic).await;
+            rig.send_roles(1, topic).await;
             assert_eq!(retention(&rig, topic), (None, None), "{topic:?}");
-            rig.tell_metadata(1, &[topic]).await;
+            rig.send_metadata(1, &[topic]).await;
             assert_eq!(retention(&rig, topic), (None, Some(None)), "{topic:?}");
         }
     });
@@ -60,9 +60,9 @@ fn a_topic_whose_settings_are_unreadable_or_gone_keeps_every_record() {
 fn a_recreated_topic_does_not_get_the_settings_of_its_predecessor() {
     run(&[], async |rig| {
         rig.store(("orders", 4, 1), r#""retention.ms":"1""#);
-        rig.tell_metadata(1, &[("orders", 4, 1)]).await;
+        rig.send_metadata(1, &[("orders", 4, 1)]).await;
         rig.store(ORDERS, LONG_RETENTION);
-        rig.tell_roles(1, ORDERS).await;
+        rig.send_roles(1, ORDERS).await;
         assert_eq!(retention(&rig, ORDERS), (Some(999_999_999_999), None));
     });
 }
@@ -73,7 +73,7 @@ fn topics_inherit_the_dynamic_defaults_and_unreadable_ones_stop_the_start() {
         |defaults| [("/config", ""), ("/config/brokers", ""), ("/config/brokers/<default>", defaults)];
     run(&nodes(r#"{"version":1,"config":{"log.retention.ms":"-1"}}"#), async |rig| {
         rig.store(ORDERS, "");
-        rig.tell_roles(1, ORDERS).await;
+        rig.send_roles(1, ORDERS).await;
         assert_eq!(retention(&rig, ORDERS), (None, None));
     });
     run(&nodes("not JSON"), async |rig| {
@@ -85,7 +85,7 @@ fn topics_inherit_the_dynamic_defaults_and_unreadable_ones_stop_the_start() {
 fn an_alteration_is_based_on_the_settings_in_zookeeper() {
     run(&[], async |rig| {
         rig.store(ORDERS, "");
-        rig.tell_metadata(1, &[ORDERS]).await;
+        rig.send_metadata(1, &[ORDERS]).await;
         let alter = async |resource, name: &str| {
             let edit =
                 ConfigEdit { name: name.to_owned(), kind: EditKind::Set, value: Some("1000000".to_owned()) };
@@ -121,9 +121,9 @@ async fn client_request(rig: &Rig) -> Rc<RefCell<Option<std::io::Result<usize>>>
     let noted = Rc::clone(&outcome);
     let asking = async move {
         let request = MetadataRequest::default().with_topics(None);
-        let answer = client.client_request::<MetadataResponse>(3, 12, &request).await;
+        let response = client.client_request::<MetadataResponse>(3, 12, &request).await;
         noted.replace(Some(
-            answer.map(|answer| answer.topics.iter().map(|topic| topic.partitions.len()).sum()),
+            response.map(|response| response.topics.iter().map(|topic| topic.partitions.len()).sum()),
         ));
     };
     rig.shard.io.spawn("client", asking).detach();
@@ -143,7 +143,7 @@ fn client_requests_are_held_until_the_metadata_is_complete() {
         let outcome = client_request(&rig).await;
         for part in [&[][..], &[("a", 1, 2)], &[("b", 2, 1)], &[("b", 2, 3)]] {
             assert!(outcome.borrow().is_none(), "before {part:?}");
-            rig.tell_metadata(1, part).await;
+            rig.send_metadata(1, part).await;
         }
         assert_eq!(outcome.take().unwrap().unwrap(), 5);
     });
@@ -162,7 +162,7 @@ fn a_client_is_disconnected_if_no_metadata_comes() {
 fn a_topic_that_the_controller_leaves_out_does_not_block_the_others_for_ever() {
     run(&[], async |rig| {
         rig.store(("unparsable", 1, 1), "");
-        rig.tell_metadata(1, &[]).await;
+        rig.send_metadata(1, &[]).await;
         assert_eq!(rig.shard.metrics.not_ready(), Some(readiness::PARTIAL_METADATA));
         rig.pause(70).await;
         assert_eq!(client_request(&rig).await.take().unwrap().unwrap(), 0);
@@ -175,9 +175,9 @@ fn a_broker_is_ready_while_it_has_complete_metadata_from_the_active_controller()
         let not_ready = || rig.shard.metrics.not_ready();
         rig.store(ORDERS, "");
         assert_eq!(not_ready(), Some(readiness::UNREACHED));
-        rig.tell_metadata(1, &[ORDERS]).await;
+        rig.send_metadata(1, &[ORDERS]).await;
         assert_eq!(not_ready(), Some(readiness::NO_ROLES));
-        rig.tell_roles(1, ORDERS).await;
+        rig.send_roles(1, ORDERS).await;
         assert_eq!(not_ready(), None);
 
         rig.zookeeper.change(&[Op::delete(path::CONTROLLER)]);
@@ -187,19 +187,19 @@ fn a_broker_is_ready_while_it_has_complete_metadata_from_the_active_controller()
         rig.put(path::CONTROLLER, r#"{"version":1,"brokerid":7,"timestamp":"2"}"#);
         rig.pause(1).await;
         assert_eq!(not_ready(), Some(readiness::UNREACHED));
-        rig.tell_metadata(2, &[]).await;
+        rig.send_metadata(2, &[]).await;
         assert_eq!(not_ready(), None);
 
-        rig.cut_zookeeper(10);
+        rig.disconnect_zookeeper(10);
         rig.pause(2).await;
         assert_eq!(not_ready(), None, "the session outlives its connection");
         rig.pause(6).await;
         assert_eq!(not_ready(), Some(readiness::NO_SESSION));
         rig.pause(10).await;
         assert_eq!(not_ready(), Some(readiness::UNREACHED));
-        rig.tell_metadata(2, &[ORDERS]).await;
+        rig.send_metadata(2, &[ORDERS]).await;
         assert_eq!(not_ready(), Some(readiness::NO_ROLES));
-        rig.tell_roles(2, ORDERS).await;
+        rig.send_roles(2, ORDERS).await;
         assert_eq!(not_ready(), None);
     });
 }
@@ -210,12 +210,12 @@ fn a_marker_is_dropped_only_for_a_partition_that_zookeeper_confirms_as_deleted()
         let known = ("__transaction_state", 1, 1);
         [known, ORDERS, ("deleting", 2, 1)].into_iter().for_each(|topic| rig.store(topic, ""));
         rig.put(&path::delete_topic("deleting"), "");
-        rig.tell_metadata(1, &[known]).await;
+        rig.send_metadata(1, &[known]).await;
         let marker = TransactionMarker { producer_id: 1, epoch: 0, coordinator_epoch: 0, commits: true };
         let places = [("orders", 0), ("orders", 1), ("deleting", 0), ("deleted", 0)];
         let places = places.map(|(topic, index)| (StrBytes::from_static_str(topic), index)).to_vec();
         assert_eq!(deliver(&rig.shard.transactions, marker, places.clone()).await, places[..1]);
-        rig.cut_zookeeper(60);
+        rig.disconnect_zookeeper(60);
         assert_eq!(deliver(&rig.shard.transactions, marker, places.clone()).await, places);
     });
 }
@@ -227,7 +227,7 @@ fn a_controllers_request_may_have_200_000_partitions() {
         assert_eq!(controller.request(&rig.metadata(2, &[large])).await.unwrap().error_code, 0);
         assert_eq!(rig.shard.metadata.image().topic("large").unwrap().partitions.len(), 200_000);
         // Use a stale controller epoch, so that the request is decoded but no log is created.
-        let answer = controller.request(&rig.roles(1, large)).await.unwrap();
-        assert_eq!(answer.error_code, ResponseError::StaleControllerEpoch.code());
+        let response = controller.request(&rig.roles(1, large)).await.unwrap();
+        assert_eq!(response.error_code, ResponseError::StaleControllerEpoch.code());
     });
 }

@@ -153,14 +153,14 @@ fn bind(
     };
     let (id, bound) = listen(listener.address())?;
     let ipv6_only = || std::fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|set| set.starts_with(b"1"));
-    let Some(ipv4) = ipv4_beside(bound).filter(|_| ipv6_only()) else { return Ok((vec![id], bound)) };
+    let Some(ipv4) = extra_ipv4_address(bound).filter(|_| ipv6_only()) else { return Ok((vec![id], bound)) };
     let (beside, _) = listen(ipv4).inspect_err(|_| connections.io.driver().close_listener(id))?;
     Ok((vec![id, beside], bound))
 }
 
 /// The extra IPv4 address for a listener on the IPv6 wildcard address. As in Java, the wildcard covers IPv4
 /// too, which needs its own socket on a system without dual-stack sockets.
-fn ipv4_beside(bound: SocketAddr) -> Option<SocketAddr> {
+fn extra_ipv4_address(bound: SocketAddr) -> Option<SocketAddr> {
     let everywhere = bound.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED);
     everywhere.then(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, bound.port())))
 }
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn only_a_wildcard_listener_gets_an_extra_ipv4_socket() {
-        let beside = |bound: &str| ipv4_beside(bound.parse().unwrap()).map(|address| address.to_string());
+        let beside = |bound: &str| extra_ipv4_address(bound.parse().unwrap()).map(|address| address.to_string());
         assert_eq!(beside("[::]:9092").as_deref(), Some("0.0.0.0:9092"));
         assert_eq!((beside("[::1]:9092"), beside("0.0.0.0:9092")), (None, None));
     }

@@ -15,7 +15,7 @@ use slab::Slab;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::{Notified, Notify};
 
-use crate::bounds::{LARGE_REQUEST_BYTES, STALLED_REQUEST_MAX};
+use crate::bounds::{LARGE_REQUEST_BYTES, STALLED_REQUEST_TIMEOUT};
 
 /// The request memory account of one shard.
 pub(super) struct RequestBudget {
@@ -57,7 +57,7 @@ impl RequestBudget {
     }
 
     /// Whether large requests have to wait.
-    pub(super) fn is_spent(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.used_bytes.get() >= self.limit_bytes
     }
 
@@ -103,12 +103,12 @@ impl Charge {
     }
 
     /// Whether the connection must be closed: large requests are waiting for memory, its own has made no progress for
-    /// [`STALLED_REQUEST_MAX`], and no larger one has stalled for that long.
-    pub(super) fn must_give_way(&self, now: Monotonic) -> bool {
+    /// [`STALLED_REQUEST_TIMEOUT`], and no larger one has stalled for that long.
+    pub(super) fn must_close(&self, now: Monotonic) -> bool {
         let holders = self.budget.holders.borrow();
         let is_stalled =
-            |hold: &Hold| hold.receiving_since.is_some_and(|since| now.since(since) >= STALLED_REQUEST_MAX);
-        self.budget.is_spent()
+            |hold: &Hold| hold.receiving_since.is_some_and(|since| now.since(since) >= STALLED_REQUEST_TIMEOUT);
+        self.budget.is_exhausted()
             && holders.get(self.key).is_some_and(is_stalled)
             && !holders.iter().any(|(_, hold)| is_stalled(hold) && hold.bytes > self.bytes)
     }
@@ -163,11 +163,11 @@ mod tests {
         let (mut running, mut moving) = (Charge::new(&budget), Charge::new(&budget));
         large.set(receiving(300 << 10, 5));
         larger.set(receiving(400 << 10, 6));
-        let now = Monotonic(10).after(STALLED_REQUEST_MAX);
-        assert!(!larger.must_give_way(now), "there is memory");
+        let now = Monotonic(10).after(STALLED_REQUEST_TIMEOUT);
+        assert!(!larger.must_close(now), "there is memory");
         running.set(hold(1 << 20));
         moving.set(receiving(2 << 20, 11));
-        let must = |charge: &Charge| charge.must_give_way(now);
+        let must = |charge: &Charge| charge.must_close(now);
         assert_eq!([&large, &larger, &running, &moving].map(must), [false, true, false, false]);
         drop(larger);
         assert!(must(&large));

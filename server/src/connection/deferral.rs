@@ -75,7 +75,7 @@ mod tests {
     fn a_broker_serves_a_heartbeat_after_deferred_tasks_and_other_requests_before_them() {
         let world = SimWorld::new(SimOptions { network_delay: Delay::micros(0, 0), ..SimOptions::new(1) });
         rig::run_on(&world, &[], &[], async |rig| {
-            rig.tell_metadata(1, &[]).await;
+            rig.send_metadata(1, &[]).await;
             let (io, mut peer) = (&rig.shard.io, rig.connect().await);
             // Queue more deferred tasks than can run during two round trips.
             let waiting = Rc::new(Cell::new(100_000));

@@ -8,7 +8,7 @@ use thalweg_protocol::frame::FrameError;
 use super::foreign_protocol::ForeignProtocol;
 use super::login::LoginExcess;
 use super::pipeline::Failed;
-use crate::bounds::{HELD_REQUEST_MAX, STALLED_REQUEST_MAX, TAKEN_BYTES_MIN};
+use crate::bounds::{HELD_REQUEST_TIMEOUT, STALLED_REQUEST_TIMEOUT, SLOW_READER_BYTES_MIN};
 use crate::dispatch::{self, DispatchError};
 
 /// Why a connection ended.
@@ -22,18 +22,18 @@ pub(super) enum End {
     Shutdown,
     #[error("idle for {} ms (connections.max.idle.ms)", .0.as_millis())]
     Idle(Duration),
-    #[error("a large request made no progress for {} s while request memory was exhausted", STALLED_REQUEST_MAX.as_secs())]
+    #[error("a large request made no progress for {} s while request memory was exhausted", STALLED_REQUEST_TIMEOUT.as_secs())]
     Stalled,
     #[error(
-        "the client read fewer than {TAKEN_BYTES_MIN} bytes of its responses in {} s while response memory was exhausted",
-        STALLED_REQUEST_MAX.as_secs()
+        "the client read fewer than {SLOW_READER_BYTES_MIN} bytes of its responses in {} s while response memory was exhausted",
+        STALLED_REQUEST_TIMEOUT.as_secs()
     )]
     SlowReader,
     #[error("the client is not authenticated")]
     Unauthenticated,
     #[error(
         "a request timed out after {} s: this broker has not received the cluster metadata from the controller yet",
-        HELD_REQUEST_MAX.as_secs()
+        HELD_REQUEST_TIMEOUT.as_secs()
     )]
     NoMetadata,
     #[error(transparent)]

@@ -12,7 +12,7 @@ use thalweg_runtime::on_all_shards;
 
 use super::{Connections, LOG_LIMITER, acceptor};
 use crate::api::Client;
-use crate::bounds::{ACCEPT_PAUSE, DRAIN_MAX};
+use crate::bounds::{ACCEPT_PAUSE, DRAIN_TIMEOUT};
 use crate::security::ActiveListener;
 
 /// When a connection last received something, and its id. The lowest is closed first.
@@ -78,7 +78,7 @@ fn lowest_ranks(
     ranks
 }
 
-/// Closes the connections of removed listeners on all shards. Running requests get [`DRAIN_MAX`] to complete,
+/// Closes the connections of removed listeners on all shards. Running requests get [`DRAIN_TIMEOUT`] to complete,
 /// because one of them may be the request that removed the listener.
 pub(crate) async fn close_removed(connections: &Rc<Connections>) {
     on_all_shards(connections, |there| async move {
@@ -88,7 +88,7 @@ pub(crate) async fn close_removed(connections: &Rc<Connections>) {
         }
         let io = there.io.clone();
         let close = async move {
-            there.io.sleep(DRAIN_MAX).await;
+            there.io.sleep(DRAIN_TIMEOUT).await;
             abort(&there, is_removed);
         };
         io.spawn("removed listener", close).detach();

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use thalweg_protocol::frame::{FrameError, FrameSplitter, HEADER_BYTES_MIN, SIZE_BYTES, Split};
 
 use crate::bounds::{
-    LARGE_REQUEST_BYTES, RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, RECEIVE_GROWTH, RECEIVE_MOVE_BYTES,
-    RECEIVE_TOGETHER_REQUESTS, WAITING_BYTES_MAX,
+    LARGE_REQUEST_BYTES, IDLE_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MIN, RECEIVE_GROWTH, RECEIVE_MOVE_BYTES,
+    RECEIVE_PIPELINED_REQUESTS, WAITING_BYTES_MAX,
 };
 
 /// The most complete requests that may be queued. One full receive buffer of minimal requests may exceed it.
@@ -27,7 +27,7 @@ pub(super) struct Inbox {
     frames: VecDeque<Bytes>,
     frames_bytes: usize,
     /// The size of the largest request that this client has completed. Later requests get that much room at once.
-    proven_bytes: usize,
+    largest_request_bytes: usize,
     /// The bytes of the current burst of back-to-back requests, and of the previous burst.
     burst_bytes: usize,
     last_burst_bytes: usize,
@@ -83,7 +83,7 @@ impl Inbox {
             lent: None,
             frames: VecDeque::new(),
             frames_bytes: 0,
-            proven_bytes: RECEIVE_BYTES_MIN,
+            largest_request_bytes: RECEIVE_BYTES_MIN,
             burst_bytes: 0,
             last_burst_bytes: 0,
             splitter: FrameSplitter::new(frame_bytes_max),
@@ -113,30 +113,30 @@ impl Inbox {
     fn room_for(&self, buffer: &BytesMut, has_memory_to_spare: bool) -> usize {
         let have = buffer.len();
         let Ok(Some(length)) = self.splitter.frame_bytes(buffer) else {
-            return self.room_between();
+            return self.room_between_requests();
         };
         let missing = (length + SIZE_BYTES).saturating_sub(have).max(1);
-        let earned = self.proven_bytes.max(have.saturating_mul(RECEIVE_GROWTH));
-        missing.min(earned) + if has_memory_to_spare { self.room_behind(length + SIZE_BYTES) } else { 0 }
+        let earned = self.largest_request_bytes.max(have.saturating_mul(RECEIVE_GROWTH));
+        missing.min(earned) + if has_memory_to_spare { self.room_for_pipelined(length + SIZE_BYTES) } else { 0 }
     }
 
     /// The buffer size between requests: enough for the last burst, and a little more so that a longer burst
     /// is detected.
-    fn room_between(&self) -> usize {
-        if self.last_burst_bytes > RECEIVE_BYTES_BETWEEN_MAX {
+    fn room_between_requests(&self) -> usize {
+        if self.last_burst_bytes > IDLE_RECEIVE_BYTES_MAX {
             // The burst needs a second receive anyway. Start small, so that few bytes must be copied to the
             // larger buffer.
             return RECEIVE_BYTES_MIN;
         }
         let spare = (self.last_burst_bytes + 1).next_multiple_of(RECEIVE_BYTES_MIN);
-        spare.max(self.proven_bytes).min(RECEIVE_BYTES_BETWEEN_MAX)
+        spare.max(self.largest_request_bytes).min(IDLE_RECEIVE_BYTES_MAX)
     }
 
     /// Room for the requests that may follow one of this size, so that their responses can be coalesced. It is never so
     /// much that a small request counts as large and has to wait for memory.
-    fn room_behind(&self, request_bytes: usize) -> usize {
-        let requests = ((LARGE_REQUEST_BYTES - 1) / request_bytes).clamp(1, RECEIVE_TOGETHER_REQUESTS);
-        if request_bytes <= self.proven_bytes { (requests - 1) * request_bytes } else { 0 }
+    fn room_for_pipelined(&self, request_bytes: usize) -> usize {
+        let requests = ((LARGE_REQUEST_BYTES - 1) / request_bytes).clamp(1, RECEIVE_PIPELINED_REQUESTS);
+        if request_bytes <= self.largest_request_bytes { (requests - 1) * request_bytes } else { 0 }
     }
 
     /// Takes the buffer back and splits off the complete frames.
@@ -147,7 +147,7 @@ impl Inbox {
         self.buffer = buffer;
         self.lent = None;
         while let Split::Frame(frame) = self.splitter.split(&mut self.buffer)? {
-            self.proven_bytes = self.proven_bytes.max(frame.len() + SIZE_BYTES);
+            self.largest_request_bytes = self.largest_request_bytes.max(frame.len() + SIZE_BYTES);
             self.frames_bytes += frame.len();
             self.burst_bytes += frame.len() + SIZE_BYTES;
             self.frames.push_back(frame);
@@ -213,8 +213,8 @@ impl Inbox {
     }
 
     /// Forgets the client's largest request size, so that an idle connection falls back to a small buffer.
-    pub(super) fn forget_proven(&mut self) {
-        self.proven_bytes = RECEIVE_BYTES_MIN;
+    pub(super) fn forget_largest_request(&mut self) {
+        self.largest_request_bytes = RECEIVE_BYTES_MIN;
         self.last_burst_bytes = 0;
     }
 }
@@ -294,7 +294,7 @@ mod tests {
     fn a_claimed_length_does_not_size_the_buffer() {
         let mut inbox = Inbox::new(100 << 20);
         let claim = frame(90 << 20);
-        assert!(feed(&mut inbox, &claim[..8], 8) <= 2 * RECEIVE_BYTES_BETWEEN_MAX);
+        assert!(feed(&mut inbox, &claim[..8], 8) <= 2 * IDLE_RECEIVE_BYTES_MAX);
         assert!(feed(&mut inbox, &claim[8..40_000], 1000) <= 40_000 * (RECEIVE_GROWTH + 1));
     }
 
@@ -308,7 +308,7 @@ mod tests {
         let buffer = inbox.lend(usize::MAX).into_buffer();
         assert!(buffer.capacity() >= (1 << 20));
         inbox.received(buffer).unwrap();
-        inbox.forget_proven();
+        inbox.forget_largest_request();
     }
 
     #[test]

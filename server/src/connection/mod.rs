@@ -49,8 +49,8 @@ use thalweg_share::SharePartitions;
 
 use crate::api::k01_fetch::FetchSessions;
 use crate::api::{Client, ShardAffinity};
-use crate::bounds::HANDSHAKE_MAX;
-use crate::bounds::{DRAIN_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES, TLS_CLOSE_TIMEOUT};
+use crate::bounds::HANDSHAKE_TIMEOUT;
+use crate::bounds::{DRAIN_TIMEOUT, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES, TLS_CLOSE_TIMEOUT};
 use crate::counters::Counters;
 use crate::dispatch::Dispatcher;
 use crate::quota::QuotaState;
@@ -251,13 +251,13 @@ impl Connections {
         self.limits_changed.notify_all();
     }
 
-    /// Stops accepting (on shard 0), waits at most [`DRAIN_MAX`] for running requests and unsent responses,
+    /// Stops accepting (on shard 0), waits at most [`DRAIN_TIMEOUT`] for running requests and unsent responses,
     /// and then closes this shard's connections.
     pub(crate) async fn shutdown(&self) {
         self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));
         self.closing.set();
         self.served.borrow().iter().for_each(|(_, served)| served.client.gone.set());
-        if self.io.timeout(DRAIN_MAX, self.open.wait()).await.is_err() {
+        if self.io.timeout(DRAIN_TIMEOUT, self.open.wait()).await.is_err() {
             tracing::info!(
                 connections = self.open(),
                 "Closing connections whose clients did not read their pending responses before shutdown"
@@ -366,6 +366,6 @@ async fn open_transport(
     };
     // A handshake needs several times the memory of a connection. The box frees it afterwards.
     let handshake = Box::pin(acceptor.accept(socket, &connections.handshakes));
-    let accepted = connections.io.timeout(HANDSHAKE_MAX, handshake).await;
-    accepted.map_err(|_elapsed| format!("the TLS handshake timed out after {} s", HANDSHAKE_MAX.as_secs()))?
+    let accepted = connections.io.timeout(HANDSHAKE_TIMEOUT, handshake).await;
+    accepted.map_err(|_elapsed| format!("the TLS handshake timed out after {} s", HANDSHAKE_TIMEOUT.as_secs()))?
 }

@@ -28,7 +28,7 @@ pub(super) struct Pipeline {
     drained_round: Option<u64>,
     /// The connection's final response has been drained.
     is_over: bool,
-    /// None if request latency is not measured.
+    /// Measures request latency, if that is enabled.
     stopwatch: Option<Stopwatch>,
     /// The wakers of completed requests, for reuse.
     spare_wakers: Vec<RequestWaker>,

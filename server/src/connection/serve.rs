@@ -30,8 +30,8 @@ use super::relocation::PendingInput;
 use super::send::send;
 use crate::api::{Client, Frame, k36_sasl_authenticate};
 use crate::bounds::{
-    HELD_REQUEST_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, STALLED_REQUEST_MAX,
-    TAKEN_BYTES_MIN, UNSENT_BYTES_MAX,
+    HELD_REQUEST_TIMEOUT, LARGE_REQUEST_BYTES, IDLE_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MIN, STALLED_REQUEST_TIMEOUT,
+    SLOW_READER_BYTES_MIN, UNSENT_BYTES_MAX,
 };
 use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};
@@ -212,7 +212,7 @@ fn ready<F: Future>(future: Pin<&mut Option<F>>, cx: &mut Context<'_>) -> Option
 
 /// Waits for the broker's metadata, and returns false if it does not arrive within the time that a request is held.
 async fn is_admitted(connections: Rc<Connections>) -> bool {
-    connections.io.timeout(HELD_REQUEST_MAX, connections.clients_admitted()).await.is_ok()
+    connections.io.timeout(HELD_REQUEST_TIMEOUT, connections.clients_admitted()).await.is_ok()
 }
 
 async fn receive(
@@ -296,7 +296,7 @@ impl Connection {
     /// The bytes that may be received now. A login of the usual size never waits for memory that other
     /// connections hold.
     fn room(&self) -> usize {
-        let is_small_login = self.login.is_some() && self.inbox.held_bytes() <= RECEIVE_BYTES_BETWEEN_MAX;
+        let is_small_login = self.login.is_some() && self.inbox.held_bytes() <= IDLE_RECEIVE_BYTES_MAX;
         self.charge.room().max(if is_small_login { RECEIVE_BYTES_MIN } else { 0 })
     }
 
@@ -520,7 +520,7 @@ impl Connection {
     /// resetting it.
     fn timer(&self) -> Sleep {
         let now = self.connections.io.now();
-        let soon = now.after(STALLED_REQUEST_MAX);
+        let soon = now.after(STALLED_REQUEST_TIMEOUT);
         let idle_at =
             self.connections.config.connections_idle_max.map(|idle_max| self.active.after(idle_max));
         let check_at = match idle_at {
@@ -539,15 +539,15 @@ impl Connection {
             return Some(End::Login(LoginExcess::Timeout));
         }
         let quiet = now.since(self.active);
-        if quiet >= STALLED_REQUEST_MAX {
-            self.inbox.forget_proven();
-            if self.charge.must_give_way(now) {
+        if quiet >= STALLED_REQUEST_TIMEOUT {
+            self.inbox.forget_largest_request();
+            if self.charge.must_close(now) {
                 return Some(End::Stalled);
             }
         }
-        if now.since(self.progress.since) >= STALLED_REQUEST_MAX {
+        if now.since(self.progress.since) >= STALLED_REQUEST_TIMEOUT {
             let progress = std::mem::replace(&mut self.progress, SendProgress { since: now, bytes: 0 });
-            if progress.bytes < TAKEN_BYTES_MIN && self.unsent.is_in_the_way() {
+            if progress.bytes < SLOW_READER_BYTES_MIN && self.unsent.blocks_others() {
                 return Some(End::SlowReader);
             }
         }

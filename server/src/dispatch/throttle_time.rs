@@ -11,7 +11,7 @@ use crate::api::{Api, Frame, Reply, k18_api_versions};
 
 /// The position of `throttle_time_ms` in a response body.
 #[derive(Debug, Clone, Copy)]
-enum Place {
+enum Location {
     /// At this byte offset.
     Front(usize),
     /// At the end. Tagged fields could follow, but these responses have none.
@@ -22,41 +22,41 @@ enum Place {
 
 /// The field's position by API key, with the first version that has the field. All other APIs have it first,
 /// in all versions.
-const PLACES: &[(i16, i16, Place)] = &[
-    (0, 1, Place::Back),
-    (1, 1, Place::Front(0)),
-    (2, 2, Place::Front(0)),
-    (3, 3, Place::Front(0)),
-    (8, 3, Place::Front(0)),
-    (9, 3, Place::Front(0)),
-    (10, 1, Place::Front(0)),
-    (11, 2, Place::Front(0)),
-    (12, 1, Place::Front(0)),
-    (13, 1, Place::Front(0)),
-    (14, 1, Place::Front(0)),
-    (15, 1, Place::Front(0)),
-    (16, 1, Place::Front(0)),
-    (18, 1, Place::Table),
-    (19, 2, Place::Front(0)),
-    (20, 1, Place::Front(0)),
-    (23, 2, Place::Front(0)),
-    (38, 0, Place::Back),
-    (39, 0, Place::Back),
-    (40, 0, Place::Back),
-    (41, 0, Place::Back),
-    (47, 0, Place::Front(2)),
+const LOCATIONS: &[(i16, i16, Location)] = &[
+    (0, 1, Location::Back),
+    (1, 1, Location::Front(0)),
+    (2, 2, Location::Front(0)),
+    (3, 3, Location::Front(0)),
+    (8, 3, Location::Front(0)),
+    (9, 3, Location::Front(0)),
+    (10, 1, Location::Front(0)),
+    (11, 2, Location::Front(0)),
+    (12, 1, Location::Front(0)),
+    (13, 1, Location::Front(0)),
+    (14, 1, Location::Front(0)),
+    (15, 1, Location::Front(0)),
+    (16, 1, Location::Front(0)),
+    (18, 1, Location::Table),
+    (19, 2, Location::Front(0)),
+    (20, 1, Location::Front(0)),
+    (23, 2, Location::Front(0)),
+    (38, 0, Location::Back),
+    (39, 0, Location::Back),
+    (40, 0, Location::Back),
+    (41, 0, Location::Back),
+    (47, 0, Location::Front(2)),
 ];
 
 /// The APIs without a throttle time: SaslHandshake, SaslAuthenticate, DescribeQuorum and inter-broker APIs.
 const WITHOUT: [i16; 13] = [4, 5, 6, 7, 17, 27, 36, 55, 83, 84, 85, 86, 87];
 
-fn place(api: &Api, version: i16) -> Option<Place> {
+fn location(api: &Api, version: i16) -> Option<Location> {
     if WITHOUT.contains(&api.key) {
         return None;
     }
-    match PLACES.iter().find(|(key, ..)| *key == api.key) {
-        Some((_, since, place)) => (version >= *since).then_some(*place),
-        None => Some(Place::Front(0)),
+    match LOCATIONS.iter().find(|(key, ..)| *key == api.key) {
+        Some((_, since, location)) => (version >= *since).then_some(*location),
+        None => Some(Location::Front(0)),
     }
 }
 
@@ -91,10 +91,10 @@ fn position(piece: &[u8], api: &Api, version: i16) -> Option<usize> {
     let is_flexible = api.is_flexible(version);
     let has_tags = is_flexible && api.key != k18_api_versions::API.key;
     let body = HEAD_BYTES + usize::from(has_tags);
-    match place(api, version)? {
-        Place::Front(before) => Some(body + before),
-        Place::Back => piece.len().checked_sub(4 + usize::from(is_flexible)),
-        Place::Table => behind_table(piece, body, is_flexible),
+    match location(api, version)? {
+        Location::Front(before) => Some(body + before),
+        Location::Back => piece.len().checked_sub(4 + usize::from(is_flexible)),
+        Location::Table => after_api_list(piece, body, is_flexible),
     }
 }
 
@@ -108,7 +108,7 @@ fn written(piece: &Bytes, api: &Api, version: i16, throttle_ms: i32) -> Bytes {
 }
 
 /// The position after the list of APIs in an ApiVersions response. Each entry has three int16 fields.
-fn behind_table(piece: &[u8], body: usize, is_flexible: bool) -> Option<usize> {
+fn after_api_list(piece: &[u8], body: usize, is_flexible: bool) -> Option<usize> {
     let count_at = body + 2;
     let count = piece.get(count_at..count_at + 4)?;
     if is_flexible {
@@ -155,13 +155,13 @@ mod tests {
                         answer.throttle_time_ms = throttle_ms;
                         encode_reply(7, flexible, &answer, version).unwrap()
                     };
-                    let said = match place(api, version) {
+                    let expected = match location(api, version) {
                         Some(_) => bytes(encode(0x0102_0304)),
                         None => bytes(encode(0)),
                     };
-                    assert_eq!(bytes(set(encode(0), api, version, THROTTLE)), said, "{} {version}", api.name);
+                    assert_eq!(bytes(set(encode(0), api, version, THROTTLE)), expected, "{} {version}", api.name);
                     let read = get(&set(encode(0), api, version, THROTTLE), api, version);
-                    assert_eq!(read, place(api, version).map_or(0, |_| 0x0102_0304));
+                    assert_eq!(read, location(api, version).map_or(0, |_| 0x0102_0304));
                 }
                 compared.push($key);
             })*

@@ -333,8 +333,8 @@ mod tests {
         let mut config = resolve(settings.into_iter().collect(), 1).unwrap().0;
         name_listeners(&mut config.listeners);
         let bound = [4321, 9, 8].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let told = endpoints(config.listeners.iter().zip(bound));
-        let told: Vec<_> = told.iter().map(|at| (&*at.listener, &*at.host, at.port)).collect();
-        assert_eq!(told, [("A", "a.example", 4321), ("C", &*host_name::canonical(), 8)]);
+        let advertised = endpoints(config.listeners.iter().zip(bound));
+        let advertised: Vec<_> = advertised.iter().map(|at| (&*at.listener, &*at.host, at.port)).collect();
+        assert_eq!(advertised, [("A", "a.example", 4321), ("C", &*host_name::canonical(), 8)]);
     }
 }

@@ -65,7 +65,7 @@ fn requests(out: &mut Exposition, view: &View<'_>) {
         "Requests by API and outcome: answered with a response, or closed the connection.",
     );
     for api in &apis {
-        family.sample(&[("api", api.name), ("outcome", "answered")], api.answered.count());
+        family.sample(&[("api", api.name), ("outcome", "answered")], api.latency.count());
         family.sample(&[("api", api.name), ("outcome", "closed")], api.closed);
     }
     let mut family = out.family(
@@ -73,7 +73,7 @@ fn requests(out: &mut Exposition, view: &View<'_>) {
         "thalweg_request_duration_seconds",
         "Time from the start of a request until its response is ready. For Fetch, this includes the wait for new records.",
     );
-    apis.iter().for_each(|api| family.histogram(&[("api", api.name)], &api.answered));
+    apis.iter().for_each(|api| family.histogram(&[("api", api.name)], &api.latency));
 }
 
 fn refusals(out: &mut Exposition, view: &View<'_>) {
@@ -256,12 +256,12 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
         "thalweg_shard_stuck",
         "1 if a shard does not respond to the metrics collector.",
     );
-    for (name, answer) in names.iter().zip(&view.responses) {
-        overdue.sample(&[("shard", name)], u8::from(answer.is_overdue));
+    for (name, response) in names.iter().zip(&view.responses) {
+        overdue.sample(&[("shard", name)], u8::from(response.is_overdue));
     }
     let stalls = || {
         let responses = names.iter().zip(&view.responses);
-        responses.filter_map(|(name, answer)| Some((name, answer.sample.as_ref()?.stalls)))
+        responses.filter_map(|(name, response)| Some((name, response.sample.as_ref()?.stalls)))
     };
     let mut busy =
         out.family(Kind::Counter, "thalweg_shard_busy_seconds_total", "Time that a shard's thread was busy.");

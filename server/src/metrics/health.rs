@@ -7,7 +7,7 @@ pub(super) fn problems(view: &View<'_>) -> Vec<String> {
     if !view.is_serving {
         return Vec::new();
     }
-    let overdue = view.responses.iter().enumerate().filter(|(_, answer)| answer.is_overdue);
+    let overdue = view.responses.iter().enumerate().filter(|(_, response)| response.is_overdue);
     let stuck = overdue.map(|(shard, _)| format!("shard {shard} is not responding"));
     let directories = view.directories();
     let failed = directories.iter().filter_map(|(path, directory)| {

@@ -8,7 +8,7 @@ use super::exposition::CONTENT_TYPE;
 use super::host::Hosts;
 use super::view::{Source, View};
 use super::{families, health, status};
-use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIME_MAX};
+use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIMEOUT};
 
 /// The status page. It polls `/status.json`.
 const PAGE: &str = include_str!("page.html");
@@ -31,7 +31,7 @@ impl Response {
     }
 }
 
-/// Serves one request. A client that takes longer than [`HTTP_TIME_MAX`] to send it, or to read the response,
+/// Serves one request. A client that takes longer than [`HTTP_TIMEOUT`] to send it, or to read the response,
 /// is disconnected.
 ///
 /// # Errors
@@ -90,7 +90,7 @@ pub(super) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>,
 
 /// The request line and the headers; None if they are too long.
 fn read_head(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
-    let deadline = Instant::now() + HTTP_TIME_MAX;
+    let deadline = Instant::now() + HTTP_TIMEOUT;
     let (mut head, mut piece) = (Vec::new(), [0; 1024]);
     while !head.windows(4).any(|end| end == b"\r\n\r\n") {
         if head.len() >= HTTP_HEAD_BYTES_MAX {
@@ -106,7 +106,7 @@ fn read_head(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
 }
 
 fn send(mut stream: &TcpStream, response: &Response, with_body: bool) -> io::Result<()> {
-    let deadline = Instant::now() + HTTP_TIME_MAX;
+    let deadline = Instant::now() + HTTP_TIMEOUT;
     let Response { status, content_type, body } = response;
     let mut bytes = format!(
         "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n\

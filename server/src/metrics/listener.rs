@@ -116,12 +116,12 @@ mod tests {
         std::thread::spawn(move || accept(&socket, &Arc::new(source), &Hosts::Any));
         let connect = || TcpStream::connect(address).unwrap();
         let mut silent: Vec<TcpStream> = (0..HTTP_CONNECTIONS_MAX).map(|_| connect()).collect();
-        let (mut client, mut answer) = (connect(), String::new());
+        let (mut client, mut response) = (connect(), String::new());
         client.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-        client.read_to_string(&mut answer).unwrap();
+        client.read_to_string(&mut response).unwrap();
         assert!(
-            answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("\nthalweg_ready 0\n"),
-            "{answer}"
+            response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains("\nthalweg_ready 0\n"),
+            "{response}"
         );
         // The oldest connection was closed to make room.
         assert_eq!(silent[0].read(&mut [0]).unwrap(), 0);

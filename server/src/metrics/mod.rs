@@ -7,7 +7,7 @@
 //!                                                                               -> health
 //! ```
 //! Invariants: a shard never waits for a scraper and formats nothing. The HTTP thread reads the counters, and requests
-//! a sample from a shard at most every [`SAMPLE_FRESH`](crate::bounds::SAMPLE_FRESH). User-supplied names are escaped.
+//! a sample from a shard at most every [`SAMPLE_AGE_MAX`](crate::bounds::SAMPLE_AGE_MAX). User-supplied names are escaped.
 //! The number of series is bounded regardless of the number of topics.
 
 mod cluster;

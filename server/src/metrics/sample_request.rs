@@ -8,13 +8,13 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use super::sample::Sample;
-use crate::bounds::SAMPLE_FRESH;
+use crate::bounds::SAMPLE_AGE_MAX;
 
 /// The handoff of samples from one shard to the HTTP threads.
 #[derive(Default)]
 pub(super) struct SampleRequest {
     state: Mutex<State>,
-    answered: Condvar,
+    delivered: Condvar,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl SampleRequest {
     /// Requests a sample, unless the last one is still fresh.
     pub(super) fn request(&self, now: Instant) {
         let mut state = self.state();
-        if state.latest.as_ref().is_some_and(|(at, _)| now.duration_since(*at) < SAMPLE_FRESH) {
+        if state.latest.as_ref().is_some_and(|(at, _)| now.duration_since(*at) < SAMPLE_AGE_MAX) {
             return;
         }
         state.is_requested = true;
@@ -54,7 +54,7 @@ impl SampleRequest {
     /// Waits until `deadline` for the requested sample, if one was requested.
     pub(super) fn wait(&self, deadline: Instant) -> SampleResponse {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let waited = self.answered.wait_timeout_while(self.state(), timeout, |state| state.is_requested);
+        let waited = self.delivered.wait_timeout_while(self.state(), timeout, |state| state.is_requested);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         SampleResponse {
             sample: state.latest.as_ref().map(|(_, sample)| Arc::clone(sample)),
@@ -80,7 +80,7 @@ impl SampleRequest {
         let mut state = self.state();
         state.latest = Some((Instant::now(), Arc::new(sample)));
         state.is_requested = false;
-        self.answered.notify_all();
+        self.delivered.notify_all();
     }
 }
 
@@ -94,17 +94,17 @@ mod tests {
     #[test]
     fn a_sample_is_requested_once_and_reused_while_it_is_fresh() {
         let (sample_request, now) = (SampleRequest::default(), Instant::now());
-        let mut asked = pin!(sample_request.requested());
+        let mut pending = pin!(sample_request.requested());
         let mut cx = Context::from_waker(Waker::noop());
-        assert!(asked.as_mut().poll(&mut cx).is_pending());
+        assert!(pending.as_mut().poll(&mut cx).is_pending());
         sample_request.request(now);
-        assert!(asked.as_mut().poll(&mut cx).is_ready());
+        assert!(pending.as_mut().poll(&mut cx).is_ready());
         let unanswered = sample_request.wait(Instant::now());
         assert!(unanswered.is_overdue && unanswered.sample.is_none());
         sample_request.respond(Sample { connections: 7, ..Sample::default() });
         sample_request.request(now);
-        let answer = sample_request.wait(Instant::now());
-        assert!(!answer.is_overdue);
-        assert_eq!(answer.sample.map(|sample| sample.connections), Some(7));
+        let response = sample_request.wait(Instant::now());
+        assert!(!response.is_overdue);
+        assert_eq!(response.sample.map(|sample| sample.connections), Some(7));
     }
 }

@@ -17,8 +17,8 @@ use super::{health, lag, process, topics};
 pub(super) fn write(view: &View<'_>) -> String {
     let traffic = view.all_traffic();
     let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
-    let first_shard = view.responses.first().filter(|answer| !answer.is_overdue);
-    let first_shard = first_shard.and_then(|answer| answer.sample.as_deref());
+    let first_shard = view.responses.first().filter(|response| !response.is_overdue);
+    let first_shard = first_shard.and_then(|response| response.sample.as_deref());
     let reassignments =
         first_shard.map_or(Reassignments::Pending, |sample| sample.survey.reassignments.clone());
     // A starting broker's image says nothing about the cluster yet.
@@ -80,10 +80,10 @@ fn problems(view: &View<'_>) -> Vec<String> {
 
 fn requests(view: &View<'_>) -> Vec<Value> {
     let requests = view.requests().into_iter();
-    let told = requests.map(
-        |api| json!({ "name": api.name, "answered": api.answered.count(), "took": api.answered.buckets }),
+    let entries = requests.map(
+        |api| json!({ "name": api.name, "answered": api.latency.count(), "took": api.latency.buckets }),
     );
-    told.collect()
+    entries.collect()
 }
 
 fn directories(view: &View<'_>) -> Vec<Value> {
@@ -96,8 +96,8 @@ fn directories(view: &View<'_>) -> Vec<Value> {
 }
 
 fn shards(view: &View<'_>) -> Vec<Value> {
-    let shards = view.responses.iter().map(|answer| {
-        let stalls = answer.sample.as_ref().map(|sample| sample.stalls).unwrap_or_default();
+    let shards = view.responses.iter().map(|response| {
+        let stalls = response.sample.as_ref().map(|sample| sample.stalls).unwrap_or_default();
         json!({ "busy": stalls.busy.as_secs_f64(), "stalls": stalls.over_warn })
     });
     shards.collect()

@@ -111,7 +111,7 @@ fn source() -> (Rig, Source) {
         let nobody = Identity { generation: -1, ..Identity::default() };
         commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)], 9).await.unwrap();
         let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
-        produce.answered.observe(Duration::from_millis(3));
+        produce.latency.observe(Duration::from_millis(3));
         let at = AdvertisedListener {
             listener: "A".into(),
             protocol: Protocol::Plaintext,

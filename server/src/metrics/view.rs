@@ -41,7 +41,7 @@ pub(super) struct View<'a> {
 /// The requests of one API, summed over all shards.
 pub(super) struct ApiRequests {
     pub name: &'static str,
-    pub answered: Durations,
+    pub latency: Durations,
     /// The requests that closed their connection.
     pub closed: u64,
 }
@@ -93,15 +93,15 @@ impl Source {
 
 impl View<'_> {
     pub(super) fn samples(&self) -> impl Iterator<Item = &Sample> {
-        self.responses.iter().filter_map(|answer| answer.sample.as_deref())
+        self.responses.iter().filter_map(|response| response.sample.as_deref())
     }
 
     /// The samples of the shards that responded in time.
     pub(super) fn current_samples(&self) -> impl Iterator<Item = &Sample> {
         self.responses
             .iter()
-            .filter(|answer| !answer.is_overdue)
-            .filter_map(|answer| answer.sample.as_deref())
+            .filter(|response| !response.is_overdue)
+            .filter_map(|response| response.sample.as_deref())
     }
 
     /// The sum of one value over all shards.
@@ -112,14 +112,14 @@ impl View<'_> {
     /// The request counts of every API that has been used.
     pub(super) fn requests(&self) -> Vec<ApiRequests> {
         let of_api = |api: &&'static Api| {
-            let mut found = ApiRequests { name: api.name, answered: Durations::default(), closed: 0 };
+            let mut found = ApiRequests { name: api.name, latency: Durations::default(), closed: 0 };
             for requests in self.source.shards.iter().filter_map(|shard| shard.counters.requests(api.key)) {
-                found.answered += requests.answered.read();
+                found.latency += requests.latency.read();
                 found.closed += requests.closed.get();
             }
             found
         };
-        let used = |api: &ApiRequests| api.answered.count() + api.closed > 0;
+        let used = |api: &ApiRequests| api.latency.count() + api.closed > 0;
         APIS.iter().map(of_api).filter(used).collect()
     }
 

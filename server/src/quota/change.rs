@@ -24,7 +24,7 @@ pub(crate) async fn change<W: Clone, T, E: From<ChangeError>>(
     let mut paid = Vec::new();
     for (place, (answer, wanted)) in answers.iter_mut().zip(&wanted).enumerate() {
         let Ok(planned) = answer else { continue };
-        if quota_state.pay(partitions(wanted, planned), is_strict, now) {
+        if quota_state.charge_mutations(partitions(wanted, planned), is_strict, now) {
             paid.push((place, wanted.clone()));
         } else {
             *answer = Err(ChangeError::Throttled.into());

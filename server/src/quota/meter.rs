@@ -23,16 +23,16 @@ use crate::bounds::METERS_MAX;
 pub(crate) struct Meter {
     rate: Mutex<Rate>,
     /// Usage that has not been added to the rate yet, because the lock was busy.
-    beside: AtomicI64,
+    pending: AtomicI64,
 }
 
 impl Meter {
     /// Records `amount`, and returns the resulting throttle time.
     pub(crate) fn charge(&self, windows: Windows, limit: f64, amount: i64, now: Monotonic) -> Duration {
-        self.beside.fetch_add(amount, Ordering::Relaxed);
+        self.pending.fetch_add(amount, Ordering::Relaxed);
         let Some(mut rate) = self.try_rate() else { return Duration::ZERO };
         let now_ms = millis(now);
-        rate.record(windows, self.beside.swap(0, Ordering::Relaxed), now_ms);
+        rate.record(windows, self.pending.swap(0, Ordering::Relaxed), now_ms);
         Duration::from_millis(rate.throttle_ms(windows, limit, now_ms))
     }
 
@@ -51,11 +51,11 @@ impl Meter {
         now: Monotonic,
     ) -> Result<(), Duration> {
         let Some(mut rate) = self.try_rate() else {
-            self.beside.fetch_add(amount, Ordering::Relaxed);
+            self.pending.fetch_add(amount, Ordering::Relaxed);
             return Ok(());
         };
         let now_ms = millis(now);
-        rate.record(windows, self.beside.swap(0, Ordering::Relaxed), now_ms);
+        rate.record(windows, self.pending.swap(0, Ordering::Relaxed), now_ms);
         let was_quiet = rate.is_quiet(windows, now_ms);
         rate.record(windows, amount, now_ms);
         let throttle_ms = rate.throttle_ms(windows, limit, now_ms);
@@ -115,7 +115,7 @@ pub(crate) trait Expiring: Default {
 
 impl Expiring for Meter {
     fn is_expired(&self, windows: Windows, now: Monotonic) -> bool {
-        self.beside.load(Ordering::Relaxed) == 0
+        self.pending.load(Ordering::Relaxed) == 0
             && self.try_rate().is_some_and(|rate| rate.is_expired(windows, millis(now)))
     }
 }
@@ -134,8 +134,8 @@ pub(crate) struct MeterTable<T>(Mutex<Kept<T>>);
 struct Kept<T> {
     meters: HashMap<Owner, Arc<T>>,
     /// The table size at which expired meters are next evicted, and the time of the last eviction.
-    tidy_at: usize,
-    tidied: Monotonic,
+    evict_at_len: usize,
+    evicted_at: Monotonic,
     /// The bytes that the [long names](occupancy) of the meters' owners take.
     long_bytes: usize,
 }
@@ -144,14 +144,14 @@ impl<T> Default for MeterTable<T> {
     fn default() -> MeterTable<T> {
         MeterTable(Mutex::new(Kept {
             meters: HashMap::new(),
-            tidy_at: TIDY_MIN,
-            tidied: Monotonic(0),
+            evict_at_len: EVICTION_LEN_MIN,
+            evicted_at: Monotonic(0),
             long_bytes: 0,
         }))
     }
 }
 
-const TIDY_MIN: usize = 64;
+const EVICTION_LEN_MIN: usize = 64;
 
 impl<T: Expiring> MeterTable<T> {
     /// The meter of `owner`. When the table is full, new owners share one meter.
@@ -160,12 +160,12 @@ impl<T: Expiring> MeterTable<T> {
         if let Some(meter) = kept.meters.get(&owner) {
             return Arc::clone(meter);
         }
-        let is_due = now.since(kept.tidied) >= Duration::from_millis(windows.size_ms);
+        let is_due = now.since(kept.evicted_at) >= Duration::from_millis(windows.size_ms);
         let bytes = |owner: &Owner| owner.user.len() + owner.client_id.len();
-        if (kept.meters.len() >= kept.tidy_at || !occupancy::fits(kept.long_bytes, bytes(&owner))) && is_due {
-            kept.tidied = now;
+        if (kept.meters.len() >= kept.evict_at_len || !occupancy::fits(kept.long_bytes, bytes(&owner))) && is_due {
+            kept.evicted_at = now;
             kept.meters.retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_expired(windows, now));
-            kept.tidy_at = (2 * kept.meters.len()).clamp(TIDY_MIN, METERS_MAX);
+            kept.evict_at_len = (2 * kept.meters.len()).clamp(EVICTION_LEN_MIN, METERS_MAX);
             kept.long_bytes = kept.meters.keys().map(|owner| occupancy::long_bytes(bytes(owner))).sum();
         }
         let is_full = kept.meters.len() >= METERS_MAX || !occupancy::fits(kept.long_bytes, bytes(&owner));
@@ -232,7 +232,7 @@ mod tests {
             let now = at(u64::try_from(client).unwrap());
             meters.fetch.meter(owner(client), WINDOWS, now).charge(WINDOWS, 1.0, 100, now);
         }
-        assert!(meters.fetch.len() <= TIDY_MIN, "{}", meters.fetch.len());
+        assert!(meters.fetch.len() <= EVICTION_LEN_MIN, "{}", meters.fetch.len());
         assert!(Arc::ptr_eq(&stays, &meters.fetch.meter(owner(0), WINDOWS, at(0))));
     }
 

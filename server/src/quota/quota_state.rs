@@ -96,7 +96,7 @@ impl QuotaState {
 
     /// Charges for created or deleted partitions. Returns false if a strict quota rejects the change; otherwise the
     /// client is throttled afterwards.
-    pub(crate) fn pay(&self, partitions: usize, is_strict: bool, now: Monotonic) -> bool {
+    pub(crate) fn charge_mutations(&self, partitions: usize, is_strict: bool, now: Monotonic) -> bool {
         let current = self.current.borrow();
         let Some(quota) = current.as_ref().and_then(|found| found.mutation.as_ref()) else { return true };
         let tokens = f64::from(u32::try_from(partitions).unwrap_or(u32::MAX));

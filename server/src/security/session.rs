@@ -41,14 +41,14 @@ enum State {
     #[default]
     Open,
     /// The client has not authenticated yet.
-    Begins,
+    Unauthenticated,
     /// The client has chosen a mechanism. `is_bare` means that its tokens arrive without Kafka framing, as
     /// after SaslHandshake version 0.
     Chosen {
         mechanism: Mechanism,
         is_bare: bool,
     },
-    Exchanges {
+    Exchanging {
         exchange: Box<Exchange>,
         is_bare: bool,
         /// The token's owner and expiry, if the SCRAM user name is the id of a delegation token.
@@ -57,10 +57,10 @@ enum State {
     /// The client's OAUTHBEARER token was rejected. The client must acknowledge the error message before the
     /// exchange fails.
     Refused {
-        answer: String,
+        server_message: String,
         is_bare: bool,
     },
-    Known {
+    Authenticated {
         until: Option<Monotonic>,
     },
 }
@@ -99,7 +99,7 @@ pub(crate) trait Authenticator {
 impl Session {
     /// A new session on a listener with or without SASL.
     pub(crate) fn new(has_sasl: bool) -> Session {
-        let state = RefCell::new(if has_sasl { State::Begins } else { State::Open });
+        let state = RefCell::new(if has_sasl { State::Unauthenticated } else { State::Open });
         Session { state, ..Session::default() }
     }
 
@@ -115,11 +115,11 @@ impl Session {
     }
 
     /// Restores the session of a connection that has moved from another shard.
-    pub(crate) fn resume(proved: SessionSnapshot) -> Session {
-        let known = proved.known.map_or_else(OnceCell::new, OnceCell::from);
-        let is_delegated = Cell::new(proved.is_delegated);
-        let mechanism = proved.mechanism.map_or_else(OnceCell::new, OnceCell::from);
-        Session { state: RefCell::new(proved.state), known, mechanism, is_delegated, ..Session::default() }
+    pub(crate) fn resume(snapshot: SessionSnapshot) -> Session {
+        let known = snapshot.known.map_or_else(OnceCell::new, OnceCell::from);
+        let is_delegated = Cell::new(snapshot.is_delegated);
+        let mechanism = snapshot.mechanism.map_or_else(OnceCell::new, OnceCell::from);
+        Session { state: RefCell::new(snapshot.state), known, mechanism, is_delegated, ..Session::default() }
     }
 
     /// Whether a request of this API may start.
@@ -127,8 +127,8 @@ impl Session {
         OPEN_TO_ALL.contains(&api_key)
             || match &*self.state.borrow() {
                 State::Open => true,
-                State::Known { until } => until.is_none_or(|until| now < until),
-                State::Begins | State::Chosen { .. } | State::Exchanges { .. } | State::Refused { .. } => {
+                State::Authenticated { until } => until.is_none_or(|until| now < until),
+                State::Unauthenticated | State::Chosen { .. } | State::Exchanging { .. } | State::Refused { .. } => {
                     false
                 }
             }
@@ -136,7 +136,7 @@ impl Session {
 
     /// Whether the client has authenticated, or need not, and is not re-authenticating.
     pub(crate) fn is_established(&self) -> bool {
-        matches!(&*self.state.borrow(), State::Open | State::Known { .. })
+        matches!(&*self.state.borrow(), State::Open | State::Authenticated { .. })
     }
 
     /// The mechanism of `token` and the user that it claims, for the log. Call it before the token is
@@ -149,8 +149,8 @@ impl Session {
             State::Chosen { mechanism, .. } => {
                 Some((*mechanism, self.known.get().cloned().unwrap_or_default()))
             }
-            State::Exchanges { exchange, .. } => Some((exchange.mechanism(), exchange.user().to_owned())),
-            State::Open | State::Begins | State::Refused { .. } | State::Known { .. } => None,
+            State::Exchanging { exchange, .. } => Some((exchange.mechanism(), exchange.user().to_owned())),
+            State::Open | State::Unauthenticated | State::Refused { .. } | State::Authenticated { .. } => None,
         }
     }
 
@@ -159,7 +159,7 @@ impl Session {
         matches!(
             &*self.state.borrow(),
             State::Chosen { is_bare: true, .. }
-                | State::Exchanges { is_bare: true, .. }
+                | State::Exchanging { is_bare: true, .. }
                 | State::Refused { is_bare: true, .. }
         )
     }
@@ -169,10 +169,10 @@ impl Session {
     pub(crate) fn choose(&self, mechanism: Mechanism, is_bare: bool) -> bool {
         let mut state = self.state.borrow_mut();
         let may = match &*state {
-            State::Begins => true,
+            State::Unauthenticated => true,
             // Re-authentication is allowed only if the session has a limited lifetime.
-            State::Known { until } => until.is_some(),
-            State::Open | State::Chosen { .. } | State::Exchanges { .. } | State::Refused { .. } => false,
+            State::Authenticated { until } => until.is_some(),
+            State::Open | State::Chosen { .. } | State::Exchanging { .. } | State::Refused { .. } => false,
         };
         if may {
             self.is_delegated.set(false);
@@ -193,16 +193,16 @@ impl Session {
         authenticator: &impl Authenticator,
     ) -> Option<Result<Step, Denied>> {
         let mut state = self.state.borrow_mut();
-        if !matches!(*state, State::Chosen { .. } | State::Exchanges { .. } | State::Refused { .. }) {
+        if !matches!(*state, State::Chosen { .. } | State::Exchanging { .. } | State::Refused { .. }) {
             return None;
         }
-        let done = |mechanism: Mechanism, proof_ends_ms: Option<i64>, answer: Vec<u8>| {
+        let done = |mechanism: Mechanism, proof_ends_ms: Option<i64>, server_message: Vec<u8>| {
             self.mechanism.get_or_init(|| mechanism);
             let limit = session_length(settings, mechanism, proof_ends_ms, authenticator);
-            (State::Known { until: limit.map(|limit| now.after(limit)) }, Step::Done(answer, limit))
+            (State::Authenticated { until: limit.map(|limit| now.after(limit)) }, Step::Done(server_message, limit))
         };
         let first = self.mechanism.get().copied();
-        let outcome = match std::mem::replace(&mut *state, State::Begins) {
+        let outcome = match std::mem::replace(&mut *state, State::Unauthenticated) {
             _ if token.len() > settings.message_bytes_max => {
                 Err(Denied::Malformed("the SASL message is larger than sasl.server.max.receive.size"))
             }
@@ -220,9 +220,9 @@ impl Session {
                         .unchanged(user)
                         .map(|()| done(Mechanism::OAuthBearer, Some(until_ms), Vec::new())),
                     Ok(Err(refusal)) => {
-                        let answer = refusal.answer();
-                        let told = answer.clone().into_bytes();
-                        Ok((State::Refused { answer, is_bare }, Step::Continue(told)))
+                        let server_message = refusal.server_message();
+                        let sent = server_message.clone().into_bytes();
+                        Ok((State::Refused { server_message, is_bare }, Step::Continue(sent)))
                     }
                     Err(denied) => Err(denied),
                 }
@@ -237,23 +237,23 @@ impl Session {
                     delegated = Some(owner);
                     Some(credential)
                 });
-                begun.map(|(exchange, answer)| {
+                begun.map(|(exchange, server_message)| {
                     let exchange = Box::new(exchange);
-                    (State::Exchanges { exchange, is_bare, delegated }, Step::Continue(answer))
+                    (State::Exchanging { exchange, is_bare, delegated }, Step::Continue(server_message))
                 })
             }
-            State::Exchanges { exchange, delegated, .. } => {
+            State::Exchanging { exchange, delegated, .. } => {
                 let mechanism = exchange.mechanism();
                 let ended = exchange.end(token);
-                ended.and_then(|(user, answer)| {
+                ended.and_then(|(user, server_message)| {
                     self.is_delegated.set(delegated.is_some());
                     let (user, until_ms) =
                         delegated.map_or((user, None), |owner| (owner.user, Some(owner.until_ms)));
-                    self.unchanged(user).map(|()| done(mechanism, until_ms, answer))
+                    self.unchanged(user).map(|()| done(mechanism, until_ms, server_message))
                 })
             }
-            State::Refused { answer, .. } => Err(Denied::Token(answer)),
-            State::Open | State::Begins | State::Known { .. } => return None,
+            State::Refused { server_message, .. } => Err(Denied::Token(server_message)),
+            State::Open | State::Unauthenticated | State::Authenticated { .. } => return None,
         };
         Some(outcome.map(|(next, step)| {
             *state = next;
@@ -272,7 +272,7 @@ impl Session {
     /// The authenticated user, if any.
     pub(crate) fn user(&self) -> Option<User> {
         match &*self.state.borrow() {
-            State::Known { .. } => self.known.get().cloned(),
+            State::Authenticated { .. } => self.known.get().cloned(),
             State::Open => self.certified.get().cloned(),
             _ => None,
         }
@@ -363,9 +363,9 @@ mod tests {
 
         fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied> {
             let second = std::str::from_utf8(message).ok().and_then(|text| text.parse::<i64>().ok());
-            let proved =
+            let verified =
                 second.map(|second| TokenIdentity { user: "al".to_owned(), until_ms: second * 1000 });
-            Ok(proved.ok_or_else(|| "no token".into()))
+            Ok(verified.ok_or_else(|| "no token".into()))
         }
 
         fn now_ms(&self) -> i64 {
@@ -445,11 +445,11 @@ mod tests {
     fn an_invalid_token_gets_an_error_message_and_fails_after_the_clients_reply() {
         let session = Session::new(true);
         assert!(session.choose(Mechanism::OAuthBearer, true));
-        let answer = r#"{"status":"invalid_token"}"#;
-        assert_eq!(take(&session, b"wrong", None), Some(Ok(Step::Continue(answer.as_bytes().to_vec()))));
+        let server_message = r#"{"status":"invalid_token"}"#;
+        assert_eq!(take(&session, b"wrong", None), Some(Ok(Step::Continue(server_message.as_bytes().to_vec()))));
         assert!(session.awaits_bare_token() && !session.admits(PRODUCE, Monotonic(0)));
         assert!(!session.choose(Mechanism::OAuthBearer, true));
-        assert_eq!(take(&session, b"\x01", None), Some(Err(Denied::Token(answer.to_owned()))));
+        assert_eq!(take(&session, b"\x01", None), Some(Err(Denied::Token(server_message.to_owned()))));
         assert!(!session.admits(PRODUCE, Monotonic(0)));
     }
 
@@ -461,8 +461,8 @@ mod tests {
         );
         assert!(session.choose(Mechanism::Plain, false));
         let denied = take(&session, b"\0bo\0x", limit).unwrap().unwrap_err();
-        let said = "Cannot change principals during re-authentication from User.al: User.bo";
-        assert_eq!(denied.to_string(), said);
+        let error_text = "Cannot change principals during re-authentication from User.al: User.bo";
+        assert_eq!(denied.to_string(), error_text);
         assert!(!session.admits(PRODUCE, Monotonic(0)));
     }
 
@@ -475,9 +475,9 @@ mod tests {
             let who = session.who(address.parse().unwrap());
             (who.principal.clone(), who.host.clone())
         };
-        let told = |principal: &str, host: &str| (principal.to_owned(), host.to_owned());
-        assert_eq!(called(None, "::ffff:10.0.0.1"), told("User:ANONYMOUS", "10.0.0.1"));
-        assert_eq!(called(Some("CN=a"), "fe80::12"), told("User:CN=a", "fe80:0:0:0:0:0:0:12"));
+        let expected = |principal: &str, host: &str| (principal.to_owned(), host.to_owned());
+        assert_eq!(called(None, "::ffff:10.0.0.1"), expected("User:ANONYMOUS", "10.0.0.1"));
+        assert_eq!(called(Some("CN=a"), "fe80::12"), expected("User:CN=a", "fe80:0:0:0:0:0:0:12"));
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::collections::{HashMap, HashSet};
 use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 
 use super::binding::{Operation, ResourceKind};
-use crate::bounds::REMEMBERED_NAMES_MAX;
+use crate::bounds::CACHED_NAMES_MAX;
 
-/// The cache of one connection: up to [`REMEMBERED_NAMES_MAX`] names for each operation and resource type.
+/// The cache of one connection: up to [`CACHED_NAMES_MAX`] names for each operation and resource type.
 #[derive(Debug, Default)]
 pub struct AllowCache(RefCell<Rights>);
 
@@ -38,7 +38,7 @@ impl AllowCache {
         let is_allowed = decide();
         if is_allowed && name.len() <= USUAL_NAME_BYTES_MAX {
             let names = rights.names.entry(right).or_default();
-            if names.len() < REMEMBERED_NAMES_MAX {
+            if names.len() < CACHED_NAMES_MAX {
                 names.insert(name.into());
             }
         }
@@ -53,20 +53,20 @@ mod tests {
     #[test]
     fn an_allowed_operation_is_cached_until_the_acls_change() {
         let cache = AllowCache::default();
-        let asked = |version, name: &str, answer| {
-            let mut is_asked = false;
+        let misses = |version, name: &str, is_allowed| {
+            let mut is_miss = false;
             let decide = || {
-                is_asked = true;
-                answer
+                is_miss = true;
+                is_allowed
             };
             let right = (Operation::Read, ResourceKind::Topic);
-            assert_eq!(cache.allows(version, right, name, decide), answer || !is_asked);
-            is_asked
+            assert_eq!(cache.allows(version, right, name, decide), is_allowed || !is_miss);
+            is_miss
         };
-        assert!(asked(1, "a", true) && !asked(1, "a", false) && asked(1, "b", false) && asked(1, "b", true));
-        assert!(asked(2, "a", false), "the right is gone");
-        (0..2 * REMEMBERED_NAMES_MAX).for_each(|name| assert!(asked(2, &name.to_string(), true)));
-        assert!(!asked(2, "0", true) && asked(2, &REMEMBERED_NAMES_MAX.to_string(), true));
+        assert!(misses(1, "a", true) && !misses(1, "a", false) && misses(1, "b", false) && misses(1, "b", true));
+        assert!(misses(2, "a", false), "the right is gone");
+        (0..2 * CACHED_NAMES_MAX).for_each(|name| assert!(misses(2, &name.to_string(), true)));
+        assert!(!misses(2, "0", true) && misses(2, &CACHED_NAMES_MAX.to_string(), true));
     }
 
     #[test]

@@ -54,19 +54,19 @@ pub enum InvalidQuota {
 /// # Errors
 /// [`InvalidQuota`].
 pub fn value_of(entity: &Entity, key: &str, value: f64) -> Result<f64, InvalidQuota> {
-    const NEAR: f64 = 1e-6;
+    const EPSILON: f64 = 1e-6;
     let whole = |rounded: f64, name: &'static str| {
-        let is_near = (rounded - value).abs() <= NEAR;
+        let is_near = (rounded - value).abs() <= EPSILON;
         is_near.then_some(rounded).ok_or_else(|| InvalidQuota::Fraction(key.to_owned(), name))
     };
     let kind = Kind::ALL.into_iter().find(|kind| kind.key() == key);
     match (entity, kind) {
         (Entity::Ip(_), None) if key == CONNECTION_RATE => {
-            whole((value + NEAR).trunc().clamp(f64::from(i32::MIN), f64::from(i32::MAX)), "INT")
+            whole((value + EPSILON).trunc().clamp(f64::from(i32::MIN), f64::from(i32::MAX)), "INT")
         }
         (Entity::Ip(_), _) | (_, None) => Err(InvalidQuota::Key(key.to_owned())),
         // The value is truncated towards 0, so a negative value fails.
-        (_, Some(Kind::Produce | Kind::Fetch)) => whole(truncated(value + NEAR), "LONG"),
+        (_, Some(Kind::Produce | Kind::Fetch)) => whole(truncated(value + EPSILON), "LONG"),
         (_, Some(Kind::Request | Kind::Mutation)) => Ok(value),
     }
 }

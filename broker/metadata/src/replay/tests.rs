@@ -16,17 +16,17 @@ fn created(name: &str, id: u128, settings: &[(&str, &str)]) -> Vec<MetadataRecor
     plan(&spec, Uuid::from_u128(id), &image, &Default::default()).unwrap()
 }
 
-fn fold(
+fn replay(
     image: MetadataImage,
     records: &[MetadataRecord],
 ) -> Result<(MetadataImage, MetadataDelta), Contradiction> {
-    let mut fold = ImageBuilder::new(image);
-    fold.apply_all(records)?;
-    Ok(fold.finish())
+    let mut replay = ImageBuilder::new(image);
+    replay.apply_all(records)?;
+    Ok(replay.finish())
 }
 
-fn folded(records: &[MetadataRecord]) -> Result<MetadataImage, Contradiction> {
-    fold(MetadataImage::sample(1, &[]), records).map(|(image, _)| image)
+fn replayed(records: &[MetadataRecord]) -> Result<MetadataImage, Contradiction> {
+    replay(MetadataImage::sample(1, &[]), records).map(|(image, _)| image)
 }
 
 fn removal(id: u128) -> MetadataRecord {
@@ -41,7 +41,7 @@ fn setting(resource_type: i8, resource_name: &str, name: &str, value: Option<&st
 #[test]
 fn a_recreated_topic_is_a_different_topic() {
     let all = [created("t", 200, &[("retention.ms", "5")]), vec![removal(200)], created("t", 201, &[])];
-    let image = folded(&all.concat()).unwrap();
+    let image = replayed(&all.concat()).unwrap();
     assert_eq!(image.topics().count(), 1);
     let topic = image.topic_by_id(Uuid::from_u128(201)).unwrap();
     assert!(topic.config.overrides.is_empty() && topic.partitions.len() == 2);
@@ -52,22 +52,22 @@ fn a_recreated_topic_is_a_different_topic() {
 fn topic_settings_apply_to_their_topic_only_and_override_the_brokers() {
     let retention = |image: &MetadataImage, topic| image.topic(topic).unwrap().config.log.retention_ms;
     let both = [created("a", 200, &[("retention.ms", "5")]), created("b", 201, &[])].concat();
-    let image = folded(&both).unwrap();
+    let image = replayed(&both).unwrap();
     let broker = |name, value| setting(ConfigRecord::BROKER, name, "log.retention.ms", value);
-    let (image, change) = fold(image, &[broker("", Some("6")), broker("1", Some("7"))]).unwrap();
+    let (image, change) = replay(image, &[broker("", Some("6")), broker("1", Some("7"))]).unwrap();
     assert_eq!((retention(&image, "a"), retention(&image, "b")), (Some(5), Some(7)));
     assert_eq!(change.configured, BTreeSet::from([Uuid::from_u128(201)]));
-    let (image, _) = fold(image, &[broker("1", None), broker("2", Some("8"))]).unwrap();
+    let (image, _) = replay(image, &[broker("1", None), broker("2", Some("8"))]).unwrap();
     assert_eq!((retention(&image, "a"), retention(&image, "b")), (Some(5), Some(6)));
     let unset = setting(ConfigRecord::TOPIC, "a", "retention.ms", None);
-    let (image, change) = fold(image, &[unset, broker("", None)]).unwrap();
+    let (image, change) = replay(image, &[unset, broker("", None)]).unwrap();
     assert_eq!(retention(&image, "a"), image.file.topic_defaults.log.retention_ms);
     assert_eq!(change.configured.len(), 2);
 }
 
 #[test]
 fn the_delta_lists_existing_items_that_changed() {
-    let image = folded(&[created("a", 200, &[]), created("b", 201, &[])].concat()).unwrap();
+    let image = replayed(&[created("a", 200, &[]), created("b", 201, &[])].concat()).unwrap();
     let again = |topic, index, leader| {
         let all = created("x", topic, &[]);
         let MetadataRecord::Partition(record) = &all[1] else { panic!("{all:?}") };
@@ -79,7 +79,7 @@ fn the_delta_lists_existing_items_that_changed() {
         created("d", 203, &[]),
         vec![removal(203)],
     ];
-    let (image, change) = fold(image, &records.concat()).unwrap();
+    let (image, change) = replay(image, &records.concat()).unwrap();
     let ids = |ids: &[u128]| ids.iter().copied().map(Uuid::from_u128).collect::<Vec<_>>();
     assert!(change.created.iter().eq(&ids(&[202])) && change.removed.keys().eq(&ids(&[201])));
     assert!(change.configured.is_empty());
@@ -100,10 +100,10 @@ fn a_partition_follows_its_change_records_and_shares_its_replica_lists() {
         ..change(0)
     };
     let led = PartitionChangeRecord { leader: Some(2), isr: Some(vec![2]), ..change(0) };
-    let image = folded(&created("a", 200, &[])).unwrap();
+    let image = replayed(&created("a", 200, &[])).unwrap();
     let before = image.topic("a").unwrap().partitions.clone();
     assert!(Arc::ptr_eq(&before[0].placement, &before[1].placement));
-    let (image, change) = fold(image, &[moving.into(), led.into()]).unwrap();
+    let (image, change) = replay(image, &[moving.into(), led.into()]).unwrap();
     let after = &image.topic("a").unwrap().partitions[0];
     assert_eq!((after.leader, after.leader_epoch, after.partition_epoch), (2, 1, 2));
     let Placement { replicas, isr, adding, removing, lost, .. } = &*after.placement;
@@ -128,28 +128,28 @@ fn brokers_register_and_unregister() {
         info.registration(vec![("A".into(), Endpoint { host: "h".into(), port: 9 })]).into()
     };
     let gone = |broker_id| UnregisterBrokerRecord { broker_id, broker_epoch: 0 }.into();
-    let image = folded(&[broker(1, None), broker(2, None), broker(3, None)]).unwrap();
+    let image = replayed(&[broker(1, None), broker(2, None), broker(3, None)]).unwrap();
     assert_eq!(image.brokers()[&2].endpoints["A"].port, 9);
-    let (image, change) = fold(image, &[broker(1, None), broker(2, Some("r")), gone(3)]).unwrap();
+    let (image, change) = replay(image, &[broker(1, None), broker(2, Some("r")), gone(3)]).unwrap();
     assert!(change.registered.iter().eq(&[2]) && change.unregistered.iter().eq(&[3]));
     assert!(image.brokers().keys().eq(&[1, 2]));
-    assert!(matches!(fold(image, &[gone(3)]), Err(Contradiction::NoBroker { id: 3 })));
+    assert!(matches!(replay(image, &[gone(3)]), Err(Contradiction::NoBroker { id: 3 })));
 }
 
 #[test]
 fn contradictions_are_errors() {
     let twice = [created("t", 200, &[]), created("t", 201, &[])].concat();
-    assert!(matches!(folded(&twice), Err(Contradiction::TopicTwice { .. })));
-    assert!(matches!(folded(&[removal(9)]), Err(Contradiction::NoTopic { .. })));
+    assert!(matches!(replayed(&twice), Err(Contradiction::TopicTwice { .. })));
+    assert!(matches!(replayed(&[removal(9)]), Err(Contradiction::NoTopic { .. })));
     let mut gap = created("t", 200, &[]);
     gap.remove(1);
-    assert!(matches!(folded(&gap), Err(Contradiction::PartitionOrder { index: 1, count: 0, .. })));
+    assert!(matches!(replayed(&gap), Err(Contradiction::PartitionOrder { index: 1, count: 0, .. })));
     let beyond = [created("t", 200, &[]), vec![PartitionChangeRecord::of(Uuid::from_u128(200), 2).into()]];
-    assert!(matches!(folded(&beyond.concat()), Err(Contradiction::NoPartition { index: 2, .. })));
+    assert!(matches!(replayed(&beyond.concat()), Err(Contradiction::NoPartition { index: 2, .. })));
     let ids = |next_producer_id| {
         MetadataRecord::from(ProducerIdsRecord { broker_id: 1, broker_epoch: 0, next_producer_id })
     };
-    assert!(matches!(folded(&[ids(2000), ids(1000)]), Err(Contradiction::ProducerIds { .. })));
+    assert!(matches!(replayed(&[ids(2000), ids(1000)]), Err(Contradiction::ProducerIds { .. })));
     let lone = MetadataRecord::from(TopicRecord { name: "u".into(), topic_id: Uuid::from_u128(300) });
-    assert!(folded(&[lone]).unwrap().topic("u").unwrap().partitions.is_empty());
+    assert!(replayed(&[lone]).unwrap().topic("u").unwrap().partitions.is_empty());
 }

@@ -223,10 +223,10 @@ mod tests {
 
     #[test]
     fn a_security_error_names_broker_settings() {
-        let told = with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol", BROKER);
+        let explanation = with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol", BROKER);
         let expected =
             "not enabled (see sasl.mechanism.inter.broker.protocol); set listener.security.protocol.map";
-        assert_eq!(told, expected);
+        assert_eq!(explanation, expected);
         assert_eq!(with_brokers_settings("sasl.mechanism", CONTROLLER), "sasl.mechanism.controller.protocol");
     }
 }

@@ -106,36 +106,36 @@ mod tests {
     use crate::transport::rig::{sides, suites};
 
     /// The three records that the client sends right after the handshake.
-    const SAID: [&[u8]; 3] = [b"first", &[7; 9000], b"last"];
+    const PAYLOADS: [&[u8]; 3] = [b"first", &[7; 9000], b"last"];
 
     /// Runs a client that sends the first `at_once` bytes of its records together with the end of the
     /// handshake, and the rest later. Returns whether the server responded.
-    fn talk(address: SocketAddr, mut client: rustls::ClientConnection, at_once: usize) -> bool {
+    fn run_client(address: SocketAddr, mut client: rustls::ClientConnection, at_once: usize) -> bool {
         let mut socket = TcpStream::connect(address).unwrap();
         socket.set_nodelay(true).unwrap();
-        let hear = |client: &mut rustls::ClientConnection, socket: &mut TcpStream| {
-            let (mut came, mut input) = ([0; 9000], Vec::new());
-            let count = socket.read(&mut came).unwrap();
-            records::decrypt(client, &came[..count], |some| input.extend_from_slice(some)).unwrap();
+        let read_plaintext = |client: &mut rustls::ClientConnection, socket: &mut TcpStream| {
+            let (mut buffer, mut input) = ([0; 9000], Vec::new());
+            let count = socket.read(&mut buffer).unwrap();
+            records::decrypt(client, &buffer[..count], |some| input.extend_from_slice(some)).unwrap();
             input
         };
         while client.is_handshaking() {
             socket.write_all(&records::pending(&mut client)).unwrap();
-            hear(&mut client, &mut socket);
+            read_plaintext(&mut client, &mut socket);
         }
         let last = records::pending(&mut client);
-        let mut behind = Vec::new();
-        for text in SAID {
+        let mut trailing = Vec::new();
+        for text in PAYLOADS {
             client.writer().write_all(text).unwrap();
-            behind.extend(records::pending(&mut client));
+            trailing.extend(records::pending(&mut client));
         }
-        let (first, rest) = behind.split_at(at_once.min(behind.len()));
+        let (first, rest) = trailing.split_at(at_once.min(trailing.len()));
         socket.write_all(&[&last, first].concat()).unwrap();
         thread::sleep(Duration::from_millis(20));
         socket.write_all(rest).unwrap();
         let mut input = Vec::new();
         while input.len() < 6 {
-            input.extend(hear(&mut client, &mut socket));
+            input.extend(read_plaintext(&mut client, &mut socket));
         }
         input == b"answer"
     }
@@ -150,20 +150,20 @@ mod tests {
         for suite in suites() {
             for at_once in [0, 3, 5, 40, 500, usize::MAX] {
                 let (client, server) = sides(suite);
-                let client = thread::spawn(move || talk(address, client, at_once));
+                let client = thread::spawn(move || run_client(address, client, at_once));
                 let received = io.block_on(async {
                     let (socket, _) = io.accept(listener).await.unwrap();
                     let established = complete(socket, server.into(), BytesMut::new(), None).await.unwrap();
                     let transport = Transport::encrypted(established, None, &kernel).unwrap();
                     let (mut received, mut count) = (BytesMut::with_capacity(20_000), Ok(1));
-                    while received.len() < SAID.concat().len() && count.unwrap() > 0 {
+                    while received.len() < PAYLOADS.concat().len() && count.unwrap() > 0 {
                         // Receive in small steps, so that some data stays buffered between calls.
                         (count, received) = transport.recv(received, 4000).await;
                     }
                     transport.send_counting(vec!["ans".into(), "wer".into()], |_| ()).await.unwrap();
                     received
                 });
-                assert_eq!(received.unwrap(), SAID.concat(), "{suite:?}, {at_once} bytes at once");
+                assert_eq!(received.unwrap(), PAYLOADS.concat(), "{suite:?}, {at_once} bytes at once");
                 assert!(client.join().unwrap());
             }
         }

@@ -36,13 +36,13 @@ struct Plain {
 
 impl Plain {
     /// Moves buffered bytes to `buf`, until `buf` is `end` bytes long.
-    fn give(&mut self, buf: &mut BytesMut, end: usize) {
+    fn drain_into(&mut self, buf: &mut BytesMut, end: usize) {
         let count = self.kept.len().min(end - buf.len());
         buf.extend_from_slice(&self.kept.split_to(count));
     }
 
     /// Appends newly decrypted bytes to `buf` until it is `end` bytes long, and buffers the rest.
-    fn pass(&mut self, some: &[u8], buf: &mut BytesMut, end: usize) {
+    fn append_or_keep(&mut self, some: &[u8], buf: &mut BytesMut, end: usize) {
         let (fits, rest) = some.split_at(some.len().min(end - buf.len()));
         buf.extend_from_slice(fits);
         self.kept.extend_from_slice(rest);
@@ -74,7 +74,7 @@ impl TlsStream {
         let before = buf.len();
         let end = buf.capacity().min(before.saturating_add(max));
         loop {
-            self.plain.borrow_mut().give(&mut buf, end);
+            self.plain.borrow_mut().drain_into(&mut buf, end);
             if buf.len() > before || self.is_closed.get() {
                 return (Ok(buf.len() - before), buf);
             }
@@ -88,7 +88,7 @@ impl TlsStream {
             }
             let fed = {
                 let mut plain = self.plain.borrow_mut();
-                feed(&mut self.session.borrow_mut(), &raw, |some| plain.pass(some, &mut buf, end))
+                feed(&mut self.session.borrow_mut(), &raw, |some| plain.append_or_keep(some, &mut buf, end))
             };
             self.raw.set(raw);
             // Sends the reply to a key update, or the alert for a protocol error.
@@ -248,11 +248,11 @@ mod tests {
     #[test]
     fn recv_returns_at_most_the_requested_bytes_and_buffers_the_rest() {
         let (mut plain, mut first, mut second) = (Plain::default(), BytesMut::new(), BytesMut::new());
-        plain.pass(b"abc", &mut first, 4);
-        plain.pass(b"def", &mut first, 4);
-        plain.give(&mut first, 4);
+        plain.append_or_keep(b"abc", &mut first, 4);
+        plain.append_or_keep(b"def", &mut first, 4);
+        plain.drain_into(&mut first, 4);
         assert_eq!(&first[..], b"abcd");
-        plain.give(&mut second, 9);
+        plain.drain_into(&mut second, 9);
         assert_eq!(&second[..], b"ef");
     }
 }

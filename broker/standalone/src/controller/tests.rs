@@ -16,10 +16,10 @@ use thalweg_metadata::expansion::{Expansion, ExpansionError};
 use super::*;
 
 /// The recorded calls, in order.
-type Story = Rc<RefCell<Vec<String>>>;
+type Calls = Rc<RefCell<Vec<String>>>;
 
 struct FakeSource {
-    story: Story,
+    calls: Calls,
     metadata: Arc<Metadata>,
     fails: Cell<bool>,
     /// Appends block while a test holds this semaphore.
@@ -33,7 +33,7 @@ impl Source for FakeSource {
             return Err(ChangeError::Storage("disk gone".into()));
         }
         let seen = self.metadata.image().topics().count();
-        self.story.borrow_mut().push(format!("durable {} ({seen} shown)", records.len()));
+        self.calls.borrow_mut().push(format!("durable {} ({seen} shown)", records.len()));
         Ok(())
     }
 
@@ -41,7 +41,7 @@ impl Source for FakeSource {
 }
 
 struct FakeShards {
-    story: Story,
+    calls: Calls,
     metadata: Arc<Metadata>,
     random: Cell<u128>,
     pauses: Cell<usize>,
@@ -56,19 +56,19 @@ struct FakeShards {
 impl Shards for FakeShards {
     async fn create(&self, topic: &Topic, partitions: Vec<PartitionId>) -> Vec<(PartitionId, i32)> {
         let shown = self.metadata.image().topic(&topic.name).is_some();
-        self.story.borrow_mut().push(format!("logs of {} (shown: {shown})", topic.name));
+        self.calls.borrow_mut().push(format!("logs of {} (shown: {shown})", topic.name));
         partitions.into_iter().filter(|_| !self.full.get()).map(|id| (id, 0)).collect()
     }
 
     async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions) {
         if cleaner != CleanerOptions::default() {
-            self.story.borrow_mut().push(format!("cleaner rests {:?}", cleaner.backoff));
+            self.calls.borrow_mut().push(format!("cleaner rests {:?}", cleaner.backoff));
         }
         for topic in topics {
             let shown = self.metadata.image().topic(&topic.name).map(|topic| topic.config.log.retention_ms);
             let line =
                 format!("options of {} ({:?}, shown: {shown:?})", topic.name, topic.config.log.retention_ms);
-            self.story.borrow_mut().push(line);
+            self.calls.borrow_mut().push(line);
         }
     }
 
@@ -79,7 +79,7 @@ impl Shards for FakeShards {
     async fn remove(&self, topics: &[Arc<Topic>]) -> BTreeSet<Uuid> {
         for topic in topics {
             let shown = self.metadata.image().topic(&topic.name).is_some();
-            self.story.borrow_mut().push(format!("remove {} (shown: {shown})", topic.name));
+            self.calls.borrow_mut().push(format!("remove {} (shown: {shown})", topic.name));
         }
         topics.iter().filter(|_| self.stuck.get()).map(|topic| topic.id).collect()
     }
@@ -88,7 +88,7 @@ impl Shards for FakeShards {
         // Block here, so that a test can check that the next change waits for the offset removal.
         self.gate.acquire(1).await;
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        self.story.borrow_mut().push(format!("offsets of {}", names.join(", ")));
+        self.calls.borrow_mut().push(format!("offsets of {}", names.join(", ")));
     }
 
     fn wall_clock_ms(&self) -> i64 {
@@ -101,17 +101,17 @@ impl Shards for FakeShards {
     }
 }
 
-fn controller() -> (Rc<Controller<FakeSource, FakeShards>>, Arc<Metadata>, Story) {
+fn controller() -> (Rc<Controller<FakeSource, FakeShards>>, Arc<Metadata>, Calls) {
     let metadata = Arc::new(Metadata::new(MetadataImage::sample(1, &[])));
-    let story = Story::default();
+    let calls = Calls::default();
     let source = FakeSource {
-        story: Rc::clone(&story),
+        calls: Rc::clone(&calls),
         metadata: Arc::clone(&metadata),
         fails: Cell::new(false),
         gate: Semaphore::new(1),
     };
     let shards = FakeShards {
-        story: Rc::clone(&story),
+        calls: Rc::clone(&calls),
         metadata: Arc::clone(&metadata),
         random: Cell::new(0),
         pauses: Cell::new(0),
@@ -120,7 +120,7 @@ fn controller() -> (Rc<Controller<FakeSource, FakeShards>>, Arc<Metadata>, Story
         stuck: Cell::new(false),
     };
     let controller = Controller::new(source, shards, Arc::clone(&metadata));
-    (Rc::new(controller), metadata, story)
+    (Rc::new(controller), metadata, calls)
 }
 
 /// The leaders of a topic's partitions.
@@ -130,7 +130,7 @@ fn leaders(metadata: &Metadata, topic: &str) -> Vec<i32> {
 }
 
 /// Simulates that the log directory of the topic's partition 0 is offline.
-fn take_away(metadata: &Metadata, topic: &str) {
+fn take_offline(metadata: &Metadata, topic: &str) {
     let image = (*metadata.snapshot()).clone();
     let id = image.topic(topic).unwrap().partition(0).unwrap();
     metadata.publish(image.after(&[elect(id, 1, None)]));
@@ -153,10 +153,10 @@ fn now<F: Future>(future: F) -> F::Output {
 
 #[test]
 fn a_new_topic_is_stored_then_gets_its_logs_and_then_becomes_visible() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let results = now(controller.create(vec![spec("a"), spec("b"), spec("a")], false));
     assert_eq!(
-        *story.borrow(),
+        *calls.borrow(),
         ["durable 4 (0 shown)", "logs of a (shown: false)", "logs of b (shown: false)"]
     );
     assert!(results[0].is_ok() && results[1].is_ok());
@@ -169,7 +169,7 @@ fn a_new_topic_is_stored_then_gets_its_logs_and_then_becomes_visible() {
 /// Without the retry, the topic would exist but its partitions would have no leader until a restart.
 #[test]
 fn log_creation_is_retried_after_the_disk_was_full() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     controller.shards.full.set(true);
     assert!(now(controller.create(vec![spec("a")], false))[0].is_ok());
     now(controller.finish());
@@ -177,31 +177,31 @@ fn log_creation_is_retried_after_the_disk_was_full() {
     controller.shards.full.set(false);
     now(controller.finish());
     assert_eq!(leaders(&metadata, "a"), [1]);
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     now(controller.finish());
-    assert!(story.borrow().is_empty(), "it is done");
+    assert!(calls.borrow().is_empty(), "it is done");
 }
 
 #[test]
 fn a_deletion_is_durable_and_visible_before_the_logs_are_removed() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let created = now(controller.create(vec![spec("a")], false));
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     let id = TopicRef::Id(created[0].as_ref().unwrap().id);
     assert!(now(controller.delete(vec![id]))[0].is_ok());
     let done = ["durable 1 (1 shown)", "remove a (shown: false)", "offsets of a", "durable 1 (0 shown)"];
-    assert_eq!(*story.borrow(), done);
+    assert_eq!(*calls.borrow(), done);
     assert!(metadata.image().topic("a").is_none());
     let unknown = now(controller.delete(vec![TopicRef::Name("a".into()), TopicRef::Id(Uuid::nil())]));
     assert_eq!(unknown[0].as_ref().unwrap_err(), &DeletionError::UnknownName);
     assert_eq!(unknown[1].as_ref().unwrap_err(), &DeletionError::UnknownId);
-    assert_eq!(story.borrow().len(), 4);
+    assert_eq!(calls.borrow().len(), 4);
 }
 
 /// Startup removes the leftover logs of a pending deletion, and no other logs with a deleted topic's id.
 #[test]
 fn a_deletion_stays_pending_until_all_logs_are_removed() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let delete = |name: &str| now(controller.delete(vec![TopicRef::Name(name.into())]));
     let created = now(controller.create(vec![spec("a"), spec("b"), spec("c")], false));
     let remembered = || metadata.image().pending_deletions.ids().collect::<Vec<_>>();
@@ -211,10 +211,10 @@ fn a_deletion_stays_pending_until_all_logs_are_removed() {
     assert!(delete("b")[0].is_ok());
     let b = created[1].as_ref().unwrap().id;
     assert_eq!(remembered(), [b]);
-    assert_eq!(story.borrow().last().unwrap(), "offsets of b");
+    assert_eq!(calls.borrow().last().unwrap(), "offsets of b");
     // One of the topic's logs may be in an offline directory.
     controller.shards.stuck.set(false);
-    take_away(&metadata, "c");
+    take_offline(&metadata, "c");
     assert!(delete("c")[0].is_ok());
     assert_eq!(remembered().len(), 2);
     let read = MetadataImage::sample(1, &[]).after(&snapshot::records(&metadata.image()));
@@ -224,9 +224,9 @@ fn a_deletion_stays_pending_until_all_logs_are_removed() {
 /// One change per topic would cost a synced batch and a copy of the image for each.
 #[test]
 fn all_topics_of_a_request_are_deleted_as_one_change() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let created = now(controller.create(vec![spec("a"), spec("b"), spec("c")], false));
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     let name = |name: &str| TopicRef::Name(name.into());
     let a = TopicRef::Id(created[0].as_ref().unwrap().id);
     let results = now(controller.delete(vec![name("a"), name("x"), a, name("b")]));
@@ -238,7 +238,7 @@ fn all_topics_of_a_request_are_deleted_as_one_change() {
         "offsets of a, b",
         "durable 2 (1 shown)",
     ];
-    assert_eq!(*story.borrow(), done);
+    assert_eq!(*calls.borrow(), done);
     assert_eq!(metadata.image().topics().count(), 1);
     controller.source.fails.set(true);
     assert!(matches!(now(controller.delete(vec![name("c")]))[0], Err(DeletionError::Change(_))));
@@ -249,9 +249,9 @@ fn all_topics_of_a_request_are_deleted_as_one_change() {
 /// a new topic of the same name could lose its first commits.
 #[test]
 fn a_topic_is_not_recreated_before_its_old_offsets_are_removed() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     now(controller.create(vec![spec("a")], false));
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     let closed = controller.shards.gate.try_acquire(1).unwrap();
     let mut deletion = pin!(controller.delete(vec![TopicRef::Name("a".into())]));
     let mut creation = pin!(controller.create(vec![spec("a")], false));
@@ -260,25 +260,25 @@ fn a_topic_is_not_recreated_before_its_old_offsets_are_removed() {
     drop(closed);
     assert!(poll(deletion.as_mut()).is_ready());
     assert!(poll(creation.as_mut()).is_ready());
-    assert_eq!(story.borrow()[2..5], ["offsets of a", "durable 1 (0 shown)", "durable 2 (0 shown)"]);
+    assert_eq!(calls.borrow()[2..5], ["offsets of a", "durable 1 (0 shown)", "durable 2 (0 shown)"]);
 }
 
 #[test]
 fn a_change_that_is_not_durable_is_not_visible() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     controller.source.fails.set(true);
     let results = now(controller.create(vec![spec("a")], false));
     assert_eq!(results[0].as_ref().unwrap_err().fault, CreationFault::Storage);
     // REQUEST_TIMED_OUT. Kafka has KAFKA_STORAGE_ERROR only for partitions.
     assert_eq!(results[0].as_ref().unwrap_err().code().code(), 7);
     assert_eq!(now(controller.next_producer_ids(1)).unwrap_err().code().code(), 7);
-    assert!(story.borrow().is_empty());
+    assert!(calls.borrow().is_empty());
     assert_eq!((metadata.image().topics().count(), metadata.image().next_producer_id), (0, 0));
 }
 
 #[test]
 fn the_total_partitions_of_a_request_are_bounded_before_validation() {
-    let (controller, _, story) = controller();
+    let (controller, _, calls) = controller();
     let sized = |name: &str, partitions| TopicSpec { partitions, ..spec(name) };
     let max = i32::try_from(PARTITIONS_PER_CREATION_MAX).unwrap();
     let specs = vec![sized("..", 1), sized("a", max), sized("b", max - 2), sized("c", 1), sized("c", 1)];
@@ -287,27 +287,27 @@ fn the_total_partitions_of_a_request_are_bounded_before_validation() {
         results.iter().map(|result| result.as_ref().err().map(|error| error.fault)).collect();
     let policy = Some(CreationFault::Policy);
     assert_eq!(faults, [Some(CreationFault::Name), policy, None, None, policy]);
-    assert_eq!(story.borrow().len(), 3);
+    assert_eq!(calls.borrow().len(), 3);
 }
 
 #[test]
 fn validate_only_changes_nothing() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let results = now(controller.create(vec![spec("a"), spec("..")], true));
     assert!(results[0].as_ref().unwrap().id.is_nil());
     assert_eq!(results[1].as_ref().unwrap_err().fault, CreationFault::Name);
-    assert!(story.borrow().is_empty());
+    assert!(calls.borrow().is_empty());
     assert_eq!(metadata.image().topics().count(), 0);
 }
 
 #[test]
 fn changes_are_serialized_and_each_sees_the_previous_one() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let closed = controller.source.gate.try_acquire(1).unwrap();
     let mut first = pin!(controller.create(vec![spec("a")], false));
     let mut second = pin!(controller.create(vec![spec("a"), spec("b")], false));
     assert!(poll(first.as_mut()).is_pending() && poll(second.as_mut()).is_pending());
-    assert!(story.borrow().is_empty());
+    assert!(calls.borrow().is_empty());
     drop(closed);
     let Poll::Ready(first) = poll(first.as_mut()) else { panic!("the first has its turn") };
     assert!(first[0].is_ok());
@@ -326,17 +326,17 @@ fn retention(resource: ConfigResource, value: &str) -> Alteration {
 
 #[test]
 fn a_config_change_is_durable_before_it_is_visible_and_applied_before_the_response() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     now(controller.create(vec![spec("a"), spec("b")], false));
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     let topic = |name: &str| ConfigResource::Topic(name.into());
     let results =
         now(controller.alter(vec![retention(topic("a"), "5"), retention(topic("nope"), "5")], false));
     assert!(results[0].is_ok() && results[1].is_err());
-    assert_eq!(*story.borrow(), ["durable 1 (2 shown)", "options of a (Some(5), shown: Some(Some(5)))"]);
-    story.borrow_mut().clear();
+    assert_eq!(*calls.borrow(), ["durable 1 (2 shown)", "options of a (Some(5), shown: Some(Some(5)))"]);
+    calls.borrow_mut().clear();
     assert!(now(controller.alter(vec![retention(ConfigResource::Cluster, "7")], false))[0].is_ok());
-    assert_eq!(*story.borrow(), ["durable 1 (2 shown)", "options of b (Some(7), shown: Some(Some(7)))"]);
+    assert_eq!(*calls.borrow(), ["durable 1 (2 shown)", "options of b (Some(7), shown: Some(Some(7)))"]);
     assert_eq!(metadata.image().topic("a").unwrap().config.log.retention_ms, Some(5));
     now(controller.create(vec![spec("c")], false));
     assert_eq!(metadata.image().topic("c").unwrap().config.log.retention_ms, Some(7));
@@ -357,16 +357,16 @@ fn planning_a_long_request_yields_to_other_tasks() {
 
 #[test]
 fn an_alteration_that_fails_or_is_only_validated_changes_nothing() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     now(controller.create(vec![spec("a")], false));
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     assert!(now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], true))[0].is_ok());
     controller.source.fails.set(true);
     let results = now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], false));
     assert!(matches!(results[0], Err(AlterationError::Change(_))));
     let more = Expansion { topic: "a".into(), count: 3, assignments: None };
     assert!(matches!(now(controller.expand(vec![more], false))[0], Err(ExpansionError::Change(_))));
-    assert!(story.borrow().is_empty());
+    assert!(calls.borrow().is_empty());
     let image = metadata.image();
     assert!(image.topic("a").unwrap().config.overrides.is_empty());
     assert_eq!(image.topic("a").unwrap().partitions.len(), 1);
@@ -374,14 +374,14 @@ fn an_alteration_that_fails_or_is_only_validated_changes_nothing() {
 
 #[test]
 fn new_partitions_are_stored_then_get_their_logs_and_then_become_visible() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     now(controller.create(vec![spec("a")], false));
-    story.borrow_mut().clear();
+    calls.borrow_mut().clear();
     let more = |count| Expansion { topic: "a".into(), count, assignments: None };
     assert!(now(controller.expand(vec![more(3)], true))[0].is_ok());
-    assert!(story.borrow().is_empty());
+    assert!(calls.borrow().is_empty());
     assert!(now(controller.expand(vec![more(3)], false))[0].is_ok());
-    assert_eq!(*story.borrow(), ["durable 2 (1 shown)", "logs of a (shown: true)"]);
+    assert_eq!(*calls.borrow(), ["durable 2 (1 shown)", "logs of a (shown: true)"]);
     assert_eq!(metadata.image().topic("a").unwrap().partitions.len(), 3);
     assert!(now(controller.expand(vec![more(2)], false))[0].is_err());
 }
@@ -392,7 +392,7 @@ fn new_partitions_are_stored_then_get_their_logs_and_then_become_visible() {
 fn a_partition_in_an_offline_directory_gets_no_second_log_when_its_topic_grows() {
     let (controller, metadata, _) = controller();
     now(controller.create(vec![spec("a")], false));
-    take_away(&metadata, "a");
+    take_offline(&metadata, "a");
     let more = Expansion { topic: "a".into(), count: 3, assignments: None };
     assert!(now(controller.expand(vec![more], false))[0].is_ok());
     assert_eq!(leaders(&metadata, "a"), [-1, 1, 1]);
@@ -400,17 +400,17 @@ fn a_partition_in_an_offline_directory_gets_no_second_log_when_its_topic_grows()
 
 #[test]
 fn producer_ids_come_from_durable_blocks_and_are_never_reused() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let ids: Vec<i64> = (0..200).flat_map(|_| now(controller.next_producer_ids(7)).unwrap()).collect();
     assert!(crate::bounds::PRODUCER_ID_STARTS.contains(&ids[0]), "where Kafka's are not");
     assert_eq!(ids, (ids[0]..ids[0] + 1399).collect::<Vec<_>>(), "one lease ends early, with its block");
-    assert_eq!(story.borrow().len(), 2, "two blocks");
+    assert_eq!(calls.borrow().len(), 2, "two blocks");
     assert_eq!(metadata.image().next_producer_id, ids[0] + 2 * PRODUCER_ID_BLOCK);
 }
 
 #[test]
 fn an_acl_is_stored_once_and_applies_when_it_is_durable() {
-    let (controller, metadata, story) = controller();
+    let (controller, metadata, calls) = controller();
     let binding = |user: &str| Binding {
         resource: Resource { kind: ResourceKind::Topic, pattern: PatternKind::Literal, name: "t".to_owned() },
         entry: Entry {
@@ -423,7 +423,7 @@ fn an_acl_is_stored_once_and_applies_when_it_is_durable() {
     let count = || metadata.image().acls().iter().count();
     now(controller.create_acls(vec![binding("a"), binding("b"), binding("a")])).unwrap();
     now(controller.create_acls(vec![binding("a")])).unwrap();
-    assert_eq!((count(), story.take().concat()), (2, "durable 2 (0 shown)".to_owned()));
+    assert_eq!((count(), calls.take().concat()), (2, "durable 2 (0 shown)".to_owned()));
     let all = Filter {
         kind: None,
         name: None,

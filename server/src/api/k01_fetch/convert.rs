@@ -15,7 +15,7 @@ pub(super) const FORMAT_2_FROM: i16 = 4;
 const FORMAT_1_FROM: i16 = 2;
 
 /// Converts the records that were read to message sets of `bytes_max` in total; the last message may exceed the
-/// remainder. The caller holds a [permit](crate::conversion::Conversions::turn_down).
+/// remainder. The caller holds a [permit](crate::conversion::Conversions::down_conversion_permit).
 pub(super) async fn convert_down(
     services: &Rc<DataServices>,
     version: i16,
@@ -60,8 +60,8 @@ async fn convert_one(
         follower: None,
         broker_epoch: -1,
         from_any: false,
-        near: None,
-        takes_files: false,
+        same_rack: None,
+        allows_sendfile: false,
     };
     loop {
         let batches = std::mem::take(&mut found.records.in_memory);
@@ -71,13 +71,13 @@ async fn convert_one(
             tracing::warn!(topic = ?entry.topic, partition = entry.index, "Failed to down-convert records for a consumer that uses an old message format: {what}");
             ResponseError::CorruptMessage
         })?;
-        if !set.is_empty() || !found.has_rest || found.next_offset <= onward.fetch_offset {
+        if !set.is_empty() || !found.has_more || found.next_offset <= onward.fetch_offset {
             return Ok(set);
         }
         onward.fetch_offset = found.next_offset;
-        let places = resolve(&services.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
+        let resolutions = resolve(&services.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
         let requested = std::slice::from_ref(&onward);
-        read_all(services, requested, &places, bytes_max, &reader, std::slice::from_mut(found)).await;
+        read_all(services, requested, &resolutions, bytes_max, &reader, std::slice::from_mut(found)).await;
         if let Some(error) = found.error() {
             return Err(error);
         }

@@ -84,7 +84,7 @@ pub(super) fn entries(fetch: &FetchRequest) -> Vec<Entry> {
 }
 
 /// The partition that an entry resolves to, or its error.
-pub(super) type Place = Result<PartitionId, ResponseError>;
+pub(super) type Resolved = Result<PartitionId, ResponseError>;
 
 /// Resolves every entry in the metadata. `may_read` authorizes the client for a topic name.
 pub(super) fn resolve(
@@ -92,8 +92,8 @@ pub(super) fn resolve(
     entries: &[Entry],
     version: i16,
     may_read: impl Fn(&str) -> bool,
-) -> Vec<Place> {
-    entries.iter().map(|entry| place(image, entry, version, &may_read)).collect()
+) -> Vec<Resolved> {
+    entries.iter().map(|entry| resolve_one(image, entry, version, &may_read)).collect()
 }
 
 /// Whether a topic's records are converted for clients that read older formats.
@@ -108,7 +108,7 @@ fn find<'i>(image: &'i MetadataImage, topic: &TopicKey) -> Result<&'i Arc<Topic>
     }
 }
 
-fn place(image: &MetadataImage, entry: &Entry, version: i16, may_read: impl Fn(&str) -> bool) -> Place {
+fn resolve_one(image: &MetadataImage, entry: &Entry, version: i16, may_read: impl Fn(&str) -> bool) -> Resolved {
     let check = |name: &str| match may_read(name) {
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),

@@ -34,7 +34,7 @@ use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::FetchRequest;
 
 use convert::{FORMAT_2_FROM, convert_down};
-use entry::{Entry, Place, resolve};
+use entry::{Entry, Resolved, resolve};
 use read::{Bounds, Found, Reader, may_hold, probe_all, read_all};
 pub(crate) use respond::isolation;
 use session::{Context, Visible};
@@ -47,7 +47,7 @@ use watch::Watch;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};
 use crate::authorizer::Operation;
 use crate::bounds::{
-    COLD_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
+    DECODED_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
 };
 use crate::response_memory::Reservation;
 
@@ -84,7 +84,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
     }
     request.client.affinity.note_fetch_session(context.session_id);
-    let (found, places, _reserved) = find(&services, &request, &fetch, &context.entries).await;
+    let (found, resolutions, _reserved) = find(&services, &request, &fetch, &context.entries).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
     request.client.affinity.carried(bytes);
     let is_throttled = replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.recent());
@@ -93,7 +93,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             found.error().map_or(Ok(if is_throttled { 0 } else { found.record_bytes() }), Err)
         };
         let known =
-            places.iter().zip(&found).filter_map(|(place, found)| Some((place.ok()?.topic, sent(found))));
+            resolutions.iter().zip(&found).filter_map(|(resolution, found)| Some((resolution.ok()?.topic, sent(found))));
         statistics.count_fetch(replica_id >= 0, known);
     }
     if is_throttled {
@@ -122,16 +122,16 @@ async fn find_leaders(
     found: &[Found],
 ) -> Vec<Option<CurrentLeader>> {
     // A partition that the client may not read has another error, which names no leader.
-    let places = resolve(&services.metadata.image(), entries, request.version, |_| true);
-    let failures = places.into_iter().zip(found).map(|(place, found)| place.ok().zip(found.error()));
+    let resolutions = resolve(&services.metadata.image(), entries, request.version, |_| true);
+    let failures = resolutions.into_iter().zip(found).map(|(resolution, found)| resolution.ok().zip(found.error()));
     leader_hint::find(services, &request.client.listener.name, failures.collect()).await
 }
 
 fn decode(request: &Request) -> Result<FetchRequest, RequestError> {
-    if request.frame.len() > COLD_REQUEST_BYTES_MAX {
+    if request.frame.len() > DECODED_REQUEST_BYTES_MAX {
         let bytes = request.frame.len();
         return Err(RequestError::Malformed(format!(
-            "the Fetch request has {bytes} bytes, more than the limit of {COLD_REQUEST_BYTES_MAX}"
+            "the Fetch request has {bytes} bytes, more than the limit of {DECODED_REQUEST_BYTES_MAX}"
         )));
     }
     let decoded = FetchRequest::decode(request.frame.clone(), request.body_at, request.version);
@@ -144,7 +144,7 @@ async fn find(
     request: &Request,
     fetch: &FetchRequest,
     entries: &[Entry],
-) -> (Vec<Found>, Vec<Place>, Option<Reservation>) {
+) -> (Vec<Found>, Vec<Resolved>, Option<Reservation>) {
     let deadline =
         request.received.after(Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0)));
     let bytes_min = usize::try_from(fetch.min_bytes).unwrap_or(0).min(bytes_max(services, fetch));
@@ -157,31 +157,31 @@ async fn find(
     let may_read = |topic: &str| may_follow || (!is_broker && access.allows_topic(Operation::Read, topic));
     loop {
         // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
-        let places = resolve(&services.metadata.image(), entries, request.version, may_read);
+        let resolutions = resolve(&services.metadata.image(), entries, request.version, may_read);
         if seen.is_none() {
             request
                 .client
                 .affinity
-                .note(services.id, places.iter().flatten().map(|place| services.owning_shard(*place)));
+                .note(services.id, resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)));
         }
-        let mut found = probe_all(services, entries, &places, &reader).await;
+        let mut found = probe_all(services, entries, &resolutions, &reader).await;
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
         // A watch also ends when a log closes. The bounds are unchanged then, and there is nothing more to wait for.
         let is_unchanged = seen.as_ref() == Some(&bounds);
         let is_last = is_unchanged || entries.is_empty() || has_updates(&found) || long_poll.is_over();
         if is_last || may_hold(entries, &found, bytes_min) {
-            let reserved = read_within(services, request, fetch, entries, &places, &reader, &mut found).await;
+            let reserved = read_within(services, request, fetch, entries, &resolutions, &reader, &mut found).await;
             let bytes: usize = found.iter().map(Found::record_bytes).sum();
             // Only whole batches are returned, so a read that hits a size limit counts as enough even if it
             // is slightly below `min_bytes`.
-            let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_rest);
+            let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_more);
             if is_last || is_enough || has_updates(&found) || long_poll.is_over() {
-                return (found, places, reserved);
+                return (found, resolutions, reserved);
             }
         }
         seen = Some(bounds);
         // The watch is level-triggered: an append between the probe and the watch resolves it at once.
-        let watch = Watch::start(services, &places, &found, reader.isolation);
+        let watch = Watch::start(services, &resolutions, &found, reader.isolation);
         drop(found);
         long_poll.wait(watch).await;
     }
@@ -196,15 +196,15 @@ fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> R
         follower,
         broker_epoch: fetch.replica.replica_epoch,
         from_any,
-        near: near(services, fetch.rack_id()),
-        takes_files: services.config.socket_zero_copy
+        same_rack: same_rack(services, fetch.rack_id()),
+        allows_sendfile: services.config.socket_zero_copy
             && request.version >= FORMAT_2_FROM
             && request.client.listener.security().tls.is_none(),
     }
 }
 
 /// The live brokers in a consumer's rack, if rack-aware replica selection is enabled.
-fn near(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
+fn same_rack(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
     if rack.is_empty() || !services.config.reads_nearest {
         return None;
     }
@@ -224,7 +224,7 @@ async fn read_within(
     request: &Request,
     fetch: &FetchRequest,
     entries: &[Entry],
-    places: &[Place],
+    resolutions: &[Resolved],
     reader: &Reader,
     found: &mut [Found],
 ) -> Option<Reservation> {
@@ -232,9 +232,9 @@ async fn read_within(
     let is_old = request.version < FORMAT_2_FROM;
     // The decompressed size is unknown in advance, so only a few conversions run at once, each until its result is
     // charged.
-    let _permit = if is_old { Some(services.conversions.turn_down().await) } else { None };
+    let _permit = if is_old { Some(services.conversions.down_conversion_permit().await) } else { None };
     let (bytes_max, mut reserved) = reserve(services, request, fetch, first.batch_bytes_max).await;
-    read_all(services, entries, places, bytes_max, reader, found).await;
+    read_all(services, entries, resolutions, bytes_max, reader, found).await;
     if is_old {
         convert_down(services, request.version, entries, bytes_max, found).await;
     }

@@ -16,7 +16,7 @@ use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, ReadRequest};
 use thalweg_protocol::fetch::{EpochEndOffset, Payload};
 use thalweg_runtime::{join_in_batches, scatter};
 
-use super::entry::{Entry, Place};
+use super::entry::{Entry, Resolved};
 use crate::api::DataServices;
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
@@ -39,7 +39,7 @@ pub(crate) struct Bounds {
     /// The client's log diverges from this one here. It must truncate before it continues (KIP-595).
     pub diverging: Option<EpochEndOffset>,
     /// The preferred read replica, if it is not this one (KIP-392).
-    pub nearest: Option<i32>,
+    pub preferred_replica: Option<i32>,
     /// The log's role at the time of the probe. If it changes, the fetch must be validated again.
     pub role: LogRole,
 }
@@ -68,13 +68,13 @@ pub(crate) struct Found {
     /// The offset after these records.
     pub next_offset: i64,
     /// The read stopped at a size limit, so more records are available.
-    pub has_rest: bool,
+    pub has_more: bool,
 }
 
 impl Found {
     /// A result with the probed bounds and no records yet.
     pub(crate) fn new(bounds: Result<Bounds, ResponseError>) -> Found {
-        Found { bounds, records: Records::default(), aborted: Vec::new(), next_offset: -1, has_rest: false }
+        Found { bounds, records: Records::default(), aborted: Vec::new(), next_offset: -1, has_more: false }
     }
 
     pub(crate) fn error(&self) -> Option<ResponseError> {
@@ -87,7 +87,7 @@ impl Found {
 
     /// Whether there is something to report without waiting for records.
     pub(crate) fn is_update(&self) -> bool {
-        self.bounds.as_ref().map_or(true, |bounds| bounds.diverging.is_some() || bounds.nearest.is_some())
+        self.bounds.as_ref().map_or(true, |bounds| bounds.diverging.is_some() || bounds.preferred_replica.is_some())
     }
 
     pub(crate) fn record_bytes(&self) -> usize {
@@ -106,9 +106,9 @@ pub(super) struct Reader {
     /// Whether this is a consumer that supports fetching from followers (KIP-392).
     pub from_any: bool,
     /// The brokers in the consumer's rack, if it should read from one of them.
-    pub near: Option<Arc<[i32]>>,
+    pub same_rack: Option<Arc<[i32]>>,
     /// Whether the records may be sent with sendfile.
-    pub takes_files: bool,
+    pub allows_sendfile: bool,
 }
 
 /// A probe request that is sent to the owning shard.
@@ -126,11 +126,11 @@ struct Probe {
 pub(super) async fn probe_all(
     services: &Rc<DataServices>,
     entries: &[Entry],
-    places: &[Place],
+    resolutions: &[Resolved],
     reader: &Reader,
 ) -> Vec<Found> {
-    let probes = entries.iter().zip(places).filter_map(|(entry, place)| {
-        let partition = place.ok()?;
+    let probes = entries.iter().zip(resolutions).filter_map(|(entry, resolution)| {
+        let partition = resolution.ok()?;
         let probe = Probe {
             partition,
             fetch_offset: entry.fetch_offset,
@@ -142,11 +142,11 @@ pub(super) async fn probe_all(
         Some((services.owning_shard(partition), probe))
     });
     let mut results = scatter(services, probes.collect(), probe_here).await.into_iter();
-    let mut probed = |place: &Place| match place {
+    let mut probed = |resolution: &Resolved| match resolution {
         Err(error) => Err(*error),
         Ok(_) => results.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
     };
-    places.iter().map(|place| Found::new(probed(place))).collect()
+    resolutions.iter().map(|resolution| Found::new(probed(resolution))).collect()
 }
 
 async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Result<Bounds, ResponseError>> {
@@ -154,7 +154,7 @@ async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Resul
 }
 
 fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseError> {
-    let Reader { isolation, follower, broker_epoch, from_any, near, .. } = &probe.reader;
+    let Reader { isolation, follower, broker_epoch, from_any, same_rack, .. } = &probe.reader;
     let refusal = |error| {
         if let Some(follower) = follower {
             services.replicas.record_refused_fetch(probe.partition, *follower);
@@ -177,10 +177,10 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
     let diverging = diverging?;
     let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let visible_end = log.visible_end(*isolation);
-    let near = near.as_ref().filter(|_| diverging.is_none());
-    let nearest = near
-        .and_then(|near| services.replicas.preferred_read_replica(probe.partition, near, probe.fetch_offset));
-    let mut readable = diverging.is_none() && nearest.is_none() && probe.fetch_offset < visible_end;
+    let same_rack = same_rack.as_ref().filter(|_| diverging.is_none());
+    let preferred_replica = same_rack
+        .and_then(|same_rack| services.replicas.preferred_read_replica(probe.partition, same_rack, probe.fetch_offset));
+    let mut readable = diverging.is_none() && preferred_replica.is_none() && probe.fetch_offset < visible_end;
     if let Some(follower) = follower.filter(|_| diverging.is_none()) {
         services.replicas.record_follower_fetch(
             probe.partition,
@@ -203,7 +203,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         readable,
         readable_bytes,
         diverging,
-        nearest,
+        preferred_replica,
         role: log.role(),
     })
 }
@@ -240,7 +240,7 @@ struct Read {
     request: ReadRequest,
     isolation: Isolation,
     from_any: bool,
-    takes_files: bool,
+    allows_sendfile: bool,
     follower: Option<i32>,
     current_leader_epoch: i32,
 }
@@ -261,7 +261,7 @@ struct RecordsRead {
 pub(super) async fn read_all(
     services: &Rc<DataServices>,
     entries: &[Entry],
-    places: &[Place],
+    resolutions: &[Resolved],
     bytes_max: usize,
     reader: &Reader,
     found: &mut [Found],
@@ -273,15 +273,15 @@ pub(super) async fn read_all(
     while !waiting.is_empty() && (left > 0 || !any) {
         let leased = lease(entries, waiting, left, any);
         let reads = leased.iter().filter_map(|(at, request)| {
-            let partition = places[*at].ok()?;
-            let Reader { isolation, follower, from_any, takes_files, .. } = *reader;
+            let partition = resolutions[*at].ok()?;
+            let Reader { isolation, follower, from_any, allows_sendfile, .. } = *reader;
             let current_leader_epoch = entries[*at].current_leader_epoch;
             let read = Read {
                 partition,
                 request: *request,
                 isolation,
                 from_any,
-                takes_files,
+                allows_sendfile,
                 follower,
                 current_leader_epoch,
             };
@@ -297,7 +297,7 @@ pub(super) async fn read_all(
         }
         waiting = &waiting[leased.len()..];
     }
-    waiting.iter().for_each(|at| found[*at].has_rest = true);
+    waiting.iter().for_each(|at| found[*at].has_more = true);
 }
 
 /// Distributes `left` bytes to the entries in `waiting`, from the front, and returns their read requests.
@@ -328,7 +328,7 @@ fn settle(found: &mut Found, records_read: Result<RecordsRead, ResponseError>) {
             log_start,
         }) => {
             (found.records, found.aborted) = (records, aborted);
-            (found.next_offset, found.has_rest) = (next_offset, next_offset < visible_end);
+            (found.next_offset, found.has_more) = (next_offset, next_offset < visible_end);
             if let Ok(bounds) = &mut found.bounds {
                 (bounds.high_watermark, bounds.log_start) = (high_watermark, log_start);
                 (bounds.last_stable, bounds.visible_end) = (last_stable, visible_end);
@@ -352,7 +352,7 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
         // cap is needed because the tail spans segments, and an older segment may exceed the current setting.
         read.request.max_bytes = read.request.max_bytes.min(log.options().segment_bytes as usize);
     }
-    let fetched = match read.takes_files {
+    let fetched = match read.allows_sendfile {
         true => log.fetch(read.request, read.isolation).await,
         false => log.read_isolated(read.request, read.isolation).await.map(|slice| (slice, None)),
     };
@@ -387,8 +387,8 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
 }
 
 /// The owning shard of a resolved partition.
-pub(super) fn owner(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
-    let partition = place.ok()?;
+pub(super) fn owner(services: &DataServices, resolution: &Resolved) -> Option<(ShardId, PartitionId)> {
+    let partition = resolution.ok()?;
     Some((services.owning_shard(partition), partition))
 }
 

@@ -110,7 +110,7 @@ fn partition(
             last_stable_offset: bounds.last_stable,
             log_start_offset: bounds.log_start,
             diverging_epoch: bounds.diverging,
-            preferred_read_replica: bounds.nearest.unwrap_or(-1),
+            preferred_read_replica: bounds.preferred_replica.unwrap_or(-1),
             aborted_transactions: (isolation_level == READ_COMMITTED).then_some(aborted),
             records,
             ..refused

@@ -82,8 +82,8 @@ struct Session {
     used: Monotonic,
     /// The partitions in serving order. A partition that returned records moves to the end.
     order: BTreeMap<u64, Cached>,
-    places: HashMap<Key, u64>,
-    next_place: u64,
+    positions: HashMap<Key, u64>,
+    next_position: u64,
     /// The total weight of the session's partitions.
     weight: usize,
 }
@@ -202,8 +202,8 @@ impl FetchSessions {
             epoch: next_epoch(INITIAL_EPOCH),
             used: now,
             order: BTreeMap::new(),
-            places: HashMap::new(),
-            next_place: 0,
+            positions: HashMap::new(),
+            next_position: 0,
             weight: 0,
         };
         entries.iter().for_each(|entry| session.put(entry.clone()));
@@ -237,9 +237,9 @@ impl FetchSessions {
         if !self.make_room(open.session.weight, open.session.used) {
             return;
         }
-        if let hash_map::Entry::Vacant(place) = self.sessions.borrow_mut().entry(open.id) {
+        if let hash_map::Entry::Vacant(position) = self.sessions.borrow_mut().entry(open.id) {
             self.partitions.set(self.partitions.get() + open.session.weight);
-            place.insert(open.session);
+            position.insert(open.session);
         }
     }
 
@@ -297,8 +297,8 @@ impl Session {
                 continue;
             }
             for index in topic.partitions {
-                if let Some(place) = self.places.remove(&(key.clone(), index)) {
-                    self.order.remove(&place);
+                if let Some(position) = self.positions.remove(&(key.clone(), index)) {
+                    self.order.remove(&position);
                     self.weight -= weight(&key);
                 }
             }
@@ -307,21 +307,21 @@ impl Session {
 
     fn put(&mut self, entry: Entry) {
         let key = (entry.topic.clone(), entry.index);
-        if let Some(cached) = self.places.get(&key).and_then(|place| self.order.get_mut(place)) {
+        if let Some(cached) = self.positions.get(&key).and_then(|position| self.order.get_mut(position)) {
             cached.entry = entry;
             return;
         }
         self.weight += weight(&key.0);
-        self.places.insert(key, self.next_place);
-        self.order.insert(self.next_place, Cached { entry, high_watermark: -1, log_start: -1 });
-        self.next_place += 1;
+        self.positions.insert(key, self.next_position);
+        self.order.insert(self.next_position, Cached { entry, high_watermark: -1, log_start: -1 });
+        self.next_position += 1;
     }
 
     /// Records a partition's result, and returns whether the response must include it.
     fn note(&mut self, entry: &Entry, found: &Found) -> bool {
         let key = (entry.topic.clone(), entry.index);
-        let Some(place) = self.places.get_mut(&key) else { return true };
-        let Some(cached) = self.order.get_mut(place) else { return true };
+        let Some(position) = self.positions.get_mut(&key) else { return true };
+        let Some(cached) = self.order.get_mut(position) else { return true };
         let Ok(bounds) = &found.bounds else {
             // After an error, the next response must include the partition in any case.
             cached.high_watermark = -1;
@@ -330,10 +330,10 @@ impl Session {
         let has_records = found.record_bytes() > 0;
         let changed = (cached.high_watermark, cached.log_start) != (bounds.high_watermark, bounds.log_start);
         (cached.high_watermark, cached.log_start) = (bounds.high_watermark, bounds.log_start);
-        if has_records && let Some(cached) = self.order.remove(place) {
-            *place = self.next_place;
-            self.order.insert(self.next_place, cached);
-            self.next_place += 1;
+        if has_records && let Some(cached) = self.order.remove(position) {
+            *position = self.next_position;
+            self.order.insert(self.next_position, cached);
+            self.next_position += 1;
         }
         has_records || changed || found.is_update()
     }
@@ -394,7 +394,7 @@ mod tests {
             readable: !records.is_empty(),
             readable_bytes: Some(records.len()),
             diverging: None,
-            nearest: None,
+            preferred_replica: None,
             role: Default::default(),
         };
         let in_memory = if records.is_empty() { Vec::new() } else { vec![Bytes::from_static(records)] };

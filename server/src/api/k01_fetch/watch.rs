@@ -16,7 +16,7 @@ use thalweg_engine::reactor::Task;
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_runtime::call_on;
 
-use super::entry::Place;
+use super::entry::Resolved;
 use super::read::{Found, owner};
 use crate::api::DataServices;
 
@@ -46,7 +46,7 @@ impl Watch {
     /// Watches every partition that was probed without an error, for records beyond the probed end offset.
     pub(super) fn start(
         services: &Rc<DataServices>,
-        places: &[Place],
+        resolutions: &[Resolved],
         found: &[Found],
         isolation: Isolation,
     ) -> Watch {
@@ -60,8 +60,8 @@ impl Watch {
             grown: Latch::new(),
         };
         let mut marks: HashMap<ShardId, Vec<Mark>> = HashMap::new();
-        for (place, found) in places.iter().zip(found) {
-            let (Some((owner, partition)), Ok(bounds)) = (owner(services, place), &found.bounds) else {
+        for (resolution, found) in resolutions.iter().zip(found) {
+            let (Some((owner, partition)), Ok(bounds)) = (owner(services, resolution), &found.bounds) else {
                 continue;
             };
             let mark = (partition, bounds.role, bounds.visible_end, isolation);

@@ -200,7 +200,7 @@ fn create_topics_is_validated_the_same_in_every_mode() {
             assert_topics(rig, mode, &[("a.b", 1), ("t", 2)]);
             for (row, (topics, expected)) in creations(mode).into_iter().enumerate() {
                 let request = CreateTopicsRequest::default().with_topics(topics);
-                let results = rig.ask(7, request.with_validate_only(validate_only)).topics;
+                let results = rig.call(7, request.with_validate_only(validate_only)).topics;
                 for created in results.iter().filter(|result| result.error_code == 0) {
                     let lacks_id = mode.expects(validate_only, false);
                     assert_eq!((created.topic_id.is_nil(), created.replication_factor), (lacks_id, 1));
@@ -297,7 +297,7 @@ fn create_partitions_is_validated_the_same_in_every_mode() {
             assert_topics(rig, mode, &[("__consumer_offsets", 1), ("a.b", 1), ("t", 2)]);
             for (row, (topics, expected)) in expansions(mode).into_iter().enumerate() {
                 let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(10_000);
-                let results = rig.ask(3, request.with_validate_only(validate_only)).results;
+                let results = rig.call(3, request.with_validate_only(validate_only)).results;
                 let found = results.into_iter().map(|result| (result.error_code, result.error_message));
                 check(&format!("{mode:?}, row {row}"), found.collect(), &expected);
             }
@@ -340,7 +340,7 @@ fn delete_topics_is_validated_the_same_in_every_mode() {
         ];
         for (row, (topics, expected)) in rows.into_iter().enumerate() {
             let results =
-                rig.ask(6, DeleteTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000));
+                rig.call(6, DeleteTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000));
             let found = results.responses.into_iter().map(|result| (result.error_code, result.error_message));
             check(&format!("{mode:?}, row {row}"), found.collect(), &expected);
         }
@@ -354,14 +354,14 @@ fn a_request_sees_the_result_of_the_one_before_even_without_a_timeout() {
     in_each_mode(|rig, mode| {
         let create = |name: &str| {
             let request = CreateTopicsRequest::default().with_topics(vec![topic(name, 1, 1)]);
-            rig.ask(7, request.with_timeout_ms(0)).topics[0].error_code
+            rig.call(7, request.with_timeout_ms(0)).topics[0].error_code
         };
         let expand = || {
             let request = CreatePartitionsRequest::default().with_topics(vec![more("x.y", 2, None)]);
-            rig.ask(3, request).results[0].error_code
+            rig.call(3, request).results[0].error_code
         };
         let delete = || {
-            rig.ask(6, DeleteTopicsRequest::default().with_topics(vec![by_name("x.y")])).responses[0]
+            rig.call(6, DeleteTopicsRequest::default().with_topics(vec![by_name("x.y")])).responses[0]
                 .error_code
         };
         let found = [create("x.y"), create("x_y"), expand(), expand(), delete(), delete()];
@@ -375,7 +375,7 @@ fn a_request_sees_the_result_of_the_one_before_even_without_a_timeout() {
 fn only_a_zookeeper_cluster_accepts_an_assignment_with_a_broker_that_has_never_run() {
     let create = |rig: &Rig| {
         let request = CreateTopicsRequest::default().with_topics(vec![assigned("x", &[(0, &[2, 1])])]);
-        rig.ask(7, request).topics[0].error_code
+        rig.call(7, request).topics[0].error_code
     };
     for mode in [Mode::Standalone, Mode::KRaft] {
         assert_eq!(create(&Rig::new(mode)), InvalidReplicaAssignment.code());

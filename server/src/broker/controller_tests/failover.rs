@@ -52,9 +52,9 @@ fn a_deposed_controller_changes_nothing() {
         assert!(cluster(&rig.brokers[0].lifecycle).active().is_none());
     }
     let rig = deposed();
-    let deleted = rig.ask(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")]));
+    let deleted = rig.call(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")]));
     assert_eq!(deleted.responses[0].error_code, ResponseError::NotController.code());
-    let created = rig.ask(7, CreateTopicsRequest::default().with_topics(vec![topic("u", 1, 1)]));
+    let created = rig.call(7, CreateTopicsRequest::default().with_topics(vec![topic("u", 1, 1)]));
     assert_eq!(created.topics[0].error_code, ResponseError::NotController.code());
     assert_eq!((rig.data(&path::delete_topic("t")), rig.data(&path::topic_config("u"))), (None, None));
 }

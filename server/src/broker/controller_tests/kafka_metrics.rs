@@ -106,7 +106,7 @@ fn a_broker_that_starts_or_stops_reports_only_its_state_and_its_process() {
 fn each_partition_and_each_replica_is_counted_once_in_a_cluster() {
     for mode in [Mode::ZooKeeper, Mode::KRaft] {
         let rig = Rig::with_kafka_names(mode);
-        rig.ask(7, CreateTopicsRequest::default().with_topics(vec![topic("t", 4, 2)]));
+        rig.call(7, CreateTopicsRequest::default().with_topics(vec![topic("t", 4, 2)]));
         rig.settle();
         for broker in [1, 2] {
             let found =

@@ -27,7 +27,7 @@ fn a_topic_that_the_quorum_cannot_commit_is_neither_acknowledged_nor_shown() {
     let quorum = rig.quorum.as_ref().unwrap();
     quorum.stall_commits();
     let request = CreateTopicsRequest::default().with_topics(vec![topic("t", 1, 1)]);
-    assert_eq!(rig.ask(7, request).topics[0].error_code, RequestTimedOut.code());
+    assert_eq!(rig.call(7, request).topics[0].error_code, RequestTimedOut.code());
     assert_eq!(rig.topics(), []);
     quorum.resume_commits();
     rig.settle();
@@ -55,7 +55,7 @@ fn an_image_without_this_brokers_registration_deletes_no_log() {
 fn the_first_broker_of_a_cluster_does_not_create_an_internal_topic_with_one_replica() {
     let created = |settings: &[_]| {
         let rig = Rig::with(Mode::KRaft, settings);
-        rig.ask(3, FindCoordinatorRequest::default().with_key(text("g")));
+        rig.call(3, FindCoordinatorRequest::default().with_key(text("g")));
         rig.settle();
         rig.topics().len()
     };

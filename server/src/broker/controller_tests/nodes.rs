@@ -66,12 +66,12 @@ fn a_topic_whose_deletion_waits_for_a_broker_is_neither_created_nor_expanded() {
     let rig = Rig::new(Mode::ZooKeeper);
     rig.write(&old_topic("t", &[1, 2], None));
     assert_eq!(
-        rig.ask(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")])).responses[0].error_code,
+        rig.call(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")])).responses[0].error_code,
         0
     );
-    let created = rig.ask(7, CreateTopicsRequest::default().with_topics(vec![topic("t", 1, 1)]));
+    let created = rig.call(7, CreateTopicsRequest::default().with_topics(vec![topic("t", 1, 1)]));
     assert_eq!(created.topics[0].error_message.as_deref(), Some("Topic 't' is marked for deletion."));
-    let expanded = rig.ask(3, CreatePartitionsRequest::default().with_topics(vec![more("t", 2, None)]));
+    let expanded = rig.call(3, CreatePartitionsRequest::default().with_topics(vec![more("t", 2, None)]));
     assert_eq!(expanded.results[0].error_code, ResponseError::InvalidTopicException.code());
 }
 
@@ -82,7 +82,7 @@ fn a_reassignment_plan_is_carried_out_across_a_failover_and_then_removed() {
     let entries = plan(&[("t", 0, &[2]), ("t", 1, &[1]), ("t", 2, &[2, 2]), ("unknown", 0, &[1])]);
     rig.write(&[Op::create(path::REASSIGN_PARTITIONS, entries)]);
     assert_eq!(rig.node::<PlanNode>(path::REASSIGN_PARTITIONS).partitions.len(), 1, "broker 2 is down");
-    let expanded = rig.ask(3, CreatePartitionsRequest::default().with_topics(vec![more("t", 4, None)]));
+    let expanded = rig.call(3, CreatePartitionsRequest::default().with_topics(vec![more("t", 4, None)]));
     assert_eq!(expanded.results[0].error_code, ResponseError::ReassignmentInProgress.code());
     rig.fail_over();
     rig.add_broker(Mode::ZooKeeper);
@@ -97,7 +97,7 @@ fn a_request_supersedes_a_reassignment_plan() {
     rig.write(&[Op::create(path::REASSIGN_PARTITIONS, plan(&[("t", 0, &[2])]))]);
     let cancel = ReassignablePartition::default().with_replicas(None);
     let topic = ReassignableTopic::default().with_name(TopicName(text("t"))).with_partitions(vec![cancel]);
-    let cancelled = rig.ask(0, AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]));
+    let cancelled = rig.call(0, AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]));
     assert_eq!(cancelled.responses[0].partitions[0].error_code, 0);
     rig.settle();
     assert_eq!((rig.replicas("t", 0), rig.data(path::REASSIGN_PARTITIONS)), (vec![1], None));
@@ -175,7 +175,7 @@ fn nodes_that_cannot_be_parsed_are_left_alone_and_stop_no_other_topic() {
     rig.create("t", 1);
     assert_eq!(["a", "b", "c", "t"].map(|name| rig.leader(name)), [None, Some(-1), Some(-1), Some(1)]);
     assert!(broken.iter().chain([&path::state("b", 0)]).all(|path| rig.data(path).unwrap() == b"{"));
-    let created = rig.ask(7, CreateTopicsRequest::default().with_topics(vec![topic("a", 1, 1)]));
+    let created = rig.call(7, CreateTopicsRequest::default().with_topics(vec![topic("a", 1, 1)]));
     assert_eq!(created.topics[0].error_code, ResponseError::TopicAlreadyExists.code());
     rig.write(&[Op::set(path::state("b", 0), led_by(1), -1)]);
     assert_eq!(rig.leader("b"), Some(1));
@@ -197,7 +197,7 @@ fn a_topic_too_large_for_zookeeper_is_refused_and_leaves_no_nodes() {
     let replicas: Vec<i32> = (1_000_000_000..).take(TOPIC_NODES_BYTES_MAX / 11 - 100).collect();
     let full = TopicNode::new(Uuid::from_u128(500), &[vec![2], replicas]);
     rig.write(&[Op::create(path::topic("full"), node::write(&full))]);
-    let expanded = rig.ask(3, CreatePartitionsRequest::default().with_topics(vec![more("full", 500, None)]));
+    let expanded = rig.call(3, CreatePartitionsRequest::default().with_topics(vec![more("full", 500, None)]));
     assert_eq!(expanded.results[0].error_code, ResponseError::PolicyViolation.code());
     assert!(rig.node::<TopicNode>(&path::topic("full")) == full);
 
@@ -213,7 +213,7 @@ fn a_topic_too_large_for_zookeeper_is_refused_and_leaves_no_nodes() {
     ];
     let config = |key| CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(&padded)));
     let large = topic("large", 1, 1).with_configs(keys.map(config).to_vec());
-    let created = rig.ask(7, CreateTopicsRequest::default().with_topics(vec![large])).topics.remove(0);
+    let created = rig.call(7, CreateTopicsRequest::default().with_topics(vec![large])).topics.remove(0);
     assert_eq!(created.error_code, ResponseError::PolicyViolation.code());
     assert_eq!((rig.data(&path::topic("large")), rig.data(&path::topic_config("large"))), (None, None));
 }

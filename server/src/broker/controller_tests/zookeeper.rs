@@ -56,14 +56,14 @@ impl Rig {
         isr: &[i32],
     ) -> i16 {
         let new_isr = isr.to_vec();
-        let asked = PartitionAlteration {
+        let requested = PartitionAlteration {
             index: 0,
             leader_epoch,
             new_isr,
             leader_recovery_state: 0,
             partition_epoch,
         };
-        let topics = vec![TopicAlteration { name: "t".to_owned(), partitions: vec![asked] }];
+        let topics = vec![TopicAlteration { name: "t".to_owned(), partitions: vec![requested] }];
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch, topics };
         self.connected(async move |mut peer| peer.request(&request).await.unwrap().error_code)
     }

@@ -96,7 +96,7 @@ impl Rig {
     }
 
     /// Sends a request on a new connection.
-    async fn ask<R: Request>(&self, version: i16, request: R) -> R::Response {
+    async fn call<R: Request>(&self, version: i16, request: R) -> R::Response {
         self.connect().await.client_request(R::KEY, version, &request).await.unwrap()
     }
 
@@ -108,13 +108,13 @@ impl Rig {
         let topic = CreatableTopic::default().with_name(TopicName(name.into())).with_num_partitions(1);
         let topic = topic.with_replication_factor(1).with_configs(Vec::from_iter(durability.map(config)));
         let (rig, request) = (Rc::clone(self), CreateTopicsRequest::default().with_topics(vec![topic]));
-        self.io.spawn("client", async move { rig.ask(7, request).await.topics[0].error_code })
+        self.io.spawn("client", async move { rig.call(7, request).await.topics[0].error_code })
     }
 
     /// Requests a topic's metadata, with automatic creation allowed.
     async fn metadata(&self, name: &'static str) -> MetadataResponse {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(name.into())));
-        self.ask(12, MetadataRequest::default().with_topics(Some(vec![topic]))).await
+        self.call(12, MetadataRequest::default().with_topics(Some(vec![topic]))).await
     }
 
     /// The output of `work`, and the whole seconds of virtual time that it took.

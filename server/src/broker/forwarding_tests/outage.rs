@@ -67,7 +67,7 @@ fn a_slow_request_does_not_delay_the_next() {
         let topic = TopicData::default().with_topic_name(TopicName("__cluster_metadata".into()));
         let request = DescribeQuorumRequest::default()
             .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
-        let (quorum, seconds) = rig.timed(rig.ask(2, request)).await;
+        let (quorum, seconds) = rig.timed(rig.call(2, request)).await;
         assert_eq!((quorum.topics[0].partitions[0].leader_id.0, seconds), (7, 0));
         rig.quorum.resume_commits();
         assert_eq!(slow.await, 0);

@@ -19,7 +19,7 @@ fn api_versions() -> ApiVersionsRequest {
 #[test]
 fn a_forwarded_api_has_only_the_versions_that_the_controller_has_too() {
     run(async |rig| {
-        let apis = rig.ask(4, api_versions()).await.api_keys;
+        let apis = rig.call(4, api_versions()).await.api_keys;
         let range =
             |key| apis.iter().find(|api| api.api_key == key).map(|api| (api.min_version, api.max_version));
         assert_eq!([19, 55, 0].map(range), [Some((2, 7)), Some((0, 2)), Some((0, 13))]);
@@ -45,7 +45,7 @@ fn an_api_that_is_not_advertised_closes_the_connection() {
         );
     });
     crate::broker::rig::run(&[], async |rig| {
-        rig.tell_metadata(1, &[]).await;
+        rig.send_metadata(1, &[]).await;
         let request = DescribeQuorumRequest::default();
         assert!(rig.connect().await.client_request::<DescribeQuorumResponse>(55, 0, &request).await.is_err());
     });
@@ -54,7 +54,7 @@ fn an_api_that_is_not_advertised_closes_the_connection() {
 #[test]
 fn api_versions_has_the_clusters_levels_and_hides_ranges_from_level_0_below_version_4() {
     run(async |rig| {
-        let response = rig.ask(3, api_versions()).await;
+        let response = rig.call(3, api_versions()).await;
         let levels = response
             .finalized_features
             .iter()
@@ -64,7 +64,7 @@ fn api_versions_has_the_clusters_levels_and_hides_ranges_from_level_0_below_vers
         let ranges: Vec<_> =
             response.supported_features.iter().map(|one| (&*one.name, one.min_version)).collect();
         assert_eq!(ranges, [("metadata.version", 21)]);
-        assert_eq!(rig.ask(4, api_versions()).await.supported_features.len(), 7);
+        assert_eq!(rig.call(4, api_versions()).await.supported_features.len(), 7);
     });
 }
 
@@ -87,7 +87,7 @@ fn a_fenced_broker_is_listed_only_on_request_and_does_not_name_itself_as_the_con
         rig.quorum.stall_commits();
         for (with_fenced, listed) in [(false, &[(0, false)][..]), (true, &[(0, false), (1, true)])] {
             let cluster =
-                rig.ask(2, DescribeClusterRequest::default().with_include_fenced_brokers(with_fenced)).await;
+                rig.call(2, DescribeClusterRequest::default().with_include_fenced_brokers(with_fenced)).await;
             let brokers: Vec<_> =
                 cluster.brokers.iter().map(|broker| (broker.broker_id.0, broker.is_fenced)).collect();
             assert_eq!((&brokers[..], cluster.controller_id.0), (listed, 0));
@@ -111,7 +111,7 @@ fn describe_topic_partitions_has_the_eligible_leader_replicas() {
         rig.quorum.write(vec![change.into()]);
         rig.pause(1).await;
         let partition =
-            rig.ask(0, DescribeTopicPartitionsRequest::default()).await.topics.remove(0).partitions.remove(0);
+            rig.call(0, DescribeTopicPartitionsRequest::default()).await.topics.remove(0).partitions.remove(0);
         assert_eq!(partition.eligible_leader_replicas, Some(vec![BrokerId(2)]));
         assert_eq!(partition.last_known_elr, Some(vec![BrokerId(3)]));
     });

@@ -189,14 +189,14 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
     }
 
     /// Sends ListOffsets, and returns the offset and its leader epoch.
-    pub(super) async fn list_offsets(&self, asked: ListOffsets) -> Outcome<(i64, i32)> {
-        let partition = ListOffsetsPartition::default().with_timestamp(asked.timestamp);
-        let partitions = vec![partition.with_current_leader_epoch(asked.leader_epoch)];
+    pub(super) async fn list_offsets(&self, requested: ListOffsets) -> Outcome<(i64, i32)> {
+        let partition = ListOffsetsPartition::default().with_timestamp(requested.timestamp);
+        let partitions = vec![partition.with_current_leader_epoch(requested.leader_epoch)];
         let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(asked.replica))
-            .with_isolation_level(asked.read_committed.into())
+            .with_replica_id(BrokerId(requested.replica))
+            .with_isolation_level(requested.read_committed.into())
             .with_topics(vec![ListOffsetsTopic::default().with_name(name()).with_partitions(partitions)]);
-        let found = self.call(asked.version, &request).await.topics.remove(0).partitions.remove(0);
+        let found = self.call(requested.version, &request).await.topics.remove(0).partitions.remove(0);
         outcome(found.error_code).map(|()| (found.offset, found.leader_epoch))
     }
 

@@ -122,8 +122,8 @@ fn beyond_the_limit_unhealthy_partitions_keep_their_series_and_sums_stay_right()
     run_with(setup, async |broker| {
         let other = ("other", 6, 3);
         broker.store(other, "");
-        broker.tell_metadata(1, &[other]).await;
-        broker.tell_roles(1, other).await;
+        broker.send_metadata(1, &[other]).await;
+        broker.send_roles(1, other).await;
         broker.assign(leader(5, &[1, 2, 3])).await;
         broker.assign(LeaderAndIsrPartition { index: 1, ..leader(5, &[1, 2]) }).await;
         let other_log = broker.shard.metadata.image().partition("other", 0).unwrap();
@@ -157,8 +157,8 @@ fn a_topic_name_is_escaped_in_a_label_value() {
     run(async |broker| {
         let topic = ("a\"} 1\nb\\", 6, 1);
         broker.store(topic, "");
-        broker.tell_metadata(1, &[topic]).await;
-        broker.tell_roles(1, topic).await;
+        broker.send_metadata(1, &[topic]).await;
+        broker.send_roles(1, topic).await;
         assert_eq!(broker.scrape().await.get(r#"log_size{topic="a\"} 1\nb\\",partition="0"}"#), Some(0));
     });
 }
@@ -173,8 +173,8 @@ fn beyond_the_limit_a_topic_that_refuses_every_write_keeps_its_series() {
     run_with(setup, async |broker| {
         let other = ("other", 6, 3);
         broker.store(other, "");
-        broker.tell_metadata(1, &[other]).await;
-        broker.tell_roles(1, other).await;
+        broker.send_metadata(1, &[other]).await;
+        broker.send_roles(1, other).await;
         broker.assign(leader(5, &[1])).await;
         let other_log = broker.shard.metadata.image().partition("other", 0).unwrap();
         broker.shard.storage.log(other_log).unwrap().append(batch(0, -1).into()).await.unwrap();

@@ -83,7 +83,7 @@ fn a_request_that_turns_stale_while_it_waits_for_zookeeper_creates_no_log() {
     run(async |broker| {
         let topic = ("late", 9, 1);
         broker.store(topic, "");
-        broker.cut_zookeeper(2);
+        broker.disconnect_zookeeper(2);
         let request = broker.roles(1, topic);
         let waiting =
             broker.start_waiting(async move |broker| broker.send_leader_and_isr(&request).await).await;

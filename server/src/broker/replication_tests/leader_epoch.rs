@@ -9,7 +9,7 @@ use super::client::{CONSUMER, Fetch, LATEST, ListOffsets, batches};
 use super::fixture::{Fixture, Outcome, follower, leader, run};
 
 /// Each request that has a current leader epoch: its name, whether a follower serves it, and the outcome.
-async fn ask_all(broker: &Fixture, leader_epoch: i32) -> [(&'static str, bool, Outcome); 7] {
+async fn request_all(broker: &Fixture, leader_epoch: i32) -> [(&'static str, bool, Outcome); 7] {
     let fetch = async |replica, version| {
         broker.fetch(Fetch { version, leader_epoch, ..Fetch::by(replica, 0) }).await.map(drop)
     };
@@ -36,7 +36,7 @@ fn the_current_leader_epoch_is_checked_first_and_then_the_role() {
             for (epoch, checked) in
                 [(-1, Ok(())), (5, Ok(())), (4, Err(FencedLeaderEpoch)), (6, Err(UnknownLeaderEpoch))]
             {
-                for (request, any_replica, outcome) in ask_all(&broker, epoch).await {
+                for (request, any_replica, outcome) in request_all(&broker, epoch).await {
                     let served = if leads || any_replica { Ok(()) } else { Err(NotLeaderOrFollower) };
                     assert_eq!(outcome, checked.and(served), "{request} in epoch {epoch}, leads: {leads}");
                 }

@@ -9,8 +9,8 @@ use super::client::{CONSUMER, EARLIEST, LATEST, ListOffsets};
 use super::fixture::{Fixture, Outcome, TOPIC, follower, leader, outcome, run};
 use super::mock::TIMESTAMP;
 
-async fn offset(broker: &Fixture, asked: ListOffsets) -> Outcome<i64> {
-    broker.list_offsets(asked).await.map(|(offset, _)| offset)
+async fn offset(broker: &Fixture, requested: ListOffsets) -> Outcome<i64> {
+    broker.list_offsets(requested).await.map(|(offset, _)| offset)
 }
 
 #[test]
@@ -28,12 +28,12 @@ fn the_latest_offset_depends_on_the_isolation_level_and_the_replica_id() {
             (2, true, 4),
             (DEBUGGING_REPLICA, true, 4),
         ] {
-            let asked = ListOffsets { read_committed, ..ListOffsets::by(replica, LATEST) };
-            assert_eq!(offset(&broker, asked).await, Ok(expected), "{asked:?}");
+            let requested = ListOffsets { read_committed, ..ListOffsets::by(replica, LATEST) };
+            assert_eq!(offset(&broker, requested).await, Ok(expected), "{requested:?}");
             assert_eq!(
-                offset(&broker, ListOffsets { timestamp: EARLIEST, ..asked }).await,
+                offset(&broker, ListOffsets { timestamp: EARLIEST, ..requested }).await,
                 Ok(0),
-                "{asked:?}"
+                "{requested:?}"
             );
         }
     });
@@ -96,12 +96,12 @@ fn a_new_leader_withholds_offsets_from_consumers_until_its_high_watermark_has_ca
             (ListOffsets::by(3, LATEST), Ok(4), 4),
         ];
         broker.replicate(3, 3).await;
-        for (asked, before, _) in cases {
-            assert_eq!(offset(&broker, asked).await, before, "{asked:?}");
+        for (requested, before, _) in cases {
+            assert_eq!(offset(&broker, requested).await, before, "{requested:?}");
         }
         broker.replicate(3, 4).await;
-        for (asked, _, after) in cases {
-            assert_eq!(offset(&broker, asked).await, Ok(after), "{asked:?}");
+        for (requested, _, after) in cases {
+            assert_eq!(offset(&broker, requested).await, Ok(after), "{requested:?}");
         }
     });
 }

@@ -26,7 +26,7 @@ pub(super) async fn coordinate(broker: &Fixture, settings: &str) {
     let request = broker.metadata(1, &[TOPIC, TRANSACTIONS]);
     assert_eq!(broker.connect().await.request(&request).await.unwrap().error_code, 0);
     broker.update_metadata(&leader(0, &[1])).await;
-    broker.tell_roles(1, TRANSACTIONS).await;
+    broker.send_roles(1, TRANSACTIONS).await;
 }
 
 /// Makes the broker lead both partitions. Partition 0 has one in-sync replica but needs two; partition 1 has two.

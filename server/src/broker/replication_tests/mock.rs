@@ -120,10 +120,10 @@ impl MockLog {
         self.epochs.len() as i64
     }
 
-    fn fetch(&mut self, asked: &FetchPartition) -> PartitionData {
-        self.fetches.push(asked.clone());
-        let data = PartitionData::default().with_partition_index(asked.partition);
-        let (offset, last_epoch) = (asked.fetch_offset, asked.last_fetched_epoch);
+    fn fetch(&mut self, requested: &FetchPartition) -> PartitionData {
+        self.fetches.push(requested.clone());
+        let data = PartitionData::default().with_partition_index(requested.partition);
+        let (offset, last_epoch) = (requested.fetch_offset, requested.last_fetched_epoch);
         let epoch_end = self.epochs.partition_point(|epoch| *epoch <= last_epoch);
         let epoch = epoch_end.checked_sub(1).map_or(last_epoch, |last| self.epochs[last]);
         let diverges =
@@ -213,8 +213,8 @@ impl MockLeader {
         if self.is_under_load.get() {
             self.logs.borrow_mut().iter_mut().for_each(|log| log.epochs.push(0));
         }
-        let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut partitions: Vec<_> = asked.map(|asked| self.log(asked.partition).fetch(asked)).collect();
+        let requested = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut partitions: Vec<_> = requested.map(|requested| self.log(requested.partition).fetch(requested)).collect();
         let has_records =
             |data: &PartitionData| data.records.as_ref().is_some_and(|records| !records.is_empty());
         if self.serves_one_partition.get() {
@@ -233,12 +233,12 @@ impl MockLeader {
     }
 
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
-        let partitions = request.topics[0].partitions.iter().map(|asked| {
-            let log = self.log(asked.partition_index);
-            let found = ListOffsetsPartitionResponse::default().with_partition_index(asked.partition_index);
+        let partitions = request.topics[0].partitions.iter().map(|requested| {
+            let log = self.log(requested.partition_index);
+            let found = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
             match log.list_offsets_error {
                 Some(error) => found.with_error_code(error.code()),
-                None => found.with_offset(if asked.timestamp == -1 { log.end() } else { log.start }),
+                None => found.with_offset(if requested.timestamp == -1 { log.end() } else { log.start }),
             }
         });
         let topic = ListOffsetsTopicResponse::default().with_name(request.topics[0].name.clone());
@@ -330,15 +330,15 @@ impl Proposal {
 
     /// Sends the response. `of_partitions` is the error code of each partition; None omits the partitions.
     pub(super) fn respond(self, error_code: i16, of_partitions: Option<i16>) {
-        let partitions = self.partitions().iter().filter_map(|asked| {
+        let partitions = self.partitions().iter().filter_map(|requested| {
             Some(AlteredPartition {
-                index: asked.index,
+                index: requested.index,
                 error_code: of_partitions?,
                 leader: 1,
-                leader_epoch: asked.leader_epoch,
-                isr: asked.new_isr.clone(),
+                leader_epoch: requested.leader_epoch,
+                isr: requested.new_isr.clone(),
                 leader_recovery_state: 0,
-                partition_epoch: asked.partition_epoch + 1,
+                partition_epoch: requested.partition_epoch + 1,
             })
         });
         let topics = vec![AlteredTopic { name: TOPIC.0.to_owned(), partitions: partitions.collect() }];

@@ -29,8 +29,8 @@ impl Fixture {
     /// Broker 2 leads both partitions, with 100 records each. The group has consumed 10 and 20 of them.
     async fn coordinate(&self) {
         self.store(OFFSETS, "");
-        self.tell_metadata(1, &[OFFSETS]).await;
-        self.tell_roles(1, OFFSETS).await;
+        self.send_metadata(1, &[OFFSETS]).await;
+        self.send_roles(1, OFFSETS).await;
         self.update_metadata(&LeaderAndIsrPartition { replicas: vec![2], isr: vec![2], ..follower(3) }).await;
         self.produce_up_to(100);
         self.commit(0, 10).await;
@@ -78,7 +78,7 @@ fn the_lag_covers_partitions_without_a_local_replica_in_one_request_per_leader()
         let requests = broker.leader.offset_requests.take();
         let [request] = requests.as_slice() else { panic!("{requests:?}") };
         let epochs: Vec<i32> =
-            request.topics[0].partitions.iter().map(|asked| asked.current_leader_epoch).collect();
+            request.topics[0].partitions.iter().map(|requested| requested.current_leader_epoch).collect();
         assert_eq!((request.replica_id.0, request.isolation_level, epochs), (-1, 0, vec![3, 3]));
         for end in [200, 300] {
             broker.pause(60 - ROUND).await;

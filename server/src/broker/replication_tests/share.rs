@@ -25,7 +25,7 @@ async fn start(fixture: &Fixture) -> Member {
     (dead_letters.leader, dead_letters.isr, dead_letters.replicas) = (2, vec![2], vec![2]);
     assert_eq!(fixture.connect().await.request(&request).await.unwrap().error_code, 0);
     fixture.update_metadata(&leader(0, &[1])).await;
-    fixture.tell_roles(1, STATE).await;
+    fixture.send_roles(1, STATE).await;
     fixture.assign(leader(0, &[1])).await;
     fixture.append(3).await;
     fixture.shard.metadata.allow_features(true);

@@ -73,11 +73,11 @@ pub(super) async fn measure(peers: &Peers<'_>, previous: &Measurements) -> Measu
     let at = io.now();
     let plan = plan(io, &image, group::positions(&peers.surveyor.groups).await.groups).await;
     let requests =
-        plan.by_leader.iter().map(|(leader, partitions)| ask_leader(peers, &image, *leader, partitions));
+        plan.by_leader.iter().map(|(leader, partitions)| query_leader(peers, &image, *leader, partitions));
     let ends: BTreeMap<i32, _> =
         plan.by_leader.keys().copied().zip(join_all(requests.collect()).await).collect();
     let end_of = |id: PartitionId| ends.get(&image.topic_by_id(id.topic)?.state(id.index)?.leader)?.get(&id);
-    let (mut measurements, mut turn) = (Measurements::new(), Turn::default());
+    let (mut measurements, mut turn) = (Measurements::new(), YieldCounter::default());
     for (group, commits) in plan.commits {
         let (before, mut now) = (previous.get(&group), HashMap::with_capacity(commits.len()));
         for (id, committed) in commits {
@@ -91,7 +91,7 @@ pub(super) async fn measure(peers: &Peers<'_>, previous: &Measurements) -> Measu
 }
 
 async fn plan(io: &Io, image: &MetadataImage, groups: Vec<group::Position>) -> Plan {
-    let (mut plan, mut turn) = (Plan::default(), Turn::default());
+    let (mut plan, mut turn) = (Plan::default(), YieldCounter::default());
     for group in groups {
         let mut commits = Vec::new();
         for (topic, index, offset) in group.offsets {
@@ -111,7 +111,7 @@ async fn plan(io: &Io, image: &MetadataImage, groups: Vec<group::Position>) -> P
 }
 
 /// The high watermarks that `leader` reports. The first request that fails ends the round for that leader.
-async fn ask_leader(
+async fn query_leader(
     peers: &Peers<'_>,
     image: &MetadataImage,
     leader: i32,
@@ -185,9 +185,9 @@ fn warn_if_denied(io: &Io, leader: i32, response: &ListOffsetsResponse) {
 
 /// Counts the steps of a long loop, and lets the shard's other tasks run in between.
 #[derive(Default)]
-struct Turn(usize);
+struct YieldCounter(usize);
 
-impl Turn {
+impl YieldCounter {
     async fn step(&mut self, io: &Io) {
         self.0 += 1;
         if self.0.is_multiple_of(SURVEY_PARTITIONS_PER_TURN) {

@@ -16,7 +16,7 @@ use thalweg_security::trust::TrustStore;
 
 use super::Refusal;
 use super::key::{self, Key};
-use crate::bounds::TOKEN_KEYS_READ_EVERY_MIN;
+use crate::bounds::TOKEN_KEYS_RELOAD_INTERVAL_MIN;
 
 /// Why a listener's keys could not be loaded.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -30,7 +30,7 @@ pub(crate) struct KeyRing {
     listener: String,
     keys: ArcSwap<Vec<Key>>,
     /// Triggers a reload of the keys.
-    wanted: SyncSender<()>,
+    reload: SyncSender<()>,
 }
 
 impl KeyRing {
@@ -51,13 +51,13 @@ impl KeyRing {
             return Err(format!("the key set {NO_KEYS}"));
         }
         let keys = ArcSwap::from_pointee(keys);
-        let (wanted, asked) = sync_channel(1);
-        let ring = Arc::new(KeyRing { listener: listener.to_owned(), keys, wanted });
+        let (reload, reload_requests) = sync_channel(1);
+        let ring = Arc::new(KeyRing { listener: listener.to_owned(), keys, reload });
         let weak = Arc::downgrade(&ring);
-        let keep = move || keep(&weak, &source, &asked);
+        let reload_periodically = move || reload_periodically(&weak, &source, &reload_requests);
         thread::Builder::new()
             .name("token keys".to_owned())
-            .spawn(keep)
+            .spawn(reload_periodically)
             .map_err(|error| thalweg_engine::reactor::explain_thread_failure(error).to_string())?;
         Ok(ring)
     }
@@ -74,7 +74,7 @@ impl KeyRing {
         let mut fitting = keys.iter().filter(|key| key.is_for(token)).peekable();
         if fitting.peek().is_none() {
             // Request a reload. If one is pending already, it will load the new keys.
-            let _is_asked = self.wanted.try_send(());
+            let _is_requested = self.reload.try_send(());
             return Err(
                 "no key from sasl.oauthbearer.jwks.endpoint.url matches the token's key id and algorithm (kid, alg)".into()
             );
@@ -89,9 +89,9 @@ impl KeyRing {
 const NO_KEYS: &str = "contains no RSA, P-256 or P-384 public key for signatures";
 
 /// Reloads the keys periodically and on request, until the ring is dropped.
-fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
-    while !matches!(asked.recv_timeout(source.refresh), Err(RecvTimeoutError::Disconnected)) {
-        let read = persist(source);
+fn reload_periodically(ring: &Weak<KeyRing>, source: &KeySource, reload_requests: &Receiver<()>) {
+    while !matches!(reload_requests.recv_timeout(source.refresh), Err(RecvTimeoutError::Disconnected)) {
+        let read = read_with_retries(source);
         let Some(ring) = ring.upgrade() else { return };
         match read {
             Ok(keys) => {
@@ -112,12 +112,12 @@ fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
         }
         drop(ring);
         // Rate-limits reloads, because any client can name an unknown key.
-        thread::sleep(TOKEN_KEYS_READ_EVERY_MIN);
+        thread::sleep(TOKEN_KEYS_RELOAD_INTERVAL_MIN);
     }
 }
 
 /// Reads the keys, retrying for as long as Kafka does.
-fn persist(source: &KeySource) -> Result<Vec<Key>, String> {
+fn read_with_retries(source: &KeySource) -> Result<Vec<Key>, String> {
     let (began, mut rest) = (Instant::now(), source.retry_backoff);
     loop {
         let read = read(source);
@@ -192,7 +192,7 @@ mod tests {
         };
         let ring = KeyRing::open("A", source.clone()).unwrap();
         std::fs::write(file.path(), r#"{"keys":[]}"#).unwrap();
-        ring.wanted.send(()).unwrap();
+        ring.reload.send(()).unwrap();
         let began = Instant::now();
         while !ring.keys.load().is_empty() {
             assert!(began.elapsed() < Duration::from_secs(20), "the key stays");

@@ -43,7 +43,7 @@ pub(crate) struct Refusal {
 
 impl Refusal {
     /// The error message for the client, in Kafka's format.
-    pub(crate) fn answer(&self) -> String {
+    pub(crate) fn server_message(&self) -> String {
         match &self.scope {
             Some(scope) => format!("{{\"status\":\"insufficient_scope\", \"scope\":\"{scope}\"}}"),
             None => "{\"status\":\"invalid_token\"}".to_owned(),
@@ -125,17 +125,17 @@ const A_KEY: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","x":"axfR8uEsQkf4vOblY
 mod tests {
     use super::*;
 
-    fn told(refusal: Refusal) -> serde_json::Value {
-        serde_json::from_str(&refusal.answer()).unwrap()
+    fn error_json(refusal: Refusal) -> serde_json::Value {
+        serde_json::from_str(&refusal.server_message()).unwrap()
     }
 
     #[test]
     fn the_error_for_the_client_is_json_without_the_reason() {
         assert!(key::parse_set(A_KEY).is_ok());
-        assert_eq!(told("it was signed by eve".into()), serde_json::json!({"status": "invalid_token"}));
+        assert_eq!(error_json("it was signed by eve".into()), serde_json::json!({"status": "invalid_token"}));
         let lacks = Refusal { scope: Some("[read, write]".to_owned()), .."".into() };
         assert_eq!(
-            told(lacks),
+            error_json(lacks),
             serde_json::json!({"status": "insufficient_scope", "scope": "[read, write]"})
         );
     }

@@ -107,7 +107,7 @@ mod tests {
     }
 
     /// Validates a token at second 1000. `claims` override those of a valid token.
-    fn judged(rules: &SignedRules, claims: Value) -> Result<TokenIdentity, Refusal> {
+    fn validated(rules: &SignedRules, claims: Value) -> Result<TokenIdentity, Refusal> {
         let mut all = json!({"sub": "al", "iat": 900, "exp": 1100});
         all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
         let token = written(&json!({"alg": "RS256"}), &all) + ".";
@@ -117,12 +117,12 @@ mod tests {
     #[test]
     fn only_a_currently_valid_token_is_accepted() {
         let any = rules(&[], None);
-        assert_eq!(judged(&any, json!({})), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 }));
-        assert!(judged(&any, json!({"exp": 971, "nbf": 1030})).is_err(), "it ends before it begins");
+        assert_eq!(validated(&any, json!({})), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 }));
+        assert!(validated(&any, json!({"exp": 971, "nbf": 1030})).is_err(), "it ends before it begins");
         for good in
             [json!({"exp": 971}), json!({"nbf": 1030}), json!({"scope": "a b"}), json!({"scope": ["a", "b"]})]
         {
-            assert!(judged(&any, good.clone()).is_ok(), "{good}");
+            assert!(validated(&any, good.clone()).is_ok(), "{good}");
         }
         for wrong in [
             json!({"exp": 970}),
@@ -136,14 +136,14 @@ mod tests {
             json!({"scope": ["a", "a "]}),
             json!({"scope": ""}),
         ] {
-            assert!(judged(&any, wrong.clone()).is_err(), "{wrong}");
+            assert!(validated(&any, wrong.clone()).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn any_audience_is_accepted_only_on_request_and_where_none_is_expected() {
         let accepts = |audiences, allows_any_audience| {
-            judged(&SignedRules { allows_any_audience, ..rules(audiences, None) }, json!({"aud": "b"}))
+            validated(&SignedRules { allows_any_audience, ..rules(audiences, None) }, json!({"aud": "b"}))
                 .is_ok()
         };
         assert_eq!([accepts(&[], true), accepts(&[], false), accepts(&["a"], true)], [true, false, false]);
@@ -153,22 +153,22 @@ mod tests {
     fn only_a_token_intended_for_this_broker_is_accepted() {
         let (any, ours, theirs) = (rules(&[], None), rules(&["kafka", "logs"], None), rules(&[], Some("us")));
         assert!(
-            judged(&ours, json!({"aud": ["web", "kafka"]})).is_ok()
-                && judged(&ours, json!({"aud": "logs"})).is_ok()
+            validated(&ours, json!({"aud": ["web", "kafka"]})).is_ok()
+                && validated(&ours, json!({"aud": "logs"})).is_ok()
         );
         for wrong in [json!({}), json!({"aud": "web"}), json!({"aud": []}), json!({"aud": 1})] {
-            assert!(judged(&ours, wrong.clone()).is_err(), "{wrong}");
+            assert!(validated(&ours, wrong.clone()).is_err(), "{wrong}");
         }
-        assert!(judged(&any, json!({"aud": "kafka"})).is_err(), "nobody is expected");
-        assert!(judged(&theirs, json!({"iss": "us"})).is_ok());
-        assert!(judged(&theirs, json!({})).is_err() && judged(&theirs, json!({"iss": "them"})).is_err());
+        assert!(validated(&any, json!({"aud": "kafka"})).is_err(), "nobody is expected");
+        assert!(validated(&theirs, json!({"iss": "us"})).is_ok());
+        assert!(validated(&theirs, json!({})).is_err() && validated(&theirs, json!({"iss": "them"})).is_err());
     }
 
     #[test]
     fn another_claim_may_name_the_principal() {
         let rules = SignedRules { principal: "client_id".to_owned(), ..rules(&[], None) };
-        assert_eq!(judged(&rules, json!({"client_id": " app"})).unwrap().user, "app");
-        assert!(judged(&rules, json!({})).is_err());
-        assert!(judged(&rules, json!({"client_id": "app", "sub": null})).is_err());
+        assert_eq!(validated(&rules, json!({"client_id": " app"})).unwrap().user, "app");
+        assert!(validated(&rules, json!({})).is_err());
+        assert!(validated(&rules, json!({"client_id": "app", "sub": null})).is_err());
     }
 }

@@ -59,7 +59,7 @@ mod tests {
 
     const NOW_MS: i64 = 1_000_000;
 
-    fn judge_with(scopes: &[&str], claims: &Value) -> Result<TokenIdentity, String> {
+    fn validate_with(scopes: &[&str], claims: &Value) -> Result<TokenIdentity, String> {
         let rules = UnsecuredRules {
             principal: "sub".to_owned(),
             scope: "scope".to_owned(),
@@ -67,14 +67,14 @@ mod tests {
             clock_skew: Duration::from_secs(2),
         };
         let token = written(&json!({"alg": "none"}), claims) + ".";
-        validate(&Token::parse(&token).ok().unwrap(), &rules, NOW_MS).map_err(|refusal| refusal.answer())
+        validate(&Token::parse(&token).ok().unwrap(), &rules, NOW_MS).map_err(|refusal| refusal.server_message())
     }
 
     const INVALID: &str = r#"{"status":"invalid_token"}"#;
 
     #[test]
     fn time_claims_are_validated_as_in_kafka() {
-        let until = |exp: f64, iat: f64| judge_with(&[], &json!({"sub": "al", "exp": exp, "iat": iat}));
+        let until = |exp: f64, iat: f64| validate_with(&[], &json!({"sub": "al", "exp": exp, "iat": iat}));
         assert_eq!(until(1001.5, 999.0), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_001_500 }));
         assert!(until(998.1, 990.0).is_ok(), "within the skew of the clocks");
         for (exp, iat) in [(998.0, 990.0), (2000.0, 1002.1), (1001.0, 1001.0)] {
@@ -84,12 +84,12 @@ mod tests {
 
     #[test]
     fn the_error_names_the_missing_scope() {
-        let judged =
-            |scope: Value| judge_with(&["a", "b"], &json!({"sub": "al", "exp": 2000, "scope": scope}));
-        assert!(judged(json!(["b", " a", "c"])).is_ok());
+        let validated =
+            |scope: Value| validate_with(&["a", "b"], &json!({"sub": "al", "exp": 2000, "scope": scope}));
+        assert!(validated(json!(["b", " a", "c"])).is_ok());
         let lacks = Err(r#"{"status":"insufficient_scope", "scope":"[a, b]"}"#.to_owned());
-        assert_eq!(judged(json!(["a"])), lacks);
-        assert_eq!(judged(json!("a b")), lacks, "a text is one scope");
+        assert_eq!(validated(json!(["a"])), lacks);
+        assert_eq!(validated(json!("a b")), lacks, "a text is one scope");
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
             json!({"sub": " ", "exp": 2000}),
             json!({"sub": 1, "exp": 2000}),
         ] {
-            assert_eq!(judge_with(&[], &claims), Err(INVALID.to_owned()), "{claims}");
+            assert_eq!(validate_with(&[], &claims), Err(INVALID.to_owned()), "{claims}");
         }
     }
 }

@@ -24,14 +24,14 @@ fn algorithm(cipher: TlsCipher) -> &'static Algorithm {
 }
 
 /// Whether records carry an explicit nonce.
-fn tells_nonce(key: &TlsKey) -> bool {
+fn has_explicit_nonce(key: &TlsKey) -> bool {
     key.version == TlsVersion::Tls12 && key.cipher != TlsCipher::Chacha20Poly1305
 }
 
 /// The nonce and the additional authenticated data of the next record, which has `length` bytes.
 fn next(key: &TlsKey, length: usize) -> ([u8; 12], Vec<u8>) {
     let mut nonce = key.nonce;
-    if !tells_nonce(key) {
+    if !has_explicit_nonce(key) {
         nonce[4..].iter_mut().zip(key.sequence.to_be_bytes()).for_each(|(byte, other)| *byte ^= other);
     }
     let [high, low] = (length as u16).to_be_bytes();
@@ -43,9 +43,9 @@ fn next(key: &TlsKey, length: usize) -> ([u8; 12], Vec<u8>) {
     (nonce, signed)
 }
 
-fn count_on(key: &mut TlsKey) {
+fn advance_sequence(key: &mut TlsKey) {
     key.sequence += 1;
-    if tells_nonce(key) {
+    if has_explicit_nonce(key) {
         let [_, _, _, _, explicit @ ..] = key.nonce;
         key.nonce[4..].copy_from_slice(&(u64::from_be_bytes(explicit) + 1).to_be_bytes());
     }
@@ -59,15 +59,15 @@ fn seal(key: &mut TlsKey, text: &[u8]) -> Vec<u8> {
     cipher
         .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(signed), &mut body)
         .unwrap();
-    let told = if tells_nonce(key) { &nonce[4..] } else { &[] };
-    count_on(key);
-    let length = (told.len() + body.len()) as u16;
-    [&[DATA, 3, 3][..], &length.to_be_bytes(), told, &body].concat()
+    let explicit_nonce = if has_explicit_nonce(key) { &nonce[4..] } else { &[] };
+    advance_sequence(key);
+    let length = (explicit_nonce.len() + body.len()) as u16;
+    [&[DATA, 3, 3][..], &length.to_be_bytes(), explicit_nonce, &body].concat()
 }
 
 fn open(key: &mut TlsKey, record: &[u8]) -> Vec<u8> {
     let mut body = record[5..].to_vec();
-    if tells_nonce(key) {
+    if has_explicit_nonce(key) {
         key.nonce[4..].copy_from_slice(&body[..8]);
         body.drain(..8);
     }
@@ -76,11 +76,11 @@ fn open(key: &mut TlsKey, record: &[u8]) -> Vec<u8> {
     let cipher = LessSafeKey::new(UnboundKey::new(algorithm(key.cipher), &key.key).unwrap());
     let text =
         cipher.open_in_place(Nonce::assume_unique_for_key(nonce), Aad::from(signed), &mut body).unwrap();
-    count_on(key);
+    advance_sequence(key);
     if is_12 { text.to_vec() } else { text.strip_suffix(&[DATA]).unwrap().to_vec() }
 }
 
-fn hear(client: &mut ClientConnection, record: &[u8]) -> Vec<u8> {
+fn read_plaintext(client: &mut ClientConnection, record: &[u8]) -> Vec<u8> {
     let mut text = Vec::new();
     decrypt(client, record, |some| text.extend_from_slice(some)).unwrap();
     text
@@ -98,13 +98,13 @@ fn kernel_tls_continues_the_session_with_every_cipher() {
         // Send a few more records, so that the two directions have different sequence numbers.
         for text in ["a", "b", "c"] {
             server.writer().write_all(text.as_bytes()).unwrap();
-            assert_eq!(hear(&mut client, &pending(&mut server)), text.as_bytes());
+            assert_eq!(read_plaintext(&mut client, &pending(&mut server)), text.as_bytes());
         }
         let server = server.into();
         let known = Suite::of(&server).unwrap();
         let (mut sends, mut receives) = known.keys(server).unwrap();
         for text in [&b"one"[..], &[7; 5000], b""] {
-            assert_eq!(hear(&mut client, &seal(&mut sends, text)), text, "{suite:?}");
+            assert_eq!(read_plaintext(&mut client, &seal(&mut sends, text)), text, "{suite:?}");
             client.writer().write_all(b"answer").unwrap();
             assert_eq!(open(&mut receives, &pending(&mut client)), b"answer", "{suite:?}");
         }
