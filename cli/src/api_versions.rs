@@ -65,7 +65,11 @@ fn listed(theirs: &BTreeMap<i16, VersionRange>) -> String {
     }
     for (key, range) in theirs {
         let line = match ApiKey::try_from(*key) {
-            Ok(api) => format!("\t{api:?}({key}): {} [usable: {}]", span(range), usable(range, &supported_versions(api))),
+            Ok(api) => format!(
+                "\t{api:?}({key}): {} [usable: {}]",
+                span(range),
+                usable(range, &supported_versions(api))
+            ),
             Err(_) => format!("\tUNKNOWN({key}): {}", span(range)),
         };
         lines.insert(*key, line);

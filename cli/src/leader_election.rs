@@ -144,7 +144,10 @@ fn summary(error: &ClientError) -> Option<&'static str> {
 
 fn report(election: &str, outcomes: &BTreeMap<Place, Outcome>, out: &mut dyn Write) -> Result<(), Failure> {
     let with = |wanted: Outcome| {
-        let topic_partitions = outcomes.iter().filter(|(_, outcome)| **outcome == wanted).map(|(topic_partition, _)| topic_partition);
+        let topic_partitions = outcomes
+            .iter()
+            .filter(|(_, outcome)| **outcome == wanted)
+            .map(|(topic_partition, _)| topic_partition);
         Some(java::join(topic_partitions, ", ")).filter(|list| !list.is_empty())
     };
     if let Some(elected) = with(Outcome::Elected) {

@@ -113,11 +113,13 @@ fn report(client: &mut Client, brokers: &[i32], topics: &[&str]) -> Result<Repor
 fn dir(dir: &LogDir, topics: &[&str]) -> Dir {
     let wanted = |topic: &str| topics.is_empty() || topics.contains(&topic);
     let partitions =
-        dir.replicas.iter().filter(|replica| wanted(&replica.topic_partition.topic)).map(|replica| Partition {
-            partition: replica.topic_partition.to_string(),
-            size: replica.size,
-            offset_lag: replica.lag,
-            is_future: replica.future,
+        dir.replicas.iter().filter(|replica| wanted(&replica.topic_partition.topic)).map(|replica| {
+            Partition {
+                partition: replica.topic_partition.to_string(),
+                size: replica.size,
+                offset_lag: replica.lag,
+                is_future: replica.future,
+            }
         });
     Dir {
         log_dir: dir.path.clone(),

@@ -231,7 +231,10 @@ pub fn audit(
 
 type AckedRangesKey = (u32, u32, u32);
 
-fn claims(acked: impl Iterator<Item = (u32, Acked)>, out: &mut Audit) -> HashMap<AckedRangesKey, AckedRanges> {
+fn claims(
+    acked: impl Iterator<Item = (u32, Acked)>,
+    out: &mut Audit,
+) -> HashMap<AckedRangesKey, AckedRanges> {
     let mut claims: HashMap<AckedRangesKey, AckedRanges> = HashMap::new();
     for (run, a) in acked {
         out.acknowledged += u64::from(a.count);

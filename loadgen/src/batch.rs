@@ -9,7 +9,7 @@
 use std::io;
 
 use crate::compress::Codec;
-use crate::payload::{self, Verifiable, Timed};
+use crate::payload::{self, Timed, Verifiable};
 
 /// Bytes of a batch before its records.
 pub const BATCH_HEAD: usize = 61;
@@ -127,8 +127,11 @@ impl Builder {
             records.extend_from_slice(&body);
             ends.push(end);
         }
-        let front =
-            if shape.record_bytes >= payload::TIMED_HEADER_BYTES { values[0] + payload::TIMED_HEADER_BYTES } else { 0 };
+        let front = if shape.record_bytes >= payload::TIMED_HEADER_BYTES {
+            values[0] + payload::TIMED_HEADER_BYTES
+        } else {
+            0
+        };
         let mut crc_rest = Vec::with_capacity(ends.len());
         let (mut crc, mut from) = (0, front);
         for &end in &ends {

@@ -51,7 +51,8 @@ impl Connection {
             // The receiver is gone if the run has ended in the meantime.
             let _ignored = result_sender.send(access.connect(address));
         })?;
-        let opened = result_receiver.await.map_err(|_gone| io::Error::other("the handshake was aborted"))??;
+        let opened =
+            result_receiver.await.map_err(|_gone| io::Error::other("the handshake was aborted"))??;
         let (socket, session) = match opened {
             Stream::Plain(socket) => (socket, None),
             Stream::Tls(stream) => (stream.sock, Some(stream.conn)),

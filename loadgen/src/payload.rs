@@ -157,7 +157,11 @@ pub fn read_verifiable(value: &[u8]) -> Result<Verifiable, PayloadError> {
         sequence: be_u64(&head[24..32]),
         unix_us: be_u64(&head[32..40]) as i64,
     };
-    if is_filled(verifiable.key(), &value[VERIFIABLE_HEADER_BYTES..]) { Ok(verifiable) } else { Err(PayloadError::Filler) }
+    if is_filled(verifiable.key(), &value[VERIFIABLE_HEADER_BYTES..]) {
+        Ok(verifiable)
+    } else {
+        Err(PayloadError::Filler)
+    }
 }
 
 /// Decodes a big-endian integer. Callers pass exactly 4 bytes.

@@ -215,7 +215,8 @@ fn prepare_topics(
             cluster.create_topics(chunk)?;
         }
     }
-    let placed = cluster.placement(topics, if o.create_topics { LEADER_TIMEOUT } else { TOPIC_METADATA_TIMEOUT })?;
+    let placed =
+        cluster.placement(topics, if o.create_topics { LEADER_TIMEOUT } else { TOPIC_METADATA_TIMEOUT })?;
     let asked = topics.len() * o.partitions as usize;
     if o.create_topics && placed.len() != asked {
         try_eprintln!(

@@ -155,12 +155,7 @@ fn request(broker_id: i32, broker_epoch: i64, batch: &Batch) -> AlterPartitionRe
         .with_topics(topics)
 }
 
-fn deliver(
-    batch: Batch,
-    response: &AlterPartitionResponse,
-    unanswered: &InDoubt,
-    directories: &Directories,
-) {
+fn deliver(batch: Batch, response: &AlterPartitionResponse, unanswered: &InDoubt, directories: &Directories) {
     let outcomes = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             (PartitionId { topic: topic.topic_id, index: partition.partition_index }, outcome(partition))

@@ -26,10 +26,16 @@ impl Electability {
 
     fn in_partition(state: &Partition, broker_id: i32) -> Electability {
         let placement = &state.placement;
-        let is_fallback_leader = placement.elr.contains(&broker_id) || placement.last_known_elr.contains(&broker_id);
+        let is_fallback_leader =
+            placement.elr.contains(&broker_id) || placement.last_known_elr.contains(&broker_id);
         let is_alone = placement.isr.iter().chain(&placement.elr).all(|id| *id == broker_id);
         let is_marked_lost = placement.directory_of(broker_id) == Some(directory::LOST);
         let may_rebuild = is_marked_lost && state.has_leader() && state.leader != broker_id;
-        Electability { is_fallback_leader, is_last_fallback_leader: is_fallback_leader && is_alone, is_marked_lost, may_rebuild }
+        Electability {
+            is_fallback_leader,
+            is_last_fallback_leader: is_fallback_leader && is_alone,
+            is_marked_lost,
+            may_rebuild,
+        }
     }
 }

@@ -27,6 +27,7 @@
 pub mod bounds;
 mod divergence;
 mod early;
+mod electability;
 mod fetcher;
 mod leadership;
 mod membership;
@@ -35,7 +36,6 @@ mod replica;
 mod replica_manager;
 #[cfg(test)]
 mod simulation;
-mod electability;
 mod statistics;
 mod throttle;
 

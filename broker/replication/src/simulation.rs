@@ -306,12 +306,21 @@ impl World {
                     broker.advance_high_watermark(now);
                 }
             }
-            Message::FetchResponse { to, epoch, offset: fetch_offset, last_epoch, records, high_watermark, diverging } => {
+            Message::FetchResponse {
+                to,
+                epoch,
+                offset: fetch_offset,
+                last_epoch,
+                records,
+                high_watermark,
+                diverging,
+            } => {
                 let broker = self.brokers.get_mut(&to).unwrap();
                 let follows = matches!(&broker.role, Some(Role::Follows { epoch: now, .. }) if *now == epoch);
                 // There is one connection, so only the response to the latest request counts.
                 let position = (offset(broker.committed), broker.epochs.latest().unwrap_or(-1));
-                if !follows || (fetch_offset, last_epoch) != position || broker.committed != broker.log.len() {
+                if !follows || (fetch_offset, last_epoch) != position || broker.committed != broker.log.len()
+                {
                     return;
                 }
                 if let Some(theirs) = diverging {
@@ -385,8 +394,7 @@ impl World {
                 // Role changes stay in order for each broker.
                 let at = match &self.messages[at] {
                     Message::LeaderAndIsr(to, _) => {
-                        let same =
-                            |message: &Message| matches!(message, Message::LeaderAndIsr(other, _) if other == to);
+                        let same = |message: &Message| matches!(message, Message::LeaderAndIsr(other, _) if other == to);
                         self.messages.iter().position(same).unwrap()
                     }
                     _ => at,

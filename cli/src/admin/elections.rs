@@ -41,7 +41,10 @@ pub fn elect(
     };
     let request = ElectLeadersRequest::default()
         .with_election_type(election as i8)
-        .with_topic_partitions(topic_partitions.map(|topic_partitions| by_topic(topic_partitions).into_iter().map(topic).collect()))
+        .with_topic_partitions(
+            topic_partitions
+                .map(|topic_partitions| by_topic(topic_partitions).into_iter().map(topic).collect()),
+        )
         .with_timeout_ms(client.settings().request_timeout_ms());
     let response = client.call_checked(
         &Target::Controller,

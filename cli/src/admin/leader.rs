@@ -16,8 +16,12 @@ pub type Leaderless = Vec<(Place, KafkaError)>;
 ///
 /// # Errors
 /// If the request times out.
-pub fn leaders(client: &mut Client, topic_partitions: &[Place]) -> Result<(ByLeader, Leaderless), ClientError> {
-    let mut names: Vec<String> = topic_partitions.iter().map(|topic_partition| topic_partition.topic.clone()).collect();
+pub fn leaders(
+    client: &mut Client,
+    topic_partitions: &[Place],
+) -> Result<(ByLeader, Leaderless), ClientError> {
+    let mut names: Vec<String> =
+        topic_partitions.iter().map(|topic_partition| topic_partition.topic.clone()).collect();
     names.sort();
     names.dedup();
     let (mut known, mut topics) = (HashMap::new(), HashSet::new());

@@ -48,7 +48,9 @@ pub fn locate(client: &mut Client, targets: &Targets) -> Result<BTreeMap<Replica
     for broker in brokers(targets) {
         for dir in records::log_dirs(client, broker)? {
             for replica in dir.replicas {
-                let Some(location) = found.get_mut(&ReplicaId { broker, topic_partition: replica.topic_partition }) else {
+                let Some(location) =
+                    found.get_mut(&ReplicaId { broker, topic_partition: replica.topic_partition })
+                else {
                     continue;
                 };
                 let field = if replica.future { &mut location.future } else { &mut location.current };
@@ -67,7 +69,9 @@ pub fn current_dirs(client: &mut Client, broker: i32) -> Result<Targets, ClientE
     let mut found = Targets::new();
     for dir in records::log_dirs(client, broker)? {
         let current = dir.replicas.into_iter().filter(|replica| !replica.future);
-        found.extend(current.map(|replica| (ReplicaId { broker, topic_partition: replica.topic_partition }, dir.path.clone())));
+        found.extend(current.map(|replica| {
+            (ReplicaId { broker, topic_partition: replica.topic_partition }, dir.path.clone())
+        }));
     }
     Ok(found)
 }
@@ -86,7 +90,10 @@ pub fn start(
         for topic in client.call(&Target::Broker(broker), |_| request.clone())?.results {
             for partition in &topic.partitions {
                 let topic_partition = Place::new(&topic.topic_name, partition.partition_index);
-                results.insert(ReplicaId { broker, topic_partition }, KafkaError::of(partition.error_code, None));
+                results.insert(
+                    ReplicaId { broker, topic_partition },
+                    KafkaError::of(partition.error_code, None),
+                );
             }
         }
     }

@@ -9,7 +9,7 @@ use thalweg_engine::id::METADATA_TOPIC_ID;
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::BatchHeaderWalker;
 
-use super::{quorum, check_error, topic_name};
+use super::{check_error, quorum, topic_name};
 use crate::bounds::{METADATA_BYTES_MAX, METADATA_FETCH_BYTES};
 use crate::client::{Client, ClientError, Target};
 

@@ -28,7 +28,10 @@ pub type Found = Result<i64, KafkaError>;
 ///
 /// # Errors
 /// If the request times out. Errors of individual partitions are in the returned map.
-pub fn at(client: &mut Client, topic_partitions: &[(Place, i64)]) -> Result<BTreeMap<Place, Found>, ClientError> {
+pub fn at(
+    client: &mut Client,
+    topic_partitions: &[(Place, i64)],
+) -> Result<BTreeMap<Place, Found>, ClientError> {
     client.retry(|client| {
         let found = at_once(client, topic_partitions)?;
         // Retry while a leader is moving or not elected yet, but not for an unknown partition.
@@ -44,8 +47,12 @@ pub fn at(client: &mut Client, topic_partitions: &[(Place, i64)]) -> Result<BTre
     })
 }
 
-fn at_once(client: &mut Client, topic_partitions: &[(Place, i64)]) -> Result<BTreeMap<Place, Found>, ClientError> {
-    let times: BTreeMap<&Place, i64> = topic_partitions.iter().map(|(topic_partition, time)| (topic_partition, *time)).collect();
+fn at_once(
+    client: &mut Client,
+    topic_partitions: &[(Place, i64)],
+) -> Result<BTreeMap<Place, Found>, ClientError> {
+    let times: BTreeMap<&Place, i64> =
+        topic_partitions.iter().map(|(topic_partition, time)| (topic_partition, *time)).collect();
     let asked: Vec<Place> = times.keys().map(|topic_partition| (*topic_partition).clone()).collect();
     let (leaders, leaderless) = leaders(client, &asked)?;
     let mut found: BTreeMap<Place, Found> =
@@ -100,7 +107,10 @@ pub struct Committed {
 /// The error that the coordinator returns.
 pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<Place, i64>, ClientError> {
     let committed = committed_with_epochs(client, group)?;
-    Ok(committed.into_iter().map(|(topic_partition, committed)| (topic_partition, committed.offset)).collect())
+    Ok(committed
+        .into_iter()
+        .map(|(topic_partition, committed)| (topic_partition, committed.offset))
+        .collect())
 }
 
 /// Like [`committed`], with the leader epoch of each offset.

@@ -52,7 +52,10 @@ pub fn list(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, Client
 ///
 /// # Errors
 /// The error that the controller returns.
-pub fn list_of(client: &mut Client, topic_partitions: &[Place]) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+pub fn list_of(
+    client: &mut Client,
+    topic_partitions: &[Place],
+) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
     let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         ListPartitionReassignmentsTopics::default()
             .with_name(topic_name(topic))
@@ -93,7 +96,11 @@ fn list_topics(
 /// # Errors
 /// The top-level error that the controller returns.
 pub fn alter(client: &mut Client, targets: &Assignment) -> Result<Rejections, ClientError> {
-    send(client, targets.iter().map(|(topic_partition, replicas)| (topic_partition, Some(replicas.as_slice()))), true)
+    send(
+        client,
+        targets.iter().map(|(topic_partition, replicas)| (topic_partition, Some(replicas.as_slice()))),
+        true,
+    )
 }
 
 /// Whether the controller supports [`alter_keeping_replication_factor`], as Kafka does from 4.1 on.
@@ -112,7 +119,11 @@ pub fn alter_keeping_replication_factor(
     client: &mut Client,
     targets: &Assignment,
 ) -> Result<Rejections, ClientError> {
-    send(client, targets.iter().map(|(topic_partition, replicas)| (topic_partition, Some(replicas.as_slice()))), false)
+    send(
+        client,
+        targets.iter().map(|(topic_partition, replicas)| (topic_partition, Some(replicas.as_slice()))),
+        false,
+    )
 }
 
 /// Cancels reassignments. A partition without one is rejected with NO_REASSIGNMENT_IN_PROGRESS.

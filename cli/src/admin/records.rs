@@ -35,7 +35,8 @@ fn delete_once(
     let timeout = client.settings().request_timeout_ms();
     let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
     let (leaders, leaderless) = leaders(client, &topic_partitions)?;
-    let mut results: BTreeMap<_, _> = leaderless.into_iter().map(|(topic_partition, error)| (topic_partition, Err(error))).collect();
+    let mut results: BTreeMap<_, _> =
+        leaderless.into_iter().map(|(topic_partition, error)| (topic_partition, Err(error))).collect();
     for (leader, topic_partitions) in leaders {
         let mut topics: BTreeMap<&str, Vec<DeleteRecordsPartition>> = BTreeMap::new();
         for topic_partition in &topic_partitions {

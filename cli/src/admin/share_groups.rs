@@ -138,8 +138,10 @@ pub fn alter(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -
 
 fn not_altered(error: KafkaError, topic_partitions: &[Place]) -> ClientError {
     let topic_partitions = crate::java::join(topic_partitions, ", ");
-    let message =
-        format!("{} Failed altering group offsets for the following partitions: [{topic_partitions}]", error.message);
+    let message = format!(
+        "{} Failed altering group offsets for the following partitions: [{topic_partitions}]",
+        error.message
+    );
     ClientError::Refused(KafkaError { message, ..error })
 }
 

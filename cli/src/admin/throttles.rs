@@ -77,7 +77,9 @@ impl Moves {
         let [mut leaders, mut followers] = current.map(|list| self.marked_entries(topic, list));
         let marked: BTreeSet<i32> =
             leaders.iter().chain(&followers).filter_map(|entry| partition_of(entry)).collect();
-        for (topic_partition, one) in self.0.iter().filter(|(topic_partition, _)| topic_partition.topic == topic) {
+        for (topic_partition, one) in
+            self.0.iter().filter(|(topic_partition, _)| topic_partition.topic == topic)
+        {
             let mark = if marked.contains(&topic_partition.partition) { "0" } else { "" };
             let entry = |broker: &i32| format!("{mark}{}:{broker}", topic_partition.partition);
             leaders.extend(one.sources.iter().map(entry));
@@ -104,7 +106,8 @@ fn partition_of(entry: &str) -> Option<i32> {
 /// # Errors
 /// The first error that a broker returns.
 pub fn set_replicas(client: &mut Client, moves: &Moves) -> Result<(), ClientError> {
-    for topic in moves.0.keys().map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>() {
+    for topic in moves.0.keys().map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>()
+    {
         let resource = Resource::Topic(topic.to_owned());
         let entries = configs::describe(client, &resource, false)?;
         let current = [LEADER_REPLICAS, FOLLOWER_REPLICAS].map(|key| {

@@ -144,8 +144,10 @@ pub fn create_partitions(client: &mut Client, topics: &[MorePartitions]) -> Resu
 /// If the request times out.
 pub fn names(client: &mut Client) -> Result<Vec<(String, bool)>, ClientError> {
     let response = client.describe_topics(None)?;
-    let named =
-        response.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic.is_internal)));
+    let named = response
+        .topics
+        .iter()
+        .filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic.is_internal)));
     let mut names: Vec<(String, bool)> = named.collect();
     names.sort();
     Ok(names)

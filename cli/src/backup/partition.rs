@@ -57,7 +57,8 @@ impl Plan {
         let mut candidates = BTreeMap::new();
         for candidate_dir in previous.into_iter().chain([dir.as_path()]) {
             if source::stored_id(candidate_dir).is_ok_and(|id| id == partition.stored_id) {
-                let stored = files::list(candidate_dir)?.into_iter().filter_map(|name| SegmentFile::parse(&name));
+                let stored =
+                    files::list(candidate_dir)?.into_iter().filter_map(|name| SegmentFile::parse(&name));
                 let logs =
                     stored.filter(|file| (file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live));
                 for log in logs {

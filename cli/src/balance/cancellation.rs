@@ -20,8 +20,10 @@ pub struct Cancellation {
 
 impl Cancellation {
     pub fn new(view: &View, own: &[Place], presumed: &[Place]) -> Cancellation {
-        let (needed, cancelled): (Vec<Place>, Vec<Place>) =
-            own.iter().cloned().partition(|topic_partition| view.endangered_replica(topic_partition, &[]).is_some());
+        let (needed, cancelled): (Vec<Place>, Vec<Place>) = own
+            .iter()
+            .cloned()
+            .partition(|topic_partition| view.endangered_replica(topic_partition, &[]).is_some());
         let mut refusals = Vec::new();
         if !needed.is_empty() {
             refusals.push(format!(

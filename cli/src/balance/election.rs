@@ -51,7 +51,9 @@ fn electable(view: &View) -> Vec<Place> {
     let electable = view.partitions.iter().filter(|(topic_partition, partition)| {
         let is_ready = |first: &i32| view.is_live(*first) && partition.isr.contains(first);
         let preferred = partition.replicas.first().copied().filter(is_ready);
-        preferred.is_some() && preferred != partition.leader && !view.reassignments.contains_key(topic_partition)
+        preferred.is_some()
+            && preferred != partition.leader
+            && !view.reassignments.contains_key(topic_partition)
     });
     electable.map(|(topic_partition, _)| topic_partition.clone()).collect()
 }

@@ -185,8 +185,10 @@ impl Execution {
         if ready.is_empty() {
             return Ok(());
         }
-        let targets =
-            ready.iter().map(|task| (task.planned.topic_partition.clone(), task.planned.to.clone())).collect();
+        let targets = ready
+            .iter()
+            .map(|task| (task.planned.topic_partition.clone(), task.planned.to.clone()))
+            .collect();
         let rejections = reassignments::alter(client, &targets)?;
         for task in ready.into_iter().filter(|task| !rejections.contains_key(&task.planned.topic_partition)) {
             task.state = State::Running;
@@ -208,13 +210,16 @@ impl Execution {
         if began < self.next_measurement {
             return Ok(());
         }
-        let topic_partitions: BTreeSet<&Place> = self.active.iter().map(|task| &task.planned.topic_partition).collect();
+        let topic_partitions: BTreeSet<&Place> =
+            self.active.iter().map(|task| &task.planned.topic_partition).collect();
         let brokers: BTreeSet<i32> =
             self.active.iter().flat_map(|task| task.measured_brokers(view)).collect();
         let mut sizes: BTreeMap<Place, BTreeMap<i32, u64>> = BTreeMap::new();
         for broker in brokers {
             let dirs = records::log_dirs(client, broker)?;
-            for (topic_partition, bytes) in log_sizes(&dirs).filter(|(topic_partition, _)| topic_partitions.contains(topic_partition)) {
+            for (topic_partition, bytes) in
+                log_sizes(&dirs).filter(|(topic_partition, _)| topic_partitions.contains(topic_partition))
+            {
                 sizes.entry(topic_partition.clone()).or_default().insert(broker, bytes);
             }
         }
@@ -254,7 +259,11 @@ mod tests {
         let mut active_after = |view: View| {
             execution.advance(&view).unwrap();
             execution.refill();
-            execution.active.iter().map(|task| task.planned.topic_partition.partition).collect::<BTreeSet<_>>()
+            execution
+                .active
+                .iter()
+                .map(|task| task.planned.topic_partition.partition)
+                .collect::<BTreeSet<_>>()
         };
         assert_eq!(active_after(view(&[1, 2], &[&[1], &[1], &[1], &[1]])), [0, 1].into());
         assert_eq!(active_after(view(&[1, 2], &[&[1], &[1], &[1], &[1]])), [0, 1].into());

@@ -78,7 +78,8 @@ fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[Place]) -> Ve
     let partitions = view.partitions.iter().map(|(topic_partition, partition)| {
         let replicas = view.target(topic_partition).unwrap_or_default();
         let is_redirected = own.contains(topic_partition) && includes(&replicas, leaving);
-        let pinned = partition.leader.is_none() || (view.reassignments.contains_key(topic_partition) && !is_redirected);
+        let pinned = partition.leader.is_none()
+            || (view.reassignments.contains_key(topic_partition) && !is_redirected);
         Partition {
             topic_partition: topic_partition.clone(),
             replicas,
@@ -91,16 +92,17 @@ fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[Place]) -> Ve
 
 /// The reassignments in progress, except those of offline partitions, which cannot complete.
 fn in_progress(snapshot: &Snapshot) -> impl Iterator<Item = Move> {
-    let has_leader =
-        |topic_partition: &Place| snapshot.view.partitions.get(topic_partition).is_some_and(|one| one.leader.is_some());
-    snapshot.view.reassignments.iter().filter(move |(topic_partition, _)| has_leader(topic_partition)).map(|(topic_partition, running)| {
-        Move {
+    let has_leader = |topic_partition: &Place| {
+        snapshot.view.partitions.get(topic_partition).is_some_and(|one| one.leader.is_some())
+    };
+    snapshot.view.reassignments.iter().filter(move |(topic_partition, _)| has_leader(topic_partition)).map(
+        |(topic_partition, running)| Move {
             topic_partition: topic_partition.clone(),
             from: running.original(),
             to: running.target(),
             bytes: snapshot.sizes.get(topic_partition).copied().unwrap_or(0),
-        }
-    })
+        },
+    )
 }
 
 /// Rejects a broker id that is neither running nor assigned any replica, since it is most likely a typo.
@@ -120,10 +122,13 @@ pub fn check_known(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), F
 /// Fails if any partition has, or is about to get, a replica on a leaving broker.
 pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     let view = &snapshot.view;
-    let is_arriving =
-        |topic_partition| view.reassignments.get(topic_partition).is_some_and(|one| includes(&one.replicas, leaving));
-    let held =
-        view.partitions.iter().filter(|(topic_partition, one)| includes(&one.replicas, leaving) || is_arriving(*topic_partition));
+    let is_arriving = |topic_partition| {
+        view.reassignments.get(topic_partition).is_some_and(|one| includes(&one.replicas, leaving))
+    };
+    let held = view
+        .partitions
+        .iter()
+        .filter(|(topic_partition, one)| includes(&one.replicas, leaving) || is_arriving(*topic_partition));
     let (offline, online): (Vec<_>, Vec<_>) = held.partition(|(_, partition)| partition.leader.is_none());
     let (topic_partitions, advice) = match (offline.is_empty(), online.is_empty()) {
         (true, true) => return Ok(()),
@@ -134,7 +139,8 @@ pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), F
              unclean leader election or delete their topics, and then run the command again",
         ),
     };
-    let (brokers, topic_partitions) = (list(leaving), list(topic_partitions.iter().map(|(topic_partition, _)| topic_partition)));
+    let (brokers, topic_partitions) =
+        (list(leaving), list(topic_partitions.iter().map(|(topic_partition, _)| topic_partition)));
     Err(Failure::message(format!(
         "The decommission of broker {brokers} is not complete: it still holds {topic_partitions}. {advice}."
     )))
@@ -197,7 +203,10 @@ fn check_racks(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 fn check_redirections(view: &View, moves: &[Move]) -> Result<(), Failure> {
-    match moves.iter().find_map(|one| Some((&one.topic_partition, view.endangered_replica(&one.topic_partition, &one.to)?))) {
+    match moves
+        .iter()
+        .find_map(|one| Some((&one.topic_partition, view.endangered_replica(&one.topic_partition, &one.to)?)))
+    {
         Some((topic_partition, id)) => Err(Failure::message(format!(
             "A new target for {topic_partition} would delete its in-sync replica on broker {id} while other replicas are out of sync. \
              Let its move complete first: start the brokers that are down, or decommission them without broker {id}."

@@ -163,7 +163,8 @@ mod tests {
     #[test]
     fn the_plan_shows_brokers_before_and_after_the_moves_and_the_bytes_to_copy() {
         let view = view(&[1, 2, 3], &[&[1, 3], &[2, 1]]);
-        let sizes = view.partitions.keys().map(|topic_partition| (topic_partition.clone(), 10 << 30)).collect();
+        let sizes =
+            view.partitions.keys().map(|topic_partition| (topic_partition.clone(), 10 << 30)).collect();
         let (snapshot, options) = (Snapshot { view, sizes, offline_dirs: Vec::new() }, options("3"));
         let mut out = Vec::new();
         plan(&mut out, &Proposal::new(&snapshot, &options, &[]).unwrap(), &options).unwrap();

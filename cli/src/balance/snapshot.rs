@@ -42,7 +42,8 @@ impl Snapshot {
         self.offline_dirs.extend(offline.map(|dir| (broker, dir.path.clone())));
         for (topic_partition, bytes) in log_sizes(dirs) {
             // A broker that was down when its replica was removed still has the log.
-            let is_stray = self.view.partitions.get(topic_partition).is_some_and(|one| !one.replicas.contains(&broker));
+            let is_stray =
+                self.view.partitions.get(topic_partition).is_some_and(|one| !one.replicas.contains(&broker));
             if !is_stray {
                 let size = self.sizes.entry(topic_partition.clone()).or_default();
                 *size = bytes.max(*size);
@@ -53,8 +54,11 @@ impl Snapshot {
 
     /// Metadata silently omits the topics that the user may not describe, but the log directories show them.
     fn check_visible(&self, client: &mut Client) -> Result<(), ClientError> {
-        let unlisted = self.sizes.keys().filter(|topic_partition| !self.view.partitions.contains_key(topic_partition));
-        let names = Vec::from_iter(unlisted.map(|topic_partition| topic_partition.topic.clone()).collect::<BTreeSet<_>>());
+        let unlisted =
+            self.sizes.keys().filter(|topic_partition| !self.view.partitions.contains_key(topic_partition));
+        let names = Vec::from_iter(
+            unlisted.map(|topic_partition| topic_partition.topic.clone()).collect::<BTreeSet<_>>(),
+        );
         let metadata = client.describe_topics(Some(&names))?;
         let denied = ResponseError::TopicAuthorizationFailed.code();
         match metadata
@@ -90,7 +94,9 @@ fn confirmed_view(client: &mut Client) -> Result<View, ClientError> {
     }
     view.reassignments.extend(view::list_reassignments(client)?);
     match disputed.iter().find(|topic_partition| !view.reassignments.contains_key(topic_partition)) {
-        Some(topic_partition) => Err(view::unsettled(&format!("the brokers disagree on the replicas of {topic_partition}"))),
+        Some(topic_partition) => {
+            Err(view::unsettled(&format!("the brokers disagree on the replicas of {topic_partition}")))
+        }
         None => Ok(view),
     }
 }

@@ -91,7 +91,9 @@ impl Task {
             ));
         }
         if partition.leader.is_none() {
-            return Some(format!("Partition {topic_partition} is offline, so there is no leader to copy from."));
+            return Some(format!(
+                "Partition {topic_partition} is offline, so there is no leader to copy from."
+            ));
         }
         if let Some(broker) = view.endangered_replica(topic_partition, to) {
             return Some(format!(
@@ -99,7 +101,9 @@ impl Task {
             ));
         }
         let lagging = to.iter().find(|broker| from.contains(broker) && !partition.isr.contains(broker))?;
-        Some(format!("The move of {topic_partition} waits for its replica on broker {lagging} to rejoin the ISR."))
+        Some(format!(
+            "The move of {topic_partition} waits for its replica on broker {lagging} to rejoin the ISR."
+        ))
     }
 
     /// The running brokers whose log sizes show the progress of the copy.
@@ -128,7 +132,8 @@ mod tests {
 
     /// The states of a move from 1,2 to 1,3, with ten seconds between the views.
     fn states<const N: usize>(origin: Origin, views: [View; N]) -> [State; N] {
-        let planned = Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
+        let planned =
+            Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
         let (mut task, mut now) = (Task::new(planned, origin), Instant::now());
         views.map(|view| {
             now += Duration::from_secs(10);
@@ -169,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_redirected_move_waits_if_the_replica_that_it_drops_has_become_needed() {
-        let planned = Move { topic_partition: Place::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
+        let planned =
+            Move { topic_partition: Place::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
         let mut task = Task::new(planned, Origin::Planned);
         let degraded = moving(view(&[2, 3, 4], &[&[4, 2, 1]]), 1, 4);
         task.observe(&degraded, Instant::now());

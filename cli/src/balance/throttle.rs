@@ -53,7 +53,9 @@ impl Throttle {
         let running = |test: &dyn Fn(&Lists, &Place) -> bool| -> Vec<Place> {
             let topic_partitions = view.reassignments.keys();
             topic_partitions
-                .filter(|topic_partition| lists.get(&topic_partition.topic).is_some_and(|one| test(one, topic_partition)))
+                .filter(|topic_partition| {
+                    lists.get(&topic_partition.topic).is_some_and(|one| test(one, topic_partition))
+                })
                 .cloned()
                 .collect()
         };
@@ -153,12 +155,14 @@ impl Throttle {
     /// Removes this tool's throttle. Returns the brokers whose rate is kept for another tool's throttled reassignment.
     fn remove(&mut self, client: &mut Client) -> Result<BTreeSet<i32>, ClientError> {
         let view = View::fetch(client, Some(BTreeSet::new()))?;
-        let brokers_sharing_rates = brokers_sharing_rates(&view, &read_lists(client, view.reassignments.keys())?)?;
+        let brokers_sharing_rates =
+            brokers_sharing_rates(&view, &read_lists(client, view.reassignments.keys())?)?;
         for topic in self.topics.clone() {
             self.set_moves(client, &topic, &[])?;
         }
         for broker in view.brokers.keys() {
-            let changes = removing_rates(&broker_settings(client, *broker)?, brokers_sharing_rates.contains(broker));
+            let changes =
+                removing_rates(&broker_settings(client, *broker)?, brokers_sharing_rates.contains(broker));
             alter(client, &Resource::Broker(Some(*broker)), &changes)?;
             self.brokers.remove(broker);
         }
@@ -172,9 +176,14 @@ fn brokers_sharing_rates(view: &View, lists: &BTreeMap<String, Lists>) -> Result
     for (topic_partition, reassignment) in &view.reassignments {
         let Some(lists) = lists.get(&topic_partition.topic) else { continue };
         if lists.owns(topic_partition) {
-            return Err(ClientError::Unusable(format!("The move of {topic_partition} is still in progress.")));
+            return Err(ClientError::Unusable(format!(
+                "The move of {topic_partition} is still in progress."
+            )));
         }
-        if lists.entries().any(|entry| entry == "*" || entry.starts_with(&format!("{}:", topic_partition.partition))) {
+        if lists
+            .entries()
+            .any(|entry| entry == "*" || entry.starts_with(&format!("{}:", topic_partition.partition)))
+        {
             brokers.extend(&reassignment.replicas);
         }
     }
@@ -214,7 +223,9 @@ fn read_lists<'a>(
     client: &mut Client,
     topic_partitions: impl Iterator<Item = &'a Place>,
 ) -> Result<BTreeMap<String, Lists>, ClientError> {
-    let topics = Vec::from_iter(topic_partitions.map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>());
+    let topics = Vec::from_iter(
+        topic_partitions.map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>(),
+    );
     let mut lists = BTreeMap::new();
     let mut batches: Vec<&[&str]> = topics.chunks(TOPICS_PER_REQUEST).collect();
     while let Some(batch) = batches.pop() {
@@ -313,7 +324,8 @@ mod tests {
 
     #[test]
     fn an_operators_throttled_replicas_are_preserved() {
-        let planned = Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
+        let planned =
+            Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
         let changes = Lists::parse("0:1, 10:2,07:1", "").throttling(&[&planned]);
         assert_eq!(changes, [set(LEADER_REPLICAS, "0:1,10:2,00:1,00:2"), set(FOLLOWER_REPLICAS, "00:3")]);
         let changes = Lists::parse("0:1,10:2,00:1,00:2", "00:3").throttling(&[]);
@@ -343,7 +355,8 @@ mod tests {
     #[test]
     fn rates_stay_for_a_throttled_reassignment_in_progress() {
         let view = moving(view(&[1, 2, 3], &[&[2, 1]]), 1, 2);
-        let needing = |followers| brokers_sharing_rates(&view, &[("t".to_owned(), Lists::parse("", followers))].into());
+        let needing =
+            |followers| brokers_sharing_rates(&view, &[("t".to_owned(), Lists::parse("", followers))].into());
         assert_eq!(needing("0:2").unwrap(), BTreeSet::from([1, 2]));
         assert_eq!(needing("5:2").unwrap(), BTreeSet::new());
         assert!(needing("00:2").is_err());

@@ -63,7 +63,8 @@ impl View {
     /// if that is empty. The controller deletes the other new replicas at once, even from the ISR. That is safe only while
     /// all original replicas are in sync.
     pub fn endangered_replica(&self, topic_partition: &Place, kept: &[i32]) -> Option<i32> {
-        let (running, isr) = (self.reassignments.get(topic_partition)?, &self.partitions.get(topic_partition)?.isr);
+        let (running, isr) =
+            (self.reassignments.get(topic_partition)?, &self.partitions.get(topic_partition)?.isr);
         let is_degraded = running.original().iter().any(|id| !isr.contains(id));
         running.adding.iter().copied().find(|id| is_degraded && isr.contains(id) && !kept.contains(id))
     }
@@ -135,7 +136,8 @@ pub mod tests {
     pub fn moving(mut view: View, from: i32, to: i32) -> View {
         let topic_partition = Place::new("t", 0);
         let replicas = view.partitions[&topic_partition].replicas.clone();
-        view.reassignments.insert(topic_partition, Reassignment { replicas, adding: vec![to], removing: vec![from] });
+        view.reassignments
+            .insert(topic_partition, Reassignment { replicas, adding: vec![to], removing: vec![from] });
         view
     }
 

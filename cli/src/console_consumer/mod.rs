@@ -288,7 +288,11 @@ impl End {
 /// Records the message's offset in `reached`, which has the last offset of each partition.
 fn note(reached: &mut Vec<(String, i32, i64)>, message: &BorrowedMessage<'_>) {
     let topic_partition = (message.topic(), message.partition());
-    match reached.iter_mut().rev().find(|(topic, partition, _)| (topic.as_str(), *partition) == topic_partition) {
+    match reached
+        .iter_mut()
+        .rev()
+        .find(|(topic, partition, _)| (topic.as_str(), *partition) == topic_partition)
+    {
         Some((_, _, offset)) => *offset = message.offset(),
         None => reached.push((topic_partition.0.to_owned(), topic_partition.1, message.offset())),
     }

@@ -91,10 +91,7 @@ fn hosted_topics(client: &mut Client, brokers: &[i32]) -> Result<BTreeSet<String
     Ok(names)
 }
 
-fn check_topics(
-    client: &mut Client,
-    hosted: Option<&BTreeSet<String>>,
-) -> Result<Vec<Finding>, ClientError> {
+fn check_topics(client: &mut Client, hosted: Option<&BTreeSet<String>>) -> Result<Vec<Finding>, ClientError> {
     let metadata = client.describe_topics(None)?;
     let visible: Vec<topics::Topic> =
         metadata.topics.iter().filter_map(|topic| topics::described(topic).ok()).collect();

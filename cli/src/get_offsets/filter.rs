@@ -46,7 +46,9 @@ impl Filter {
     }
 
     pub fn allows(&self, topic_partition: &Place) -> bool {
-        self.0.iter().any(|rule| rule.topics.is_match(&topic_partition.topic) && rule.partitions.has(topic_partition.partition))
+        self.0.iter().any(|rule| {
+            rule.topics.is_match(&topic_partition.topic) && rule.partitions.has(topic_partition.partition)
+        })
     }
 }
 

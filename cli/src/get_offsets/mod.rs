@@ -113,7 +113,8 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
     if topic_partitions.is_empty() {
         return Err(Failure::message("Could not match any topic-partitions with the specified filters"));
     }
-    let asked: Vec<(Place, i64)> = topic_partitions.into_iter().map(|topic_partition| (topic_partition, time)).collect();
+    let asked: Vec<(Place, i64)> =
+        topic_partitions.into_iter().map(|topic_partition| (topic_partition, time)).collect();
     for (Place { topic, partition }, found) in offsets::at(&mut client, &asked)? {
         match found {
             Ok(-1) => {}
@@ -127,7 +128,11 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-fn topic_partitions(client: &mut Client, filter: &Filter, exclude_internal: bool) -> Result<Vec<Place>, Failure> {
+fn topic_partitions(
+    client: &mut Client,
+    filter: &Filter,
+    exclude_internal: bool,
+) -> Result<Vec<Place>, Failure> {
     let names = topics::names(client)?.into_iter();
     let names: Vec<String> = names
         .filter(|(name, internal)| filter.allows_topic(name) && !(exclude_internal && *internal))

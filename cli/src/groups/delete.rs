@@ -58,13 +58,16 @@ pub fn offsets(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Re
     let topic_partitions = topic_partitions(client, asked, &mut statuses)?;
     let whole = match groups::delete_offsets(client, &group, &topic_partitions) {
         Ok(results) => {
-            let results = results.into_iter().map(|(topic_partition, error)| (topic_partition, error.map(ClientError::Refused)));
+            let results = results
+                .into_iter()
+                .map(|(topic_partition, error)| (topic_partition, error.map(ClientError::Refused)));
             statuses.extend(results);
             first_refusal(&topic_partitions, &statuses)
         }
         Err(ClientError::Refused(refused)) => {
-            let each =
-                topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), Some(ClientError::Refused(refused.clone()))));
+            let each = topic_partitions.iter().map(|topic_partition| {
+                (topic_partition.clone(), Some(ClientError::Refused(refused.clone())))
+            });
             statuses.extend(each);
             Some(refused.code)
         }
@@ -73,10 +76,15 @@ pub fn offsets(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Re
     print_verdict(whole, &group, &asked.join(", "), out)?;
     writeln!(out, "\n{:<30} {:<15} {:<15}", "TOPIC", "PARTITION", "STATUS")?;
     let mut rows: Vec<_> = statuses.into_iter().collect();
-    rows.sort_by_key(|(topic_partition, _)| format!("{}{}", topic_partition.topic, topic_partition.partition));
+    rows.sort_by_key(|(topic_partition, _)| {
+        format!("{}{}", topic_partition.topic, topic_partition.partition)
+    });
     for (topic_partition, error) in rows {
-        let partition =
-            if topic_partition.partition >= 0 { topic_partition.partition.to_string() } else { "Not Provided".to_owned() };
+        let partition = if topic_partition.partition >= 0 {
+            topic_partition.partition.to_string()
+        } else {
+            "Not Provided".to_owned()
+        };
         let status = error.map_or("Successful".to_owned(), |error| format!("Error: {}", error.described()));
         writeln!(out, "{:<30} {partition:<15} {status:<15}", topic_partition.topic)?;
     }
@@ -104,7 +112,10 @@ fn topic_partitions(
     Ok(topic_partitions)
 }
 
-fn first_refusal(topic_partitions: &[Place], statuses: &BTreeMap<Place, Option<ClientError>>) -> Option<ResponseError> {
+fn first_refusal(
+    topic_partitions: &[Place],
+    statuses: &BTreeMap<Place, Option<ClientError>>,
+) -> Option<ResponseError> {
     topic_partitions.iter().find_map(|topic_partition| match statuses.get(topic_partition) {
         Some(Some(ClientError::Refused(refused))) => Some(refused.code),
         _ => None,

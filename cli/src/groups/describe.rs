@@ -53,13 +53,19 @@ fn rows<'a>(client: &mut Client, group: &'a Group) -> Result<Vec<Row<'a>>, Failu
     members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
     let mut topic_partitions: Vec<(Place, Option<&Member>)> = Vec::new();
     for member in members {
-        topic_partitions.extend(sorted(group, member.assignment.clone()).map(|topic_partition| (topic_partition, Some(member))));
+        topic_partitions.extend(
+            sorted(group, member.assignment.clone()).map(|topic_partition| (topic_partition, Some(member))),
+        );
     }
     let assigned: HashSet<&Place> = group.members.iter().flat_map(|member| &member.assignment).collect();
-    let unassigned = committed.keys().filter(|topic_partition| !assigned.contains(topic_partition)).cloned().collect();
+    let unassigned =
+        committed.keys().filter(|topic_partition| !assigned.contains(topic_partition)).cloned().collect();
     topic_partitions.extend(sorted(group, unassigned).map(|topic_partition| (topic_partition, None)));
 
-    let asked: Vec<(Place, i64)> = topic_partitions.iter().map(|(topic_partition, _)| (topic_partition.clone(), offsets::LATEST)).collect();
+    let asked: Vec<(Place, i64)> = topic_partitions
+        .iter()
+        .map(|(topic_partition, _)| (topic_partition.clone(), offsets::LATEST))
+        .collect();
     let ends = offsets::at(client, &asked)?;
     let row = |(topic_partition, member)| Row {
         committed: committed.get(&topic_partition).copied(),
@@ -144,8 +150,9 @@ fn print_members(group: &Group, verbose: bool, out: &mut dyn Write) -> Result<()
 }
 
 fn add_epochs(table: &mut Table<'_, Member>, members: &[Member], target_epoch: i32) {
-    let assignment =
-        |topic_partitions: &[Place]| or_none(Some(table::assignment(topic_partitions)).filter(|text| !text.is_empty()));
+    let assignment = |topic_partitions: &[Place]| {
+        or_none(Some(table::assignment(topic_partitions)).filter(|text| !text.is_empty()))
+    };
     table.fixed("CURRENT-EPOCH", 15, &|member| or_none(member.epoch));
     table.fit("CURRENT-ASSIGNMENT", 20, &|member| assignment(&member.assignment));
     table.fixed("TARGET-EPOCH", 15, &|_| target_epoch.to_string());

@@ -77,7 +77,8 @@ pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
             )));
         };
         let (topic_partition, offset) = columns.read(&cells).map_err(refused)?;
-        let before = file.entry(group.clone()).or_default().insert(topic_partition.clone(), Given { offset, line });
+        let before =
+            file.entry(group.clone()).or_default().insert(topic_partition.clone(), Given { offset, line });
         if let Some(before) = before.filter(|before| before.offset != offset) {
             return Err(refused(format!(
                 "resets {topic_partition} to {offset}, but line {} resets it to {}: remove one of them",

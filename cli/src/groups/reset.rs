@@ -64,7 +64,11 @@ fn print(plans: &Plans, out: &mut dyn Write) -> Result<(), Failure> {
     }
     for (group, offsets) in plans {
         for (topic_partition, offset) in offsets {
-            writeln!(out, "{group:<30} {:<30} {:<10} {offset:<15}", topic_partition.topic, topic_partition.partition)?;
+            writeln!(
+                out,
+                "{group:<30} {:<30} {:<10} {offset:<15}",
+                topic_partition.topic, topic_partition.partition
+            )?;
         }
     }
     Ok(())

@@ -29,7 +29,10 @@ pub fn prepare(
     match scenario {
         Some("to-offset") => {
             let offset = number(options, "to-offset")?.unwrap_or_default();
-            within_log(client, topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), offset)).collect())
+            within_log(
+                client,
+                topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), offset)).collect(),
+            )
         }
         Some("to-earliest") => ends(client, topic_partitions, EARLIEST),
         Some("to-latest") => ends(client, topic_partitions, LATEST),
@@ -63,8 +66,13 @@ pub fn prepare(
     }
 }
 
-fn all_at(client: &mut Client, topic_partitions: &[Place], time: i64) -> Result<BTreeMap<Place, Found>, Failure> {
-    let asked: Vec<(Place, i64)> = topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect();
+fn all_at(
+    client: &mut Client,
+    topic_partitions: &[Place],
+    time: i64,
+) -> Result<BTreeMap<Place, Found>, Failure> {
+    let asked: Vec<(Place, i64)> =
+        topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect();
     Ok(offsets::at(client, &asked)?)
 }
 
@@ -78,7 +86,12 @@ fn ends(client: &mut Client, topic_partitions: &[Place], time: i64) -> Result<Of
         .collect()
 }
 
-fn shifted(client: &mut Client, options: &Parsed, group: &str, topic_partitions: &[Place]) -> Result<Offsets, Failure> {
+fn shifted(
+    client: &mut Client,
+    options: &Parsed,
+    group: &str,
+    topic_partitions: &[Place],
+) -> Result<Offsets, Failure> {
     let by: i64 = number(options, "shift-by")?.unwrap_or_default();
     let committed = offsets::committed(client, group)?;
     let mut wanted = Offsets::new();
@@ -123,19 +136,26 @@ fn at_time(
 }
 
 /// The committed offset of each partition, or the end of the log if there is none.
-pub fn current(client: &mut Client, committed: &Offsets, topic_partitions: &[Place]) -> Result<Offsets, Failure> {
+pub fn current(
+    client: &mut Client,
+    committed: &Offsets,
+    topic_partitions: &[Place],
+) -> Result<Offsets, Failure> {
     let (with, without): (Vec<&Place>, Vec<&Place>) =
         topic_partitions.iter().partition(|topic_partition| committed.contains_key(topic_partition));
     let without: Vec<Place> = without.into_iter().cloned().collect();
     let mut planned = ends(client, &without, LATEST)?;
-    planned.extend(with.into_iter().map(|topic_partition| (topic_partition.clone(), committed[topic_partition])));
+    planned.extend(
+        with.into_iter().map(|topic_partition| (topic_partition.clone(), committed[topic_partition])),
+    );
     Ok(planned)
 }
 
 /// Clamps offsets to the log's offset range, with a warning.
 fn within_log(client: &mut Client, wanted: Offsets) -> Result<Offsets, Failure> {
     let topic_partitions: Vec<Place> = wanted.keys().cloned().collect();
-    let (starts, ends) = (ends(client, &topic_partitions, EARLIEST)?, ends(client, &topic_partitions, LATEST)?);
+    let (starts, ends) =
+        (ends(client, &topic_partitions, EARLIEST)?, ends(client, &topic_partitions, LATEST)?);
     Ok(wanted
         .into_iter()
         .map(|(topic_partition, offset)| {

@@ -59,7 +59,8 @@ pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
         return Ok(());
     }
     topic_partitions.sort_by_key(|(_, line)| *line);
-    let mut names: Vec<String> = topic_partitions.iter().map(|(topic_partition, _)| topic_partition.topic.clone()).collect();
+    let mut names: Vec<String> =
+        topic_partitions.iter().map(|(topic_partition, _)| topic_partition.topic.clone()).collect();
     names.sort();
     names.dedup();
     let response = client.describe_topics(Some(&names))?;

@@ -190,7 +190,10 @@ fn the_controller_needs_the_brokers_token_secret_and_lifetimes() {
     assert_eq!(["hunter2", "${file:/f:key}", "hunter3", ""].map(count), [0, 0, 1, 1]);
     assert_eq!(count(" delegation.token.master.key=hunter2"), 1);
     let output_text = format!("{:?}", findings("hunter3"));
-    assert!(output_text.contains("Set delegation.token.max.lifetime.ms=5") && !output_text.contains("hunter"), "{output_text}");
+    assert!(
+        output_text.contains("Set delegation.token.max.lifetime.ms=5") && !output_text.contains("hunter"),
+        "{output_text}"
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! command has its own options, the tool's options precede the command, and a name may be abbreviated to a
 //! unique prefix.
 
-use super::argparse::{Given, Outcome, Program, usage_error, is_help, nothing_left};
+use super::argparse::{Given, Outcome, Program, is_help, nothing_left, usage_error};
 use super::{Argument, Opt, Parsed, Spec};
 use crate::failure::Failure;
 

@@ -48,7 +48,11 @@ pub fn start(client: &mut Client, plan: &Plan, options: &Parsed, out: &mut dyn W
     };
     check_accepted("Error reassigning partition(s):", &rejections, out)?;
     let topic_partitions = java::join(proposed.keys(), ",");
-    writeln!(out, "Successfully started partition reassignment{} for {topic_partitions}", plural(proposed.len()))?;
+    writeln!(
+        out,
+        "Successfully started partition reassignment{} for {topic_partitions}",
+        plural(proposed.len())
+    )?;
     start_log_dir_moves(client, plan.log_dirs.clone(), timeout, out)
 }
 
@@ -168,8 +172,10 @@ fn check_accepted(heading: &str, rejections: &Rejections, out: &mut dyn Write) -
     if rejections.is_empty() {
         return Ok(());
     }
-    let lines =
-        java::join(rejections.iter().map(|(topic_partition, error)| format!("{topic_partition}: {}", error.message)), "\n");
+    let lines = java::join(
+        rejections.iter().map(|(topic_partition, error)| format!("{topic_partition}: {}", error.message)),
+        "\n",
+    );
     Err(terse(format!("{heading}\n{lines}"), out))
 }
 

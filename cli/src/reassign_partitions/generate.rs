@@ -74,7 +74,9 @@ fn topics(path: &str) -> Result<BTreeSet<String>, Failure> {
 fn after_running_reassignments(client: &mut Client, current: &Assignment) -> Result<Assignment, Failure> {
     let running = reassignments::list_of(client, &Vec::from_iter(current.keys().cloned()))?;
     let mut settled = current.clone();
-    settled.extend(running.into_iter().map(|(topic_partition, reassignment)| (topic_partition, reassignment.target())));
+    settled.extend(
+        running.into_iter().map(|(topic_partition, reassignment)| (topic_partition, reassignment.target())),
+    );
     Ok(settled)
 }
 
@@ -105,12 +107,13 @@ fn propose(current: &Assignment, brokers: &[Broker<'_>]) -> Result<Assignment, F
     }
     let mut proposed = Assignment::new();
     for (topic, (partitions, factor)) in topics {
-        let placed = topic_partition(brokers, partitions, factor, random_origin(brokers.len())).ok_or_else(|| {
-            Failure::message(format!(
-                "Replication factor: {factor} larger than available brokers: {}.",
-                brokers.len()
-            ))
-        })?;
+        let placed =
+            topic_partition(brokers, partitions, factor, random_origin(brokers.len())).ok_or_else(|| {
+                Failure::message(format!(
+                    "Replication factor: {factor} larger than available brokers: {}.",
+                    brokers.len()
+                ))
+            })?;
         proposed.extend((0..).map(|index| Place::new(topic, index)).zip(placed));
     }
     Ok(proposed)

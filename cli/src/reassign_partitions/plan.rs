@@ -57,8 +57,11 @@ impl Plan {
             }
             let named =
                 replicas.iter().zip(log_dirs.unwrap_or_default()).filter(|(_, dir)| dir != ANY_LOG_DIR);
-            plan.log_dirs
-                .extend(named.map(|(&broker, dir)| (ReplicaId { broker, topic_partition: topic_partition.clone() }, dir)));
+            plan.log_dirs.extend(
+                named.map(|(&broker, dir)| {
+                    (ReplicaId { broker, topic_partition: topic_partition.clone() }, dir)
+                }),
+            );
             plan.partitions.push((topic_partition, replicas));
         }
         Ok(plan)
@@ -80,7 +83,8 @@ impl Plan {
     /// # Errors
     /// If a list is empty or has duplicates.
     pub fn check_executable(&self) -> Result<(), Failure> {
-        let partitions = json_file::duplicates(self.partitions.iter().map(|(topic_partition, _)| topic_partition));
+        let partitions =
+            json_file::duplicates(self.partitions.iter().map(|(topic_partition, _)| topic_partition));
         let replicas = self.partitions.iter().filter_map(|(topic_partition, replicas)| {
             let ids = Some(json_file::duplicates(replicas)).filter(|ids| !ids.is_empty())?;
             Some(format!("{topic_partition} contains multiple entries for {}", java::join(ids, ",")))
@@ -108,7 +112,8 @@ impl Plan {
 pub fn to_json(assignment: &Assignment, dirs: &Targets) -> String {
     let entries = assignment.iter().map(|(topic_partition, replicas)| {
         let dir = |&broker| {
-            dirs.get(&ReplicaId { broker, topic_partition: topic_partition.clone() }).map_or(ANY_LOG_DIR, String::as_str)
+            dirs.get(&ReplicaId { broker, topic_partition: topic_partition.clone() })
+                .map_or(ANY_LOG_DIR, String::as_str)
         };
         let log_dirs = Value::from_iter(replicas.iter().map(dir));
         let (topic, partition) = (Value::from(topic_partition.topic.as_str()), topic_partition.partition);
@@ -143,7 +148,10 @@ mod tests {
         for bytes in [PLAN.as_bytes(), marked.as_bytes(), &utf16] {
             let (plan, topic_partition) = (read(bytes).unwrap(), Place::new("t", 0));
             assert_eq!(plan.partitions, [(topic_partition.clone(), vec![2, 1])]);
-            assert_eq!(plan.log_dirs, Targets::from([(ReplicaId { broker: 1, topic_partition }, "/b".to_owned())]));
+            assert_eq!(
+                plan.log_dirs,
+                Targets::from([(ReplicaId { broker: 1, topic_partition }, "/b".to_owned())])
+            );
         }
     }
 

@@ -51,7 +51,9 @@ pub fn set(
         )?;
     }
     if let Some(rate) = rates.between_brokers {
-        if let Some((topic_partition, _)) = plan.partitions.iter().find(|(topic_partition, _)| !current.contains_key(topic_partition)) {
+        if let Some((topic_partition, _)) =
+            plan.partitions.iter().find(|(topic_partition, _)| !current.contains_key(topic_partition))
+        {
             return Err(Failure::message(format!(
                 "Trying to reassign a topic partition {topic_partition} with 0 replicas"
             )));

@@ -27,7 +27,11 @@ pub fn run(
     writeln!(out, "Status of partition reassignment:")?;
     for (topic_partition, target) in plan.assignment() {
         let replicas = current.get(&topic_partition).map_or(&[][..], Vec::as_slice);
-        writeln!(out, "{}", partition_status(&topic_partition, running.contains_key(&topic_partition), replicas, &target))?;
+        writeln!(
+            out,
+            "{}",
+            partition_status(&topic_partition, running.contains_key(&topic_partition), replicas, &target)
+        )?;
     }
     check_log_dir_brokers(client, plan)?;
     let located = log_dir_moves::locate(client, &plan.log_dirs)?;

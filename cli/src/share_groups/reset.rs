@@ -70,10 +70,14 @@ fn prepare(
 }
 
 fn check_existence(client: &mut Client, topic_partitions: &[Place]) -> Result<(), Failure> {
-    let names: Vec<String> = crate::admin::by_topic(topic_partitions).into_keys().map(str::to_owned).collect();
+    let names: Vec<String> =
+        crate::admin::by_topic(topic_partitions).into_keys().map(str::to_owned).collect();
     let mut existing = scope::all_partitions(&topics::describe(client, &names)?);
     existing.sort();
-    let missing = java::join(topic_partitions.iter().filter(|topic_partition| existing.binary_search(topic_partition).is_err()), ",");
+    let missing = java::join(
+        topic_partitions.iter().filter(|topic_partition| existing.binary_search(topic_partition).is_err()),
+        ",",
+    );
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Failure::message(format!("The partitions \"{missing}\" do not exist"))),
@@ -85,11 +89,16 @@ fn current(client: &mut Client, group: &str, topic_partitions: &[Place]) -> Resu
     let starts = share_groups::starts(client, group)?;
     // A partition with state but no start offset may have unacknowledged records, which a reset to the end of
     // the log would skip.
-    if let Some(topic_partition) = topic_partitions.iter().find(|topic_partition| starts.get(topic_partition) == Some(&None)) {
+    if let Some(topic_partition) =
+        topic_partitions.iter().find(|topic_partition| starts.get(topic_partition) == Some(&None))
+    {
         return Err(Failure::message(format!(
             "Share group '{group}' has no start offset for {topic_partition} yet. Select the other partitions with --topic."
         )));
     }
-    let known = starts.into_iter().filter_map(|(topic_partition, start)| Some((topic_partition, start?.offset))).collect();
+    let known = starts
+        .into_iter()
+        .filter_map(|(topic_partition, start)| Some((topic_partition, start?.offset)))
+        .collect();
     scenario::current(client, &known, topic_partitions)
 }

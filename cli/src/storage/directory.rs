@@ -41,7 +41,8 @@ pub(super) fn create(dir: &Path) -> io::Result<()> {
 pub(super) fn write_new(dir: &Path, name: &str, content: &[u8], mode: u32) -> io::Result<()> {
     let (path, beside) = (dir.join(name), dir.join(format!("{name}.{}.tmp", uuid::Uuid::new_v4().simple())));
     let mut file = File::options().write(true).create_new(true).mode(mode).open(&beside)?;
-    let placed = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| move_into_place(&beside, &path));
+    let placed =
+        file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| move_into_place(&beside, &path));
     // Ignore errors: the temporary file is gone if it was renamed, and harmless otherwise.
     let _removed = fs::remove_file(&beside);
     placed.and_then(|()| File::open(dir)?.sync_all())

@@ -200,7 +200,10 @@ fn the_users_of_an_interrupted_format_are_neither_kept_nor_replaced() {
     fs::remove_file(node.path("b/meta.properties")).unwrap();
     for options in [ADD_USER, "-g"] {
         let output_text = node.run(KRAFT, "~/b,~/a", &format!("format -s -t mine {options}"));
-        assert!(output_text.starts_with("! ~/b/thalweg.users holds") && !node.path("a").exists(), "{output_text}");
+        assert!(
+            output_text.starts_with("! ~/b/thalweg.users holds") && !node.path("a").exists(),
+            "{output_text}"
+        );
     }
 }
 
@@ -245,7 +248,10 @@ fn users_are_refused_for_a_broker_with_zookeeper() {
     let (node, settings) =
         (Node::new(), format!("{KRAFT}cluster.mode=zookeeper\nzookeeper.connect=localhost:2181\n"));
     let output_text = node.run(&settings, "~/a", &format!("format -s -t mine {ADD_USER}"));
-    assert!(output_text.contains("kafka-configs.sh --zookeeper") && !node.path("a").exists(), "{output_text}");
+    assert!(
+        output_text.contains("kafka-configs.sh --zookeeper") && !node.path("a").exists(),
+        "{output_text}"
+    );
 }
 
 #[test]

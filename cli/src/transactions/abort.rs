@@ -30,7 +30,9 @@ pub fn terminate(client: &mut Client, options: &Parsed) -> Result<(), Failure> {
 fn opened_at(client: &mut Client, topic_partition: Place, offset: i64) -> Result<AbortSpec, Failure> {
     let found = check(client, &topic_partition)
         .and_then(|()| transactions::producers(client, std::slice::from_ref(&topic_partition), None))
-        .map_err(|error| failed(format!("Failed to validate producer state for partition {topic_partition}"), error))?;
+        .map_err(|error| {
+            failed(format!("Failed to validate producer state for partition {topic_partition}"), error)
+        })?;
     let opened = found.values().flatten().find(|one| one.transaction_start == Some(offset));
     let Some(producer) = opened else {
         return Err(Failure::message(format!(

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{broker, check, failed, topic_partition, table};
+use super::{broker, check, failed, table, topic_partition};
 use crate::admin::{Place, transactions};
 use crate::client::Client;
 use crate::failure::Failure;

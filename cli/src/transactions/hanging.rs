@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::io::Write;
 
 use super::describe::{hash, now_ms};
-use super::{broker, check, failed, topic_partition, table};
+use super::{broker, check, failed, table, topic_partition};
 use crate::admin::transactions::{self, Description, Producer};
 use crate::admin::{Place, topics};
 use crate::client::{Client, ClientError};
@@ -72,7 +72,8 @@ fn row(Open { topic_partition, producer }: &Open, now: i64) -> [String; 8] {
 /// because offset commits can be transactional too.
 fn searched(client: &mut Client, options: &Parsed, broker: Option<i32>) -> Result<Vec<Place>, Failure> {
     if let Some(topic_partition) = topic_partition(options)? {
-        check(client, &topic_partition).map_err(|error| failed(format!("Failed to describe {topic_partition}"), error))?;
+        check(client, &topic_partition)
+            .map_err(|error| failed(format!("Failed to describe {topic_partition}"), error))?;
         return Ok(vec![topic_partition]);
     }
     let names = match options.value("topic")? {
@@ -104,7 +105,10 @@ fn long_open(
 ) -> Result<Vec<Open>, Failure> {
     let found = transactions::producers(client, topic_partitions, broker).map_err(|error| {
         let whom = broker.map_or_else(|| "their leaders".to_owned(), |id| format!("broker {id}"));
-        failed(format!("Failed to describe producers for {} partitions on {whom}", topic_partitions.len()), error)
+        failed(
+            format!("Failed to describe producers for {} partitions on {whom}", topic_partitions.len()),
+            error,
+        )
     })?;
     let now = now_ms();
     let mut found: Vec<(Place, Vec<Producer>)> = found.into_iter().collect();

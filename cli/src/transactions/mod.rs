@@ -59,7 +59,10 @@ fn check(client: &mut Client, topic_partition: &Place) -> Result<(), ClientError
         return Ok(());
     }
     let last = topic.partitions.len().saturating_sub(1);
-    let why = format!("The topic `{}` has no partition {}, only 0 to {last}", topic_partition.topic, topic_partition.partition);
+    let why = format!(
+        "The topic `{}` has no partition {}, only 0 to {last}",
+        topic_partition.topic, topic_partition.partition
+    );
     Err(ClientError::Unusable(why))
 }
 

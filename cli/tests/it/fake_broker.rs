@@ -30,7 +30,9 @@ pub fn encoded<R: Encodable>(response: &R, version: i16) -> Bytes {
 impl FakeBroker {
     /// Starts the broker. The callback gets the broker's port, the API, and the number of earlier requests of
     /// that API. [`SUPPORTED_APIS`] lists the supported APIs and versions, besides ApiVersions.
-    pub fn start(respond: impl Fn(u16, ApiKey, usize) -> Bytes + Send + Sync + Clone + 'static) -> FakeBroker {
+    pub fn start(
+        respond: impl Fn(u16, ApiKey, usize) -> Bytes + Send + Sync + Clone + 'static,
+    ) -> FakeBroker {
         let requests = Requests::default();
         let seen = requests.clone();
         let port = listen(move |port, mut stream| {

@@ -48,10 +48,16 @@ impl Exchange {
     ///
     /// # Errors
     /// [`UnsupportedChallenge`]
-    pub fn of_challenge(login: &Login, uri: &str, challenge: &[u8]) -> Result<Exchange, UnsupportedChallenge> {
+    pub fn of_challenge(
+        login: &Login,
+        uri: &str,
+        challenge: &[u8],
+    ) -> Result<Exchange, UnsupportedChallenge> {
         let mut random = [0; 16];
         let filled = SystemRandom::new().fill(&mut random);
-        filled.map_err(|_unspecified| UnsupportedChallenge("random numbers, but the system's generator failed"))?;
+        filled.map_err(|_unspecified| {
+            UnsupportedChallenge("random numbers, but the system's generator failed")
+        })?;
         Exchange::with_nonce(login, uri, challenge, hex(&random))
     }
 

@@ -10,7 +10,7 @@ use thalweg_protocol::batch::{BatchView, Codec, Records};
 use thalweg_protocol::message_set::Messages;
 
 use super::CleanerOptions;
-use super::filter::{Retained, Rules, RecordFilter, cleanable_codec, emptied, horizon, with_horizon};
+use super::filter::{RecordFilter, Retained, Rules, cleanable_codec, emptied, horizon, with_horizon};
 use super::offset_map::OffsetMap;
 use super::pace::Pace;
 use super::range::Range;
@@ -18,7 +18,7 @@ use super::segment::{CleanedWriter, SegmentReader};
 use super::transactions::CleanedTransactions;
 use crate::bounds::{BATCH_BYTES_MAX, CLEAN_ROOM_PAUSE, CLEAN_ROOM_WAIT, CLEAN_SLICE_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
-use crate::log::{Log, Replacement, SegmentInfo, first_batch, is_old, compress, packed_batch, unpack};
+use crate::log::{Log, Replacement, SegmentInfo, compress, first_batch, is_old, packed_batch, unpack};
 use crate::reactor::sync::Latch;
 
 /// Why a pass did not complete.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::slab::{PoolSlot, Pool, REGION_BYTES_MAX};
+use super::slab::{Pool, PoolSlot, REGION_BYTES_MAX};
 
 /// Alignment and granularity of direct I/O, bytes. A multiple of every logical block size in use (512, 4096).
 pub const PAGE_BYTES: usize = 4096;

@@ -12,11 +12,11 @@
 //! `scan`; spill files of logs that cannot be flushed: `rest`.
 
 mod appender;
+mod cached_size;
 pub mod commit;
 mod demand;
 mod expectation;
 pub mod file;
-mod cached_size;
 mod group;
 pub mod held;
 mod overflow;

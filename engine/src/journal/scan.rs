@@ -211,7 +211,8 @@ impl Scan {
     /// The remnant of a commit where the one after `last` would be. In a durable journal it may have been
     /// acknowledged. A remnant elsewhere is from an earlier use of its file.
     pub fn ruin_behind(&self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> {
-        let (file, position) = self.remnants.iter().find(|(file, position)| follows(last, *file, *position))?;
+        let (file, position) =
+            self.remnants.iter().find(|(file, position)| follows(last, *file, *position))?;
         Some((self.files[*file].path.as_path(), *position))
     }
 

@@ -19,10 +19,10 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::appender::JournalSettings;
+use super::cached_size::CachedSize;
 use super::demand::Demand;
 use super::expectation::Expectations;
 use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
-use super::cached_size::CachedSize;
 use super::overflow::Overflow;
 use crate::bounds::{
     CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,

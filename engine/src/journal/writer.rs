@@ -33,7 +33,13 @@ pub(super) struct CommitWriter {
 
 impl CommitWriter {
     pub fn new(journal: Rc<Journal>) -> CommitWriter {
-        CommitWriter { journal, window: Window::default(), previous_crc: 0, attested: 0, last_with_batches: 0 }
+        CommitWriter {
+            journal,
+            window: Window::default(),
+            previous_crc: 0,
+            attested: 0,
+            last_with_batches: 0,
+        }
     }
 
     /// Writes commits until the journal closes and all queued ones have ended.

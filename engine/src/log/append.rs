@@ -11,7 +11,7 @@ use super::intake;
 use super::lane::effective;
 use super::produced::{BatchOffsets, Produced, TransactionMarker};
 use super::producer::{ProducedBatch, Verdict};
-use super::tail::{Chunk, Mark, ChunkRequest};
+use super::tail::{Chunk, ChunkRequest, Mark};
 use super::{AppendOptions, Durability, FileKind, Log, LogState, TimestampType, gap_between};
 use crate::batch::BatchHeader;
 use crate::bounds::{BATCH_BYTES_MAX, MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};

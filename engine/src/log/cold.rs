@@ -13,8 +13,8 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use super::cold_chunk::ColdChunk;
-use super::cold_throttle::ColdThrottle;
 use super::cold_size::ColdSize;
+use super::cold_throttle::ColdThrottle;
 use super::index_cache::IndexCache;
 use super::large::LargeBatches;
 use super::trusted::{SegmentKey, TrustedSpans};
@@ -267,8 +267,9 @@ impl ColdCache {
         let range = offset..offset + wanted as u64;
         let is_cached = !self.trusted.is_missing(source.key(), offset)
             && source.volume.files.is_cached(source.path, range.clone());
-        let _permit =
-            self.throttled_permit(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted }).await;
+        let _permit = self
+            .throttled_permit(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted })
+            .await;
         let file = source.volume.files.open_buffered(source.path).await?;
         let began = self.io.recent();
         let origin = self.trusted.before_read(source.key(), &file, range, source.valid, began);

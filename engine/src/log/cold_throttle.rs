@@ -34,7 +34,10 @@ pub(super) struct ColdThrottle {
 
 impl ColdThrottle {
     pub fn new(bytes_per_second: Option<u64>) -> ColdThrottle {
-        ColdThrottle { bytes_per_second: bytes_per_second.map(|rate| rate.max(1) as f64), ..ColdThrottle::default() }
+        ColdThrottle {
+            bytes_per_second: bytes_per_second.map(|rate| rate.max(1) as f64),
+            ..ColdThrottle::default()
+        }
     }
 
     pub fn note_appended(&self, bytes: usize, now: Monotonic) {

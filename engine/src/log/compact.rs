@@ -89,7 +89,11 @@ impl Log {
     ///
     /// # Errors
     /// If the transaction index cannot be written.
-    pub(crate) async fn merge_transaction_indexes(&self, group: Range<i64>, gone: &[i64]) -> Result<(), IoFailure> {
+    pub(crate) async fn merge_transaction_indexes(
+        &self,
+        group: Range<i64>,
+        gone: &[i64],
+    ) -> Result<(), IoFailure> {
         if self.state.borrow().transactions.markers_in(group.clone()).is_empty() {
             return Ok(());
         }

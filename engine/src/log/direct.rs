@@ -275,7 +275,8 @@ impl LogState {
     /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
     pub(crate) fn may_lead(&self) -> bool {
         let direct = &self.direct;
-        let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets.synced().offset;
+        let is_direct =
+            direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets.synced().offset;
         // During a truncation, the segments may still hold truncated batches, which recovery must not pick up.
         !self.is_truncating && (self.lane == Lane::Cached || is_direct)
     }

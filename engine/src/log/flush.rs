@@ -166,7 +166,8 @@ impl Log {
     pub(super) async fn write_durably(self: &Rc<Self>, end: i64) -> Result<(), IoFailure> {
         let _lock = self.flushing.acquire(1).await;
         let volume = self.volume();
-        let mut shared_sync = if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
+        let mut shared_sync =
+            if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
         while !self.is_removed()
             && let Some(mut write) = self.next_write(Goal::Appended, end)
         {

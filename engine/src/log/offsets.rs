@@ -48,7 +48,8 @@ impl LogOffsets {
             committed: end.offset,
             fetchable: end.offset,
             replicated: -1,
-            high_watermark: external.map_or(end.offset, |external| external.clamp(log_start, end.offset.max(log_start))),
+            high_watermark: external
+                .map_or(end.offset, |external| external.clamp(log_start, end.offset.max(log_start))),
             is_external: external.is_some(),
             written: end,
             synced: end,
@@ -192,7 +193,10 @@ impl LogOffsets {
     /// Resets the offsets for an empty log that starts and ends at `at`.
     pub fn restart(&mut self, at: LogPosition) {
         let durable_start = self.durable_start.min(at.offset);
-        *self = LogOffsets { durable_start, ..LogOffsets::recovered(at.offset, at, self.external_high_watermark().map(|_| at.offset)) };
+        *self = LogOffsets {
+            durable_start,
+            ..LogOffsets::recovered(at.offset, at, self.external_high_watermark().map(|_| at.offset))
+        };
     }
 
     /// Resets the offsets after a truncation to `end`, which is a position in a segment.

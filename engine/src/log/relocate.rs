@@ -88,7 +88,9 @@ impl Log {
         // Block checkpoints of the source, which would otherwise record the log's state in the target.
         let _unchecked = source.checkpointing.acquire(1).await;
         let timeout = Duration::from_millis(RELOCATION_PATIENCE_MS);
-        let Ok(_permit) = self.io.timeout(timeout, self.append_lock.acquire(1)).await else { return Ok(false) };
+        let Ok(_permit) = self.io.timeout(timeout, self.append_lock.acquire(1)).await else {
+            return Ok(false);
+        };
         match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
             Ok(Ok(())) => (),
             Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
@@ -113,8 +115,8 @@ impl Log {
 
     fn is_quiescent(&self) -> bool {
         let state = self.state.borrow();
-        let is_written =
-            state.offsets.written().offset == state.offsets.end() && state.offsets.committed() == state.offsets.end();
+        let is_written = state.offsets.written().offset == state.offsets.end()
+            && state.offsets.committed() == state.offsets.end();
         is_written && matches!(state.status, Status::Open) && !self.replacing.get()
     }
 

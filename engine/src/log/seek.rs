@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use super::Log;
 use super::read::{ColdSegment, OFFSETS_GO_BACK};
-use super::window::{BatchLocation, SegmentWindow};
 use super::walk::{Step, Walk};
+use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::error::ReadError;
 

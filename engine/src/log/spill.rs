@@ -114,7 +114,11 @@ impl Log {
         state.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
     }
 
-    async fn create_spill_file(self: &Rc<Self>, missing: Range<i64>, generation: u64) -> Result<PathBuf, ReadError> {
+    async fn create_spill_file(
+        self: &Rc<Self>,
+        missing: Range<i64>,
+        generation: u64,
+    ) -> Result<PathBuf, ReadError> {
         let volume = self.volume();
         let id = RestId { generation, partition: self.id, start: missing.start, end: missing.end };
         let path = volume.dir().join(id.file_name());

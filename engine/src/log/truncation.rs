@@ -176,7 +176,11 @@ impl Log {
     }
 
     /// Durably checkpoints that the log ends at `at`, and then truncates its files.
-    async fn checkpoint_and_truncate(self: &Rc<Self>, at: LogPosition, gone: Vec<i64>) -> Result<(), AppendError> {
+    async fn checkpoint_and_truncate(
+        self: &Rc<Self>,
+        at: LogPosition,
+        gone: Vec<i64>,
+    ) -> Result<(), AppendError> {
         let volume = self.volume();
         while let Err(failure) = volume.try_checkpointed().await {
             self.check_appendable()?;

@@ -206,15 +206,16 @@ impl Directory {
             }
             seed.segments.push(SegmentSeed { base_offset: segment.base_offset, bytes: scan.position });
             seed.active_base = segment.base_offset;
-            is_closed =
-                is_kafkas || scan.position == segment.bytes && self.is_trimmed(seed, segment).await?;
+            is_closed = is_kafkas || scan.position == segment.bytes && self.is_trimmed(seed, segment).await?;
             if is_explained || is_kafkas && !is_last {
                 continue;
             }
             match trailing {
                 TrailingBytes::Journaled | TrailingBytes::Leading => (),
                 TrailingBytes::Torn => scan.save_torn(&self.io).await?,
-                TrailingBytes::Kafkas if !scan.is_of_later_format().await? => scan.save_torn(&self.io).await?,
+                TrailingBytes::Kafkas if !scan.is_of_later_format().await? => {
+                    scan.save_torn(&self.io).await?
+                }
                 TrailingBytes::Kafkas | TrailingBytes::Nothing => {
                     seed.corruption = Some(unexplained(seed, segment, scan.position));
                 }

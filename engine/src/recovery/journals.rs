@@ -169,7 +169,8 @@ impl Directory {
                     self.refuse(entry.partition, corruption(at.0, position, entry.base_offset, what));
                 }
                 None => {
-                    self.replay_batch(entry, &bytes[range.clone()], at, *attestation, postponed, report).await?;
+                    self.replay_batch(entry, &bytes[range.clone()], at, *attestation, postponed, report)
+                        .await?;
                 }
             }
         }

@@ -48,7 +48,8 @@ impl Directory {
         let closed = seed.segments.iter().filter(|segment| segment.base_offset != seed.active_base);
         let unfinished =
             closed.filter(|segment| segment.base_offset >= stored.synced.segment && is_longer(segment));
-        self.truncations.extend(unfinished.map(|segment| Truncation { partition: stored.id, segment: *segment }));
+        self.truncations
+            .extend(unfinished.map(|segment| Truncation { partition: stored.id, segment: *segment }));
         self.leading.push(stored.id);
         self.note_doubtful_indexes(seed, Some(stored.synced.segment));
         Ok(())

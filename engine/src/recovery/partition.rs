@@ -232,7 +232,8 @@ impl Directory {
         seed.indexed = on_disk.last().map(|last| (last.base_offset, last.bytes)) == last;
         if !seed.indexed && seed.corruption.is_none() {
             // Another program, such as Kafka, has written here since the clean shutdown.
-            let trailing = if self.is_closed(partition) { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
+            let trailing =
+                if self.is_closed(partition) { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
             self.scan_from(seed, from_first_kept(seed, on_disk, stored), stored.synced, trailing).await?;
             self.sync_scanned(seed).await?;
             self.take_kafkas_high_watermark(seed).await?;
@@ -255,7 +256,9 @@ impl Directory {
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
         if is_ahead || stored.leads {
             let trailing = match stored.leads {
-                true if !self.has_later_run() || plan.is_held && !self.has_kafka_run => TrailingBytes::Leading,
+                true if !self.has_later_run() || plan.is_held && !self.has_kafka_run => {
+                    TrailingBytes::Leading
+                }
                 false if self.may_have_holes() => TrailingBytes::Journaled,
                 _ => TrailingBytes::Kafkas,
             };

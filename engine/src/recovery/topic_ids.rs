@@ -54,7 +54,9 @@ impl TopicIds {
             // Ignore a listing error here. It takes the log directory offline when that is recovered.
             for entry in list(io, dir).unwrap_or_default().into_iter().filter(|entry| entry.is_dir) {
                 let Some(parsed) = PartitionDirectory::parse(&entry.name) else { continue };
-                if !matches!(parsed.stage, DirectoryStage::Live) || is_ignored_directory(&entry.name, handover) {
+                if !matches!(parsed.stage, DirectoryStage::Live)
+                    || is_ignored_directory(&entry.name, handover)
+                {
                     continue;
                 }
                 let path = dir.join(&entry.name);

@@ -174,7 +174,8 @@ impl<'a> Partition<'a> {
             _ if expected.unsynced_from == i64::MAX && !is_lost => transactions.finish(end, report),
             _ => (),
         }
-        let replayed_end = expected.journaled.replayed_end(end.max(expected.end.map_or(0, |(known, _)| known)));
+        let replayed_end =
+            expected.journaled.replayed_end(end.max(expected.end.map_or(0, |(known, _)| known)));
         if let Some(next) = expected.journaled.attested_after(replayed_end).filter(|_| !is_lost) {
             let what = "the records are in neither the segments nor the journal, which continues after them";
             report.records(Severity::Damaged, &self.path, (replayed_end, Some(next)), what);

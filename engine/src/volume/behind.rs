@@ -151,7 +151,8 @@ impl WriteBehind {
     /// Whether the disk lags: many bytes are dirty, or writeback takes long.
     pub fn lags(&self) -> bool {
         let bytes = self.bytes_max - self.room.available();
-        bytes > self.bytes_max / WRITE_BEHIND_LAG_SHARE || bytes > 0 && self.last_dirty_time.get() > WRITE_BEHIND_LAG
+        bytes > self.bytes_max / WRITE_BEHIND_LAG_SHARE
+            || bytes > 0 && self.last_dirty_time.get() > WRITE_BEHIND_LAG
     }
 
     /// Whether the limit on dirty bytes is nearly reached, or the limit on files is reached.
@@ -199,7 +200,8 @@ impl WriteBehind {
     /// Records that a range of a file was written to the page cache.
     pub fn add(&self, open: OpenBehind, path: &Path, offset: u64, room: OwnedPermit, dirty_since: Monotonic) {
         let is_current = open.invalidations == self.invalidations.get();
-        let range = Range { file: open.file, offset, len: room.permits() as u64, dirty_since, room: vec![room] };
+        let range =
+            Range { file: open.file, offset, len: room.permits() as u64, dirty_since, room: vec![room] };
         let mut queue = self.queue.borrow_mut();
         queue.add(path, range, is_current);
         self.open_files.set(queue.files.len());

@@ -116,7 +116,9 @@ impl Sharing {
         let rate = window.durable_bytes as f64 / now.since(window.began).as_secs_f64();
         let has_enough_load = window.load_bytes >= DIRECT_BYTES_MIN;
         match self.stage.get() {
-            Stage::Separate(until) if now >= until && has_enough_load && window.is_slow() => Stage::Trial(rate),
+            Stage::Separate(until) if now >= until && has_enough_load && window.is_slow() => {
+                Stage::Trial(rate)
+            }
             Stage::Trial(apart) if rate > apart * SHARING_WORTH => Stage::Shared(now.after(SHARING_KEPT)),
             Stage::Trial(_) => Stage::Separate(now.after(SHARING_AGAIN)),
             Stage::Shared(until) if now >= until || !has_enough_load => Stage::Separate(now),

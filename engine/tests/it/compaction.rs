@@ -16,7 +16,7 @@ use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Records};
 use uuid::Uuid;
 
-use crate::harness::{StartFailure, Server, engine_options, small_options, split};
+use crate::harness::{Server, StartFailure, engine_options, small_options, split};
 use crate::seeds;
 
 const ID: PartitionId = PartitionId { topic: Uuid::from_u128(9), index: 0 };

@@ -18,7 +18,7 @@ use thalweg_protocol::batch::{ATTRIBUTES_AT, BatchView};
 use uuid::Uuid;
 
 use crate::batch::{self, BatchId};
-use crate::harness::{StartFailure, Server, engine_options};
+use crate::harness::{Server, StartFailure, engine_options};
 use crate::seeds;
 
 /// In a run of at least this many zeros (padding or unwritten space), only some bytes are flipped.

@@ -12,7 +12,7 @@ use thalweg_engine::log::Durability;
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_engine::volume::SharedSyncs;
 
-use crate::harness::{LIMIT, StartFailure, Server, engine_options};
+use crate::harness::{LIMIT, Server, StartFailure, engine_options};
 use crate::oracle::{Known, Oracle, Survival};
 use crate::seeds;
 use crate::workload::{Clients, Mix};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use thalweg_engine::io::sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine::log::Durability;
 
-use crate::harness::{StartFailure, Server, engine_options};
+use crate::harness::{Server, StartFailure, engine_options};
 use crate::oracle::{Oracle, Survival};
 use crate::seeds;
 use crate::workload::{Clients, Mix};

@@ -162,12 +162,20 @@ fn check_same_answers(seed: u64) {
 
     let image = Stop::KafkaClean.image_of(replica);
     assert_eq!(transaction_indexes(&image), expected.aborted, "Kafka finds them, {stop:?}");
-    assert_eq!(DerivedResults::of(&start_on(&image, indexed())), expected, "from Kafka's files alone, {stop:?}");
+    assert_eq!(
+        DerivedResults::of(&start_on(&image, indexed())),
+        expected,
+        "from Kafka's files alone, {stop:?}"
+    );
 }
 
 #[test]
 fn reads_and_lookups_are_unchanged_without_derived_files() {
-    seeds::run("derived_files::reads_and_lookups_are_unchanged_without_derived_files", 120, check_same_answers);
+    seeds::run(
+        "derived_files::reads_and_lookups_are_unchanged_without_derived_files",
+        120,
+        check_same_answers,
+    );
 }
 
 #[test]

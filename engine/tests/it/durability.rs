@@ -149,18 +149,26 @@ fn delete_and_lose(seed: u64) -> bool {
 #[test]
 fn an_old_deletion_does_not_remove_records_appended_after_a_power_loss() {
     let cut = AtomicUsize::new(0);
-    seeds::run("durability::an_old_deletion_does_not_remove_records_appended_after_a_power_loss", 100, |seed| {
-        cut.fetch_add(usize::from(delete_and_lose(seed)), Ordering::Relaxed);
-    });
+    seeds::run(
+        "durability::an_old_deletion_does_not_remove_records_appended_after_a_power_loss",
+        100,
+        |seed| {
+            cut.fetch_add(usize::from(delete_and_lose(seed)), Ordering::Relaxed);
+        },
+    );
     assert!(cut.into_inner() > 0, "no power loss took what was deleted");
 }
 
 #[test]
 fn records_acknowledged_after_a_change_to_disk_durability_survive_a_power_loss() {
     let tested = AtomicUsize::new(0);
-    seeds::run("durability::records_acknowledged_after_a_change_to_disk_durability_survive_a_power_loss", 200, |seed| {
-        tested.fetch_add(change_and_crash(seed), Ordering::Relaxed);
-    });
+    seeds::run(
+        "durability::records_acknowledged_after_a_change_to_disk_durability_survive_a_power_loss",
+        200,
+        |seed| {
+            tested.fetch_add(change_and_crash(seed), Ordering::Relaxed);
+        },
+    );
     assert!(tested.into_inner() > 0, "no promise was put to the test");
 }
 

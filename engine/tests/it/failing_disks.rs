@@ -10,7 +10,7 @@ use thalweg_engine::log::{LogOptions, ReadRequest};
 use thalweg_engine::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, ids_of, numbered, partition};
-use crate::harness::{StartFailure, Server, engine_options, small_options};
+use crate::harness::{Server, StartFailure, engine_options, small_options};
 use crate::seeds;
 
 const CHANGES: [OpKind; 9] = [

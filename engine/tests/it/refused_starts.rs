@@ -11,7 +11,7 @@ use thalweg_engine::recovery::preview::{self, PreviewDepth};
 use thalweg_engine::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, ids_of, numbered};
-use crate::harness::{LIMIT, StartFailure, Server, engine_options};
+use crate::harness::{LIMIT, Server, StartFailure, engine_options};
 
 const FIRST_SEGMENT: &str = "/data/topic1-0/00000000000000000000.log";
 

@@ -15,13 +15,14 @@ use thalweg_protocol::batch::BatchView;
 
 use crate::failing_disks::two_dirs;
 use crate::faults::{append, create, ids, numbered};
-use crate::harness::{LIMIT, StartFailure, Server, split};
+use crate::harness::{LIMIT, Server, StartFailure, split};
 use crate::oracle::{Oracle, Survival};
 use crate::seeds;
 use crate::workload::{Clients, Mix};
 
 const SEED: u64 = 21;
-const MIX: Mix = Mix { slots: 2, durability: Durability::Disk, has_admin_operations: false, pause_us: 30_000 };
+const MIX: Mix =
+    Mix { slots: 2, durability: Durability::Disk, has_admin_operations: false, pause_us: 30_000 };
 
 /// Requests a move to the log directory that the partition is not in.
 async fn move_to_other_dir(storage: &Rc<Storage>, log: &Rc<Log>) {

@@ -10,9 +10,9 @@ use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 
 use crate::batch::measure;
-use crate::replication::all_of;
 use crate::faults::{create, partition};
 use crate::harness::{Server, engine_options, small_options, split};
+use crate::replication::all_of;
 
 pub const NOW_MS: i64 = 1_700_000_000_000;
 

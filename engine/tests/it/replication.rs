@@ -142,7 +142,10 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
         // Offsets below the log start are invisible. If the leader's log begins with a gap, the log start
         // lies after that gap.
         let (seen, leader_high_watermark) = (log.high_watermark(), model.high_watermark.max(log.log_start()));
-        assert!(seen <= leader_high_watermark, "consumers see what is below {seen}, and were told of {leader_high_watermark}");
+        assert!(
+            seen <= leader_high_watermark,
+            "consumers see what is below {seen}, and were told of {leader_high_watermark}"
+        );
         let same = stored.iter().zip(&model.batches).take_while(|(ours, theirs)| ours == theirs).count();
         end_of(&model.batches[..same])
     };

@@ -16,9 +16,9 @@ use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::stamp;
 
 use crate::batch;
-use crate::replication::all_of;
 use crate::faults::{append, create, ids, ids_of, numbered};
-use crate::harness::{StartFailure, Server, engine_options, small_options};
+use crate::harness::{Server, StartFailure, engine_options, small_options};
+use crate::replication::all_of;
 use crate::seeds;
 
 fn fail_segments(world: &SimWorld, topic: u128) -> FaultId {

@@ -151,31 +151,35 @@ impl Model {
 
 #[test]
 fn read_committed_consumers_see_the_same_records_after_any_kind_of_stop() {
-    seeds::run("transactions::read_committed_consumers_see_the_same_records_after_any_kind_of_stop", 150, |seed| {
-        let mut prng = Prng::new(seed);
-        let mut world = SimWorld::new(SimOptions::new(seed));
-        let shards = prng.between(1, 2) as u16;
-        let mut server = Server::start(&world, &engine_options(shards));
-        create(&server, options());
-        let mut model = Model::default();
-        for _ in 0..prng.between(2, 5) {
-            for _ in 0..prng.between(1, 60) {
-                model.step(&server, &mut prng);
-                if prng.below(20) == 0 {
-                    server.runner.run_for(Duration::from_millis(prng.between(1, 7_000))).unwrap();
+    seeds::run(
+        "transactions::read_committed_consumers_see_the_same_records_after_any_kind_of_stop",
+        150,
+        |seed| {
+            let mut prng = Prng::new(seed);
+            let mut world = SimWorld::new(SimOptions::new(seed));
+            let shards = prng.between(1, 2) as u16;
+            let mut server = Server::start(&world, &engine_options(shards));
+            create(&server, options());
+            let mut model = Model::default();
+            for _ in 0..prng.between(2, 5) {
+                for _ in 0..prng.between(1, 60) {
+                    model.step(&server, &mut prng);
+                    if prng.below(20) == 0 {
+                        server.runner.run_for(Duration::from_millis(prng.between(1, 7_000))).unwrap();
+                    }
                 }
+                model.check(&server, &mut prng);
+                let how = prng.below(4);
+                if how == 0 {
+                    server.shutdown().unwrap();
+                }
+                drop(server);
+                world = if how < 2 { world.process_kill() } else { world.power_loss() };
+                server = Server::start(&world, &engine_options(shards));
+                model.check(&server, &mut prng);
             }
-            model.check(&server, &mut prng);
-            let how = prng.below(4);
-            if how == 0 {
-                server.shutdown().unwrap();
-            }
-            drop(server);
-            world = if how < 2 { world.process_kill() } else { world.power_loss() };
-            server = Server::start(&world, &engine_options(shards));
-            model.check(&server, &mut prng);
-        }
-    });
+        },
+    );
 }
 
 #[test]

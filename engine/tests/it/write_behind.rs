@@ -30,19 +30,15 @@ fn fill(server: &Server, id: PartitionId, numbers: std::ops::RangeInclusive<u64>
 
 #[test]
 fn a_process_crash_loses_nothing_after_the_journal_wrapped_around() {
-    seeds::run(
-        "write_behind::a_process_crash_loses_nothing_after_the_journal_wrapped_around",
-        20,
-        |seed| {
-            let world = SimWorld::new(SimOptions::varied(seed));
-            let server = Server::start(&world, &engine_options(1));
-            let id = create_os(&server, 1);
-            fill(&server, id, 1..=400);
-            drop(server);
-            let server = Server::start(&world.process_kill(), &engine_options(2));
-            assert_eq!(ids(&server, id), (1..=400).collect::<Vec<_>>());
-        },
-    );
+    seeds::run("write_behind::a_process_crash_loses_nothing_after_the_journal_wrapped_around", 20, |seed| {
+        let world = SimWorld::new(SimOptions::varied(seed));
+        let server = Server::start(&world, &engine_options(1));
+        let id = create_os(&server, 1);
+        fill(&server, id, 1..=400);
+        drop(server);
+        let server = Server::start(&world.process_kill(), &engine_options(2));
+        assert_eq!(ids(&server, id), (1..=400).collect::<Vec<_>>());
+    });
 }
 
 /// A log on a disk that takes 300 ms for a write.

@@ -136,12 +136,16 @@ fn short_sends_and_fallbacks_lose_no_byte() {
 
 #[test]
 fn a_connection_reset_releases_all_buffers_and_does_not_count_as_a_zero_copy_refusal() {
-    seeds::run("zero_copy::a_connection_reset_releases_all_buffers_and_does_not_count_as_a_zero_copy_refusal", 5, |seed| {
-        let rig = Rig::new(whole_sends(seed), ZeroCopyMode::Pins, 2 * RESPONSE_BYTES);
-        assert_eq!(rig.freed(), 0);
-        rig.client.reset();
-        assert_eq!((rig.settle().refused_connections, rig.freed()), (0, 3));
-    });
+    seeds::run(
+        "zero_copy::a_connection_reset_releases_all_buffers_and_does_not_count_as_a_zero_copy_refusal",
+        5,
+        |seed| {
+            let rig = Rig::new(whole_sends(seed), ZeroCopyMode::Pins, 2 * RESPONSE_BYTES);
+            assert_eq!(rig.freed(), 0);
+            rig.client.reset();
+            assert_eq!((rig.settle().refused_connections, rig.freed()), (0, 3));
+        },
+    );
 }
 
 #[test]

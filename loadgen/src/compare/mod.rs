@@ -276,8 +276,9 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
                 say(format!("{key} is {} in A and {} in B", one.config[key], other.config[key]));
             }
         }
-        for key in
-            ["security_protocol", "sasl_mechanism"].into_iter().filter(|key| is_recorded_by_both(one, other, key))
+        for key in ["security_protocol", "sasl_mechanism"]
+            .into_iter()
+            .filter(|key| is_recorded_by_both(one, other, key))
         {
             if one.config[key] != other.config[key] {
                 say(format!("{key} is {} in A and {} in B", one.config[key], other.config[key]));

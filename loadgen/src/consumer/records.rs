@@ -96,7 +96,14 @@ impl Share {
     }
 
     /// Verifies every byte of every record, and notes which records were received.
-    fn verify_records(&self, index: u32, batch: &BatchView<'_>, wanted: &Range<u64>, now: u64, window: &Window) {
+    fn verify_records(
+        &self,
+        index: u32,
+        batch: &BatchView<'_>,
+        wanted: &Range<u64>,
+        now: u64,
+        window: &Window,
+    ) {
         let mut seen = self.seen.borrow_mut();
         let placed = &self.plan.placed[index as usize];
         let place =

@@ -26,7 +26,7 @@ use futures_util::future::join_all;
 use crate::batch::{Builder, REQUEST_ROOM, Shape, Stamp};
 use crate::ledger::{Acked, TransactionEntry};
 use crate::pace::{Alarm, Schedule};
-use crate::payload::{Verifiable, Timed};
+use crate::payload::{Timed, Verifiable};
 use crate::plan::{Goal, Plan, ProducerId, Progress, Window};
 use crate::route::{Disruption, Route, Router};
 use crate::stats::Stats;

@@ -183,7 +183,8 @@ fn spawn(launch: &Launch, arguments: &[String]) -> io::Result<Child> {
     command.args(arguments).process_group(0);
     command.stdin(Stdio::null()).stdout(log).stderr(errors);
     // This program blocks the signals that it waits for, and a child inherits that.
-    let unblock_signals = || Ok(SigSet::all().thread_unblock().and_then(|()| set_pdeathsig(Signal::SIGTERM))?);
+    let unblock_signals =
+        || Ok(SigSet::all().thread_unblock().and_then(|()| set_pdeathsig(Signal::SIGTERM))?);
     // SAFETY: between fork and exec, the closure makes two system calls and nothing else.
     unsafe { command.pre_exec(unblock_signals) };
     if launch.cpus.is_empty() {

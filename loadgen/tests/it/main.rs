@@ -9,12 +9,12 @@ mod lag;
 mod output;
 mod pauses;
 mod preparation;
-mod verification;
 mod rate;
 mod share_group;
 mod stored;
 mod sweep;
 mod timing;
+mod verification;
 
 use std::sync::Arc;
 use std::time::Duration;

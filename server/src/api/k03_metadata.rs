@@ -367,8 +367,10 @@ mod tests {
 
     #[test]
     fn ids_are_refused_before_the_version_that_has_them() {
-        let by_id =
-            request_for(Some(vec![named("a"), MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(9))]));
+        let by_id = request_for(Some(vec![
+            named("a"),
+            MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(9)),
+        ]));
         assert!(matches!(wanted(&by_id, 11), Wanted::Malformed([_, _])));
         assert!(matches!(wanted(&by_id, 12), Wanted::Listed([_, _])));
     }

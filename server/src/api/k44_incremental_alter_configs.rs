@@ -157,7 +157,10 @@ mod tests {
         let twice = vec![edit("root", SET, Some("INFO")), edit("root", SET, Some("DEBUG"))];
         assert_eq!(error_text(twice), invalid("Error due to duplicate config keys"));
         assert_eq!(error_text(vec![edit("root", SET, None)]), invalid("Null value not supported for : root"));
-        assert_eq!(error_text(vec![edit("root", 9, Some("INFO"))]), invalid("Unknown config operation type 9"));
+        assert_eq!(
+            error_text(vec![edit("root", 9, Some("INFO"))]),
+            invalid("Unknown config operation type 9")
+        );
         let appended = invalid("APPEND operation is not allowed for the BROKER_LOGGER resource");
         assert_eq!(error_text(vec![edit("root", APPEND, Some("INFO"))]), appended);
     }

@@ -285,7 +285,8 @@ mod tests {
 
     #[test]
     fn only_a_wildcard_listener_gets_an_extra_ipv4_socket() {
-        let beside = |bound: &str| extra_ipv4_address(bound.parse().unwrap()).map(|address| address.to_string());
+        let beside =
+            |bound: &str| extra_ipv4_address(bound.parse().unwrap()).map(|address| address.to_string());
         assert_eq!(beside("[::]:9092").as_deref(), Some("0.0.0.0:9092"));
         assert_eq!((beside("[::1]:9092"), beside("0.0.0.0:9092")), (None, None));
     }

@@ -106,8 +106,9 @@ impl Charge {
     /// [`STALLED_REQUEST_TIMEOUT`], and no larger one has stalled for that long.
     pub(super) fn must_close(&self, now: Monotonic) -> bool {
         let holders = self.budget.holders.borrow();
-        let is_stalled =
-            |hold: &Hold| hold.receiving_since.is_some_and(|since| now.since(since) >= STALLED_REQUEST_TIMEOUT);
+        let is_stalled = |hold: &Hold| {
+            hold.receiving_since.is_some_and(|since| now.since(since) >= STALLED_REQUEST_TIMEOUT)
+        };
         self.budget.is_exhausted()
             && holders.get(self.key).is_some_and(is_stalled)
             && !holders.iter().any(|(_, hold)| is_stalled(hold) && hold.bytes > self.bytes)

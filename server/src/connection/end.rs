@@ -8,7 +8,7 @@ use thalweg_protocol::frame::FrameError;
 use super::foreign_protocol::ForeignProtocol;
 use super::login::LoginExcess;
 use super::pipeline::Failed;
-use crate::bounds::{HELD_REQUEST_TIMEOUT, STALLED_REQUEST_TIMEOUT, SLOW_READER_BYTES_MIN};
+use crate::bounds::{HELD_REQUEST_TIMEOUT, SLOW_READER_BYTES_MIN, STALLED_REQUEST_TIMEOUT};
 use crate::dispatch::{self, DispatchError};
 
 /// Why a connection ended.

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use thalweg_protocol::frame::{FrameError, FrameSplitter, HEADER_BYTES_MIN, SIZE_BYTES, Split};
 
 use crate::bounds::{
-    LARGE_REQUEST_BYTES, IDLE_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MIN, RECEIVE_GROWTH, RECEIVE_MOVE_BYTES,
+    IDLE_RECEIVE_BYTES_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_MIN, RECEIVE_GROWTH, RECEIVE_MOVE_BYTES,
     RECEIVE_PIPELINED_REQUESTS, WAITING_BYTES_MAX,
 };
 
@@ -117,7 +117,8 @@ impl Inbox {
         };
         let missing = (length + SIZE_BYTES).saturating_sub(have).max(1);
         let earned = self.largest_request_bytes.max(have.saturating_mul(RECEIVE_GROWTH));
-        missing.min(earned) + if has_memory_to_spare { self.room_for_pipelined(length + SIZE_BYTES) } else { 0 }
+        missing.min(earned)
+            + if has_memory_to_spare { self.room_for_pipelined(length + SIZE_BYTES) } else { 0 }
     }
 
     /// The buffer size between requests: enough for the last burst, and a little more so that a longer burst

@@ -367,5 +367,6 @@ async fn open_transport(
     // A handshake needs several times the memory of a connection. The box frees it afterwards.
     let handshake = Box::pin(acceptor.accept(socket, &connections.handshakes));
     let accepted = connections.io.timeout(HANDSHAKE_TIMEOUT, handshake).await;
-    accepted.map_err(|_elapsed| format!("the TLS handshake timed out after {} s", HANDSHAKE_TIMEOUT.as_secs()))?
+    accepted
+        .map_err(|_elapsed| format!("the TLS handshake timed out after {} s", HANDSHAKE_TIMEOUT.as_secs()))?
 }

@@ -30,8 +30,8 @@ use super::relocation::PendingInput;
 use super::send::send;
 use crate::api::{Client, Frame, k36_sasl_authenticate};
 use crate::bounds::{
-    HELD_REQUEST_TIMEOUT, LARGE_REQUEST_BYTES, IDLE_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MIN, STALLED_REQUEST_TIMEOUT,
-    SLOW_READER_BYTES_MIN, UNSENT_BYTES_MAX,
+    HELD_REQUEST_TIMEOUT, IDLE_RECEIVE_BYTES_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_MIN,
+    SLOW_READER_BYTES_MIN, STALLED_REQUEST_TIMEOUT, UNSENT_BYTES_MAX,
 };
 use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};

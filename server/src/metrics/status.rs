@@ -80,9 +80,8 @@ fn problems(view: &View<'_>) -> Vec<String> {
 
 fn requests(view: &View<'_>) -> Vec<Value> {
     let requests = view.requests().into_iter();
-    let entries = requests.map(
-        |api| json!({ "name": api.name, "answered": api.latency.count(), "took": api.latency.buckets }),
-    );
+    let entries = requests
+        .map(|api| json!({ "name": api.name, "answered": api.latency.count(), "took": api.latency.buckets }));
     entries.collect()
 }
 

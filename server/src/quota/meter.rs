@@ -162,7 +162,9 @@ impl<T: Expiring> MeterTable<T> {
         }
         let is_due = now.since(kept.evicted_at) >= Duration::from_millis(windows.size_ms);
         let bytes = |owner: &Owner| owner.user.len() + owner.client_id.len();
-        if (kept.meters.len() >= kept.evict_at_len || !occupancy::fits(kept.long_bytes, bytes(&owner))) && is_due {
+        if (kept.meters.len() >= kept.evict_at_len || !occupancy::fits(kept.long_bytes, bytes(&owner)))
+            && is_due
+        {
             kept.evicted_at = now;
             kept.meters.retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_expired(windows, now));
             kept.evict_at_len = (2 * kept.meters.len()).clamp(EVICTION_LEN_MIN, METERS_MAX);

@@ -128,9 +128,10 @@ impl Session {
             || match &*self.state.borrow() {
                 State::Open => true,
                 State::Authenticated { until } => until.is_none_or(|until| now < until),
-                State::Unauthenticated | State::Chosen { .. } | State::Exchanging { .. } | State::Refused { .. } => {
-                    false
-                }
+                State::Unauthenticated
+                | State::Chosen { .. }
+                | State::Exchanging { .. }
+                | State::Refused { .. } => false,
             }
     }
 
@@ -150,7 +151,9 @@ impl Session {
                 Some((*mechanism, self.known.get().cloned().unwrap_or_default()))
             }
             State::Exchanging { exchange, .. } => Some((exchange.mechanism(), exchange.user().to_owned())),
-            State::Open | State::Unauthenticated | State::Refused { .. } | State::Authenticated { .. } => None,
+            State::Open | State::Unauthenticated | State::Refused { .. } | State::Authenticated { .. } => {
+                None
+            }
         }
     }
 
@@ -199,7 +202,10 @@ impl Session {
         let done = |mechanism: Mechanism, proof_ends_ms: Option<i64>, server_message: Vec<u8>| {
             self.mechanism.get_or_init(|| mechanism);
             let limit = session_length(settings, mechanism, proof_ends_ms, authenticator);
-            (State::Authenticated { until: limit.map(|limit| now.after(limit)) }, Step::Done(server_message, limit))
+            (
+                State::Authenticated { until: limit.map(|limit| now.after(limit)) },
+                Step::Done(server_message, limit),
+            )
         };
         let first = self.mechanism.get().copied();
         let outcome = match std::mem::replace(&mut *state, State::Unauthenticated) {
@@ -446,7 +452,10 @@ mod tests {
         let session = Session::new(true);
         assert!(session.choose(Mechanism::OAuthBearer, true));
         let server_message = r#"{"status":"invalid_token"}"#;
-        assert_eq!(take(&session, b"wrong", None), Some(Ok(Step::Continue(server_message.as_bytes().to_vec()))));
+        assert_eq!(
+            take(&session, b"wrong", None),
+            Some(Ok(Step::Continue(server_message.as_bytes().to_vec())))
+        );
         assert!(session.awaits_bare_token() && !session.admits(PRODUCE, Monotonic(0)));
         assert!(!session.choose(Mechanism::OAuthBearer, true));
         assert_eq!(take(&session, b"\x01", None), Some(Err(Denied::Token(server_message.to_owned()))));

@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(Key::decode(&bytes), Ok(key));
     }
 
-    /// The expected bytes follow Kafka's schema; `tests/both-ways` checks them against Kafka itself.
+    /// The expected bytes follow Kafka's schema; `tests/run both-ways` checks them against Kafka itself.
     #[test]
     fn the_encoding_matches_kafkas() {
         let mut key = Vec::new();

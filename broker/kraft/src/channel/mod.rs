@@ -128,7 +128,8 @@ impl Channel {
         if let Some(idle) = self.idle.take().filter(|(leader, _)| !self.is_replaced(leader)) {
             return Ok(idle);
         }
-        let is_trusted = |known: &Leader| self.failed_leader_epoch.get().is_none_or(|epoch| known.epoch > epoch);
+        let is_trusted =
+            |known: &Leader| self.failed_leader_epoch.get().is_none_or(|epoch| known.epoch > epoch);
         let leader = match self.quorum.leader().filter(is_trusted) {
             Some(leader) => leader,
             None => match self.discover().await {

@@ -91,7 +91,12 @@ impl Forwarder {
     }
 
     /// Stores the durability of the topics that were created, and reports it in their results.
-    async fn complete(&self, results: &mut [CreatableTopicResult], wanted: &RequestedDurability, validate_only: bool) {
+    async fn complete(
+        &self,
+        results: &mut [CreatableTopicResult],
+        wanted: &RequestedDurability,
+        validate_only: bool,
+    ) {
         let value_of = |result: &CreatableTopicResult| {
             wanted.get(&result.name).filter(|_| result.error_code == 0)?.clone().ok()
         };

@@ -218,7 +218,8 @@ impl Machine {
     }
 
     fn next_when_registered(&mut self, now: Monotonic, epoch: i64, local_state: &LocalState) -> Step {
-        let is_registered = local_state.registration_data.as_ref() == self.registered.as_ref().map(|(_, registration_data)| registration_data);
+        let is_registered = local_state.registration_data.as_ref()
+            == self.registered.as_ref().map(|(_, registration_data)| registration_data);
         self.may_lead |= is_registered;
         let heartbeat = Heartbeat {
             epoch,
@@ -250,7 +251,11 @@ impl Machine {
     }
 
     /// Handles the outcome of [`Step::Register`]: the broker epoch and the registered contents.
-    pub(super) fn on_registration(&mut self, now: Monotonic, outcome: Result<(i64, RegistrationData), Fault>) {
+    pub(super) fn on_registration(
+        &mut self,
+        now: Monotonic,
+        outcome: Result<(i64, RegistrationData), Fault>,
+    ) {
         match (outcome, self.epoch()) {
             // The controller no longer had this incarnation's registration, and has registered it as a new one.
             (Ok((epoch, _)), Some(own)) if epoch != own => self.ending = Some(Ending::Replaced),
@@ -287,13 +292,20 @@ impl Machine {
     }
 
     /// The outcome of [`Step::Heartbeat`].
-    pub(super) fn on_heartbeat(&mut self, now: Monotonic, sent: Heartbeat, outcome: Result<HeartbeatResult, Fault>) {
+    pub(super) fn on_heartbeat(
+        &mut self,
+        now: Monotonic,
+        sent: Heartbeat,
+        outcome: Result<HeartbeatResult, Fault>,
+    ) {
         match outcome {
             Ok(result) => self.on_heartbeat_result(now, sent, result),
             Err(Fault::Refused(ResponseError::StaleBrokerEpoch | ResponseError::BrokerIdNotRegistered)) => {
                 self.ending = Some(Ending::Replaced);
             }
-            Err(_) if sent.wants_shutdown && self.is_session_expired(now) => self.ending = Some(Ending::Abandoned),
+            Err(_) if sent.wants_shutdown && self.is_session_expired(now) => {
+                self.ending = Some(Ending::Abandoned)
+            }
             Err(_) => (self.accepted, self.not_before) = (None, now.after(self.interval.min(POLL_INTERVAL))),
         }
     }

@@ -19,7 +19,7 @@ use thalweg_metadata::{AdvertisedListener, MetadataImage, feature};
 use thalweg_runtime::first_of;
 use uuid::Uuid;
 
-use self::machine::{Ending, LocalState, Heartbeat, Machine, RegistrationData, Step};
+use self::machine::{Ending, Heartbeat, LocalState, Machine, RegistrationData, Step};
 use self::report::FailureLog;
 use self::request::{Failure, Requests, Storage};
 use self::session::SessionFile;
@@ -117,9 +117,9 @@ impl Registration {
             let changed = first_of(self.changed.notified(), self.progress.changed());
             let local_state = self.local_state();
             let step = self.machine.borrow_mut().next(io.now(), &local_state);
-            self.member
-                .host()
-                .inspect(|host| host.set_not_ready(report::not_ready_reason(&self.machine.borrow(), io.now())));
+            self.member.host().inspect(|host| {
+                host.set_not_ready(report::not_ready_reason(&self.machine.borrow(), io.now()))
+            });
             match step {
                 Step::Register => self.register(previous_epoch).await,
                 Step::EndSession(heartbeat) => self.end_session(&heartbeat).await,
@@ -162,11 +162,17 @@ impl Registration {
     fn registration_data(&self) -> RegistrationData {
         if let Some(listeners) = self.listeners.borrow().clone() {
             let image = self.member.metadata.image();
-            return RegistrationData { listeners, features: features::announced(|name| image.feature_level(name)) };
+            return RegistrationData {
+                listeners,
+                features: features::announced(|name| image.feature_level(name)),
+            };
         }
         let versions = self.member.quorum.controller_versions();
         let level = |name: &str| versions.as_ref().map_or(0, |versions| features::finalized(versions, name));
-        RegistrationData { listeners: configured_listeners(&self.member.config), features: features::announced(level) }
+        RegistrationData {
+            listeners: configured_listeners(&self.member.config),
+            features: features::announced(level),
+        }
     }
 
     async fn register(&self, previous_epoch: i64) {

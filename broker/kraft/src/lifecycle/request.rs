@@ -12,7 +12,7 @@ use thalweg_messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use thalweg_metadata::AdvertisedListener;
 use uuid::Uuid;
 
-use super::machine::{Fault, Heartbeat, RegistrationData, HeartbeatResult};
+use super::machine::{Fault, Heartbeat, HeartbeatResult, RegistrationData};
 use crate::channel::{Api, Channel, ChannelError};
 use crate::features::{self, FeatureRange};
 use crate::member::Member;
@@ -114,7 +114,10 @@ impl Requests {
         let error_code = |response: &BrokerHeartbeatResponse| response.error_code;
         let response = self.channel.call(HEARTBEAT, self.timeout(), request, error_code).await?;
         match ResponseError::try_from_code(response.error_code) {
-            None => Ok(HeartbeatResult { is_fenced: response.is_fenced, may_shut_down: response.should_shut_down }),
+            None => Ok(HeartbeatResult {
+                is_fenced: response.is_fenced,
+                may_shut_down: response.should_shut_down,
+            }),
             Some(error) => Err(self.refusal(error)),
         }
     }
@@ -127,7 +130,11 @@ impl Requests {
     }
 }
 
-fn registration(member: &Member, storage: &Storage, registration_data: &RegistrationData) -> BrokerRegistrationRequest {
+fn registration(
+    member: &Member,
+    storage: &Storage,
+    registration_data: &RegistrationData,
+) -> BrokerRegistrationRequest {
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let listener = |at: &AdvertisedListener| {
         let listener =

@@ -63,7 +63,9 @@ mod tests {
             assert_eq!(cache.allows(version, right, name, decide), is_allowed || !is_miss);
             is_miss
         };
-        assert!(misses(1, "a", true) && !misses(1, "a", false) && misses(1, "b", false) && misses(1, "b", true));
+        assert!(
+            misses(1, "a", true) && !misses(1, "a", false) && misses(1, "b", false) && misses(1, "b", true)
+        );
         assert!(misses(2, "a", false), "the right is gone");
         (0..2 * CACHED_NAMES_MAX).for_each(|name| assert!(misses(2, &name.to_string(), true)));
         assert!(!misses(2, "0", true) && misses(2, &CACHED_NAMES_MAX.to_string(), true));

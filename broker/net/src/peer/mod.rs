@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_security_error_names_broker_settings() {
-        let explanation = with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol", BROKER);
+        let explanation =
+            with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol", BROKER);
         let expected =
             "not enabled (see sasl.mechanism.inter.broker.protocol); set listener.security.protocol.map";
         assert_eq!(explanation, expected);

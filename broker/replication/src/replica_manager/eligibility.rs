@@ -19,9 +19,9 @@ use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, metadata_role};
 use crate::bounds::{KAFKA_SESSION_TIMEOUT, LOG_CREATION_BACKOFF};
 use crate::early::EarlyReplication;
+use crate::electability::Electability;
 use crate::leadership::Assignment;
 use crate::replica::Replica;
-use crate::electability::Electability;
 
 /// Why a replica does not take its role.
 pub(super) enum OfflineReason {
@@ -108,7 +108,9 @@ pub(super) fn offline_reason(
     let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
     let replica = replicas.table.get(id);
     let needs_new_epoch = match &replica {
-        _ if follows_log => is_replicated && replicas.restrictions.is_epoch_retired(id, assignment.leader_epoch),
+        _ if follows_log => {
+            is_replicated && replicas.restrictions.is_epoch_retired(id, assignment.leader_epoch)
+        }
         Some(replica) => replica.early.needs_new_epoch(assignment),
         None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
     };
@@ -123,10 +125,13 @@ pub(super) fn offline_reason(
     }
     // The last member of the ISR keeps serving the readable part of a corrupt log.
     let damage = replicas.damage.borrow().get(&id).cloned();
-    if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr && !electability.is_last_fallback_leader) {
+    if let Some(damage) =
+        damage.filter(|_| can_hand_over || !is_in_isr && !electability.is_last_fallback_leader)
+    {
         return Some(OfflineReason::Damaged(damage));
     }
-    (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(OfflineReason::DiskFull)
+    (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active())
+        .then_some(OfflineReason::DiskFull)
 }
 
 /// Whether another ISR member is known to be alive. A crashed broker stays registered until its session
@@ -172,8 +177,11 @@ pub(super) fn take_offline(
 ) -> Result<(), ResponseError> {
     let recovery_action = recovery_action(replicas, role.id);
     let is_refused = refuses(offline_reason, recovery_action);
-    let backoff =
-        if matches!(offline_reason, OfflineReason::NotCreated(_)) { LOG_CREATION_BACKOFF } else { Duration::ZERO };
+    let backoff = if matches!(offline_reason, OfflineReason::NotCreated(_)) {
+        LOG_CREATION_BACKOFF
+    } else {
+        Duration::ZERO
+    };
     let retry_at = replicas.io.now().after(backoff);
     let known_at = replicas.offline.borrow().get(&role.id).map(|offline| offline.successor_known_at);
     let session_timeout = replicas.config.cluster.session_timeout.max(KAFKA_SESSION_TIMEOUT);
@@ -227,8 +235,8 @@ pub(super) fn leaders_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
         return Vec::new();
     }
     let is_unfit = |replica: &Rc<Replica>| {
-        let found =
-            replica.as_leader(|leadership| offline_reason(replicas, replica.id, leadership.assignment(), false));
+        let found = replica
+            .as_leader(|leadership| offline_reason(replicas, replica.id, leadership.assignment(), false));
         found.flatten().is_some()
     };
     replicas.table.leaders().into_iter().filter(is_unfit).map(|replica| replica.id).collect()
@@ -251,7 +259,9 @@ pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
             None => replicas.storage.log(*id).is_none() && !can_create,
         };
         let is_due = replicas.io.now() >= offline.retry_at;
-        is_due && (would_refuse != offline.is_refused || offline.recovery_action == RecoveryAction::Create && can_create)
+        is_due
+            && (would_refuse != offline.is_refused
+                || offline.recovery_action == RecoveryAction::Create && can_create)
     };
     replicas.has_eligibility_changed.take()
         || replicas.offline.borrow().iter().any(is_different)

@@ -32,9 +32,9 @@ use thalweg_runtime::join_all;
 
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
 use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
+use crate::electability::Electability;
 use crate::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
-use crate::electability::Electability;
 use choice::{Choice, LogEnd};
 
 /// The next step for a replica that has lost its log.
@@ -91,7 +91,8 @@ async fn run_recovery_round(
     for (id, name, now) in lost {
         let members = members(replicas, id, &now);
         let found = all_ends(replicas, id, &now, |broker| ends.get(&(name.clone(), broker)).copied());
-        let recovery_action = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch)) {
+        let recovery_action = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch))
+        {
             Ok(Choice::Lead) => RecoveryAction::Create,
             Ok(Choice::Wait) => RecoveryAction::Wait,
             Ok(Choice::HandOverTo(best)) => {
@@ -128,7 +129,11 @@ async fn run_recovery_round(
                 RecoveryAction::Wait
             }
         };
-        replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.recovery_action = recovery_action);
+        replicas
+            .offline
+            .borrow_mut()
+            .entry(id)
+            .and_modify(|offline| offline.recovery_action = recovery_action);
     }
     // The responses are ignored: the next round reads the outcome from the metadata.
     let proposals =

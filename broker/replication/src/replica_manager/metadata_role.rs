@@ -20,9 +20,9 @@ use uuid::Uuid;
 use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, eligibility, isr};
 use crate::bounds::ROLE_CHANGES_MAX;
+use crate::electability::Electability;
 use crate::leadership::{Assignment, Registration};
 use crate::replica::{NO_LEADER, Replica};
-use crate::electability::Electability;
 use crate::statistics::Reassigning;
 
 /// The reason why the broker applies a partition's state from the image.

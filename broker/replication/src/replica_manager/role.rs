@@ -158,7 +158,9 @@ impl ReplicaManager {
         let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
         // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
         let log_lock = loop {
-            if let Some(offline_reason) = eligibility::offline_reason(self, role.id, &role.assignment, may_be_empty) {
+            if let Some(offline_reason) =
+                eligibility::offline_reason(self, role.id, &role.assignment, may_be_empty)
+            {
                 return self.refuse(&role, &offline_reason).await;
             }
             let Some(replica) = &known else { break None };
@@ -275,7 +277,8 @@ impl ReplicaManager {
             self.storage.create(&role.name, role.id, options).await
         };
         let log = created.await.map_err(|error| {
-            let _refused = eligibility::take_offline(self, role, &OfflineReason::NotCreated(error.to_string()));
+            let _refused =
+                eligibility::take_offline(self, role, &OfflineReason::NotCreated(error.to_string()));
             ResponseError::KafkaStorageError
         })?;
         self.storage.accept_rewound(role.id).await;

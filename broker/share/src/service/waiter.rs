@@ -134,11 +134,14 @@ impl SharePartitions {
             return self.wake_ups.notify_fetch(fetch);
         }
         let service = Rc::clone(self);
-        let call = async move {
-            // A shard that has stopped has no fetch to wake.
-            let _gone =
-                call_on(&service, fetch.origin, move |there| async move { there.wake_ups.notify_fetch(fetch) }).await;
-        };
+        let call =
+            async move {
+                // A shard that has stopped has no fetch to wake.
+                let _gone = call_on(&service, fetch.origin, move |there| async move {
+                    there.wake_ups.notify_fetch(fetch)
+                })
+                .await;
+            };
         self.io.spawn("share fetch wake", call).detach();
     }
 

@@ -71,7 +71,13 @@ impl Queue {
     }
 
     /// Acknowledges a range of records, and completes the write.
-    fn acknowledge_and_store(&mut self, member: &str, first: i64, last: i64, kind: AcknowledgeType) -> Update {
+    fn acknowledge_and_store(
+        &mut self,
+        member: &str,
+        first: i64,
+        last: i64,
+        kind: AcknowledgeType,
+    ) -> Update {
         let update = self.begin(member, &[(first, last, &[kind])]).unwrap().unwrap();
         self.window.complete(&update, true);
         update

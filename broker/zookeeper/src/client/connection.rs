@@ -19,7 +19,7 @@ use super::reply::unrooted;
 use super::request::{kind, xid};
 use super::session::{Change, Credentials, Event, Shared};
 use super::transport::{Frames, handshake, request};
-use crate::bounds::{ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_BACKOFF_MAX};
+use crate::bounds::{ZOOKEEPER_BACKOFF_MAX, ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 
 /// How a connection ended.
 pub(super) enum End {

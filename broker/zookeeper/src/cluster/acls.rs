@@ -79,7 +79,8 @@ struct ExtendedNotification {
 }
 
 fn place(pattern: PatternKind) -> (&'static str, &'static str) {
-    let (_, resources, notifications) = if pattern == PatternKind::Literal { PATTERN_PATHS[0] } else { PATTERN_PATHS[1] };
+    let (_, resources, notifications) =
+        if pattern == PatternKind::Literal { PATTERN_PATHS[0] } else { PATTERN_PATHS[1] };
     (resources, notifications)
 }
 

@@ -467,7 +467,8 @@ impl World {
     fn step(&mut self) {
         let id = self.prng.between(1, BROKERS as u64) as i32;
         let index = self.prng.below(ASSIGNMENT.len() as u64) as usize;
-        let ruler = (!self.controllers.is_empty()).then(|| self.prng.below(self.controllers.len() as u64) as usize);
+        let ruler =
+            (!self.controllers.is_empty()).then(|| self.prng.below(self.controllers.len() as u64) as usize);
         match (self.prng.below(40), ruler) {
             (0, _) if self.prng.chance(0.3) => self.replace_disk(id),
             (0, _) => self.crash(id),

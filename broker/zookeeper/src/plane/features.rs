@@ -37,7 +37,11 @@ pub(super) async fn start(member: &Rc<ClusterMember>) {
 }
 
 /// Reads the brokers' support again, and updates the features. None once the session is closed.
-async fn refresh(member: &ClusterMember, cluster: &Cluster, last: Option<&SupportResult>) -> Option<SupportResult> {
+async fn refresh(
+    member: &ClusterMember,
+    cluster: &Cluster,
+    last: Option<&SupportResult>,
+) -> Option<SupportResult> {
     let finding = match cluster.group_support().await {
         Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
         finding => finding.map_err(|error| error.to_string()),

@@ -25,7 +25,12 @@ fn brokers(racks: &str) -> Vec<Broker> {
 }
 
 fn partition(topic: usize, index: usize, replicas: Vec<i32>, bytes: u64) -> Partition {
-    Partition { topic_partition: Place::new(&format!("t{topic}"), index as i32), replicas, bytes, pinned: false }
+    Partition {
+        topic_partition: Place::new(&format!("t{topic}"), index as i32),
+        replicas,
+        bytes,
+        pinned: false,
+    }
 }
 
 /// Equal topics, assigned round-robin to the first `used` brokers.
@@ -57,7 +62,8 @@ fn random_cluster(random: &mut Random, brokers_max: usize, partitions_max: usize
 }
 
 fn executed(cluster: &Cluster, moves: &[Move]) -> Cluster {
-    let targets: BTreeMap<&Place, &Vec<i32>> = moves.iter().map(|one| (&one.topic_partition, &one.to)).collect();
+    let targets: BTreeMap<&Place, &Vec<i32>> =
+        moves.iter().map(|one| (&one.topic_partition, &one.to)).collect();
     let mut after = cluster.clone();
     for partition in &mut after.partitions {
         if let Some(target) = targets.get(&partition.topic_partition) {
@@ -217,7 +223,8 @@ fn a_new_broker_gets_its_share_of_every_topic_and_nothing_else_moves() {
         (90, vec![90; 4], vec![30; 4])
     );
     for topic in 0..10 {
-        let counts = load(&after, |partition, _| u64::from(partition.topic_partition.topic == format!("t{topic}")));
+        let counts =
+            load(&after, |partition, _| u64::from(partition.topic_partition.topic == format!("t{topic}")));
         assert!(gap(&counts) <= 2, "t{topic}: {counts:?}");
     }
 }

@@ -85,7 +85,8 @@ impl Contention {
         if self.scheduling_mode == SchedulingMode::Yielding {
             self.update_backoff(now, waited / timeslices.max(1));
         }
-        let parts = if self.scheduling_mode == SchedulingMode::Yielding { STILL_WAITED_PARTS } else { WAITED_PARTS };
+        let parts =
+            if self.scheduling_mode == SchedulingMode::Yielding { STILL_WAITED_PARTS } else { WAITED_PARTS };
         let is_contended = ran * RAN_PARTS > passed && waited * parts > passed;
         if is_contended {
             self.unpinned_until = now.after(REPIN_AFTER);
@@ -152,7 +153,10 @@ mod tests {
         let mut shard = Shard::default();
         assert_eq!(shard.yielding(100, 50), 100);
         let modes: Vec<_> = (0..30).map(|_| shard.window(90, 0, 50)).collect();
-        assert_eq!((modes[0], modes[20], modes[29]), (SchedulingMode::Unpinned, SchedulingMode::Unpinned, SchedulingMode::Pinned));
+        assert_eq!(
+            (modes[0], modes[20], modes[29]),
+            (SchedulingMode::Unpinned, SchedulingMode::Unpinned, SchedulingMode::Pinned)
+        );
     }
 
     #[test]
@@ -169,6 +173,9 @@ mod tests {
     fn missing_scheduler_statistics_do_not_count_as_contention() {
         let mut shard = Shard::default();
         shard.window(95, 5, 50);
-        assert_eq!(shard.contention.decide(shard.now.after(WINDOW), CpuTimes::default()), SchedulingMode::Pinned);
+        assert_eq!(
+            shard.contention.decide(shard.now.after(WINDOW), CpuTimes::default()),
+            SchedulingMode::Pinned
+        );
     }
 }

@@ -12,10 +12,10 @@ use bytes::Bytes;
 
 use super::backend::Backend;
 use super::blocking::{self, monotonic};
+use super::busy_poll::BusyPoll;
 use super::contention::SchedulingMode;
 use super::doorbell::EventDoorbell;
 use super::isolation::{Class, Isolation};
-use super::busy_poll::BusyPoll;
 use super::offload::Offload;
 use super::scheduling::Scheduling;
 use crate::bounds::{UNPOLLED_WRITE_BYTES, WRITE_YIELDS_MAX};

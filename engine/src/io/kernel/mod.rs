@@ -6,13 +6,13 @@
 
 pub(super) mod backend;
 pub(super) mod blocking;
+mod busy_poll;
 mod contention;
 pub(super) mod doorbell;
 mod event_loop;
 pub(super) mod file_call;
 mod free_space;
 pub(super) mod isolation;
-mod busy_poll;
 mod link;
 mod mapped;
 pub(super) mod message;
@@ -33,9 +33,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::backend::Backend;
+use self::busy_poll::BusyPoll;
 use self::contention::SchedulingMode;
 use self::event_loop::EventLoop;
-use self::busy_poll::BusyPoll;
 use self::mapped::MappedFiles;
 use self::page_cache::PageCache;
 use super::{

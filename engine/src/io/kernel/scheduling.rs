@@ -13,7 +13,7 @@ use nix::libc;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::{Pid, getpid};
 
-use super::contention::{CpuTimes, Contention, SchedulingMode};
+use super::contention::{Contention, CpuTimes, SchedulingMode};
 use crate::io::Monotonic;
 
 const THIS_THREAD: Pid = Pid::from_raw(0);

@@ -69,7 +69,8 @@ impl World {
             self.reset_connection(connection);
         }
         for key in listener.accepts {
-            if let Some(flight) = self.in_flight.get_mut(&key).filter(|flight| flight.forced_error.is_none()) {
+            if let Some(flight) = self.in_flight.get_mut(&key).filter(|flight| flight.forced_error.is_none())
+            {
                 flight.forced_error = Some(Errno::ECANCELED);
                 self.clock.schedule(Duration::ZERO, Event::Complete(key), &mut self.prng);
             }

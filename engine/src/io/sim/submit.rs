@@ -109,7 +109,9 @@ impl World {
         let mut delay = self.delay_of(kind);
         match self.faults.evaluate(kind, path.as_deref(), &mut self.prng) {
             // close(2) of a socket releases the descriptor whatever it returns.
-            Some(Hit::Error(errno)) if kind != OpKind::CloseSocket => forced_error = forced_error.or(Some(errno)),
+            Some(Hit::Error(errno)) if kind != OpKind::CloseSocket => {
+                forced_error = forced_error.or(Some(errno))
+            }
             Some(Hit::Stall(time)) => delay += time,
             Some(Hit::Error(_)) | None => (),
         }

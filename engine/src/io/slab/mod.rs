@@ -133,7 +133,11 @@ impl Pool {
 
     /// A region of `bytes`, a power of two from [`PAGE_BYTES`] to [`REGION_BYTES_MAX`], with unspecified
     /// contents. None when the kernel gives no more memory.
-    fn take(self: &Arc<Pool>, mut state: MutexGuard<'_, State>, bytes: usize) -> Option<(NonNull<u8>, PoolSlot)> {
+    fn take(
+        self: &Arc<Pool>,
+        mut state: MutexGuard<'_, State>,
+        bytes: usize,
+    ) -> Option<(NonNull<u8>, PoolSlot)> {
         let class = class_of(bytes);
         let slab = match state.partial[class].last() {
             Some(slab) => *slab,

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::files::{Batch, exists, valid_prefix};
 use crate::batch;
-use crate::harness::{LIMIT, StartFailure, Server, engine_options, small_options};
+use crate::harness::{LIMIT, Server, StartFailure, engine_options, small_options};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {

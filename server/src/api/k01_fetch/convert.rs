@@ -75,7 +75,8 @@ async fn convert_one(
             return Ok(set);
         }
         onward.fetch_offset = found.next_offset;
-        let resolutions = resolve(&services.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
+        let resolutions =
+            resolve(&services.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
         let requested = std::slice::from_ref(&onward);
         read_all(services, requested, &resolutions, bytes_max, &reader, std::slice::from_mut(found)).await;
         if let Some(error) = found.error() {

@@ -108,7 +108,12 @@ fn find<'i>(image: &'i MetadataImage, topic: &TopicKey) -> Result<&'i Arc<Topic>
     }
 }
 
-fn resolve_one(image: &MetadataImage, entry: &Entry, version: i16, may_read: impl Fn(&str) -> bool) -> Resolved {
+fn resolve_one(
+    image: &MetadataImage,
+    entry: &Entry,
+    version: i16,
+    may_read: impl Fn(&str) -> bool,
+) -> Resolved {
     let check = |name: &str| match may_read(name) {
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),

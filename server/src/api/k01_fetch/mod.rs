@@ -92,8 +92,10 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         let sent = |found: &Found| {
             found.error().map_or(Ok(if is_throttled { 0 } else { found.record_bytes() }), Err)
         };
-        let known =
-            resolutions.iter().zip(&found).filter_map(|(resolution, found)| Some((resolution.ok()?.topic, sent(found))));
+        let known = resolutions
+            .iter()
+            .zip(&found)
+            .filter_map(|(resolution, found)| Some((resolution.ok()?.topic, sent(found))));
         statistics.count_fetch(replica_id >= 0, known);
     }
     if is_throttled {
@@ -123,7 +125,8 @@ async fn find_leaders(
 ) -> Vec<Option<CurrentLeader>> {
     // A partition that the client may not read has another error, which names no leader.
     let resolutions = resolve(&services.metadata.image(), entries, request.version, |_| true);
-    let failures = resolutions.into_iter().zip(found).map(|(resolution, found)| resolution.ok().zip(found.error()));
+    let failures =
+        resolutions.into_iter().zip(found).map(|(resolution, found)| resolution.ok().zip(found.error()));
     leader_hint::find(services, &request.client.listener.name, failures.collect()).await
 }
 
@@ -159,10 +162,10 @@ async fn find(
         // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
         let resolutions = resolve(&services.metadata.image(), entries, request.version, may_read);
         if seen.is_none() {
-            request
-                .client
-                .affinity
-                .note(services.id, resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)));
+            request.client.affinity.note(
+                services.id,
+                resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)),
+            );
         }
         let mut found = probe_all(services, entries, &resolutions, &reader).await;
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
@@ -170,7 +173,8 @@ async fn find(
         let is_unchanged = seen.as_ref() == Some(&bounds);
         let is_last = is_unchanged || entries.is_empty() || has_updates(&found) || long_poll.is_over();
         if is_last || may_hold(entries, &found, bytes_min) {
-            let reserved = read_within(services, request, fetch, entries, &resolutions, &reader, &mut found).await;
+            let reserved =
+                read_within(services, request, fetch, entries, &resolutions, &reader, &mut found).await;
             let bytes: usize = found.iter().map(Found::record_bytes).sum();
             // Only whole batches are returned, so a read that hits a size limit counts as enough even if it
             // is slightly below `min_bytes`.

@@ -87,7 +87,9 @@ impl Found {
 
     /// Whether there is something to report without waiting for records.
     pub(crate) fn is_update(&self) -> bool {
-        self.bounds.as_ref().map_or(true, |bounds| bounds.diverging.is_some() || bounds.preferred_replica.is_some())
+        self.bounds
+            .as_ref()
+            .map_or(true, |bounds| bounds.diverging.is_some() || bounds.preferred_replica.is_some())
     }
 
     pub(crate) fn record_bytes(&self) -> usize {
@@ -178,8 +180,9 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
     let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let visible_end = log.visible_end(*isolation);
     let same_rack = same_rack.as_ref().filter(|_| diverging.is_none());
-    let preferred_replica = same_rack
-        .and_then(|same_rack| services.replicas.preferred_read_replica(probe.partition, same_rack, probe.fetch_offset));
+    let preferred_replica = same_rack.and_then(|same_rack| {
+        services.replicas.preferred_read_replica(probe.partition, same_rack, probe.fetch_offset)
+    });
     let mut readable = diverging.is_none() && preferred_replica.is_none() && probe.fetch_offset < visible_end;
     if let Some(follower) = follower.filter(|_| diverging.is_none()) {
         services.replicas.record_follower_fetch(

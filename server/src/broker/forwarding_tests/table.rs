@@ -110,8 +110,13 @@ fn describe_topic_partitions_has_the_eligible_leader_replicas() {
         };
         rig.quorum.write(vec![change.into()]);
         rig.pause(1).await;
-        let partition =
-            rig.call(0, DescribeTopicPartitionsRequest::default()).await.topics.remove(0).partitions.remove(0);
+        let partition = rig
+            .call(0, DescribeTopicPartitionsRequest::default())
+            .await
+            .topics
+            .remove(0)
+            .partitions
+            .remove(0);
         assert_eq!(partition.eligible_leader_replicas, Some(vec![BrokerId(2)]));
         assert_eq!(partition.last_known_elr, Some(vec![BrokerId(3)]));
     });

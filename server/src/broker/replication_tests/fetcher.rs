@@ -64,7 +64,10 @@ fn a_follower_copies_batches_with_their_epochs_and_reports_its_position() {
         assert_eq!((version, request.replica_id.0, request.topics[0].topic_id), (13, 1, TOPIC_ID));
         assert_eq!((request.max_wait_ms, request.min_bytes, request.max_bytes), (500, 1, 10 << 20));
         let requested = &request.topics[0].partitions[0];
-        assert_eq!((requested.current_leader_epoch, requested.fetch_offset, requested.last_fetched_epoch), (9, 3, 4));
+        assert_eq!(
+            (requested.current_leader_epoch, requested.fetch_offset, requested.last_fetched_epoch),
+            (9, 3, 4)
+        );
         broker.assign(leader(10, &[1])).await;
         assert_eq!(broker.end_of_epoch(1, 10).await, Ok((1, 2)));
     });

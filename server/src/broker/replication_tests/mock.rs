@@ -214,7 +214,8 @@ impl MockLeader {
             self.logs.borrow_mut().iter_mut().for_each(|log| log.epochs.push(0));
         }
         let requested = request.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut partitions: Vec<_> = requested.map(|requested| self.log(requested.partition).fetch(requested)).collect();
+        let mut partitions: Vec<_> =
+            requested.map(|requested| self.log(requested.partition).fetch(requested)).collect();
         let has_records =
             |data: &PartitionData| data.records.as_ref().is_some_and(|records| !records.is_empty());
         if self.serves_one_partition.get() {
@@ -235,7 +236,8 @@ impl MockLeader {
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let partitions = request.topics[0].partitions.iter().map(|requested| {
             let log = self.log(requested.partition_index);
-            let found = ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
+            let found =
+                ListOffsetsPartitionResponse::default().with_partition_index(requested.partition_index);
             match log.list_offsets_error {
                 Some(error) => found.with_error_code(error.code()),
                 None => found.with_offset(if requested.timestamp == -1 { log.end() } else { log.start }),

@@ -117,7 +117,10 @@ mod tests {
     #[test]
     fn only_a_currently_valid_token_is_accepted() {
         let any = rules(&[], None);
-        assert_eq!(validated(&any, json!({})), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 }));
+        assert_eq!(
+            validated(&any, json!({})),
+            Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 })
+        );
         assert!(validated(&any, json!({"exp": 971, "nbf": 1030})).is_err(), "it ends before it begins");
         for good in
             [json!({"exp": 971}), json!({"nbf": 1030}), json!({"scope": "a b"}), json!({"scope": ["a", "b"]})]
@@ -161,7 +164,9 @@ mod tests {
         }
         assert!(validated(&any, json!({"aud": "kafka"})).is_err(), "nobody is expected");
         assert!(validated(&theirs, json!({"iss": "us"})).is_ok());
-        assert!(validated(&theirs, json!({})).is_err() && validated(&theirs, json!({"iss": "them"})).is_err());
+        assert!(
+            validated(&theirs, json!({})).is_err() && validated(&theirs, json!({"iss": "them"})).is_err()
+        );
     }
 
     #[test]

@@ -67,7 +67,8 @@ mod tests {
             clock_skew: Duration::from_secs(2),
         };
         let token = written(&json!({"alg": "none"}), claims) + ".";
-        validate(&Token::parse(&token).ok().unwrap(), &rules, NOW_MS).map_err(|refusal| refusal.server_message())
+        validate(&Token::parse(&token).ok().unwrap(), &rules, NOW_MS)
+            .map_err(|refusal| refusal.server_message())
     }
 
     const INVALID: &str = r#"{"status":"invalid_token"}"#;

@@ -25,7 +25,7 @@ use thalweg_engine::reactor::Socket;
 pub use admin::Resource;
 pub use group::{Identity, JOIN_EPOCH, LEAVE_EPOCH, Topic};
 pub use records::{Acks, Batch, Isolation, Producer, Sequence};
-pub use share::{ShareSession, Shared, AcknowledgeType, Acknowledgements};
+pub use share::{AcknowledgeType, Acknowledgements, ShareSession, Shared};
 
 use crate::cluster::Cluster;
 use crate::history::Partition;

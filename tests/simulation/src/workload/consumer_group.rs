@@ -260,7 +260,8 @@ impl Member<'_> {
         {
             self.disowned.extend((0..topic.partitions).filter(|index| !self.owned.contains(index)));
         }
-        let (epoch, assigned) = if self.fails_randomly(0.05) { Err(ResponseError::NetworkException) } else { reply }?;
+        let (epoch, assigned) =
+            if self.fails_randomly(0.05) { Err(ResponseError::NetworkException) } else { reply }?;
         (self.coordinator, self.identity.epoch, self.reported) =
             (Some(broker), epoch, Some(self.owned.clone()));
         if is_current() {

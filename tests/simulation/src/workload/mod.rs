@@ -19,7 +19,7 @@ pub use share_group::ShareGroup;
 
 use crate::client::{Acks, Client, Isolation, Reply};
 use crate::cluster::Cluster;
-use crate::history::{Partition, Guarantees};
+use crate::history::{Guarantees, Partition};
 
 /// A topic with unlimited retention.
 pub const KEPT: &str = "kept";

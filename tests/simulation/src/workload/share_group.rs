@@ -15,7 +15,8 @@ use super::eventually;
 use super::producer::watch_leader;
 use crate::check::RECOVERY_TIME_MAX;
 use crate::client::{
-    Client, Identity, JOIN_EPOCH, Reply, Resource, ShareSession, Shared, Topic, AcknowledgeType, Acknowledgements,
+    AcknowledgeType, Acknowledgements, Client, Identity, JOIN_EPOCH, Reply, Resource, ShareSession, Shared,
+    Topic,
 };
 use crate::cluster::Cluster;
 use crate::history::{Fate, Outcome, RecordId};
@@ -181,8 +182,11 @@ impl Group {
 
     /// Applies `change` to the deliveries of one partition that `verdicts` accept or reject.
     fn update(&self, index: i32, verdicts: &Acknowledgements, change: impl Fn(&mut Delivery)) {
-        let finishing =
-            verdicts.get(&index).into_iter().flatten().filter(|(_, verdict)| **verdict != AcknowledgeType::Release);
+        let finishing = verdicts
+            .get(&index)
+            .into_iter()
+            .flatten()
+            .filter(|(_, verdict)| **verdict != AcknowledgeType::Release);
         finishing.for_each(|(offset, _)| {
             change(self.deliveries.borrow_mut().entry((index, *offset)).or_default())
         });

@@ -232,7 +232,9 @@ fn a_new_member_makes_the_others_rejoin() {
     assert!(fixture.joined.is_empty());
     let second = fixture.join(fixture.request(&members[1].member_id));
     let response: Vec<_> = [first, second, third].map(|ticket| fixture.response(ticket)).into();
-    assert!(response.iter().all(|response| response.generation == 2 && response.leader == members[0].member_id));
+    assert!(
+        response.iter().all(|response| response.generation == 2 && response.leader == members[0].member_id)
+    );
     assert_eq!(response.iter().map(|response| response.members.len()).collect::<Vec<_>>(), [3, 0, 0]);
 }
 
@@ -245,7 +247,10 @@ fn only_a_member_without_heartbeats_is_removed_after_the_session_timeout() {
         let _told = fixture.group.heartbeat(fixture.clock(), &identity(&members[0]));
     }
     assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
-    assert_eq!(fixture.group.heartbeat(fixture.clock(), &identity(&members[1])), Err(GroupError::UnknownMember));
+    assert_eq!(
+        fixture.group.heartbeat(fixture.clock(), &identity(&members[1])),
+        Err(GroupError::UnknownMember)
+    );
     assert_eq!(fixture.lost, [(members[1].member_id.clone(), Timeout::Heartbeat)]);
     let again = fixture.join(fixture.request(&members[0].member_id));
     assert_eq!(fixture.response(again).members.len(), 1);
@@ -283,7 +288,8 @@ fn a_member_that_never_sends_sync_group_is_removed() {
 #[test]
 fn a_static_member_rejoins_without_a_rebalance() {
     let mut fixture = Fixture::new();
-    let request = |fixture: &Fixture, member: &str| Join { instance_id: Some(text("i")), ..fixture.request(member) };
+    let request =
+        |fixture: &Fixture, member: &str| Join { instance_id: Some(text("i")), ..fixture.request(member) };
     let ticket = fixture.join(request(&fixture, ""));
     fixture.pass(DELAY_MS);
     let old = fixture.response(ticket);
@@ -426,7 +432,11 @@ fn offsets_expire_as_in_kip_211() {
     );
     let members = fixture.stable(1);
     offsets.load("u", 0, committed(1_000));
-    assert_eq!(fixture.group.expired_offsets(&offsets, 1 << 40, 1_000), [(text("u"), 0)], "t is subscribed to");
+    assert_eq!(
+        fixture.group.expired_offsets(&offsets, 1 << 40, 1_000),
+        [(text("u"), 0)],
+        "t is subscribed to"
+    );
     let mut out = Vec::new();
     fixture.group.leave(fixture.clock(), &identity(&members[0]), &mut out).unwrap();
     let empty_since = fixture.clock().wall_ms;
@@ -514,7 +524,11 @@ fn a_static_member_that_is_removed_while_it_rejoins_gets_an_error_response() {
         fixture.pass(9_000);
         let _told = fixture.group.heartbeat(fixture.clock(), &identity(leader));
     }
-    assert_eq!(fixture.response(back).error, Some(GroupError::UnknownMember), "it never asked for its assignment");
+    assert_eq!(
+        fixture.response(back).error,
+        Some(GroupError::UnknownMember),
+        "it never asked for its assignment"
+    );
     fixture.stored(Ok(()));
     assert!(fixture.joined.is_empty());
 }
@@ -541,7 +555,8 @@ fn a_loaded_group_that_is_too_large_rebalances_and_rejects_the_last_members_to_r
     fixture.group = Group::loaded(limits, Some(fixture.group.metadata(None)), fixture.clock());
     assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
     assert_eq!(fixture.group.check_commit(fixture.clock(), &identity(&members[2])), Ok(()));
-    let tickets: Vec<_> = members.iter().map(|member| fixture.join(fixture.request(&member.member_id))).collect();
+    let tickets: Vec<_> =
+        members.iter().map(|member| fixture.join(fixture.request(&member.member_id))).collect();
     let response: Vec<_> = tickets.into_iter().map(|ticket| fixture.response(ticket)).collect();
     assert_eq!((response[2].error, response[2].member_id.as_str()), (Some(GroupError::Full), ""));
     assert_eq!((response[0].generation, response[0].members.len(), response[1].error), (2, 2, None));
@@ -603,7 +618,8 @@ fn pending_member_ids_expire_in_batches() {
 #[test]
 fn empty_protocols_count_against_the_memory_limit() {
     let mut fixture = Fixture::new();
-    let ticket = fixture.join(Join { protocols: vec![(text(""), Bytes::new()); 10_000], ..fixture.request("") });
+    let ticket =
+        fixture.join(Join { protocols: vec![(text(""), Bytes::new()); 10_000], ..fixture.request("") });
     assert_eq!(fixture.response(ticket).error, Some(GroupError::Full));
 }
 

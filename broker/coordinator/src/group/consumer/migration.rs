@@ -13,11 +13,11 @@ use super::embedded::{
     CONSUMER, NO_SUBSCRIPTION, Unusable, decode_assignment, decode_subscription, encode_assignment,
 };
 use super::member::{Classic, Current, Member, MemberState, Profile};
+use super::multiset::Multiset;
 use super::owned::{Owned, Partition};
 use super::record::Record;
 use super::request::{Heartbeat, HeartbeatResponse};
 use super::state::ConsumerGroup;
-use super::multiset::Multiset;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;
 use crate::group::record::{GroupMetadata, MemberMetadata};

@@ -16,6 +16,7 @@ mod embedded;
 mod heartbeat;
 mod member;
 mod migration;
+mod multiset;
 mod offset_rules;
 mod owned;
 mod reconcile;
@@ -29,7 +30,6 @@ mod settings;
 mod simulation;
 mod state;
 mod subscription;
-mod multiset;
 mod target;
 #[cfg(test)]
 mod testing;

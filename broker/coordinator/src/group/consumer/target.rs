@@ -71,8 +71,10 @@ impl ConsumerGroup {
         let age_ms = u128::try_from(cx.clock.wall_ms.saturating_sub(self.assignment_ms)).ok();
         let waits = self.assignment_ms != 0
             && age_ms.is_some_and(|ms| ms < cx.settings.assignment_interval.as_millis());
-        let is_stalled =
-            self.assignment_backoff.as_ref().is_some_and(|it| it.epoch == self.epoch && cx.clock.now < it.until);
+        let is_stalled = self
+            .assignment_backoff
+            .as_ref()
+            .is_some_and(|it| it.epoch == self.epoch && cx.clock.now < it.until);
         self.epoch > self.assignment_epoch && !waits && !is_stalled
     }
 
@@ -90,12 +92,18 @@ impl ConsumerGroup {
         if self.is_target_due(cx) {
             self.assignment_backoff = self.assign(cx, out).err().map(|refusal| {
                 out.notice(format!("Failed to compute the target assignment. {}", reason(&refusal)));
-                AssignmentBackoff { epoch: self.epoch, until: cx.clock.now.after(ASSIGNMENT_RETRY_INTERVAL), refusal }
+                AssignmentBackoff {
+                    epoch: self.epoch,
+                    until: cx.clock.now.after(ASSIGNMENT_RETRY_INTERVAL),
+                    refusal,
+                }
             });
         }
         let is_idle = || self.members.get(id).is_some_and(|member| member.current.owned().next().is_none());
         match &self.assignment_backoff {
-            Some(assignment_backoff) if assignment_backoff.epoch == self.epoch && is_idle() => Err(assignment_backoff.refusal.clone()),
+            Some(assignment_backoff) if assignment_backoff.epoch == self.epoch && is_idle() => {
+                Err(assignment_backoff.refusal.clone())
+            }
             _ => Ok(()),
         }
     }

@@ -10,9 +10,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::state_partitions::StatePartitions;
 use super::route::{Locked, with_lock};
 use super::state::{Context, ShareGroup};
+use super::state_partitions::StatePartitions;
 use crate::bounds::GROUPS_PER_YIELD;
 use crate::group::coordinator::{GroupCoordinator, GroupPartition};
 use crate::group::error::{GroupError, Refusal};
@@ -46,7 +46,8 @@ impl ShareGroup {
         let unknown = ResponseError::UnknownTopicOrPartition;
         let candidate = |name: StrBytes| match context.topics.get(&name) {
             Some(topic)
-                if state_partitions.initialized.contains_key(&topic.id) || state_partitions.deleting.contains_key(&topic.id) =>
+                if state_partitions.initialized.contains_key(&topic.id)
+                    || state_partitions.deleting.contains_key(&topic.id) =>
             {
                 (name, Ok(topic))
             }
@@ -55,7 +56,10 @@ impl ShareGroup {
         };
         let candidates: Vec<Candidate> = names.into_iter().map(candidate).collect();
         self.update_state_partitions(context, out, |state_partitions| {
-            candidates.iter().flat_map(|(_, topic)| topic).for_each(|topic| state_partitions.begin_deletion(topic.id));
+            candidates
+                .iter()
+                .flat_map(|(_, topic)| topic)
+                .for_each(|topic| state_partitions.begin_deletion(topic.id));
         });
         Ok(candidates)
     }
@@ -70,7 +74,9 @@ impl ShareGroup {
         self.check_empty()?;
         let ids: Vec<Uuid> = self.topics_with_state().into_keys().collect();
         if !ids.is_empty() {
-            self.update_state_partitions(context, out, |state_partitions| ids.iter().for_each(|id| state_partitions.begin_deletion(*id)));
+            self.update_state_partitions(context, out, |state_partitions| {
+                ids.iter().for_each(|id| state_partitions.begin_deletion(*id))
+            });
         }
         Ok(ids.into_iter().filter_map(|id| Some(context.topics.by_id(id)?.1)).collect())
     }
@@ -78,7 +84,9 @@ impl ShareGroup {
     /// Removes topics that have no share state any more from the state partition metadata.
     pub(super) fn forget_topics(&mut self, ids: &[Uuid], context: &Context<'_>, out: &mut Output) {
         if self.state_partitions.is_some() {
-            self.update_state_partitions(context, out, |state_partitions| ids.iter().for_each(|id| state_partitions.forget(*id)));
+            self.update_state_partitions(context, out, |state_partitions| {
+                ids.iter().for_each(|id| state_partitions.forget(*id))
+            });
         }
     }
 

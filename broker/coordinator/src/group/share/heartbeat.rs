@@ -225,7 +225,10 @@ impl ShareGroup {
     }
 
     pub(super) fn assignable(&self, context: &Context<'_>) -> Assignment {
-        self.state_partitions.as_ref().map(|state_partitions| state_partitions.assignable(context.topics)).unwrap_or_default()
+        self.state_partitions
+            .as_ref()
+            .map(|state_partitions| state_partitions.assignable(context.topics))
+            .unwrap_or_default()
     }
 
     fn assign(&mut self, context: &Context<'_>, out: &mut Output) {

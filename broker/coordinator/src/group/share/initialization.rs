@@ -15,10 +15,10 @@ use thalweg_engine::canary::Canary;
 use thalweg_net::LogLimiter;
 use uuid::Uuid;
 
-use super::state_partitions::{StatePartitions, entry_bytes};
 use super::record::Writer;
 use super::route::{Locked, with_lock};
 use super::state::{Context, ShareGroup};
+use super::state_partitions::{StatePartitions, entry_bytes};
 use crate::bounds::LOGGED_BYTES_MAX;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::error::{GroupError, Refusal};
@@ -65,7 +65,9 @@ impl ShareGroup {
 
     /// Whether an initialization has begun and has not succeeded yet.
     pub(crate) fn is_initializing(&self) -> bool {
-        self.state_partitions.as_ref().is_some_and(|state_partitions| !state_partitions.initializing.is_empty())
+        self.state_partitions
+            .as_ref()
+            .is_some_and(|state_partitions| !state_partitions.initializing.is_empty())
     }
 
     /// The partitions that need an initialization, with their start offsets. A partition that is added to a
@@ -75,10 +77,15 @@ impl ShareGroup {
         let state_partitions = self.state_partitions.as_ref().unwrap_or(&none);
         let topics = self.subscribed.iter().filter_map(|name| context.topics.get(name));
         let missing = topics.map(|topic| {
-            let start = if state_partitions.initialized.contains_key(&topic.id) { 0 } else { NO_START_OFFSET };
+            let start =
+                if state_partitions.initialized.contains_key(&topic.id) { 0 } else { NO_START_OFFSET };
             (
                 topic.id,
-                state_partitions.missing(topic, context.clock.now).into_iter().map(|index| (index, start)).collect(),
+                state_partitions
+                    .missing(topic, context.clock.now)
+                    .into_iter()
+                    .map(|index| (index, start))
+                    .collect(),
             )
         });
         missing.filter(|(_, offsets): &(Uuid, BTreeMap<i32, i64>)| !offsets.is_empty()).collect()
@@ -122,15 +129,24 @@ impl ShareGroup {
     }
 
     fn begin(&mut self, offsets: StartOffsets, context: &Context<'_>, out: &mut Output) -> Initialization {
-        let is_repeated = |state_partitions: &StatePartitions| offsets.keys().any(|id| state_partitions.initializing.contains_key(id));
-        if self.state_partitions.as_ref().is_some_and(is_repeated) && !Canary::InitializationKeepsEpoch.is_active() {
+        let is_repeated = |state_partitions: &StatePartitions| {
+            offsets.keys().any(|id| state_partitions.initializing.contains_key(id))
+        };
+        if self.state_partitions.as_ref().is_some_and(is_repeated)
+            && !Canary::InitializationKeepsEpoch.is_active()
+        {
             self.raise_epoch(context, out);
         }
         let until = context.clock.now.after(context.settings.initialize_retry_interval);
         let begin = |state_partitions: &mut StatePartitions| {
             for (id, offsets) in &offsets {
                 let name = context.topics.by_id(*id).map_or("", |(name, _)| name);
-                state_partitions.begin_initialization(*id, name, &Vec::from_iter(offsets.keys().copied()), until);
+                state_partitions.begin_initialization(
+                    *id,
+                    name,
+                    &Vec::from_iter(offsets.keys().copied()),
+                    until,
+                );
             }
         };
         if !offsets.is_empty() {
@@ -168,7 +184,8 @@ impl ShareGroup {
         let state_partitions = self.state_partitions.get_or_insert_default();
         let before = state_partitions.clone();
         update(state_partitions);
-        if *state_partitions != (StatePartitions { in_flight: state_partitions.in_flight.clone(), ..before }) {
+        if *state_partitions != (StatePartitions { in_flight: state_partitions.in_flight.clone(), ..before })
+        {
             Writer::new(context.name, out).state_partitions(state_partitions);
             self.changed();
         }

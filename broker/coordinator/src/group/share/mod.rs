@@ -16,7 +16,6 @@
 mod deletion;
 mod heartbeat;
 mod initialization;
-mod state_partitions;
 mod member;
 mod membership;
 mod offset;
@@ -25,6 +24,7 @@ mod route;
 #[cfg(test)]
 mod simulation;
 mod state;
+mod state_partitions;
 #[cfg(test)]
 mod tests;
 

@@ -11,16 +11,16 @@ use thalweg_messages::record::{
     ShareGroupCurrentMemberAssignmentValue as CurrentValue, ShareGroupMemberMetadataKey as SubscriptionKey,
     ShareGroupMemberMetadataValue as SubscriptionValue, ShareGroupMetadataKey as EpochKey,
     ShareGroupMetadataValue as EpochValue, ShareGroupStatePartitionMetadataKey as StatePartitionsKey,
-    ShareGroupStatePartitionMetadataValue as StatePartitionsValue, ShareGroupTargetAssignmentMemberKey as TargetKey,
-    ShareGroupTargetAssignmentMemberValue as TargetValue,
+    ShareGroupStatePartitionMetadataValue as StatePartitionsValue,
+    ShareGroupTargetAssignmentMemberKey as TargetKey, ShareGroupTargetAssignmentMemberValue as TargetValue,
     ShareGroupTargetAssignmentMetadataKey as TargetEpochKey,
     ShareGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
 use uuid::Uuid;
 
-use super::state_partitions::{Entry, StatePartitions};
 use super::member::{Current, Member, Subscription};
 use super::state::{Context, ShareGroup};
+use super::state_partitions::{Entry, StatePartitions};
 use crate::group::assignor::Assignment;
 use crate::group::machine::{Output, own};
 

@@ -130,7 +130,13 @@ fn stored(group: &ShareGroup) -> String {
     let epochs = (group.epoch, group.metadata_hash, group.target_epoch, group.target_ms);
     format!(
         "{:?}",
-        (epochs, members.collect::<Vec<_>>(), state_partitions.initializing, state_partitions.initialized, state_partitions.deleting)
+        (
+            epochs,
+            members.collect::<Vec<_>>(),
+            state_partitions.initializing,
+            state_partitions.initialized,
+            state_partitions.deleting
+        )
     )
 }
 

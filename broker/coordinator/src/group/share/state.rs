@@ -8,8 +8,8 @@ use thalweg_engine::io::Monotonic;
 use thalweg_metadata::MetadataImage;
 use uuid::Uuid;
 
-use super::state_partitions::StatePartitions;
 use super::member::Member;
+use super::state_partitions::StatePartitions;
 use crate::group::assignor::order::{hash_map_order, string_hash};
 use crate::group::assignor::simple;
 use crate::group::error::{GroupError, Refusal};
@@ -142,7 +142,8 @@ impl ShareGroup {
 
     /// Recomputes the memory usage and invalidates the topic check. Call it after any change that is stored.
     pub(super) fn changed(&mut self) {
-        let state_partitions_bytes = 4 * self.state_partitions.as_ref().map_or(0, StatePartitions::record_bytes);
+        let state_partitions_bytes =
+            4 * self.state_partitions.as_ref().map_or(0, StatePartitions::record_bytes);
         self.bytes = state_partitions_bytes + self.members.values().map(Member::bytes).sum::<usize>();
         self.checked_version = 0;
     }

@@ -5,8 +5,10 @@ use crate::config::tests::resolved;
 
 const EPOCH: i64 = 80;
 const FENCED: Result<HeartbeatResult, Fault> = Ok(HeartbeatResult { is_fenced: true, may_shut_down: false });
-const UNFENCED: Result<HeartbeatResult, Fault> = Ok(HeartbeatResult { is_fenced: false, may_shut_down: false });
-const SHUT_DOWN: Result<HeartbeatResult, Fault> = Ok(HeartbeatResult { is_fenced: true, may_shut_down: true });
+const UNFENCED: Result<HeartbeatResult, Fault> =
+    Ok(HeartbeatResult { is_fenced: false, may_shut_down: false });
+const SHUT_DOWN: Result<HeartbeatResult, Fault> =
+    Ok(HeartbeatResult { is_fenced: true, may_shut_down: true });
 const DUPLICATE: Fault = Fault::Refused(ResponseError::DuplicateBrokerRegistration);
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -25,7 +27,11 @@ struct Broker {
 
 impl Broker {
     fn new() -> Broker {
-        Broker { machine: Machine::new(&resolved(&[]).unwrap()), local_state: LocalState::default(), now: Monotonic(1) }
+        Broker {
+            machine: Machine::new(&resolved(&[]).unwrap()),
+            local_state: LocalState::default(),
+            now: Monotonic(1),
+        }
     }
 
     fn registered() -> Broker {
@@ -183,7 +189,8 @@ fn a_controlled_shutdown_times_out_if_the_controller_is_unreachable_or_never_gra
 #[test]
 fn a_shutdown_needs_the_controller_only_after_the_broker_has_requested_unfencing() {
     for mut broker in [Broker::new(), Broker::registered()] {
-        (broker.local_state.is_stopping, broker.local_state.registration_data) = (true, Some(registration_data(1)));
+        (broker.local_state.is_stopping, broker.local_state.registration_data) =
+            (true, Some(registration_data(1)));
         assert_eq!(broker.step(), (Step::End(Ending::NeverLed), Duration::ZERO));
     }
     let mut broker = Broker::registered();
@@ -200,7 +207,8 @@ fn a_failed_directory_is_reported_at_once_and_in_every_later_heartbeat() {
     assert_eq!(broker.beat(UNFENCED).1, HEARTBEAT_GAP_MIN);
     // Once the failure is reported, an unreachable controller is no reason to shut down.
     assert!(
-        (0..1000).all(|_| broker.beat(Err(Fault::Unreachable)).0.failed_dirs == broker.local_state.failed_dirs)
+        (0..1000)
+            .all(|_| broker.beat(Err(Fault::Unreachable)).0.failed_dirs == broker.local_state.failed_dirs)
     );
 }
 
@@ -245,7 +253,8 @@ fn heartbeats_continue_while_a_registration_update_is_rejected() {
 #[test]
 fn a_failed_directory_is_reported_before_a_registration_update_omits_it() {
     let mut broker = Broker::running();
-    (broker.local_state.registration_data, broker.local_state.failed_dirs) = (Some(registration_data(2)), vec![Uuid::from_u128(500)]);
+    (broker.local_state.registration_data, broker.local_state.failed_dirs) =
+        (Some(registration_data(2)), vec![Uuid::from_u128(500)]);
     broker.beat(Err(Fault::Unreachable));
     broker.beat(UNFENCED);
     broker.register(Ok((EPOCH, registration_data(2))));

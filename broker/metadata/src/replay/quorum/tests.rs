@@ -258,8 +258,12 @@ fn a_two_phase_commit_acl_restricts_its_resource_and_an_unknown_acl_is_an_error(
         )
     };
     let other_user = Requester::new("User:b".to_owned(), "10.0.0.1".to_owned());
-    let verdict =
-        acl(15).unwrap().0.acls().authorize(&other_user, Operation::Write, ResourceKind::TransactionalId, "id");
+    let verdict = acl(15).unwrap().0.acls().authorize(
+        &other_user,
+        Operation::Write,
+        ResourceKind::TransactionalId,
+        "id",
+    );
     assert_eq!(verdict, Verdict::Denied);
     assert!(matches!(acl(16), Err(Contradiction::UnknownValue { .. })));
 }

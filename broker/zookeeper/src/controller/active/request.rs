@@ -150,7 +150,8 @@ impl ActiveController {
         &self,
         requested: Vec<ReassignmentTarget>,
     ) -> Result<Vec<Result<(), ReassignmentError>>, Failure> {
-        let step = |(name, target): &ReassignmentTarget| self.state.borrow().reassign(name, target.as_deref());
+        let step =
+            |(name, target): &ReassignmentTarget| self.state.borrow().reassign(name, target.as_deref());
         let validated: Vec<Result<ReassignmentStep, ReassignmentError>> =
             requested.iter().map(step).collect();
         let superseded: BTreeSet<&Name> = validated.iter().flatten().map(|step| &step.name).collect();

@@ -33,7 +33,11 @@ fn invalid_requests_change_nothing() {
         (PartitionAlteration { new_isr: vec![2], ..valid() }, InvalidRequest),
         (PartitionAlteration { leader_recovery_state: 1, ..valid() }, InvalidRequest),
     ] {
-        assert_eq!((rig.send(&proposal).error_code, rig.led()), (error.code(), (1, vec![1, 2])), "{proposal:?}");
+        assert_eq!(
+            (rig.send(&proposal).error_code, rig.led()),
+            (error.code(), (1, vec![1, 2])),
+            "{proposal:?}"
+        );
     }
     let follower = AlterPartitionRequest { broker_id: 2, broker_epoch: 0, topics: Vec::new() };
     assert_eq!(
