@@ -19,12 +19,16 @@ pub enum Lane { Durable, Cached(u8), Named { name: u8 } }
 #[non_exhaustive] pub enum Mode { Plain }
 pub trait Driver { fn submit(&self); fn name(&self) -> u8 { 0 } }
 pub fn open<T: Clone>(value: T) -> Handle { loop {} }
+pub struct Cursor<'a> { bytes: &'a [u8] }
+#[doc(hidden)] pub const OLD_LIMIT: usize = 1;
 """
 
 # The text to replace, its replacement, and a part of the fact that breaks.
 INCOMPATIBLE = [
     ("pub const LIMIT: usize = 1;", "", "const log::LIMIT"),
     ("pub mod log", "pub mod logs", "item log"),
+    ("#[doc(hidden)] pub const OLD_LIMIT: usize = 1;", "", "const OLD_LIMIT"),
+    ("pub struct Cursor<'a>", "pub type Cursor = Reader<'static>; pub struct Reader<'a>", "struct Cursor"),
     ("pub use inner::Handle", "use inner::Handle", "item Handle"),
     ("pub async fn read", "pub async fn fetch", "fn Handle::read"),
     ("pub async fn read", "pub(crate) async fn read", "fn Handle::read"),
@@ -62,6 +66,12 @@ COMPATIBLE = [
     [("inner", "moved"), ("bytes: &[u8]", "data: &[u8]"), ("pub mod log {", "pub mod log { pub fn more() {}")],
     [("pub use inner::Handle;", "pub use inner::Handle; pub mod A { pub use crate::Handle; }")],
     [("Handle", "Access"), ("pub use inner::Access;", "pub use inner::Access; #[deprecated] pub type Handle = Access;")],
+    [("pub struct Cursor<'a>", "#[doc(hidden)] pub type Cursor<'a> = Reader<'a>; pub struct Reader<'a>")],
+    [
+        ("pub const LIMIT: usize = 1;", "#[doc(hidden)] pub use crate::old::*;"),
+        ("pub mod log {", "mod old { #[deprecated] pub const LIMIT: usize = 1; } pub mod log {"),
+        ("impl Handle {", "#[doc(hidden)] impl Handle {"),
+    ],
 ]
 
 
