@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde::Deserialize;
 
-use crate::admin::{Place, records};
+use crate::admin::{TopicPartition, records};
 use crate::failure::Failure;
 use crate::json_file;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
@@ -71,7 +71,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read(path: &str) -> Result<BTreeMap<Place, i64>, Failure> {
+fn read(path: &str) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let asked: Asked = json_file::read(path, "list of partitions and offsets")?;
     json_file::check_version(asked.version)?;
     let Some(partitions) = asked.partitions else {
@@ -79,7 +79,7 @@ fn read(path: &str) -> Result<BTreeMap<Place, i64>, Failure> {
     };
     let mut offsets = BTreeMap::new();
     for one in partitions {
-        let topic_partition = Place::new(&one.topic, one.partition);
+        let topic_partition = TopicPartition::new(&one.topic, one.partition);
         if offsets.insert(topic_partition.clone(), one.offset).is_some() {
             return Err(Failure::message(format!(
                 "Offset json file contains duplicate topic partitions: {topic_partition}"
@@ -93,7 +93,7 @@ fn read(path: &str) -> Result<BTreeMap<Place, i64>, Failure> {
 mod tests {
     use super::*;
 
-    fn from(text: &str) -> Result<BTreeMap<Place, i64>, String> {
+    fn from(text: &str) -> Result<BTreeMap<TopicPartition, i64>, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("offsets.json");
         std::fs::write(&path, text).unwrap();
@@ -104,7 +104,7 @@ mod tests {
     fn offsets_are_parsed_and_invalid_files_are_reported() {
         let text = r#"{"partitions": [{"topic": "t", "partition": 0, "offset": 3}], "version": 1}"#;
         for text in [text.to_owned(), format!("\u{feff}{text}\r\n")] {
-            assert_eq!(from(&text), Ok(BTreeMap::from([(Place::new("t", 0), 3)])));
+            assert_eq!(from(&text), Ok(BTreeMap::from([(TopicPartition::new("t", 0), 3)])));
         }
         assert_eq!(from("{}").unwrap_err(), "Missing partitions field");
         assert!(from("nonsense").unwrap_err().starts_with("The input string is not a valid JSON"));

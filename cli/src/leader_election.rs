@@ -6,7 +6,7 @@ use std::io::Write;
 use kafka_protocol::error::ResponseError;
 use serde::Deserialize;
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::elections::{self, Election, Outcome};
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
@@ -105,21 +105,21 @@ fn election(text: &str) -> Result<(Election, &'static str), Fault> {
 }
 
 /// The selected partitions. None means all partitions, so an empty list must never become None.
-fn topic_partitions(options: &Parsed) -> Result<Option<Vec<Place>>, Failure> {
+fn topic_partitions(options: &Parsed) -> Result<Option<Vec<TopicPartition>>, Failure> {
     if let Some(path) = options.value("path-to-json-file")? {
         return listed(json_file::read(path, "list of partitions")?).map(Some);
     }
     let (topic, partition) = (options.value("topic")?, options.number("partition")?);
-    Ok(topic.zip(partition).map(|(topic, partition)| vec![Place::new(topic, partition)]))
+    Ok(topic.zip(partition).map(|(topic, partition)| vec![TopicPartition::new(topic, partition)]))
 }
 
-fn listed(file: File) -> Result<Vec<Place>, Failure> {
+fn listed(file: File) -> Result<Vec<TopicPartition>, Failure> {
     let missing = || Failure::message("Replica election data is missing \"partitions\" field");
-    let topic_partitions: Vec<Place> = file
+    let topic_partitions: Vec<TopicPartition> = file
         .partitions
         .ok_or_else(missing)?
         .iter()
-        .map(|entry| Place::new(&entry.topic, entry.partition))
+        .map(|entry| TopicPartition::new(&entry.topic, entry.partition))
         .collect();
     let duplicates = java::join(json_file::duplicates(&topic_partitions), ",");
     if !duplicates.is_empty() {
@@ -142,7 +142,11 @@ fn summary(error: &ClientError) -> Option<&'static str> {
     }
 }
 
-fn report(election: &str, outcomes: &BTreeMap<Place, Outcome>, out: &mut dyn Write) -> Result<(), Failure> {
+fn report(
+    election: &str,
+    outcomes: &BTreeMap<TopicPartition, Outcome>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let with = |wanted: Outcome| {
         let topic_partitions = outcomes
             .iter()
@@ -191,7 +195,7 @@ mod tests {
         let failed =
             Outcome::Failed(KafkaError::of(ResponseError::PreferredLeaderNotAvailable.code(), None).unwrap());
         let outcomes = [failed, Outcome::Elected, Outcome::NotNeeded, Outcome::Elected];
-        let outcomes = (0..).map(|index| Place::new("t", index)).zip(outcomes).collect();
+        let outcomes = (0..).map(|index| TopicPartition::new("t", index)).zip(outcomes).collect();
         let mut out = Vec::new();
         assert_eq!(
             report("PREFERRED", &outcomes, &mut out).unwrap_err().text(),

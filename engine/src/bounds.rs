@@ -102,7 +102,7 @@ pub const JOURNAL_SMALL_FILE_BYTES: u64 = 256 << 10;
 pub const JOURNAL_FILE_BYTES: u64 = 64 << 20;
 
 /// Initial target size of a journal, bytes. The target rises once checkpoints show that the journal needs more.
-pub const JOURNAL_YOUNG_BYTES: u64 = 64 << 20;
+pub const JOURNAL_INITIAL_BYTES: u64 = 64 << 20;
 
 /// A journal's target size is this multiple of the bytes committed during a checkpoint. Checkpoints begin
 /// when half of the journal is in use, so with appends at full speed they run for about an eighth of the
@@ -115,10 +115,10 @@ pub const JOURNAL_BYTES_PER_CHECKPOINTED: u64 = 16;
 pub const CACHED_JOURNAL_BYTES_MAX: u64 = 256 << 20;
 
 /// Target size of the cached journal while flushes keep up and it serves few logs, bytes.
-pub const CACHED_JOURNAL_CALM_BYTES: u64 = 16 << 20;
+pub const CACHED_JOURNAL_BASE_BYTES: u64 = 16 << 20;
 
 /// While flushes lag, the cached journal may grow to this multiple of its target size.
-pub const CACHED_JOURNAL_ROOM: u64 = 4;
+pub const CACHED_JOURNAL_GROWTH_FACTOR: u64 = 4;
 
 /// A file of the cached journal has at most the journal's limit divided by this, so that some files are free
 /// while others are flushed.
@@ -126,7 +126,7 @@ pub const CACHED_JOURNAL_FILES: u64 = 8;
 
 /// The cached journal grows if freeing one of its files makes the logs flush less than this many bytes each,
 /// on average.
-pub const WRITE_WORTH_BYTES: u64 = 64 << 10;
+pub const EFFICIENT_FLUSH_BYTES_MIN: u64 = 64 << 10;
 
 /// While the cached journal is being flushed to segments, its files are released at this interval.
 pub const CACHED_RELEASE_EVERY: Duration = Duration::from_millis(10);
@@ -190,12 +190,12 @@ pub const CHECKPOINT_FAILING_MAX: Duration = Duration::from_secs(10);
 pub const DISK_FULL_FOR: Duration = Duration::from_millis(3 * CHECKPOINT_EVERY_MS);
 
 /// A shard counts as CPU-bound, not disk-bound, if its thread was runnable for more than this share of the
-/// time, averaged over `CORE_MEMORY`.
+/// time, averaged over `CPU_AVERAGE_WINDOW`.
 pub const CORE_BUSY_SHARE: f64 = 0.75;
-pub const CORE_MEMORY: Duration = Duration::from_millis(20);
+pub const CPU_AVERAGE_WINDOW: Duration = Duration::from_millis(20);
 
 /// Minimum interval between two samples of a shard's CPU use.
-pub const CORE_LOOK_EVERY: Duration = Duration::from_millis(5);
+pub const CPU_SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// By default, dirty segment pages of logs with `durability=os` or `memory` may take the available memory
 /// divided by this. Together with the cached journal that stays below a tenth (`vm.dirty_background_ratio`).
@@ -227,13 +227,13 @@ pub const WRITE_BEHIND_SYNC_SHARE: usize = 64;
 
 /// With more than this percentage of a journal in use, its oldest records are flushed to segments. The
 /// durable lane does so with a checkpoint.
-pub const JOURNAL_PRESSED_PERCENT: u64 = 50;
+pub const JOURNAL_FLUSH_PERCENT: u64 = 50;
 
 /// The flush threshold, in percent, of a cached journal that has grown for many logs. The logs can accumulate
 /// that much, less one file, before they have to write.
-pub const GATHERING_PRESSED_PERCENT: u64 = 68;
+pub const GROWN_JOURNAL_FLUSH_PERCENT: u64 = 68;
 
-const _: () = assert!(GATHERING_PRESSED_PERCENT < JOURNAL_SHORT_PERCENT);
+const _: () = assert!(GROWN_JOURNAL_FLUSH_PERCENT < JOURNAL_NEARLY_FULL_PERCENT);
 
 /// Bytes of one step of pre-writing a journal file.
 pub const JOURNAL_PREWRITE_BYTES: usize = 1 << 20;
@@ -256,7 +256,7 @@ pub const COMMIT_BYTES_MAX: usize = 1 << 20;
 pub const COMMITS_IN_FLIGHT_MAX: usize = 2;
 
 /// While a commit is in flight, the next one starts only once it has this many payload bytes.
-pub const COMMIT_BYTES_WORTH_A_WRITE: usize = 64 << 10;
+pub const CONCURRENT_COMMIT_BYTES_MIN: usize = 64 << 10;
 
 /// On a CPU-contended core, the journal writer yields the CPU at most this many times before a commit smaller
 /// than `COMMIT_YIELDS_BELOW_BYTES`, so that more batches can join it.
@@ -268,7 +268,7 @@ pub const COMMIT_ENTRIES_MAX: usize = 8192;
 
 /// A journal that is idle for this many milliseconds writes an empty commit, which records that the previous
 /// ones are durable.
-pub const ATTEST_AFTER_MS: u64 = 20;
+pub const EMPTY_COMMIT_AFTER_MS: u64 = 20;
 
 /// Largest batch that can be appended, bytes. The journal creates a file of the commit's size if necessary.
 /// Batches in segments may be larger: Kafka stores up to 2 GiB as one batch.
@@ -282,14 +282,14 @@ pub const LARGE_BATCHES_BYTES_MAX: usize = 128 << 20;
 /// Retry interval and timeout of a reader that waits for memory for a large batch. The timeout is below the
 /// clients' default (`request.timeout.ms`, 30 s).
 pub const LARGE_BATCH_PAUSE: Duration = Duration::from_millis(5);
-pub const LARGE_BATCH_PATIENCE: Duration = Duration::from_secs(20);
+pub const LARGE_BATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The read of a large batch leaves at least the available memory divided by this unused.
-pub const LARGE_BATCH_SPARES_SHARE: u64 = 4;
+pub const LARGE_BATCH_HEADROOM_DIVISOR: u64 = 4;
 
 /// Largest commit of batches in a spill file, bytes: one large batch, or many
 /// small ones with their table.
-pub const REST_COMMIT_BYTES_MAX: u64 = (BATCH_BYTES_MAX + 2 * COMMIT_BYTES_MAX) as u64;
+pub const SPILL_COMMIT_BYTES_MAX: u64 = (BATCH_BYTES_MAX + 2 * COMMIT_BYTES_MAX) as u64;
 
 /// A log with `durability=disk` bypasses the journal, and writes directly to its segments, once it has had
 /// this many bytes in flight `DIRECT_AFTER` times in a row.
@@ -308,18 +308,18 @@ pub const SLOW_BYTES_PER_S: f64 = 250e6;
 pub const SLOW_EVIDENCE_BYTES: u64 = 16 << 20;
 
 /// Shared syncs stay on for `SHARING_KEPT` if they raise durable throughput by this factor, and are then
-/// measured again. Otherwise the next trial is after `SHARING_AGAIN`.
-pub const SHARING_WORTH: f64 = 1.1;
+/// measured again. Otherwise the next trial is after `SHARED_SYNC_RETRY`.
+pub const SHARED_SYNC_GAIN_MIN: f64 = 1.1;
 pub const SHARING_KEPT: Duration = Duration::from_secs(300);
-pub const SHARING_AGAIN: Duration = Duration::from_secs(600);
+pub const SHARED_SYNC_RETRY: Duration = Duration::from_secs(600);
 
 /// A write that bypasses the journal lingers at most this long for more batches. Writing at once and
-/// lingering are each tried for `GATHERING_TRIED` writes, and the better one is kept for `GATHERING_KEPT`
-/// writes. Lingering wins if its score (throughput over latency) is `GATHERING_WORTH` times as high.
-pub const GATHERING_MAX: Duration = Duration::from_millis(1);
-pub const GATHERING_TRIED: u32 = 32;
-pub const GATHERING_KEPT: u32 = 2_000;
-pub const GATHERING_WORTH: f64 = 4.0 / 3.0;
+/// lingering are each tried for `DIRECT_LINGER_TRIAL_WRITES` writes, and the better one is kept for `DIRECT_LINGER_KEPT_WRITES`
+/// writes. Lingering wins if its score (throughput over latency) is `DIRECT_LINGER_GAIN_MIN` times as high.
+pub const DIRECT_LINGER_MAX: Duration = Duration::from_millis(1);
+pub const DIRECT_LINGER_TRIAL_WRITES: u32 = 32;
+pub const DIRECT_LINGER_KEPT_WRITES: u32 = 2_000;
+pub const DIRECT_LINGER_GAIN_MIN: f64 = 4.0 / 3.0;
 
 /// Bytes submitted to one journal and not yet committed; further appends wait, in order.
 pub const UNCOMMITTED_BYTES_MAX: usize = 32 << 20;
@@ -338,7 +338,7 @@ pub const SLABS_AFTER_BYTES: usize = 4 << 20;
 pub const SLABS_KEPT: usize = 8;
 
 /// Slabs beyond [`SLABS_KEPT`] are returned to the kernel once they have stayed unused for this many trims of the pool.
-pub const SLABS_LOOKS: u32 = 20;
+pub const SLAB_IDLE_TRIMS: u32 = 20;
 
 /// Slabs that one trim of the pool returns to the kernel. Each takes a system call of about 50 us.
 pub const SLABS_RELEASED_AT_ONCE: usize = 4;
@@ -378,9 +378,9 @@ pub const MEMORY_EVERY_MS: u64 = 10;
 
 /// Unflushed bytes per shard and directory above which flushes count as lagging and are not throttled. Chunks
 /// that are still filling count too, so flushes of many busy partitions are never throttled. Nor are they
-/// throttled with more than [`JOURNAL_SHORT_PERCENT`] of the journal in use: appends would soon have to wait.
+/// throttled with more than [`JOURNAL_NEARLY_FULL_PERCENT`] of the journal in use: appends would soon have to wait.
 pub const SEGMENT_BACKLOG_BYTES: u64 = 32 << 20;
-pub const JOURNAL_SHORT_PERCENT: u64 = 75;
+pub const JOURNAL_NEARLY_FULL_PERCENT: u64 = 75;
 
 /// Bytes of one allocation step of a segment, doubled from the smallest to the largest as it grows.
 pub const ALLOCATE_BYTES_MIN: u64 = 64 << 10;
@@ -400,7 +400,7 @@ pub const CLOSING_RETRY_MS: u64 = 500;
 pub const CHECKPOINT_EVERY_MS: u64 = 5_000;
 
 /// Partitions that are removed or moved from a shard's log directory concurrently. No checkpoint runs meanwhile.
-pub const DEPARTURES_MAX: usize = 32;
+pub const CONCURRENT_REMOVALS_MAX: usize = 32;
 
 /// Logs that one checkpoint writes and syncs at the same time.
 pub const CHECKPOINT_SYNCS_MAX: usize = 16;
@@ -444,23 +444,23 @@ pub const DISCARD_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Size of the reserve file that a shard keeps in each directory so that it can write checkpoints on a full
 /// disk, bytes. A checkpoint of 10,000 idempotent producers takes about 1 MB.
-pub const BALLAST_BYTES: u64 = 2 << 20;
+pub const RESERVE_FILE_BYTES: u64 = 2 << 20;
 
 /// Size of the reserve file of a shard without a partition in the directory, whose checkpoint is only a header.
-pub const BALLAST_UNUSED_BYTES: u64 = 64 << 10;
+pub const RESERVE_FILE_UNUSED_BYTES: u64 = 64 << 10;
 
-/// How often free disk space is queried, milliseconds. The shorter interval applies below `DISK_SHORT_BYTES`
+/// How often free disk space is queried, milliseconds. The shorter interval applies below `DISK_LOW_BYTES`
 /// of free space, because a fast device fills gigabytes in a second.
 pub const DISK_SPACE_EVERY_MS: u64 = 500;
-pub const DISK_SPACE_EVERY_MS_WHEN_SHORT: u64 = 10;
-pub const DISK_SHORT_BYTES: u64 = 2 << 30;
+pub const DISK_SPACE_EVERY_MS_WHEN_LOW: u64 = 10;
+pub const DISK_LOW_BYTES: u64 = 2 << 30;
 
 /// While a query of the free space takes longer than this, the last sample is used without subtracting later flushes.
 pub const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One preallocation step of a segment takes at most the remaining disk space divided by this, because many
 /// segments may be growing.
-pub const ALLOCATE_SHARE_OF_ROOM: u64 = 16;
+pub const ALLOCATE_FREE_SPACE_DIVISOR: u64 = 16;
 
 /// Producers whose state a partition keeps; the least recently used go first.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
@@ -502,7 +502,7 @@ pub const MODERATE_BATCH_RATE_MAX: f64 = 20_000.0;
 pub const CACHED_LOG_RATE_MIN: f64 = 100e3;
 
 /// A log's writes go through the page cache for this long after a fetch below its tail.
-pub const READER_BEHIND_FOR: Duration = Duration::from_secs(10);
+pub const READER_LAGGING_FOR: Duration = Duration::from_secs(10);
 
 /// A log's writes also go through the page cache while the age of its last fetch is between these two, and
 /// that fetch has not reached the log end.
@@ -569,7 +569,7 @@ pub const SHUTDOWN_LOGS_MAX: usize = CHANGE_THREADS_MAX;
 const _: () = assert!(INDEX_BLOCK_BYTES.is_multiple_of(crate::format::index::ENTRY_BYTES));
 const _: () = assert!(INDEX_BLOCK_BYTES.is_multiple_of(crate::format::time_index::ENTRY_BYTES));
 const _: () = assert!(JOURNAL_FIRST_FILE_BYTES > 2 * COMMIT_BYTES_MAX as u64);
-const _: () = assert!(COMMIT_BYTES_WORTH_A_WRITE <= COMMIT_BYTES_MAX);
+const _: () = assert!(CONCURRENT_COMMIT_BYTES_MIN <= COMMIT_BYTES_MAX);
 const _: () = assert!(LARGE_BATCH_BYTES <= BATCH_BYTES_MAX && BATCH_BYTES_MAX <= LARGE_BATCHES_BYTES_MAX);
 const _: () = assert!(CHUNK_BYTES_MIN.is_power_of_two() && CHUNK_BYTES_MAX.is_power_of_two());
 const _: () = assert!(CHUNK_BYTES_MIN >= 2 * crate::io::PAGE_BYTES);
@@ -609,19 +609,19 @@ pub const RECOVERY_READS_MAX: usize = 8;
 
 /// Maximum decompressed size of a batch whose records are inspected: for a lookup by timestamp, by the
 /// cleaner, or because the topic's `compression.type` or `cleanup.policy` requires it.
-pub const UNPACKED_BYTES_MAX: usize = 128 << 20;
+pub const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
-const _: () = assert!(BATCH_BYTES_MAX <= UNPACKED_BYTES_MAX);
+const _: () = assert!(BATCH_BYTES_MAX <= DECOMPRESSED_BYTES_MAX);
 
 /// Batches per shard and directory that are decompressed concurrently for an append. Each may take
-/// `UNPACKED_BYTES_MAX`.
-pub const UNPACKING_MAX: usize = 2;
+/// `DECOMPRESSED_BYTES_MAX`.
+pub const DECOMPRESSIONS_MAX: usize = 2;
 
 /// Maximum number of invalid records that the error for a rejected batch lists.
 pub const REFUSED_RECORDS_MAX: usize = 100;
 
 /// Bytes that are decompressed, and records that are inspected, before a task yields to the shard's other tasks.
-pub const UNPACK_SLICE_BYTES: u64 = 64 << 10;
+pub const DECOMPRESS_SLICE_BYTES: u64 = 64 << 10;
 pub const LOOKUP_RECORDS_PER_TURN: usize = 4096;
 
 /// Smallest and largest read of a journal scan, bytes. The smallest follows a skipped payload; the largest
@@ -661,7 +661,7 @@ pub const CHECKPOINT_BYTES_MAX: u64 = 0x7fff_f000;
 
 /// How long a commit waits for journal space before its producers get an error, milliseconds. It is below the
 /// clients' default (`request.timeout.ms`, 30 s).
-pub const COMMIT_PATIENCE_MS: u64 = 20_000;
+pub const COMMIT_TIMEOUT_MS: u64 = 20_000;
 
 /// How long a journal that cannot grow waits before it tries again, milliseconds.
 pub const JOURNAL_RETRY_MS: u64 = 200;
@@ -683,11 +683,11 @@ pub const CLEAN_PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// Minimum interval between two searches for a log to clean, whatever `log.cleaner.backoff.ms` says: each
 /// search visits all logs.
-pub const CLEAN_REST_MIN: Duration = Duration::from_millis(10);
+pub const CLEAN_BACKOFF_MIN: Duration = Duration::from_millis(10);
 
 /// How long compaction waits for replaced segments to free their disk space, and how often it checks.
-pub const CLEAN_ROOM_WAIT: Duration = Duration::from_secs(10);
-pub const CLEAN_ROOM_PAUSE: Duration = Duration::from_millis(100);
+pub const CLEAN_DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CLEAN_DISK_SPACE_RETRY: Duration = Duration::from_millis(100);
 
 /// Bytes of one read and of one write while a log is copied to another directory.
 pub const RELOCATION_WINDOW_BYTES: usize = 256 << 10;
@@ -704,7 +704,7 @@ pub const RELOCATION_LAG_BYTES: u64 = 512 << 10;
 
 /// How long the switch to another log directory blocks appends while it waits for earlier ones to commit,
 /// milliseconds. It is also the backoff before the next attempt.
-pub const RELOCATION_PATIENCE_MS: u64 = 50;
+pub const RELOCATION_SWITCH_TIMEOUT_MS: u64 = 50;
 
 const _: () = assert!(RELOCATION_WINDOW_BYTES.is_multiple_of(crate::io::PAGE_BYTES));
 const _: () = assert!(CLEAN_WINDOW_BYTES.is_multiple_of(crate::io::PAGE_BYTES));
@@ -712,3 +712,6 @@ const _: () = assert!(SEGMENT_WRITE_BYTES.is_multiple_of(crate::io::PAGE_BYTES))
 const _: () = assert!(JOURNAL_PEEK_BYTES.is_multiple_of(crate::io::PAGE_BYTES));
 const _: () = assert!(JOURNAL_SCAN_BYTES.is_multiple_of(crate::io::PAGE_BYTES));
 const _: () = assert!(CLEAN_SLICE_BYTES <= CLEAN_WINDOW_BYTES);
+
+#[doc(hidden)]
+pub use crate::deprecated::bounds::*;

@@ -117,14 +117,29 @@ impl PartitionCheckpoint {
             synced,
             cleaned: state.cleaned(),
             moves: state.moves(),
-            leads: state.may_lead(),
+            leads: state.needs_segment_scan(),
             epochs: state.epochs().clone(),
             producers: state.producers().entries().into_iter().cloned().collect(),
             open: state.transactions().open_at(synced.offset),
-            aborted: state.transactions().unstored(synced.offset),
-            told: state.told(),
-            cut_below: state.cut_below(),
+            aborted: state.transactions().unindexed(synced.offset),
+            told: state.external_high_watermark(),
+            cut_below: state.truncated_below(),
         })
+    }
+
+    /// Returns [`told`](Self::told), a field that keeps its released name.
+    pub fn high_watermark(&self) -> Option<i64> {
+        self.told
+    }
+
+    /// Returns [`cut_below`](Self::cut_below), a field that keeps its released name.
+    pub fn truncated_below(&self) -> [u64; 2] {
+        self.cut_below
+    }
+
+    /// Returns [`leads`](Self::leads), a field that keeps its released name.
+    pub fn may_exceed_journal(&self) -> bool {
+        self.leads
     }
 }
 
@@ -208,7 +223,7 @@ fn encode_partition(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
     out.extend_from_slice(&partition.cleaned.to_le_bytes());
     out.extend_from_slice(&partition.moves.to_le_bytes());
     out.extend_from_slice(&partition.epochs.exact_from().to_le_bytes());
-    out.push(u8::from(partition.leads));
+    out.push(u8::from(partition.may_exceed_journal()));
     put_count(out, partition.epochs.starts().len());
     for start in partition.epochs.starts() {
         out.extend_from_slice(&start.epoch.to_le_bytes());
@@ -219,8 +234,8 @@ fn encode_partition(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
         encode_producer(out, producer);
     }
     encode_transactions(out, partition);
-    out.extend_from_slice(&partition.told.unwrap_or(NO_HIGH_WATERMARK).to_le_bytes());
-    partition.cut_below.iter().for_each(|below| out.extend_from_slice(&below.to_le_bytes()));
+    out.extend_from_slice(&partition.high_watermark().unwrap_or(NO_HIGH_WATERMARK).to_le_bytes());
+    partition.truncated_below().iter().for_each(|below| out.extend_from_slice(&below.to_le_bytes()));
 }
 
 fn encode_identity(out: &mut Vec<u8>, identity: &LogIdentity) {

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use crate::bounds::{
-    COLD_READS_IDLE_AFTER, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_RESERVE_BYTES,
-    DISK_SHORT_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_SHORT, DISK_SPACE_TIMEOUT,
+    COLD_READS_IDLE_AFTER, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_LOW_BYTES,
+    DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW, DISK_SPACE_TIMEOUT,
 };
 use crate::error::AppendError;
 use crate::io::{Monotonic, Query};
@@ -39,7 +39,7 @@ pub struct FailedMark {
 }
 
 impl FailedMark {
-    pub fn note(&self) {
+    pub fn set(&self) {
         self.has_failed.store(true, Ordering::Relaxed);
     }
 
@@ -86,7 +86,7 @@ struct PendingQuery {
 }
 
 /// The free space of a disk, as one shard sees it.
-pub struct DiskRoom {
+pub struct DiskSpace {
     io: Io,
     dir: PathBuf,
     free_bytes: Cell<u64>,
@@ -112,7 +112,7 @@ pub struct DiskRoom {
 }
 
 /// A guard that makes the disk count as full, so that appends are rejected until it is dropped.
-pub(crate) struct BlockedCommit<'a>(&'a DiskRoom);
+pub(crate) struct BlockedCommit<'a>(&'a DiskSpace);
 
 impl Drop for BlockedCommit<'_> {
     fn drop(&mut self) {
@@ -121,14 +121,14 @@ impl Drop for BlockedCommit<'_> {
     }
 }
 
-impl DiskRoom {
+impl DiskSpace {
     /// Tracks a file system that nothing else in this process writes to.
-    pub fn new(io: &Io, dir: &Path) -> DiskRoom {
-        DiskRoom::with_ledger(io, dir, Arc::default())
+    pub fn new(io: &Io, dir: &Path) -> DiskSpace {
+        DiskSpace::with_ledger(io, dir, Arc::default())
     }
 
-    pub(crate) fn with_ledger(io: &Io, dir: &Path, ledger: Arc<Ledger>) -> DiskRoom {
-        DiskRoom {
+    pub(crate) fn with_ledger(io: &Io, dir: &Path, ledger: Arc<Ledger>) -> DiskSpace {
+        DiskSpace {
             io: io.clone(),
             dir: dir.to_path_buf(),
             free_bytes: Cell::new(0),
@@ -183,7 +183,7 @@ impl DiskRoom {
 
     /// Claims `bytes` if they fit without using the reserve.
     pub(crate) fn claim_spare(&self, bytes: u64) -> Option<SpaceClaim> {
-        if !self.has_beside_reserve(bytes) {
+        if !self.fits_above_reserve(bytes) {
             return None;
         }
         let claim = SpaceClaim::new(&self.account.ledger, bytes);
@@ -229,7 +229,7 @@ impl DiskRoom {
     }
 
     /// Whether `bytes` more fit without using the reserve.
-    pub fn has_beside_reserve(&self, bytes: u64) -> bool {
+    pub fn fits_above_reserve(&self, bytes: u64) -> bool {
         self.check().is_ok() && self.spare_bytes() >= bytes
     }
 
@@ -259,7 +259,7 @@ impl DiskRoom {
 
     fn update_sample(&self) {
         if self.is_due(self.requested.get()) {
-            self.requested.set(Some(self.io.recent()));
+            self.requested.set(Some(self.io.cached_now()));
             self.start_query();
         }
         self.take_result();
@@ -273,22 +273,22 @@ impl DiskRoom {
             self.start_query();
         }
         self.take_result();
-        if self.full.get().is_some_and(|at| self.io.recent().since(at) > DISK_FULL_FOR) {
+        if self.full.get().is_some_and(|at| self.io.cached_now().since(at) > DISK_FULL_FOR) {
             self.set_full(false);
         }
     }
 
     fn is_due(&self, last: Option<Monotonic>) -> bool {
-        let is_short = self.free_bytes() < DISK_SHORT_BYTES;
-        let every_ms = if is_short { DISK_SPACE_EVERY_MS_WHEN_SHORT } else { DISK_SPACE_EVERY_MS };
-        last.is_none_or(|at| self.io.recent().since(at).as_millis() >= u128::from(every_ms))
+        let is_short = self.free_bytes() < DISK_LOW_BYTES;
+        let every_ms = if is_short { DISK_SPACE_EVERY_MS_WHEN_LOW } else { DISK_SPACE_EVERY_MS };
+        last.is_none_or(|at| self.io.cached_now().since(at).as_millis() >= u128::from(every_ms))
     }
 
     /// Starts a query of the free space unless one is in flight, so that a hung file system blocks only one thread.
     fn start_query(&self) {
         self.account.settle();
         let settled_bytes = self.account.ledger.settled();
-        if self.refreshed.replace(Some(self.io.recent())).is_none() {
+        if self.refreshed.replace(Some(self.io.cached_now())).is_none() {
             // The first query blocks: it runs when the volume is opened, and every decision needs its result.
             self.sampled_bytes.set(settled_bytes);
             return self.note_space(self.io.driver().disk_space(&self.dir));
@@ -296,7 +296,7 @@ impl DiskRoom {
         self.take_result();
         self.query.borrow_mut().get_or_insert_with(|| PendingQuery {
             result: self.io.driver().query_space(&self.dir),
-            began: self.io.recent(),
+            began: self.io.cached_now(),
             settled_bytes,
         });
     }
@@ -309,7 +309,7 @@ impl DiskRoom {
             self.sampled_bytes.set(pending.settled_bytes);
             *query = None;
             self.note_space(space);
-        } else if self.io.recent().since(pending.began) > DISK_SPACE_TIMEOUT {
+        } else if self.io.cached_now().since(pending.began) > DISK_SPACE_TIMEOUT {
             self.account.settle();
             pending.settled_bytes = self.account.ledger.settled();
             self.sampled_bytes.set(pending.settled_bytes);
@@ -331,10 +331,10 @@ impl DiskRoom {
     }
 
     /// Runs a write that an acknowledgement waits for, and records its latency.
-    pub async fn awaited<T>(&self, write: impl Future<Output = T>) -> T {
+    pub async fn timed_write<T>(&self, write: impl Future<Output = T>) -> T {
         let began = self.io.now();
         let output = write.await;
-        self.awaited_writes.observe(self.io.now().since(began));
+        self.write_latency().observe(self.io.now().since(began));
         output
     }
 
@@ -357,13 +357,13 @@ impl DiskRoom {
     }
 
     /// Records that `bytes` of appended data will never be flushed, because their log was dropped.
-    pub fn written(&self, bytes: u64) {
+    pub fn discarded(&self, bytes: u64) {
         self.account.discard(bytes);
     }
 
     /// Records that a segment write or allocation failed with ENOSPC (`true`), or succeeded again (`false`).
     pub fn set_full(&self, full: bool) {
-        self.change(|| self.full.set(full.then(|| self.io.recent())));
+        self.change(|| self.full.set(full.then(|| self.io.cached_now())));
     }
 
     /// Records that a commit failed with ENOSPC and is being retried.
@@ -397,7 +397,15 @@ impl DiskRoom {
     pub fn unwritten_bytes(&self) -> u64 {
         self.account.unwritten()
     }
+
+    /// Returns [`awaited_writes`](Self::awaited_writes), a field that keeps its released name.
+    pub fn write_latency(&self) -> &Histogram {
+        &self.awaited_writes
+    }
 }
+
+#[doc(hidden)]
+pub use crate::deprecated::disk::*;
 
 #[cfg(test)]
 mod tests {
@@ -409,13 +417,13 @@ mod tests {
     const DISK_BYTES: u64 = 100 << 20;
 
     /// A disk to which its whole size was flushed during a query.
-    fn filled_during(result: Query<(u64, u64)>) -> (SimRunner, DiskRoom) {
+    fn filled_during(result: Query<(u64, u64)>) -> (SimRunner, DiskSpace) {
         let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(1) });
         world.make_dirs("/data").unwrap();
         let runner = SimRunner::new(&world, 1);
-        let room = DiskRoom::new(runner.io(0), "/data".as_ref());
+        let room = DiskSpace::new(runner.io(0), "/data".as_ref());
         room.check().unwrap();
-        room.query.replace(Some(PendingQuery { result, began: room.io.recent(), settled_bytes: 0 }));
+        room.query.replace(Some(PendingQuery { result, began: room.io.cached_now(), settled_bytes: 0 }));
         room.appended(DISK_BYTES);
         room.flushed(DISK_BYTES);
         (runner, room)
@@ -433,7 +441,7 @@ mod tests {
         const BATCH_BYTES: u64 = 100_000;
         let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(1) });
         let (runner, ledger) = (SimRunner::new(&world, 8), Arc::<Ledger>::default());
-        let room = |shard| DiskRoom::with_ledger(runner.io(shard), "/".as_ref(), Arc::clone(&ledger));
+        let room = |shard| DiskSpace::with_ledger(runner.io(shard), "/".as_ref(), Arc::clone(&ledger));
         let rooms: Vec<_> = (0..8).map(room).collect();
         let (spare_bytes, mut taken) = (rooms[0].spare_bytes(), 30 << 20);
         let allocations: Vec<_> = rooms.iter().filter_map(|room| room.claim_spare(60 << 20)).collect();

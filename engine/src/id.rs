@@ -27,7 +27,7 @@ impl PartitionId {
     ///
     /// The topic id selects the first shard, and the partitions are assigned round-robin from there. So the
     /// partition counts of a topic differ by at most one between shards.
-    pub fn home(self, shards: u16) -> ShardId {
+    pub fn owning_shard(self, shards: u16) -> ShardId {
         assert!(shards > 0, "placement over no shards");
         if self.topic == METADATA_TOPIC_ID {
             return ShardId(0);
@@ -69,7 +69,7 @@ mod tests {
             let topic = Uuid::from_u128(0x1234_5678_9abc_def0_1122_3344_5566_7788);
             let mut load = vec![0; usize::from(shards)];
             for index in 0..64 {
-                load[usize::from(PartitionId { topic, index }.home(shards).0)] += 1;
+                load[usize::from(PartitionId { topic, index }.owning_shard(shards).0)] += 1;
             }
             assert!(load.iter().max().unwrap() - load.iter().min().unwrap() <= 1, "{load:?}");
         }
@@ -77,6 +77,6 @@ mod tests {
 
     #[test]
     fn metadata_is_on_the_first_shard() {
-        assert_eq!(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }.home(5), ShardId(0));
+        assert_eq!(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }.owning_shard(5), ShardId(0));
     }
 }

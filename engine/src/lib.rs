@@ -8,6 +8,7 @@ pub mod bounds;
 pub mod canary;
 pub mod checkpoint;
 pub mod clean;
+mod deprecated;
 pub mod disk;
 pub mod error;
 pub mod format;

@@ -60,32 +60,35 @@ impl Histogram {
         self.nanos.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    pub fn read(&self) -> Durations {
+    pub fn read(&self) -> HistogramSnapshot {
         let buckets = std::array::from_fn(|at| self.buckets[at].get());
-        Durations { buckets, sum: Duration::from_nanos(self.nanos.get()) }
+        HistogramSnapshot { buckets, sum: Duration::from_nanos(self.nanos.get()) }
     }
 }
 
 /// A snapshot of a [`Histogram`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Durations {
+pub struct HistogramSnapshot {
     /// The count of each bucket, not cumulative.
     pub buckets: [u64; BUCKETS],
     pub sum: Duration,
 }
 
-impl Durations {
+impl HistogramSnapshot {
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 }
 
-impl AddAssign for Durations {
-    fn add_assign(&mut self, other: Durations) {
+impl AddAssign for HistogramSnapshot {
+    fn add_assign(&mut self, other: HistogramSnapshot) {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(here, there)| *here += there);
         self.sum += other.sum;
     }
 }
+
+#[doc(hidden)]
+pub use crate::deprecated::meter::*;
 
 #[cfg(test)]
 mod tests {

@@ -33,7 +33,7 @@ pub(crate) async fn topic_of(io: &Io, directory: &Path) -> Result<Option<Uuid>, 
 /// # Errors
 /// The error of the step that failed.
 pub(crate) async fn mark(io: &Io, directory: &Path, topic: &str, id: Uuid) -> Result<(), IoFailure> {
-    if id != topic_id::of_name(topic) {
+    if id != topic_id::from_name(topic) {
         return mark_with_id(io, directory, id).await;
     }
     write_synced(io, &FileKind::Log.path(directory, 0), Bytes::new()).await?;

@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use crate::bounds::{RELOCATION_STEP_BYTES, RELOCATION_SYNCS_MAX, RELOCATION_WINDOW_BYTES};
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
-use crate::clean::Pace;
+use crate::clean::Throttle;
 use crate::error::{Corruption, IoFailure};
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::log::{FileKind, Log, LogSeed, SegmentScan, WrittenSegment};
@@ -162,19 +162,19 @@ pub(crate) struct Copy {
     /// Files that were written since they were last synced.
     unsynced: Vec<(PathBuf, File)>,
     /// The throttle. None if the log grows faster than a throttled copy.
-    pace: Option<Pace>,
+    throttle: Option<Throttle>,
 }
 
 impl Copy {
     pub fn new(log: &Log, relocation: &Rc<Relocation>) -> Copy {
         let (io, volumes) = (log.io().clone(), vec![log.volume(), Rc::clone(&relocation.target)]);
-        let pace = Some(Pace::new(&io, volumes, None, &relocation.stopped));
-        Copy { io, relocation: Rc::clone(relocation), parts: BTreeMap::new(), unsynced: Vec::new(), pace }
+        let throttle = Some(Throttle::new(&io, volumes, None, &relocation.stopped));
+        Copy { io, relocation: Rc::clone(relocation), parts: BTreeMap::new(), unsynced: Vec::new(), throttle }
     }
 
     /// Removes the throttle, so that the copy stops yielding to appends.
-    pub fn hurry(&mut self) {
-        self.pace = None;
+    pub fn stop_throttling(&mut self) {
+        self.throttle = None;
     }
 
     pub fn bytes(&self) -> u64 {
@@ -185,7 +185,7 @@ impl Copy {
     ///
     /// # Errors
     /// The first failed step. The copy is unusable then.
-    pub async fn follow(&mut self, log: &Log) -> Result<(), RelocationError> {
+    pub async fn catch_up(&mut self, log: &Log) -> Result<(), RelocationError> {
         for segment in log.written_segments() {
             let is_complete = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_complete);
             if !is_complete {
@@ -223,9 +223,9 @@ impl Copy {
         if known.is_some() && part.copied == segment.bytes && !segment.is_closed {
             return Ok(());
         }
-        let room = &self.relocation.target.room;
+        let room = self.relocation.target.disk_space();
         let no_room = || RelocationError::NoRoom(self.relocation.dir().to_path_buf());
-        if !room.has_beside_reserve(segment.bytes - part.copied) {
+        if !room.fits_above_reserve(segment.bytes - part.copied) {
             return Err(no_room());
         }
         let from = FileKind::Log.path(&log.directory(), base);
@@ -244,8 +244,8 @@ impl Copy {
                 let claim = room.claim_spare(window_bytes).ok_or_else(no_room)?;
                 part.copied = copy_window((&source, &from), (&target, &to), part.copied, step).await?;
                 drop(claim);
-                if let Some(pace) = &mut self.pace {
-                    pace.slice(RELOCATION_WINDOW_BYTES).await;
+                if let Some(throttle) = &mut self.throttle {
+                    throttle.slice(RELOCATION_WINDOW_BYTES).await;
                 }
             }
             self.verify(&to, &mut part).await?;
@@ -303,7 +303,7 @@ impl Copy {
     async fn rest_is_blank(&self, path: &Path, part: &Part) -> Result<bool, IoFailure> {
         let mut scan = SegmentScan::open_at(&self.io, path, part.copied).await?;
         scan.position = part.verified;
-        scan.rest_is_blank().await
+        scan.rest_is_zero().await
     }
 
     /// Copies the index files of the segments that are not closed. The caller keeps those files from changing.

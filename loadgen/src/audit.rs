@@ -177,7 +177,7 @@ impl<'a> UncommittedRecords<'a> {
         }
     }
 
-    fn judge(&self, out: &mut Audit) {
+    fn resolve(&self, out: &mut Audit) {
         for (transaction, found) in self.transactions.iter().filter(|(_, found)| *found > 0) {
             let records: u64 = transaction.batches.iter().map(|a| u64::from(a.count)).sum();
             let name = || format!("producer {} transaction {}", transaction.producer, transaction.number);
@@ -225,7 +225,7 @@ pub fn audit(
     for ((run, producer, partition), claim) in &claims {
         count_lost(claim, &mut out, (*run, *producer, *partition));
     }
-    doubtful.judge(&mut out);
+    doubtful.resolve(&mut out);
     out
 }
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rustls::ClientConnection;
-use thalweg_security::client::{Refusal, Stream};
+use thalweg_security::client::{AuthenticationFailure, Stream};
 use thalweg_security::{Protocol, records};
 use tokio::sync::oneshot;
 
@@ -194,7 +194,7 @@ impl Encrypted {
             let mut session = self.session.borrow_mut();
             let fed =
                 records::decrypt(&mut session, &self.raw[..count], |some| plain.extend_from_slice(some));
-            is_over = fed.map_err(Refusal::explained)? || count == 0;
+            is_over = fed.map_err(AuthenticationFailure::explained)? || count == 0;
         }
         Ok(plain.len() > before)
     }

@@ -256,8 +256,8 @@ mod tests {
         let torn = read(&path).unwrap();
         assert_eq!((torn.acked.len(), torn.torn_bytes > 0), (1, true));
         LedgerWriter::open(&path, &run).unwrap().append(&[one]).unwrap();
-        let mended = read(&path).unwrap();
-        assert_eq!((mended.runs.len(), mended.acked.len(), mended.torn_bytes), (2, 2, 0));
+        let repaired = read(&path).unwrap();
+        assert_eq!((repaired.runs.len(), repaired.acked.len(), repaired.torn_bytes), (2, 2, 0));
         let mut damaged = whole.clone();
         damaged[whole.len() - 20] ^= 1;
         std::fs::write(&path, &damaged).unwrap();

@@ -464,11 +464,11 @@ impl Repeat<'_> {
                 verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;
         }
         let abandoning = self.traffic.may_abandon_batches(plan.leaders.has_peers()).then_some(plan.run);
-        let judge = |seen| audit(&acked, &transacted, abandoning.as_slice(), seen);
-        let Some(group) = &plan.share_group else { return Ok(judge(seen)) };
+        let run_audit = |seen| audit(&acked, &transacted, abandoning.as_slice(), seen);
+        let Some(group) = &plan.share_group else { return Ok(run_audit(seen)) };
         let acceptances = group.acceptances();
         acceptances.keep_accepted(&mut seen);
-        Ok(acceptances.add_repeats(judge(seen)))
+        Ok(acceptances.add_repeats(run_audit(seen)))
     }
 }
 

@@ -94,7 +94,7 @@ pub(crate) const SHARD_UNSENT_BYTES_MAX: usize = 2 * SHARD_UNSENT_BYTES;
 pub(crate) const FETCH_RESPONSE_BYTES_MIN: usize = 64 << 10;
 
 /// The most concurrent down-conversions for old clients. Each may decompress to
-/// `thalweg_engine::bounds::UNPACKED_BYTES_MAX`.
+/// `thalweg_engine::bounds::DECOMPRESSED_BYTES_MAX`.
 pub(crate) const CONVERSIONS_DOWN_MAX: usize = 2;
 
 /// Bytes of records that are converted before the shard's other tasks run.

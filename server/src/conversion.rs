@@ -10,7 +10,9 @@
 //! other, each as a whole, so pipelined requests are appended in order.
 
 use bytes::Bytes;
-use thalweg_engine::log::{first_batch, is_old, packed_batch, unpack, unpack_set};
+use thalweg_engine::log::{
+    compress_batch, decompress, decompress_message_set, first_batch, is_legacy_format,
+};
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
@@ -65,7 +67,11 @@ impl Conversions {
         let _permit = self.up.acquire(1).await;
         let mut batches = Vec::with_capacity(produced.len());
         for records in produced {
-            batches.push(if is_old(&records) { Self::batch_of_set(io, &records).await } else { Ok(records) });
+            batches.push(if is_legacy_format(&records) {
+                Self::batch_of_set(io, &records).await
+            } else {
+                Ok(records)
+            });
         }
         batches
     }
@@ -81,12 +87,12 @@ impl Conversions {
         if messages.nth(1).is_some() {
             return Err(invalid("a compressed message must be the only message in its message set"));
         }
-        let inner = unpack_set(io, codec, &first).await.map_err(invalid)?;
+        let inner = decompress_message_set(io, codec, &first).await.map_err(invalid)?;
         let batch = batch_of(io, Messages::new(&inner)).await?;
-        Ok(packed_batch(io, &batch, codec).await.map_err(invalid)?.into())
+        Ok(compress_batch(io, &batch, codec).await.map_err(invalid)?.into())
     }
 
-    /// A permit for [`down`]. Each conversion may decompress to `UNPACKED_BYTES_MAX`, so the caller keeps the permit
+    /// A permit for [`down`]. Each conversion may decompress to `DECOMPRESSED_BYTES_MAX`, so the caller keeps the permit
     /// until the result is charged to the memory budget.
     pub(crate) async fn down_conversion_permit(&self) -> OwnedPermit {
         self.down.acquire(1).await
@@ -126,7 +132,7 @@ pub(crate) async fn down(
 /// The first message of the stored `records`, if its format is at most `format`.
 fn message_within(records: &[u8], format: i8) -> Option<&[u8]> {
     let mut messages = Messages::new(records);
-    let message = messages.next().filter(|_| is_old(records))?.ok()?;
+    let message = messages.next().filter(|_| is_legacy_format(records))?.ok()?;
     (message.format <= format).then(|| &records[..messages.position()])
 }
 
@@ -159,7 +165,7 @@ async fn append_messages(
 ) -> Result<(), String> {
     let unpacked = match view.codec() {
         Some(Codec::None) => None,
-        Some(codec) => Some(unpack(io, codec, view.body()).await?),
+        Some(codec) => Some(decompress(io, codec, view.body()).await?),
         None => return Err("unknown compression codec".to_owned()),
     };
     let timestamp_type = view.timestamp_type();
@@ -238,7 +244,7 @@ mod tests {
         let mut batch = BatchBuilder::new().base_offset(10);
         (0..5).for_each(|n| batch.push(NOW_MS + n, Some(b"key"), Some(&[n as u8; 100]), &[]));
         let batch = batch.build();
-        run(async move |io| packed_batch(&io, &batch, codec).await).unwrap().into()
+        run(async move |io| compress_batch(&io, &batch, codec).await).unwrap().into()
     }
 
     #[test]
@@ -258,7 +264,7 @@ mod tests {
                         shell.extend_from_slice(&inner);
                         let length = i32::try_from(shell.len() - 12).unwrap();
                         shell[8..12].copy_from_slice(&length.to_be_bytes());
-                        packed_batch(&io, &shell, codec).await.unwrap().split_off(61)
+                        compress_batch(&io, &shell, codec).await.unwrap().split_off(61)
                     });
                     set(&[message(format, 0, codec, &packed)])
                 };

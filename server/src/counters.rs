@@ -101,7 +101,7 @@ impl Stopwatch {
 
     /// The timestamp for the start of a request.
     pub(crate) fn begin(&self) -> Monotonic {
-        self.io.recent()
+        self.io.cached_now()
     }
 
     /// The timestamp for the end of a request.

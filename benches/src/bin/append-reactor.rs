@@ -66,7 +66,7 @@ async fn write_journal(
     loop {
         let spare = written_out.take().unwrap_or_else(|| AlignedBuf::zeroed(GROUP_BYTES));
         let (full, bytes, written) = appender.next_commit(spare).await.split();
-        let lent = Bytes::from_owner(PooledBuffer { buffer: Some(full), home: written_out.clone() });
+        let lent = Bytes::from_owner(PooledBuffer { buffer: Some(full), return_to: written_out.clone() });
         file.write_at(lent.slice(..bytes), cursor.take(bytes), options.durable).await?;
         written.finish();
     }
@@ -86,7 +86,7 @@ impl BufferPool {
 /// A buffer that returns to its pool when its last slice is dropped.
 struct PooledBuffer {
     buffer: Option<AlignedBuf>,
-    home: BufferPool,
+    return_to: BufferPool,
 }
 
 impl AsRef<[u8]> for PooledBuffer {
@@ -97,7 +97,7 @@ impl AsRef<[u8]> for PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        self.home.0.lock().unwrap_or_else(PoisonError::into_inner).extend(self.buffer.take());
+        self.return_to.0.lock().unwrap_or_else(PoisonError::into_inner).extend(self.buffer.take());
     }
 }
 

@@ -25,9 +25,9 @@ pub struct ClusterConfig {
     /// `zookeeper.ssl.*`; None for plaintext.
     pub zookeeper_tls: Option<TlsOptions>,
     /// `zookeeper.set.acl`.
-    pub protects_nodes: bool,
+    pub sets_acls: bool,
     /// `cluster.controller.enable`.
-    pub may_control: bool,
+    pub is_controller_eligible: bool,
     pub controller: ControllerConfig,
 }
 
@@ -55,8 +55,8 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
             .map(Duration::from_millis),
         in_flight_max: reader.size("zookeeper.max.in.flight.requests")?,
         zookeeper_tls: crate::zookeeper_tls::resolve(reader, &JavaOptions::of_process())?,
-        protects_nodes: reader.flag("zookeeper.set.acl")?,
-        may_control: reader.flag("cluster.controller.enable")?,
+        sets_acls: reader.flag("zookeeper.set.acl")?,
+        is_controller_eligible: reader.flag("cluster.controller.enable")?,
         controller: controller(reader)?,
     })
 }

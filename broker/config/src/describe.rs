@@ -113,10 +113,10 @@ pub fn describe_broker_with(
     is_named: impl Fn(&str) -> bool,
 ) -> Vec<Described> {
     let is_requested = |name| topic_keys::is_later(name) && is_named(name);
-    let is_stranger = |name: &str| config.key(name).is_none();
-    let strangers: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
+    let is_unknown = |name: &str| config.key(name).is_none();
+    let unknown_names: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
         .chain(config.dynamic.broker.keys().chain(config.dynamic.cluster.keys()).map(String::as_str))
-        .filter(|name| is_stranger(name))
+        .filter(|name| is_unknown(name))
         .collect();
     let known = all_keys()
         .filter(|key| config.control_plane_key(key.name).is_none())
@@ -124,7 +124,7 @@ pub fn describe_broker_with(
         .map(|key| config.kafka4_default(key.name).unwrap_or(key))
         .chain(config.control_plane_keys.iter().copied())
         .map(|key| concealed(describe_broker_key(config, key, broker_id)));
-    known.chain(strangers.into_iter().map(|name| unknown_key(config, name))).collect()
+    known.chain(unknown_names.into_iter().map(|name| unknown_key(config, name))).collect()
 }
 
 /// Describes only the cluster-wide dynamic defaults.
@@ -282,15 +282,15 @@ pub fn describe_topic(
     topic: &TopicConfig,
     is_named: impl Fn(&str) -> bool,
 ) -> Vec<Described> {
-    let strangers = topic.unusable.keys().filter(|name| topic_keys::find(name).is_none());
-    let strangers = strangers.map(|name| hidden(name, [ConfigSource::Topic]));
+    let unknown_names = topic.unusable.keys().filter(|name| topic_keys::find(name).is_none());
+    let unknown_names = unknown_names.map(|name| hidden(name, [ConfigSource::Topic]));
     let is_set = |key: &&Key| topic.stored().any(|(name, _)| name == key.name);
     let is_inherited = |key: &Key| key.synonym.is_some_and(|name| set_value(broker, name).is_some());
     let is_shown = |key: &&Key| {
         !topic_keys::is_later(key.name) || is_set(key) || is_inherited(key) || is_named(key.name)
     };
     let keys = TOPIC_KEYS.iter().filter(is_shown).chain(HIDDEN_TOPIC_KEYS.iter().filter(is_set));
-    keys.map(|key| describe_topic_key(broker, topic, key)).chain(strangers).collect()
+    keys.map(|key| describe_topic_key(broker, topic, key)).chain(unknown_names).collect()
 }
 
 fn describe_topic_key(broker: &BrokerConfig, topic: &TopicConfig, key: &Key) -> Described {

@@ -18,9 +18,9 @@ pub struct FollowerConfig {
     /// `replica.fetch.wait.max.ms`: how long the leader may wait for new records.
     pub wait_max: Duration,
     /// `replica.socket.timeout.ms`: the request timeout.
-    pub patience: Duration,
+    pub request_timeout: Duration,
     /// `replica.fetch.backoff.ms`: the delay before a failed fetch is retried.
-    pub pause: Duration,
+    pub backoff: Duration,
 }
 
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError> {
@@ -30,8 +30,8 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError
         partition_bytes_max: reader.int("replica.fetch.max.bytes")?,
         bytes_min: reader.int("replica.fetch.min.bytes")?,
         wait_max: millis("replica.fetch.wait.max.ms")?,
-        patience: millis("replica.socket.timeout.ms")?,
-        pause: millis("replica.fetch.backoff.ms")?,
+        request_timeout: millis("replica.socket.timeout.ms")?,
+        backoff: millis("replica.fetch.backoff.ms")?,
     };
     for limit in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
         if config.wait_max > millis(limit)? {

@@ -38,7 +38,7 @@ pub struct TopicConfig {
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
     /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
-    pub may_lose: bool,
+    pub allows_unclean_election: bool,
     /// `leader.replication.throttled.replicas`.
     pub throttled_leaders: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
@@ -194,7 +194,7 @@ impl TopicConfig {
             log: Arc::default(),
             append: AppendOptions::DEFAULT,
             min_insync_replicas: 1,
-            may_lose: is_true(&values, "unclean.leader.election.enable"),
+            allows_unclean_election: is_true(&values, "unclean.leader.election.enable"),
             throttled_leaders: ThrottledReplicas::of(values.get("leader.replication.throttled.replicas")),
             throttled_followers: ThrottledReplicas::of(values.get("follower.replication.throttled.replicas")),
             converts_down: is_true(&values, "message.downconversion.enable"),

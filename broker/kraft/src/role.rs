@@ -9,13 +9,13 @@ use std::rc::Rc;
 
 use thalweg_engine::id::PartitionId;
 use thalweg_metadata::{MetadataDelta, MetadataImage, Topic};
-use thalweg_replication::{Arrival, ReplicaManager, RoleChange};
+use thalweg_replication::{ReplicaManager, RoleChange, UpdateReason};
 
 /// Applies the roles of all replicas in the first image that has this broker's registration. It deletes
 /// nothing: other logs are strays.
 pub(crate) async fn apply_first(replicas: &Rc<ReplicaManager>, image: &MetadataImage) {
     let ids = image.topics().flat_map(|topic| hosted(topic, image.broker.id));
-    update(replicas, ids, Arrival::AtStart).await;
+    update(replicas, ids, UpdateReason::AtStart).await;
 }
 
 /// Applies the changes from `before` to `image`, which may span any number of records, or a snapshot.
@@ -27,7 +27,7 @@ pub(crate) async fn apply(
 ) {
     let Plan { changed, removed, added } = Plan::new(before, image, delta);
     // Apply leader changes first, because clients wait for them and they need no disk I/O.
-    update(replicas, changed, Arrival::Changed).await;
+    update(replicas, changed, UpdateReason::Changed).await;
     let brokers: BTreeSet<i32> = delta.registered.union(&delta.unregistered).copied().collect();
     if !brokers.is_empty() {
         replicas.update_brokers(brokers).await;
@@ -35,10 +35,14 @@ pub(crate) async fn apply(
     // Delete before creating: a recreated topic needs the directory names of the deleted one.
     let stops = removed.into_iter().map(|id| RoleChange::Stop { id, leader_epoch: -1, deletes: true });
     replicas.apply_all(stops.collect()).await;
-    update(replicas, added, Arrival::Added).await;
+    update(replicas, added, UpdateReason::Added).await;
 }
 
-async fn update(replicas: &Rc<ReplicaManager>, ids: impl IntoIterator<Item = PartitionId>, arrival: Arrival) {
+async fn update(
+    replicas: &Rc<ReplicaManager>,
+    ids: impl IntoIterator<Item = PartitionId>,
+    arrival: UpdateReason,
+) {
     replicas.apply_all(ids.into_iter().map(|id| RoleChange::Update { id, arrival }).collect()).await;
 }
 

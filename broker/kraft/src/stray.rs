@@ -52,7 +52,7 @@ pub(crate) async fn set_aside(member: &Rc<Member>, image: &Arc<MetadataImage>) {
 fn reason(image: &MetadataImage, id: PartitionId, name: &TopicPartition) -> Option<Reason> {
     let Some(topic) = image.topic_by_id(id.topic) else {
         // The engine derives an id from the name if the log has none (KAFKA-16814).
-        let has_id = id.topic != topic_id::of_name(&name.topic);
+        let has_id = id.topic != topic_id::from_name(&name.topic);
         return Some(if has_id {
             Reason::UnknownTopic(topic_id::format(id.topic))
         } else {
@@ -130,7 +130,7 @@ mod tests {
     /// See KAFKA-16814.
     #[test]
     fn a_log_without_a_topic_id_is_a_stray() {
-        assert_eq!(reason_for("orders", topic_id::of_name("orders"), 0), Some(Reason::NoTopicId));
+        assert_eq!(reason_for("orders", topic_id::from_name("orders"), 0), Some(Reason::NoTopicId));
     }
 
     #[test]

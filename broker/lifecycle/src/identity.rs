@@ -210,7 +210,7 @@ fn read_file(path: &Path) -> Result<Option<(MetaProperties, Option<i64>)>, Ident
     let malformed =
         |what: Malformed| IdentityError::Malformed { path: path.to_owned(), what: what.to_string() };
     let properties = meta_properties::decode(&bytes).map_err(malformed)?;
-    if !meta_properties::is_dated(&bytes) {
+    if !meta_properties::has_date_comment(&bytes) {
         return Ok(Some((properties, None)));
     }
     let written = std::fs::metadata(path).and_then(|file| file.modified()).map_err(failed)?;
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(identity.unidentified_dirs().len(), 1);
         assert!(
             Dirs::new(&[]).read(&[]).unwrap().unidentified_dirs().is_empty(),
-            "a first start has no strangers"
+            "a first start finds no unknown directories"
         )
     }
 

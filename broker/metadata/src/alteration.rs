@@ -477,8 +477,8 @@ mod tests {
         let other = || vec![edit("retention.bytes", EditKind::Set, "9")];
         assert_eq!(after(other(), false), (owned(&["retention.bytes", "gone", "retention.ms"]), 1));
         assert_eq!(after(other(), true), (owned(&["retention.bytes"]), 3));
-        let mended = vec![edit("retention.ms", EditKind::Set, "5"), edit("gone", EditKind::Delete, "")];
-        assert_eq!(after(mended, false), (owned(&["retention.ms"]), 2));
+        let fixed = vec![edit("retention.ms", EditKind::Set, "5"), edit("gone", EditKind::Delete, "")];
+        assert_eq!(after(fixed, false), (owned(&["retention.ms"]), 2));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use thalweg_config::{
     BrokerConfig, ConfigError, ControllerListener, TokenRenewal, broker_credentials, broker_token_renewal,
 };
 use thalweg_engine::reactor::Socket;
-use thalweg_security::client::{Cause, Credentials, Login, Refusal, TlsOptions, TokenSource};
+use thalweg_security::client::{AuthenticationFailure, Cause, Credentials, Login, TlsOptions, TokenSource};
 
 use crate::token::LoginToken;
 use crate::transport::{Reloadable, TlsError, Transport, client_config, client_options, connect_tls};
@@ -153,7 +153,7 @@ impl Connector {
     /// Starts a SASL login, and returns it with its first frame. None if the listener has no SASL.
     ///
     /// # Errors
-    /// A [`Refusal`] while there is no token to log in with.
+    /// A [`AuthenticationFailure`] while there is no token to log in with.
     pub(crate) fn begin_login(&self, client_id: &str) -> io::Result<Option<(Login, Vec<u8>)>> {
         let begin = |credentials: &Credentials| Ok(Some(Login::begin(credentials, client_id)));
         match &self.security()?.sasl {
@@ -164,7 +164,7 @@ impl Connector {
                 None => {
                     let message =
                         "this broker has no valid OAUTHBEARER token yet and keeps requesting one".to_owned();
-                    Err(Refusal { cause: Cause::Sasl, message }.into())
+                    Err(AuthenticationFailure { cause: Cause::Sasl, message }.into())
                 }
             },
         }
@@ -173,7 +173,7 @@ impl Connector {
     /// Performs the TLS handshake, if there is one, with the broker at `host`. Its certificate must match `host`.
     ///
     /// # Errors
-    /// A socket error, or a [`Refusal`].
+    /// A socket error, or a [`AuthenticationFailure`].
     pub async fn open(&self, socket: Socket, host: &str) -> io::Result<Transport> {
         match &self.security()?.tls {
             None => Ok(Transport::Plain(socket)),

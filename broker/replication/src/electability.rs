@@ -28,12 +28,12 @@ impl Electability {
         let placement = &state.placement;
         let is_fallback_leader =
             placement.elr.contains(&broker_id) || placement.last_known_elr.contains(&broker_id);
-        let is_alone = placement.isr.iter().chain(&placement.elr).all(|id| *id == broker_id);
+        let is_only_candidate = placement.isr.iter().chain(&placement.elr).all(|id| *id == broker_id);
         let is_marked_lost = placement.directory_of(broker_id) == Some(directory::LOST);
         let may_rebuild = is_marked_lost && state.has_leader() && state.leader != broker_id;
         Electability {
             is_fallback_leader,
-            is_last_fallback_leader: is_fallback_leader && is_alone,
+            is_last_fallback_leader: is_fallback_leader && is_only_candidate,
             is_marked_lost,
             may_rebuild,
         }

@@ -42,7 +42,7 @@ mod throttle;
 pub use leadership::Assignment;
 pub use membership::{Membership, RoleSource};
 pub use replica_manager::{
-    Arrival, Awaited, DEBUGGING_REPLICA, Dependencies, ReplicaManager, RoleAssignment, RoleChange, Until,
-    check_leader_epoch,
+    DEBUGGING_REPLICA, Dependencies, ReplicaManager, ReplicationWait, RoleAssignment, RoleChange,
+    UpdateReason, WaitCondition, check_leader_epoch,
 };
 pub use statistics::{LeaderStatus, Reassigning, ReplicaStatus, ReplicationTotals};

@@ -93,7 +93,7 @@ impl Replica {
     }
 
     pub(crate) fn become_follower(&self, leader: i32, leader_epoch: i32) {
-        self.log.let_tell(true);
+        self.log.set_external_high_watermark(true);
         // Records below the high watermark are on every possible leader, so only later ones can diverge.
         let high_watermark = self.log.high_watermark();
         let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
@@ -116,7 +116,7 @@ impl Replica {
     pub(crate) fn update_high_watermark(&self, now: Monotonic) {
         let role = self.role.borrow();
         let Role::Leader(leadership) = &*role else { return };
-        self.log.let_tell(leadership.waits_for_followers(now));
+        self.log.set_external_high_watermark(leadership.waits_for_followers(now));
         self.log.set_replicated(leadership.high_watermark(self.log.end(), now));
         self.log.allow_early_replication(self.early.is_allowed(leadership.assignment()));
     }

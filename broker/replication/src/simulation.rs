@@ -81,14 +81,14 @@ fn offset(length: usize) -> i64 {
 
 impl Broker {
     fn append(&mut self, record: Record) {
-        self.epochs.note(record.epoch, offset(self.log.len()));
+        self.epochs.assign(record.epoch, offset(self.log.len()));
         self.log.push(record);
     }
 
     fn cut(&mut self, end: i64) {
         self.log.truncate(usize::try_from(end).unwrap());
         self.committed = self.committed.min(self.log.len());
-        self.epochs.trim_above(end);
+        self.epochs.truncate_from_end(end);
         self.high_watermark = self.high_watermark.min(end);
     }
 
@@ -201,7 +201,7 @@ impl World {
             broker.role = Some(Role::Follows { leader: order.leader, epoch: order.leader_epoch });
             return;
         }
-        broker.epochs.note(order.leader_epoch, end);
+        broker.epochs.assign(order.leader_epoch, end);
         match &mut broker.role {
             Some(Role::Leads(leadership)) => leadership.reassign(order, end, now),
             role => {

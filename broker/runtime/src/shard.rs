@@ -108,6 +108,6 @@ impl Shard {
     /// The shard that owns `partition`.
     #[inline]
     pub fn owning_shard(&self, partition: PartitionId) -> ShardId {
-        partition.home(self.shards)
+        partition.owning_shard(self.shards)
     }
 }

@@ -65,7 +65,9 @@ fn two_shards() -> (SimRunner, Vec<Rc<Shard>>) {
     let io = runner.io(0).clone();
     let recovered = runner.run(0, LIMIT, async move { recover(&io, &recovery).await.unwrap() }).unwrap();
     let mut shards = Vec::new();
-    for (index, (seed, end)) in seeds(&options, &recovered).into_iter().zip(MeshEnd::wire(2)).enumerate() {
+    for (index, (seed, end)) in
+        seeds(&options, &recovered).into_iter().zip(MeshEnd::for_shards(2)).enumerate()
+    {
         let io = runner.io(index).clone();
         let open = async move {
             let (id, storage) = (seed.shard, Storage::open(&io, seed).await.unwrap());

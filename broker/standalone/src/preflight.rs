@@ -48,7 +48,7 @@ pub(crate) async fn check(
     }
     let shards = builder.image().config.shards;
     let as_log = |FoundPartition { id, topic, directory }| FoundLog {
-        shard: id.home(shards),
+        shard: id.owning_shard(shards),
         id,
         topic,
         directory,

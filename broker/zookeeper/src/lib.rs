@@ -34,7 +34,7 @@ pub use selection::SELECTOR;
 /// What the command-line tools share with the control plane.
 pub mod tools {
     pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
-    pub use crate::controller::placement::{Origin, Place, place};
+    pub use crate::controller::placement::{BrokerRack, Origin, place};
     pub use crate::export::{Export, ExportedPartition, ExportedTopic};
     pub use crate::sanitizer::{plain, sanitized};
 }

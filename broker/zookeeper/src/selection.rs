@@ -189,7 +189,7 @@ mod tests {
     use thalweg_config::resolve;
 
     const LOCAL: (&str, &str) = ("zookeeper.connect", "localhost:2181");
-    const ALONE: (&str, &str) = ("cluster.mode", "alone");
+    const STANDALONE: (&str, &str) = ("cluster.mode", "alone");
     const EMBEDDED: &str = "__cluster_metadata-0/00000000000000000000.log";
 
     /// The mode that is selected with these settings, in a directory with these files.
@@ -224,14 +224,14 @@ mod tests {
     fn cluster_mode_overrides_the_detection_but_not_an_embedded_metadata_log() {
         let zookeeper = ("cluster.mode", "zookeeper");
         assert!(mode(&[LOCAL, zookeeper], &[], false).starts_with("member: cluster.mode"));
-        assert!(mode(&[LOCAL, ALONE], &[SESSION_FILE], true).starts_with("standalone: cluster.mode"));
+        assert!(mode(&[LOCAL, STANDALONE], &[SESSION_FILE], true).starts_with("standalone: cluster.mode"));
         assert!(mode(&[LOCAL, zookeeper], &[EMBEDDED], true).starts_with("refused: Embedded"));
     }
 
     #[test]
     fn a_members_directory_needs_zookeeper_connect_until_it_has_been_made_standalone() {
         assert!(mode(&[], &[SESSION_FILE], false).starts_with("refused: Member"));
-        assert!(mode(&[ALONE], &[SESSION_FILE], false).starts_with("standalone: "));
+        assert!(mode(&[STANDALONE], &[SESSION_FILE], false).starts_with("standalone: "));
         assert!(mode(&[], &[SESSION_FILE, EMBEDDED], false).starts_with("standalone: "));
     }
 
@@ -239,7 +239,7 @@ mod tests {
     fn a_broker_with_an_authorizer_does_not_fall_back_to_standalone() {
         let authorizer = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
         assert!(mode(&[LOCAL, authorizer], &[], false).starts_with("refused: Authorizer"));
-        assert!(mode(&[LOCAL, authorizer, ALONE], &[], false).starts_with("standalone: "));
+        assert!(mode(&[LOCAL, authorizer, STANDALONE], &[], false).starts_with("standalone: "));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 
-use super::{Place, by_topic, check_error, topic_name};
+use super::{TopicPartition, by_topic, check_error, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// The election type, with its wire code.
@@ -34,8 +34,8 @@ pub enum Outcome {
 pub fn elect(
     client: &mut Client,
     election: Election,
-    topic_partitions: Option<&[Place]>,
-) -> Result<BTreeMap<Place, Outcome>, ClientError> {
+    topic_partitions: Option<&[TopicPartition]>,
+) -> Result<BTreeMap<TopicPartition, Outcome>, ClientError> {
     let topic = |(name, partitions)| {
         TopicPartitions::default().with_topic(topic_name(name)).with_partitions(partitions)
     };
@@ -65,7 +65,7 @@ pub fn elect(
                 Some(error) if error.code == ResponseError::ElectionNotNeeded => Outcome::NotNeeded,
                 Some(error) => Outcome::Failed(error),
             };
-            outcomes.insert(Place::new(&topic.topic, result.partition_id), outcome);
+            outcomes.insert(TopicPartition::new(&topic.topic, result.partition_id), outcome);
         }
     }
     Ok(outcomes)

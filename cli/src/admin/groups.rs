@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Decodable;
 
-use super::{Place, by_topic, check_error, str_bytes, topic_name};
+use super::{TopicPartition, by_topic, check_error, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// The group types, as Kafka's tools print them.
@@ -42,11 +42,11 @@ pub struct Member {
     pub instance: Option<String>,
     pub client: String,
     pub host: String,
-    pub assignment: Vec<Place>,
+    pub assignment: Vec<TopicPartition>,
     /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
     /// The target assignment, in a group with the consumer protocol.
-    pub target: Vec<Place>,
+    pub target: Vec<TopicPartition>,
     /// In a group with the consumer protocol, whether this member uses that protocol itself. `None` if the
     /// broker does not report it.
     pub upgraded: Option<bool>,
@@ -161,7 +161,9 @@ fn consumer_member(member: &consumer::Member) -> Member {
     let topic_partitions = |assignment: &consumer::Assignment| {
         let topics = assignment.topic_partitions.iter();
         topics
-            .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic_name, *index)))
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|index| TopicPartition::new(&topic.topic_name, *index))
+            })
             .collect()
     };
     Member {
@@ -220,7 +222,7 @@ fn member(member: &DescribedGroupMember) -> Result<Member, ClientError> {
 }
 
 /// Decodes a member's `ConsumerProtocolAssignment`, a client format that is opaque to brokers.
-fn assignment(member: &DescribedGroupMember) -> Result<Vec<Place>, ClientError> {
+fn assignment(member: &DescribedGroupMember) -> Result<Vec<TopicPartition>, ClientError> {
     let mut bytes = member.member_assignment.clone();
     if bytes.len() < 2 {
         return Ok(Vec::new());
@@ -234,7 +236,9 @@ fn assignment(member: &DescribedGroupMember) -> Result<Vec<Place>, ClientError> 
     })?;
     let topics = decoded.assigned_partitions.iter();
     Ok(topics
-        .flat_map(|topic| topic.partitions.iter().map(|partition| Place::new(&topic.topic, *partition)))
+        .flat_map(|topic| {
+            topic.partitions.iter().map(|partition| TopicPartition::new(&topic.topic, *partition))
+        })
         .collect())
 }
 
@@ -255,8 +259,8 @@ pub fn delete(client: &mut Client, group: &str) -> Result<(), ClientError> {
 pub fn delete_offsets(
     client: &mut Client,
     group: &str,
-    topic_partitions: &[Place],
-) -> Result<BTreeMap<Place, Option<KafkaError>>, ClientError> {
+    topic_partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Option<KafkaError>>, ClientError> {
     let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         let asked = partitions
             .into_iter()
@@ -272,7 +276,7 @@ pub fn delete_offsets(
     let mut results = BTreeMap::new();
     for topic in &response.topics {
         for partition in &topic.partitions {
-            let topic_partition = Place::new(&topic.name, partition.partition_index);
+            let topic_partition = TopicPartition::new(&topic.name, partition.partition_index);
             results.insert(topic_partition, KafkaError::of(partition.error_code, None));
         }
     }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use kafka_protocol::error::ResponseError;
 
-use super::Place;
+use super::TopicPartition;
 use crate::client::{Client, ClientError, KafkaError};
 
 /// The partitions of each leader.
-pub type ByLeader = BTreeMap<i32, Vec<Place>>;
+pub type ByLeader = BTreeMap<i32, Vec<TopicPartition>>;
 /// The partitions without a leader, each with its error.
-pub type Leaderless = Vec<(Place, KafkaError)>;
+pub type Leaderless = Vec<(TopicPartition, KafkaError)>;
 
 /// Groups partitions by their leaders.
 ///
@@ -18,7 +18,7 @@ pub type Leaderless = Vec<(Place, KafkaError)>;
 /// If the request times out.
 pub fn leaders(
     client: &mut Client,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
 ) -> Result<(ByLeader, Leaderless), ClientError> {
     let mut names: Vec<String> =
         topic_partitions.iter().map(|topic_partition| topic_partition.topic.clone()).collect();
@@ -29,7 +29,7 @@ pub fn leaders(
         for topic in &client.describe_topics(Some(&names))?.topics {
             let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
             for partition in &topic.partitions {
-                known.insert(Place::new(&name, partition.partition_index), partition.leader_id.0);
+                known.insert(TopicPartition::new(&name, partition.partition_index), partition.leader_id.0);
             }
             if topic.error_code == 0 {
                 topics.insert(name);

@@ -6,14 +6,14 @@ use std::fmt;
 use kafka_protocol::messages::AlterReplicaLogDirsRequest;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 
-use super::{Place, by_topic, records, str_bytes, topic_name};
+use super::{TopicPartition, by_topic, records, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// A partition's replica on a broker. Shown as Kafka shows it, `topic-partition-broker`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaId {
     pub broker: i32,
-    pub topic_partition: Place,
+    pub topic_partition: TopicPartition,
 }
 
 impl fmt::Display for ReplicaId {
@@ -89,7 +89,7 @@ pub fn start(
         let request = request(broker, targets);
         for topic in client.call(&Target::Broker(broker), |_| request.clone())?.results {
             for partition in &topic.partitions {
-                let topic_partition = Place::new(&topic.topic_name, partition.partition_index);
+                let topic_partition = TopicPartition::new(&topic.topic_name, partition.partition_index);
                 results.insert(
                     ReplicaId { broker, topic_partition },
                     KafkaError::of(partition.error_code, None),
@@ -101,7 +101,7 @@ pub fn start(
 }
 
 fn request(broker: i32, targets: &Targets) -> AlterReplicaLogDirsRequest {
-    let mut dirs: BTreeMap<&str, Vec<Place>> = BTreeMap::new();
+    let mut dirs: BTreeMap<&str, Vec<TopicPartition>> = BTreeMap::new();
     for (replica, dir) in targets.iter().filter(|(replica, _)| replica.broker == broker) {
         dirs.entry(dir).or_default().push(replica.topic_partition.clone());
     }

@@ -45,25 +45,25 @@ pub(crate) fn topic_name(name: &str) -> TopicName {
 
 /// A partition of a topic. Shown as Kafka shows it, `topic-partition`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct TopicPartition {
     pub topic: String,
     pub partition: i32,
 }
 
-impl Place {
-    pub fn new(topic: &str, partition: i32) -> Place {
-        Place { topic: topic.to_owned(), partition }
+impl TopicPartition {
+    pub fn new(topic: &str, partition: i32) -> TopicPartition {
+        TopicPartition { topic: topic.to_owned(), partition }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
     }
 }
 
 /// The partitions by topic, as requests carry them.
-pub(crate) fn by_topic(topic_partitions: &[Place]) -> BTreeMap<&str, Vec<i32>> {
+pub(crate) fn by_topic(topic_partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for topic_partition in topic_partitions {
         topics.entry(&topic_partition.topic).or_default().push(topic_partition.partition);

@@ -12,7 +12,7 @@ use thalweg_messages::ListOffsetsRequest;
 use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 use super::leader::leaders;
-use super::{Place, by_topic, str_bytes, topic_name};
+use super::{TopicPartition, by_topic, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// The ListOffsets timestamp that selects the end of the log: the offset of the next record.
@@ -30,8 +30,8 @@ pub type Found = Result<i64, KafkaError>;
 /// If the request times out. Errors of individual partitions are in the returned map.
 pub fn at(
     client: &mut Client,
-    topic_partitions: &[(Place, i64)],
-) -> Result<BTreeMap<Place, Found>, ClientError> {
+    topic_partitions: &[(TopicPartition, i64)],
+) -> Result<BTreeMap<TopicPartition, Found>, ClientError> {
     client.retry(|client| {
         let found = at_once(client, topic_partitions)?;
         // Retry while a leader is moving or not elected yet, but not for an unknown partition.
@@ -49,13 +49,13 @@ pub fn at(
 
 fn at_once(
     client: &mut Client,
-    topic_partitions: &[(Place, i64)],
-) -> Result<BTreeMap<Place, Found>, ClientError> {
-    let times: BTreeMap<&Place, i64> =
+    topic_partitions: &[(TopicPartition, i64)],
+) -> Result<BTreeMap<TopicPartition, Found>, ClientError> {
+    let times: BTreeMap<&TopicPartition, i64> =
         topic_partitions.iter().map(|(topic_partition, time)| (topic_partition, *time)).collect();
-    let asked: Vec<Place> = times.keys().map(|topic_partition| (*topic_partition).clone()).collect();
+    let asked: Vec<TopicPartition> = times.keys().map(|topic_partition| (*topic_partition).clone()).collect();
     let (leaders, leaderless) = leaders(client, &asked)?;
-    let mut found: BTreeMap<Place, Found> =
+    let mut found: BTreeMap<TopicPartition, Found> =
         leaderless.into_iter().map(|(topic_partition, error)| (topic_partition, Err(error))).collect();
     for (leader, asked) in leaders {
         let topics = request_topics(&asked, &times);
@@ -70,7 +70,7 @@ fn at_once(
         for topic in &response.topics {
             for partition in &topic.partitions {
                 let error = KafkaError::of(partition.error_code, None);
-                let topic_partition = Place::new(&topic.name, partition.partition_index);
+                let topic_partition = TopicPartition::new(&topic.name, partition.partition_index);
                 found.insert(topic_partition, error.map_or(Ok(partition.offset), Err));
             }
         }
@@ -78,7 +78,7 @@ fn at_once(
     Ok(found)
 }
 
-fn request_topics(asked: &[Place], times: &BTreeMap<&Place, i64>) -> Vec<ListOffsetsTopic> {
+fn request_topics(asked: &[TopicPartition], times: &BTreeMap<&TopicPartition, i64>) -> Vec<ListOffsetsTopic> {
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for topic_partition in asked {
         let partition = ListOffsetsPartition {
@@ -105,7 +105,7 @@ pub struct Committed {
 ///
 /// # Errors
 /// The error that the coordinator returns.
-pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<Place, i64>, ClientError> {
+pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
     let committed = committed_with_epochs(client, group)?;
     Ok(committed
         .into_iter()
@@ -120,7 +120,7 @@ pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<Place, i64
 pub fn committed_with_epochs(
     client: &mut Client,
     group: &str,
-) -> Result<BTreeMap<Place, Committed>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
     let id = GroupId(str_bytes(group));
     let request = |version| match version {
         8.. => {
@@ -137,7 +137,7 @@ pub fn committed_with_epochs(
     let mut insert = |topic: &str, partition: i32, offset: i64, epoch: i32| {
         if offset >= 0 {
             offsets.insert(
-                Place::new(topic, partition),
+                TopicPartition::new(topic, partition),
                 Committed { offset, leader_epoch: (epoch >= 0).then_some(epoch) },
             );
         }
@@ -159,18 +159,22 @@ pub fn committed_with_epochs(
 ///
 /// # Errors
 /// The first error that the coordinator returns.
-pub fn commit(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -> Result<(), ClientError> {
+pub fn commit(
+    client: &mut Client,
+    group: &str,
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<(), ClientError> {
     if offsets.is_empty() {
         return Ok(());
     }
-    let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
+    let topic_partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
     let topics: Vec<OffsetCommitRequestTopic> = by_topic(&topic_partitions)
         .into_iter()
         .map(|(topic, partitions)| {
             let committed = partitions.into_iter().map(|index| {
                 OffsetCommitRequestPartition::default()
                     .with_partition_index(index)
-                    .with_committed_offset(offsets[&Place::new(topic, index)])
+                    .with_committed_offset(offsets[&TopicPartition::new(topic, index)])
                     .with_committed_leader_epoch(-1)
                     .with_committed_metadata(Some(str_bytes("")))
             });

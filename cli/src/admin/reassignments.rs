@@ -10,14 +10,14 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
 };
 
-use super::{Place, by_topic, check_error, topic_name};
+use super::{TopicPartition, by_topic, check_error, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// The replicas of each partition, the preferred leader first.
-pub type Assignment = BTreeMap<Place, Vec<i32>>;
+pub type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// The partitions that the controller rejected. It has accepted all others.
-pub type Rejections = BTreeMap<Place, KafkaError>;
+pub type Rejections = BTreeMap<TopicPartition, KafkaError>;
 
 /// A reassignment in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Reassignment {
 ///
 /// # Errors
 /// The error that the controller returns.
-pub fn list(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+pub fn list(client: &mut Client) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
     list_topics(client, None)
 }
 
@@ -54,8 +54,8 @@ pub fn list(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, Client
 /// The error that the controller returns.
 pub fn list_of(
     client: &mut Client,
-    topic_partitions: &[Place],
-) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+    topic_partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
     let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         ListPartitionReassignmentsTopics::default()
             .with_name(topic_name(topic))
@@ -67,7 +67,7 @@ pub fn list_of(
 fn list_topics(
     client: &mut Client,
     topics: Option<Vec<ListPartitionReassignmentsTopics>>,
-) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
     let request = ListPartitionReassignmentsRequest::default()
         .with_timeout_ms(client.settings().request_timeout_ms())
         .with_topics(topics);
@@ -85,7 +85,7 @@ fn list_topics(
                 adding: ids(&partition.adding_replicas),
                 removing: ids(&partition.removing_replicas),
             };
-            found.insert(Place::new(&topic.name, partition.partition_index), reassignment);
+            found.insert(TopicPartition::new(&topic.name, partition.partition_index), reassignment);
         }
     }
     Ok(found)
@@ -130,13 +130,13 @@ pub fn alter_keeping_replication_factor(
 ///
 /// # Errors
 /// The top-level error that the controller returns.
-pub fn cancel(client: &mut Client, topic_partitions: &[Place]) -> Result<Rejections, ClientError> {
+pub fn cancel(client: &mut Client, topic_partitions: &[TopicPartition]) -> Result<Rejections, ClientError> {
     send(client, topic_partitions.iter().map(|topic_partition| (topic_partition, None)), true)
 }
 
 fn send<'a>(
     client: &mut Client,
-    targets: impl Iterator<Item = (&'a Place, Option<&'a [i32]>)>,
+    targets: impl Iterator<Item = (&'a TopicPartition, Option<&'a [i32]>)>,
     allow_replication_factor_change: bool,
 ) -> Result<Rejections, ClientError> {
     let request = AlterPartitionReassignmentsRequest::default()
@@ -152,13 +152,17 @@ fn send<'a>(
     for topic in &response.responses {
         for partition in &topic.partitions {
             let error = KafkaError::of(partition.error_code, partition.error_message.as_deref());
-            rejections.extend(error.map(|error| (Place::new(&topic.name, partition.partition_index), error)));
+            rejections.extend(
+                error.map(|error| (TopicPartition::new(&topic.name, partition.partition_index), error)),
+            );
         }
     }
     Ok(rejections)
 }
 
-fn reassignable<'a>(targets: impl Iterator<Item = (&'a Place, Option<&'a [i32]>)>) -> Vec<ReassignableTopic> {
+fn reassignable<'a>(
+    targets: impl Iterator<Item = (&'a TopicPartition, Option<&'a [i32]>)>,
+) -> Vec<ReassignableTopic> {
     let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
     for (topic_partition, replicas) in targets {
         let partition = ReassignablePartition::default()

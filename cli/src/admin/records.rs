@@ -7,7 +7,7 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::{DeleteRecordsRequest, DescribeLogDirsRequest};
 
 use super::leader::leaders;
-use super::{Place, topic_name};
+use super::{TopicPartition, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// Deletes the records before an offset of each partition (-1: all), and returns the new log start offsets.
@@ -16,8 +16,8 @@ use crate::client::{Client, ClientError, KafkaError, Target};
 /// If the request times out. Errors of individual partitions are in the result.
 pub fn delete_before(
     client: &mut Client,
-    offsets: &BTreeMap<Place, i64>,
-) -> Result<BTreeMap<Place, Result<i64, KafkaError>>, ClientError> {
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeMap<TopicPartition, Result<i64, KafkaError>>, ClientError> {
     client.retry(|client| {
         let deleted = delete_once(client, offsets)?;
         let moving = deleted.values().find_map(|result| match result {
@@ -30,10 +30,10 @@ pub fn delete_before(
 
 fn delete_once(
     client: &mut Client,
-    offsets: &BTreeMap<Place, i64>,
-) -> Result<BTreeMap<Place, Result<i64, KafkaError>>, ClientError> {
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeMap<TopicPartition, Result<i64, KafkaError>>, ClientError> {
     let timeout = client.settings().request_timeout_ms();
-    let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
+    let topic_partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
     let (leaders, leaderless) = leaders(client, &topic_partitions)?;
     let mut results: BTreeMap<_, _> =
         leaderless.into_iter().map(|(topic_partition, error)| (topic_partition, Err(error))).collect();
@@ -57,7 +57,7 @@ fn delete_once(
         for topic in &response.topics {
             for one in &topic.partitions {
                 let error = KafkaError::of(one.error_code, None);
-                let topic_partition = Place::new(&topic.name, one.partition_index);
+                let topic_partition = TopicPartition::new(&topic.name, one.partition_index);
                 results.insert(topic_partition, error.map_or(Ok(one.low_watermark), Err));
             }
         }
@@ -68,7 +68,7 @@ fn delete_once(
 /// A partition's replica in a log directory.
 #[derive(Debug, Clone)]
 pub struct Replica {
-    pub topic_partition: Place,
+    pub topic_partition: TopicPartition,
     pub size: i64,
     pub lag: i64,
     pub future: bool,
@@ -97,7 +97,7 @@ pub fn log_dirs(client: &mut Client, broker: i32) -> Result<Vec<LogDir>, ClientE
         .map(|dir| {
             let replicas = dir.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|one| Replica {
-                    topic_partition: Place::new(&topic.name, one.partition_index),
+                    topic_partition: TopicPartition::new(&topic.name, one.partition_index),
                     size: one.partition_size,
                     lag: one.offset_lag,
                     future: one.is_future_key,

@@ -14,7 +14,7 @@ use thalweg_messages::DescribeShareGroupOffsetsRequest;
 use thalweg_messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 
 use super::groups::{self, Epochs, Group, Listed, Member, omitted};
-use super::{Place, by_topic, check_error, str_bytes, topic_name};
+use super::{TopicPartition, by_topic, check_error, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// A share group's start offset and lag in one partition.
@@ -55,8 +55,9 @@ pub fn describe(client: &mut Client, group: &str) -> Result<Group, ClientError> 
 
 fn member(member: &described::Member) -> Member {
     let topics = member.assignment.topic_partitions.iter();
-    let topic_partitions =
-        topics.flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic_name, *index)));
+    let topic_partitions = topics.flat_map(|topic| {
+        topic.partitions.iter().map(|index| TopicPartition::new(&topic.topic_name, *index))
+    });
     Member {
         id: member.member_id.to_string(),
         client: member.client_id.to_string(),
@@ -72,7 +73,10 @@ fn member(member: &described::Member) -> Member {
 ///
 /// # Errors
 /// The error that the coordinator returns.
-pub fn starts(client: &mut Client, group: &str) -> Result<BTreeMap<Place, Option<Start>>, ClientError> {
+pub fn starts(
+    client: &mut Client,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, Option<Start>>, ClientError> {
     let request = |_| DescribeShareGroupOffsetsRequest {
         groups: vec![DescribeShareGroupOffsetsRequestGroup { group_id: str_bytes(group), topics: None }],
     };
@@ -82,7 +86,7 @@ pub fn starts(client: &mut Client, group: &str) -> Result<BTreeMap<Place, Option
     let mut starts = BTreeMap::new();
     for topic in response.groups.iter().flat_map(|group| &group.topics) {
         for partition in &topic.partitions {
-            let topic_partition = Place::new(&topic.topic_name, partition.partition_index);
+            let topic_partition = TopicPartition::new(&topic.topic_name, partition.partition_index);
             if let Some(error) = KafkaError::of(partition.error_code, partition.error_message.as_deref()) {
                 tell!("WARN Skipping the start offset of {topic_partition}: {}", error.message);
                 continue;
@@ -102,13 +106,17 @@ pub fn starts(client: &mut Client, group: &str) -> Result<BTreeMap<Place, Option
 ///
 /// # Errors
 /// The first error that the coordinator returns, with all partitions that failed.
-pub fn alter(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -> Result<(), ClientError> {
-    let topic_partitions: Vec<Place> = offsets.keys().cloned().collect();
+pub fn alter(
+    client: &mut Client,
+    group: &str,
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<(), ClientError> {
+    let topic_partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
     let topic = |(name, indexes): (&str, Vec<i32>)| {
         let partition = |index| {
             AlterShareGroupOffsetsRequestPartition::default()
                 .with_partition_index(index)
-                .with_start_offset(offsets[&Place::new(name, index)])
+                .with_start_offset(offsets[&TopicPartition::new(name, index)])
         };
         AlterShareGroupOffsetsRequestTopic::default()
             .with_topic_name(topic_name(name))
@@ -130,13 +138,13 @@ pub fn alter(client: &mut Client, group: &str, offsets: &BTreeMap<Place, i64>) -
         response.responses.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
     let refused = partitions.filter_map(|(topic, one)| {
         let error = KafkaError::of(one.error_code, one.error_message.as_deref())?;
-        Some((Place::new(&topic.topic_name, one.partition_index), error))
+        Some((TopicPartition::new(&topic.topic_name, one.partition_index), error))
     });
-    let (topic_partitions, errors): (Vec<Place>, Vec<KafkaError>) = refused.unzip();
+    let (topic_partitions, errors): (Vec<TopicPartition>, Vec<KafkaError>) = refused.unzip();
     errors.into_iter().next().map_or(Ok(()), |error| Err(not_altered(error, &topic_partitions)))
 }
 
-fn not_altered(error: KafkaError, topic_partitions: &[Place]) -> ClientError {
+fn not_altered(error: KafkaError, topic_partitions: &[TopicPartition]) -> ClientError {
     let topic_partitions = crate::java::join(topic_partitions, ", ");
     let message = format!(
         "{} Failed altering group offsets for the following partitions: [{topic_partitions}]",

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Place;
+use super::TopicPartition;
 use super::configs::{self, Change, Resource};
 use super::reassignments::{Assignment, Reassignment};
 use crate::client::{Client, ClientError};
@@ -29,7 +29,7 @@ pub fn is_marked(entry: &str) -> bool {
 
 /// The brokers that each partition is copied from and to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Moves(BTreeMap<Place, Move>);
+pub struct Moves(BTreeMap<TopicPartition, Move>);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Move {
@@ -45,7 +45,7 @@ impl Moves {
     /// The moves once `proposed` has been added to those `in_progress`. A proposed partition that is neither in
     /// progress nor in `current` does not exist, and is left out.
     pub fn new(
-        in_progress: &BTreeMap<Place, Reassignment>,
+        in_progress: &BTreeMap<TopicPartition, Reassignment>,
         proposed: &Assignment,
         current: &Assignment,
     ) -> Moves {
@@ -91,7 +91,7 @@ impl Moves {
     /// The marked entries of `list`, except those of the proposed partitions.
     fn marked_entries(&self, topic: &str, list: &str) -> BTreeSet<String> {
         let is_proposed =
-            |partition| self.0.get(&Place::new(topic, partition)).is_some_and(|one| one.is_proposed);
+            |partition| self.0.get(&TopicPartition::new(topic, partition)).is_some_and(|one| one.is_proposed);
         let marked = list.split(',').map(str::trim).filter(|entry| is_marked(entry));
         marked.filter(|entry| !partition_of(entry).is_some_and(is_proposed)).map(str::to_owned).collect()
     }
@@ -195,16 +195,19 @@ mod tests {
     use super::*;
 
     fn assignment(partitions: &[(&str, i32, &[i32])]) -> Assignment {
-        partitions.iter().map(|(topic, index, ids)| (Place::new(topic, *index), ids.to_vec())).collect()
+        partitions
+            .iter()
+            .map(|(topic, index, ids)| (TopicPartition::new(topic, *index), ids.to_vec()))
+            .collect()
     }
 
     fn lists(moves: &Moves, topic: &str) -> [String; 2] {
         moves.throttled_replicas(topic, ["", ""])
     }
 
-    fn moving_from_1_to_3() -> BTreeMap<Place, Reassignment> {
+    fn moving_from_1_to_3() -> BTreeMap<TopicPartition, Reassignment> {
         let running = Reassignment { replicas: vec![2, 3, 1], adding: vec![3], removing: vec![1] };
-        BTreeMap::from([(Place::new("t", 0), running)])
+        BTreeMap::from([(TopicPartition::new("t", 0), running)])
     }
 
     #[test]

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::{Place, str_bytes, topic_name};
+use super::{TopicPartition, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// A topic to be created.
@@ -197,7 +197,7 @@ pub fn eligible_leaders(
     client: &mut Client,
     names: &[&str],
     page: i32,
-) -> Result<BTreeMap<Place, Elr>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, Elr>, ClientError> {
     let ids = |ids: &Option<Vec<BrokerId>>| ids.iter().flatten().map(|id| id.0).collect();
     let (mut found, mut names, mut cursor) = (BTreeMap::new(), names.to_vec(), None);
     // A request without topics would describe all.
@@ -213,7 +213,7 @@ pub fn eligible_leaders(
             for one in &topic.partitions {
                 let elr =
                     Elr { current: ids(&one.eligible_leader_replicas), last_known: ids(&one.last_known_elr) };
-                found.insert(Place::new(name, one.partition_index), elr);
+                found.insert(TopicPartition::new(name, one.partition_index), elr);
             }
         }
         let Some(next) = response.next_cursor.filter(|_| found.len() > before) else { break };

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 
 use super::leader::leaders;
-use super::{Place, by_topic, str_bytes, topic_name};
+use super::{TopicPartition, by_topic, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// A transactional id as its coordinator lists it.
@@ -34,7 +34,7 @@ pub struct Description {
     /// Milliseconds since the epoch; `None` while no transaction is open.
     pub start_ms: Option<i64>,
     /// The partitions that the open transaction writes to, or that still lack its marker.
-    pub partitions: Vec<Place>,
+    pub partitions: Vec<TopicPartition>,
 }
 
 /// A producer whose state a partition keeps.
@@ -54,7 +54,7 @@ pub struct Producer {
 /// A transaction to abort in one partition, regardless of its state at the coordinator.
 #[derive(Debug, Clone)]
 pub struct AbortSpec {
-    pub topic_partition: Place,
+    pub topic_partition: TopicPartition,
     pub producer: i64,
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
@@ -142,8 +142,8 @@ pub fn describe(client: &mut Client, id: &str) -> Result<Description, ClientErro
         )));
     };
     let topics = one.topics.iter();
-    let topic_partitions =
-        topics.flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic, *index)));
+    let topic_partitions = topics
+        .flat_map(|topic| topic.partitions.iter().map(|index| TopicPartition::new(&topic.topic, *index)));
     Ok(Description {
         coordinator,
         producer: one.producer_id.0,
@@ -185,9 +185,9 @@ pub fn is_unknown(error: &ClientError) -> bool {
 /// The first error among the partitions.
 pub fn producers(
     client: &mut Client,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
     broker: Option<i32>,
-) -> Result<BTreeMap<Place, Vec<Producer>>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, Vec<Producer>>, ClientError> {
     client.retry(|client| {
         let asked = match broker {
             Some(broker) => BTreeMap::from([(broker, topic_partitions.to_vec())]),
@@ -202,7 +202,10 @@ pub fn producers(
 }
 
 /// The partitions of each leader.
-fn led(client: &mut Client, topic_partitions: &[Place]) -> Result<BTreeMap<i32, Vec<Place>>, ClientError> {
+fn led(
+    client: &mut Client,
+    topic_partitions: &[TopicPartition],
+) -> Result<BTreeMap<i32, Vec<TopicPartition>>, ClientError> {
     let (led, leaderless) = leaders(client, topic_partitions)?;
     match leaderless.into_iter().next() {
         Some((_, error)) => Err(ClientError::Refused(error)),
@@ -213,9 +216,9 @@ fn led(client: &mut Client, topic_partitions: &[Place]) -> Result<BTreeMap<i32, 
 fn producers_at(
     client: &mut Client,
     broker: i32,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
     chosen: bool,
-) -> Result<BTreeMap<Place, Vec<Producer>>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, Vec<Producer>>, ClientError> {
     let topics = by_topic(topic_partitions).into_iter().map(|(topic, partitions)| {
         TopicRequest::default().with_name(topic_name(topic)).with_partition_indexes(partitions)
     });
@@ -225,7 +228,7 @@ fn producers_at(
     let mut found = BTreeMap::new();
     for topic in &response.topics {
         for partition in &topic.partitions {
-            let topic_partition = Place::new(&topic.name, partition.partition_index);
+            let topic_partition = TopicPartition::new(&topic.name, partition.partition_index);
             match KafkaError::of(partition.error_code, partition.error_message.as_deref()) {
                 // If the user chose the broker, report that it has no replica. Otherwise the leader is looked up again.
                 Some(error) if chosen && error.code == ResponseError::NotLeaderOrFollower => {

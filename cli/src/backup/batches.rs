@@ -3,7 +3,7 @@
 use thalweg_engine::format::epoch_checkpoint;
 use thalweg_engine::format::meta_properties::MetaProperties;
 use thalweg_engine::io::AlignedBuf;
-use thalweg_engine::log::is_old;
+use thalweg_engine::log::is_legacy_format;
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES, Record, Records, stamp};
 use thalweg_standalone::offline::MetadataReader;
@@ -51,7 +51,7 @@ fn for_each_in(
         while let Some((batch, after)) =
             Header::parse(rest).and_then(|it| rest.split_at_checked(usize::try_from(it.bytes).ok()?))
         {
-            let converted = is_old(batch).then(|| legacy::convert(batch, true)).transpose();
+            let converted = is_legacy_format(batch).then(|| legacy::convert(batch, true)).transpose();
             let converted = converted.map_err(|why| unreadable(position, &why))?;
             let checked = BatchView::parse(converted.as_deref().unwrap_or(batch))
                 .and_then(|view| view.check_crc().map(|()| view));

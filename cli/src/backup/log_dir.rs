@@ -144,7 +144,7 @@ pub(super) fn is_same_broker(one: &MetaProperties, other: &MetaProperties) -> bo
 /// Whether Kafka has started on the directory: it writes the date into `meta.properties`.
 pub(super) fn is_kafkas(dir: &Path) -> Result<bool> {
     Ok(files::read(&dir.join(meta_properties::FILE_NAME))?
-        .is_some_and(|content| meta_properties::is_dated(&content)))
+        .is_some_and(|content| meta_properties::has_date_comment(&content)))
 }
 
 /// Whether any broker has started on the directory.

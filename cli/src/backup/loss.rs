@@ -26,7 +26,7 @@ pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<V
         let (cut, name) = (&partition.cut, partition.cut.name());
         let (Some(files), dir) = (manifest.partitions.get(&name), dir.join(&name)) else { continue };
         let is_other = |id: Option<_>| {
-            topic_id::format(id.unwrap_or_else(|| topic_id::of_name(&cut.topic))) != cut.topic_id
+            topic_id::format(id.unwrap_or_else(|| topic_id::from_name(&cut.topic))) != cut.topic_id
         };
         if !dir.is_dir() || source::stored_id(&dir).is_ok_and(is_other) {
             continue;

@@ -133,8 +133,10 @@ impl Reader {
                 .filter(move |it| (it.kind, it.stage) == (kind, FileStage::Live))
                 .map(|it| it.base_offset)
         };
-        let id =
-            PartitionId { topic: source::stored_id(dir)?.unwrap_or_else(|| topic_id::of_name(topic)), index };
+        let id = PartitionId {
+            topic: source::stored_id(dir)?.unwrap_or_else(|| topic_id::from_name(topic)),
+            index,
+        };
         if let Some(path) = self.held.remove(&id) {
             return Err(is_held(&path));
         }
@@ -249,7 +251,7 @@ fn read_aborted(dir: &Path, bases: impl Iterator<Item = i64>) -> Result<Transact
         let content = files::read(&FileKind::TransactionIndex.path(dir, base_offset))?.unwrap_or_default();
         aborted.extend(transaction_index::decode(&content).map_err(|fault| needs_start(&fault.to_string()))?);
     }
-    Ok(Transactions::found([], aborted, []))
+    Ok(Transactions::recovered([], aborted, []))
 }
 
 /// The offset after the last batch of a segment.

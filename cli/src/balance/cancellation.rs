@@ -6,12 +6,12 @@ use kafka_protocol::error::ResponseError;
 
 use super::report::{count, list};
 use super::view::View;
-use crate::admin::{Place, reassignments};
+use crate::admin::{TopicPartition, reassignments};
 use crate::client::Client;
 use crate::failure::Failure;
 
 pub struct Cancellation {
-    cancelled: Vec<Place>,
+    cancelled: Vec<TopicPartition>,
     /// Why the other moves continue, and what to do about them.
     refusals: Vec<String>,
     /// The number of reassignments that lack this tool's throttle marker.
@@ -19,8 +19,8 @@ pub struct Cancellation {
 }
 
 impl Cancellation {
-    pub fn new(view: &View, own: &[Place], presumed: &[Place]) -> Cancellation {
-        let (needed, cancelled): (Vec<Place>, Vec<Place>) = own
+    pub fn new(view: &View, own: &[TopicPartition], presumed: &[TopicPartition]) -> Cancellation {
+        let (needed, cancelled): (Vec<TopicPartition>, Vec<TopicPartition>) = own
             .iter()
             .cloned()
             .partition(|topic_partition| view.endangered_replica(topic_partition, &[]).is_some());
@@ -75,8 +75,8 @@ mod tests {
     use super::super::view::tests::{moving, view};
     use super::*;
 
-    fn moving_from_1_to_4(live: &[i32]) -> (View, [Place; 1]) {
-        (moving(view(live, &[&[4, 2, 3, 1]]), 1, 4), [Place::new("t", 0)])
+    fn moving_from_1_to_4(live: &[i32]) -> (View, [TopicPartition; 1]) {
+        (moving(view(live, &[&[4, 2, 3, 1]]), 1, 4), [TopicPartition::new("t", 0)])
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::report::{count, list};
 use super::view::{self, POLL_INTERVAL, View};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::elections::{self, Election, Outcome};
 use crate::bounds::BALANCE_MOVES_MAX;
 use crate::client::{Client, ClientError};
@@ -47,7 +47,7 @@ pub fn elect_preferred(client: &mut Client, out: &mut dyn Write) -> Result<(), F
 }
 
 /// The partitions whose first replica is in sync but does not lead, except those that are being reassigned.
-fn electable(view: &View) -> Vec<Place> {
+fn electable(view: &View) -> Vec<TopicPartition> {
     let electable = view.partitions.iter().filter(|(topic_partition, partition)| {
         let is_ready = |first: &i32| view.is_live(*first) && partition.isr.contains(first);
         let preferred = partition.replicas.first().copied().filter(is_ready);
@@ -59,7 +59,10 @@ fn electable(view: &View) -> Vec<Place> {
 }
 
 /// Returns the partitions that have a new leader.
-fn elect(client: &mut Client, topic_partitions: &[Place]) -> Result<Vec<Place>, ClientError> {
+fn elect(
+    client: &mut Client,
+    topic_partitions: &[TopicPartition],
+) -> Result<Vec<TopicPartition>, ClientError> {
     let mut elected = Vec::new();
     for (topic_partition, outcome) in elections::elect(client, Election::Preferred, Some(topic_partitions))? {
         match outcome {
@@ -80,6 +83,6 @@ mod tests {
     fn only_a_preferred_replica_in_sync_is_elected_and_not_during_a_reassignment() {
         let mut view = moving(view(&[1, 2], &[&[1, 2], &[1, 2], &[2, 1], &[3, 2]]), 2, 1);
         view.partitions.values_mut().for_each(|partition| partition.leader = Some(2));
-        assert_eq!(electable(&view), [Place::new("t", 1)]);
+        assert_eq!(electable(&view), [TopicPartition::new("t", 1)]);
     }
 }

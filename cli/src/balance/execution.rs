@@ -20,7 +20,7 @@ use super::snapshot::log_sizes;
 use super::task::{Origin, State, Task};
 use super::throttle::Throttle;
 use super::view::{self, POLL_INTERVAL, View};
-use crate::admin::{Place, reassignments, records};
+use crate::admin::{TopicPartition, reassignments, records};
 use crate::bounds::BALANCE_MOVES_MAX;
 use crate::client::{Client, ClientError, KafkaError};
 use crate::failure::Failure;
@@ -210,11 +210,11 @@ impl Execution {
         if began < self.next_measurement {
             return Ok(());
         }
-        let topic_partitions: BTreeSet<&Place> =
+        let topic_partitions: BTreeSet<&TopicPartition> =
             self.active.iter().map(|task| &task.planned.topic_partition).collect();
         let brokers: BTreeSet<i32> =
             self.active.iter().flat_map(|task| task.measured_brokers(view)).collect();
-        let mut sizes: BTreeMap<Place, BTreeMap<i32, u64>> = BTreeMap::new();
+        let mut sizes: BTreeMap<TopicPartition, BTreeMap<i32, u64>> = BTreeMap::new();
         for broker in brokers {
             let dirs = records::log_dirs(client, broker)?;
             for (topic_partition, bytes) in

@@ -7,7 +7,7 @@ use super::planner::{self, Broker, Cluster, Move, Partition};
 use super::report::list;
 use super::snapshot::Snapshot;
 use super::view::View;
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::failure::Failure;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct Proposal {
 
 impl Proposal {
     /// `own` are the reassignments in progress that an earlier run has started.
-    pub fn new(snapshot: &Snapshot, options: &Options, own: &[Place]) -> Result<Proposal, Failure> {
+    pub fn new(snapshot: &Snapshot, options: &Options, own: &[TopicPartition]) -> Result<Proposal, Failure> {
         let (view, leaving) = (&snapshot.view, &options.leaving);
         let cluster =
             Cluster { brokers: brokers(view, options), partitions: partitions(snapshot, leaving, own) };
@@ -47,7 +47,7 @@ impl Proposal {
 
     /// Also tracks the reassignments that an earlier run may have started. They are never redirected, since
     /// they may be another tool's.
-    pub fn resuming(mut self, snapshot: &Snapshot, presumed: &[Place]) -> Proposal {
+    pub fn resuming(mut self, snapshot: &Snapshot, presumed: &[TopicPartition]) -> Proposal {
         for one in in_progress(snapshot).filter(|one| presumed.contains(&one.topic_partition)) {
             self.awaited.retain(|awaited| awaited.topic_partition != one.topic_partition);
             self.foreign -= 1;
@@ -73,7 +73,7 @@ fn brokers(view: &View, options: &Options) -> Vec<Broker> {
 
 /// The planner's partitions. One is pinned if it has no leader to copy from, or is being reassigned. Only
 /// this tool's own move to a broker that is now leaving gets a new target.
-fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[Place]) -> Vec<Partition> {
+fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[TopicPartition]) -> Vec<Partition> {
     let view = &snapshot.view;
     let partitions = view.partitions.iter().map(|(topic_partition, partition)| {
         let replicas = view.target(topic_partition).unwrap_or_default();
@@ -92,7 +92,7 @@ fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[Place]) -> Ve
 
 /// The reassignments in progress, except those of offline partitions, which cannot complete.
 fn in_progress(snapshot: &Snapshot) -> impl Iterator<Item = Move> {
-    let has_leader = |topic_partition: &Place| {
+    let has_leader = |topic_partition: &TopicPartition| {
         snapshot.view.partitions.get(topic_partition).is_some_and(|one| one.leader.is_some())
     };
     snapshot.view.reassignments.iter().filter(move |(topic_partition, _)| has_leader(topic_partition)).map(
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn an_own_move_is_resumed_or_redirected_if_its_destination_has_died() {
-        let own = [Place::new("t", 0)];
+        let own = [TopicPartition::new("t", 0)];
         let running = snapshot(moving(view(&[1, 2, 3], &[&[1, 3, 2]]), 2, 3));
         let proposal = Proposal::new(&running, &options(""), &own).unwrap();
         assert_eq!((proposal.moves.len(), &proposal.resumed[0].to), (0, &vec![1, 3]));
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_move_is_not_redirected_away_from_an_in_sync_replica_that_is_needed() {
-        let own = [Place::new("t", 0)];
+        let own = [TopicPartition::new("t", 0)];
         let snapshot = snapshot(moving(view(&[3, 4, 5, 6], &[&[4, 2, 3, 1]]), 1, 4));
         let refusal = Proposal::new(&snapshot, &options("1 2 4"), &own).unwrap_err().text();
         assert!(refusal.contains("in-sync replica on broker 4"), "{refusal}");
@@ -335,8 +335,9 @@ mod tests {
     #[test]
     fn a_move_that_an_earlier_run_may_have_started_is_tracked_once() {
         let snapshot = snapshot(moving(view(&[1, 2, 3], &[&[1, 3, 2]]), 2, 3));
-        let proposal =
-            Proposal::new(&snapshot, &options("2"), &[]).unwrap().resuming(&snapshot, &[Place::new("t", 0)]);
+        let proposal = Proposal::new(&snapshot, &options("2"), &[])
+            .unwrap()
+            .resuming(&snapshot, &[TopicPartition::new("t", 0)]);
         assert_eq!((proposal.resumed.len(), proposal.awaited.len(), proposal.foreign), (1, 0, 0));
     }
 }

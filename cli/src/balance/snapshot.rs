@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 
 use super::view::{self, View};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::records::{self, LogDir};
 use crate::client::{Client, ClientError, Target};
 
@@ -14,7 +14,7 @@ use crate::client::{Client, ClientError, Target};
 pub struct Snapshot {
     pub view: View,
     /// The size of each partition's largest replica.
-    pub sizes: BTreeMap<Place, u64>,
+    pub sizes: BTreeMap<TopicPartition, u64>,
     /// The offline log directories, as broker id and path.
     pub offline_dirs: Vec<(i32, String)>,
 }
@@ -77,7 +77,7 @@ impl Snapshot {
 }
 
 /// The size of each log, except future replicas that are being moved to another directory.
-pub fn log_sizes(dirs: &[LogDir]) -> impl Iterator<Item = (&Place, u64)> {
+pub fn log_sizes(dirs: &[LogDir]) -> impl Iterator<Item = (&TopicPartition, u64)> {
     let logs = dirs.iter().flat_map(|dir| &dir.replicas).filter(|log| !log.future);
     logs.map(|log| (&log.topic_partition, log.size.try_into().unwrap_or(0)))
 }
@@ -102,7 +102,7 @@ fn confirmed_view(client: &mut Client) -> Result<View, ClientError> {
 }
 
 /// Adds the partitions that only `other` has, and returns those for which it has different replicas.
-fn merge(view: &mut View, other: View) -> Vec<Place> {
+fn merge(view: &mut View, other: View) -> Vec<TopicPartition> {
     let mut disputed = Vec::new();
     for (topic_partition, partition) in other.partitions {
         match view.partitions.get(&topic_partition) {
@@ -124,21 +124,26 @@ mod tests {
     #[test]
     fn merging_views_adds_missing_partitions_and_reports_conflicting_assignments() {
         let mut merged = view(&[1, 2], &[&[1], &[1, 2]]);
-        assert_eq!(merge(&mut merged, view(&[1, 2], &[&[1], &[2], &[1]])), [Place::new("t", 1)]);
+        assert_eq!(merge(&mut merged, view(&[1, 2], &[&[1], &[2], &[1]])), [TopicPartition::new("t", 1)]);
         assert_eq!(merged.partitions.len(), 3);
     }
 
     #[test]
     fn a_stray_log_does_not_count_and_a_broker_without_directories_is_refused() {
         let dirs = |size| {
-            let log = records::Replica { topic_partition: Place::new("t", 0), size, lag: 0, future: false };
+            let log = records::Replica {
+                topic_partition: TopicPartition::new("t", 0),
+                size,
+                lag: 0,
+                future: false,
+            };
             [LogDir { path: "/data".to_owned(), error: None, replicas: vec![log] }]
         };
         let mut snapshot = Snapshot { view: view(&[1, 2, 3], &[&[1, 2]]), ..Snapshot::default() };
         for (broker, size) in [(1, 70), (2, 50), (3, 900)] {
             snapshot.add_logs(broker, &dirs(size)).unwrap();
         }
-        assert_eq!(snapshot.sizes[&Place::new("t", 0)], 70);
+        assert_eq!(snapshot.sizes[&TopicPartition::new("t", 0)], 70);
         assert!(snapshot.add_logs(1, &[]).unwrap_err().to_string().contains("Describe permission"));
     }
 }

@@ -126,14 +126,14 @@ impl Task {
 mod tests {
     use super::super::view::tests::{moving, view};
     use super::*;
-    use crate::admin::Place;
+    use crate::admin::TopicPartition;
 
     const ALL: &[i32] = &[1, 2, 3];
 
     /// The states of a move from 1,2 to 1,3, with ten seconds between the views.
     fn states<const N: usize>(origin: Origin, views: [View; N]) -> [State; N] {
         let planned =
-            Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
+            Move { topic_partition: TopicPartition::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
         let (mut task, mut now) = (Task::new(planned, origin), Instant::now());
         views.map(|view| {
             now += Duration::from_secs(10);
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_redirected_move_waits_if_the_replica_that_it_drops_has_become_needed() {
         let planned =
-            Move { topic_partition: Place::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
+            Move { topic_partition: TopicPartition::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
         let mut task = Task::new(planned, Origin::Planned);
         let degraded = moving(view(&[2, 3, 4], &[&[4, 2, 1]]), 1, 4);
         task.observe(&degraded, Instant::now());

@@ -17,7 +17,7 @@ use super::planner::Move;
 use super::report::list;
 use super::snapshot::Snapshot;
 use super::view::{self, View};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::configs::{self, Change, Entry, Resource, Source};
 use crate::admin::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES, is_marked};
 use crate::client::{Client, ClientError};
@@ -34,8 +34,8 @@ pub struct Throttle {
     brokers: BTreeSet<i32>,
     /// The brokers whose rates this run has set.
     updated: BTreeSet<i32>,
-    inherited_moves: Vec<Place>,
-    presumed_moves: Vec<Place>,
+    inherited_moves: Vec<TopicPartition>,
+    presumed_moves: Vec<TopicPartition>,
 }
 
 impl Throttle {
@@ -50,7 +50,7 @@ impl Throttle {
         let lists = read_lists(client, view.partitions.keys())?;
         let topics =
             lists.iter().filter(|(_, lists)| lists.has_own()).map(|(topic, _)| topic.clone()).collect();
-        let running = |test: &dyn Fn(&Lists, &Place) -> bool| -> Vec<Place> {
+        let running = |test: &dyn Fn(&Lists, &TopicPartition) -> bool| -> Vec<TopicPartition> {
             let topic_partitions = view.reassignments.keys();
             topic_partitions
                 .filter(|topic_partition| {
@@ -69,13 +69,13 @@ impl Throttle {
     }
 
     /// The reassignments of earlier runs that were in progress when this one started.
-    pub fn inherited_moves(&self) -> &[Place] {
+    pub fn inherited_moves(&self) -> &[TopicPartition] {
         &self.inherited_moves
     }
 
     /// The reassignments in progress that cannot carry a marker, if an earlier run has left its rates. They
     /// may belong to that run or to another tool.
-    pub fn presumed_moves(&self) -> &[Place] {
+    pub fn presumed_moves(&self) -> &[TopicPartition] {
         &self.presumed_moves
     }
 
@@ -221,7 +221,7 @@ fn removing_rates(settings: &BTreeSet<String>, markers_only: bool) -> Vec<Change
 /// The throttled replica lists of the topics of these partitions, except for deleted topics.
 fn read_lists<'a>(
     client: &mut Client,
-    topic_partitions: impl Iterator<Item = &'a Place>,
+    topic_partitions: impl Iterator<Item = &'a TopicPartition>,
 ) -> Result<BTreeMap<String, Lists>, ClientError> {
     let topics = Vec::from_iter(
         topic_partitions.map(|topic_partition| topic_partition.topic.as_str()).collect::<BTreeSet<_>>(),
@@ -271,7 +271,7 @@ impl Lists {
     }
 
     /// Whether a partition's reassignment is marked as ours.
-    fn owns(&self, topic_partition: &Place) -> bool {
+    fn owns(&self, topic_partition: &TopicPartition) -> bool {
         let prefix = format!("0{}:", topic_partition.partition);
         self.entries().any(|entry| entry.starts_with(&prefix))
     }
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn an_operators_throttled_replicas_are_preserved() {
         let planned =
-            Move { topic_partition: Place::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
+            Move { topic_partition: TopicPartition::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
         let changes = Lists::parse("0:1, 10:2,07:1", "").throttling(&[&planned]);
         assert_eq!(changes, [set(LEADER_REPLICAS, "0:1,10:2,00:1,00:2"), set(FOLLOWER_REPLICAS, "00:3")]);
         let changes = Lists::parse("0:1,10:2,00:1,00:2", "00:3").throttling(&[]);
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn only_a_marked_reassignment_belongs_to_this_tool() {
-        let owns = |leaders, followers| Lists::parse(leaders, followers).owns(&Place::new("t", 1));
+        let owns = |leaders, followers| Lists::parse(leaders, followers).owns(&TopicPartition::new("t", 1));
         assert!(owns("*", "01:3"));
         assert!(!owns("1:2", "1:3,011:3") && !owns("*", "*") && !owns("", ""));
         assert!(Lists::parse("*", "*").is_unmarkable() && !Lists::parse("*", "").is_unmarkable());

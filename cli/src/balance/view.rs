@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataResponse;
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::reassignments::{self, Reassignment};
 use crate::admin::topics::{self, Partition};
 use crate::client::{Client, ClientError};
@@ -18,8 +18,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct View {
     /// The running brokers, with their racks.
     pub brokers: BTreeMap<i32, Option<String>>,
-    pub partitions: BTreeMap<Place, Partition>,
-    pub reassignments: BTreeMap<Place, Reassignment>,
+    pub partitions: BTreeMap<TopicPartition, Partition>,
+    pub reassignments: BTreeMap<TopicPartition, Reassignment>,
 }
 
 impl View {
@@ -44,7 +44,7 @@ impl View {
         {
             let topic = topic?;
             let partitions = topic.partitions.into_iter();
-            view.partitions.extend(partitions.map(|one| (Place::new(&topic.name, one.index), one)));
+            view.partitions.extend(partitions.map(|one| (TopicPartition::new(&topic.name, one.index), one)));
         }
         Ok(view)
     }
@@ -54,7 +54,7 @@ impl View {
     }
 
     /// The replicas that a partition has, or will have after its reassignment.
-    pub fn target(&self, topic_partition: &Place) -> Option<Vec<i32>> {
+    pub fn target(&self, topic_partition: &TopicPartition) -> Option<Vec<i32>> {
         let current = &self.partitions.get(topic_partition)?.replicas;
         Some(self.reassignments.get(topic_partition).map_or_else(|| current.clone(), Reassignment::target))
     }
@@ -62,7 +62,7 @@ impl View {
     /// The new replica whose records would be at risk if a reassignment in progress were replaced by one to `kept`, or cancelled
     /// if that is empty. The controller deletes the other new replicas at once, even from the ISR. That is safe only while
     /// all original replicas are in sync.
-    pub fn endangered_replica(&self, topic_partition: &Place, kept: &[i32]) -> Option<i32> {
+    pub fn endangered_replica(&self, topic_partition: &TopicPartition, kept: &[i32]) -> Option<i32> {
         let (running, isr) =
             (self.reassignments.get(topic_partition)?, &self.partitions.get(topic_partition)?.isr);
         let is_degraded = running.original().iter().any(|id| !isr.contains(id));
@@ -71,7 +71,9 @@ impl View {
 }
 
 /// Lists the reassignments in progress. A standalone broker has none, and does not support the request.
-pub fn list_reassignments(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+pub fn list_reassignments(
+    client: &mut Client,
+) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
     match reassignments::list(client) {
         Err(ClientError::Unsupported { .. }) => Ok(BTreeMap::new()),
         listed => listed,
@@ -123,7 +125,7 @@ pub mod tests {
         let partition = |(index, replicas): (i32, &&[i32])| {
             let isr: Vec<i32> = replicas.iter().copied().filter(|id| live.contains(id)).collect();
             let leader = isr.first().copied();
-            (Place::new("t", index), Partition { index, leader, replicas: replicas.to_vec(), isr })
+            (TopicPartition::new("t", index), Partition { index, leader, replicas: replicas.to_vec(), isr })
         };
         View {
             brokers: live.iter().map(|id| (*id, None)).collect(),
@@ -134,7 +136,7 @@ pub mod tests {
 
     /// Marks partition 0, whose replicas include both brokers, as moving from one to the other.
     pub fn moving(mut view: View, from: i32, to: i32) -> View {
-        let topic_partition = Place::new("t", 0);
+        let topic_partition = TopicPartition::new("t", 0);
         let replicas = view.partitions[&topic_partition].replicas.clone();
         view.reassignments
             .insert(topic_partition, Reassignment { replicas, adding: vec![to], removing: vec![from] });
@@ -149,7 +151,7 @@ pub mod tests {
     #[test]
     fn a_new_replica_in_the_isr_is_endangered_unless_all_original_ones_are_in_sync() {
         let endangered = |live: &[i32], kept: &[i32]| {
-            moving(view(live, &[&[4, 2, 3, 1]]), 1, 4).endangered_replica(&Place::new("t", 0), kept)
+            moving(view(live, &[&[4, 2, 3, 1]]), 1, 4).endangered_replica(&TopicPartition::new("t", 0), kept)
         };
         assert_eq!(endangered(&[3, 4], &[]), Some(4));
         assert_eq!(endangered(&[4], &[5, 6, 3]), Some(4));

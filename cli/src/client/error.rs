@@ -3,7 +3,7 @@
 use std::io;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_security::client::Refusal;
+use thalweg_security::client::AuthenticationFailure;
 
 use super::Address;
 
@@ -21,7 +21,7 @@ pub enum ClientError {
     Broken { address: Address, source: io::Error },
     /// Authentication failed. As in Kafka, the message names no broker, since all of them would reject the client.
     #[error(transparent)]
-    Unauthenticated(Refusal),
+    Unauthenticated(AuthenticationFailure),
     #[error("Invalid response from {address}, which may not be a Kafka broker: {why}")]
     Malformed { address: Address, why: String },
     #[error("The broker at {address} does not support a request that this command needs (API key {api}).")]
@@ -71,7 +71,7 @@ impl KafkaError {
 impl ClientError {
     /// Classifies an I/O error on a connection as an authentication failure or a lost connection.
     pub fn broken(address: &Address, error: io::Error) -> ClientError {
-        match Refusal::within(error) {
+        match AuthenticationFailure::within(error) {
             Ok(refusal) => ClientError::Unauthenticated(refusal),
             Err(source) => ClientError::Broken { address: address.clone(), source },
         }

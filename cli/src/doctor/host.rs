@@ -50,7 +50,7 @@ fn check_driver(driver: &SelectedDriver) -> Finding {
 
 /// Checks that kernel TLS is available, for a broker with `tls.kernel.enable`.
 pub fn check_tls() -> Finding {
-    if KernelTls::ask().is_absent() {
+    if KernelTls::probe().is_absent() {
         return Advice(
             "tls.kernel.enable is set, but kernel TLS is not available, so the broker encrypts in user \
              space: run `modprobe tls` before starting it"

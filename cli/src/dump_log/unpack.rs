@@ -5,7 +5,7 @@ use std::io::Read;
 use thalweg_protocol::batch::Codec;
 
 use super::{DumpError, corrupt};
-use crate::bounds::UNPACKED_BYTES_MAX;
+use crate::bounds::DECOMPRESSED_BYTES_MAX;
 
 /// The magic number of the Xerial block framing that the Java client uses for snappy, and the size of its
 /// header (the magic and two version fields).
@@ -29,13 +29,13 @@ fn malformed(why: &dyn std::fmt::Display) -> DumpError {
 }
 
 fn too_much() -> DumpError {
-    malformed(&format!("the decompressed size exceeds {UNPACKED_BYTES_MAX} bytes"))
+    malformed(&format!("the decompressed size exceeds {DECOMPRESSED_BYTES_MAX} bytes"))
 }
 
 fn bounded(reader: impl Read) -> Result<Vec<u8>, DumpError> {
     let mut out = Vec::new();
-    reader.take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut out).map_err(|error| malformed(&error))?;
-    if out.len() as u64 > UNPACKED_BYTES_MAX { Err(too_much()) } else { Ok(out) }
+    reader.take(DECOMPRESSED_BYTES_MAX + 1).read_to_end(&mut out).map_err(|error| malformed(&error))?;
+    if out.len() as u64 > DECOMPRESSED_BYTES_MAX { Err(too_much()) } else { Ok(out) }
 }
 
 fn snappy(body: &[u8]) -> Result<Vec<u8>, DumpError> {
@@ -60,7 +60,7 @@ fn snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), DumpError> {
     if length > block.len().saturating_mul(32).saturating_add(64) {
         return Err(malformed(&format!("invalid snappy block length of {length} bytes")));
     }
-    if (out.len() + length) as u64 > UNPACKED_BYTES_MAX {
+    if (out.len() + length) as u64 > DECOMPRESSED_BYTES_MAX {
         return Err(too_much());
     }
     let start = out.len();

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use regex::Regex;
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::failure::Failure;
 use crate::java;
 use crate::options::Parsed;
@@ -45,7 +45,7 @@ impl Filter {
         self.0.iter().any(|rule| rule.topics.is_match(topic))
     }
 
-    pub fn allows(&self, topic_partition: &Place) -> bool {
+    pub fn allows(&self, topic_partition: &TopicPartition) -> bool {
         self.0.iter().any(|rule| {
             rule.topics.is_match(&topic_partition.topic) && rule.partitions.has(topic_partition.partition)
         })
@@ -92,7 +92,7 @@ mod tests {
 
     fn allowed(text: &str) -> Vec<i32> {
         let filter = Filter(vec![rule(text).unwrap()]);
-        (0..6).filter(|index| filter.allows(&Place::new("t", *index))).collect()
+        (0..6).filter(|index| filter.allows(&TopicPartition::new("t", *index))).collect()
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::io::Write;
 use thalweg_messages::ListOffsetsRequest;
 
 use crate::admin::offsets::{self, EARLIEST, LATEST};
-use crate::admin::{Place, topics};
+use crate::admin::{TopicPartition, topics};
 use crate::client::{Client, Target};
 use crate::failure::Failure;
 use crate::options::{Parsed, Spec, flag, text};
@@ -113,9 +113,9 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
     if topic_partitions.is_empty() {
         return Err(Failure::message("Could not match any topic-partitions with the specified filters"));
     }
-    let asked: Vec<(Place, i64)> =
+    let asked: Vec<(TopicPartition, i64)> =
         topic_partitions.into_iter().map(|topic_partition| (topic_partition, time)).collect();
-    for (Place { topic, partition }, found) in offsets::at(&mut client, &asked)? {
+    for (TopicPartition { topic, partition }, found) in offsets::at(&mut client, &asked)? {
         match found {
             Ok(-1) => {}
             Ok(offset) => writeln!(out, "{topic}:{partition}:{offset}")?,
@@ -132,7 +132,7 @@ fn topic_partitions(
     client: &mut Client,
     filter: &Filter,
     exclude_internal: bool,
-) -> Result<Vec<Place>, Failure> {
+) -> Result<Vec<TopicPartition>, Failure> {
     let names = topics::names(client)?.into_iter();
     let names: Vec<String> = names
         .filter(|(name, internal)| filter.allows_topic(name) && !(exclude_internal && *internal))
@@ -141,7 +141,7 @@ fn topic_partitions(
     let described = topics::describe(client, &names)?;
     let all = described
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|one| Place::new(&topic.name, one.index)));
+        .flat_map(|topic| topic.partitions.iter().map(|one| TopicPartition::new(&topic.name, one.index)));
     Ok(all.filter(|topic_partition| filter.allows(topic_partition)).collect())
 }
 

@@ -6,7 +6,7 @@ use std::io::Write;
 use kafka_protocol::error::ResponseError;
 
 use super::{Failure, print_error, scope, selected};
-use crate::admin::{Place, groups, topics};
+use crate::admin::{TopicPartition, groups, topics};
 use crate::client::{Client, ClientError};
 use crate::options::Parsed;
 
@@ -54,7 +54,7 @@ pub fn print_outcome(
 pub fn offsets(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let group = options.value("group")?.unwrap_or_default().to_owned();
     let asked = options.values("topic");
-    let mut statuses: BTreeMap<Place, Option<ClientError>> = BTreeMap::new();
+    let mut statuses: BTreeMap<TopicPartition, Option<ClientError>> = BTreeMap::new();
     let topic_partitions = topic_partitions(client, asked, &mut statuses)?;
     let whole = match groups::delete_offsets(client, &group, &topic_partitions) {
         Ok(results) => {
@@ -95,8 +95,8 @@ pub fn offsets(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Re
 fn topic_partitions(
     client: &mut Client,
     asked: &[String],
-    statuses: &mut BTreeMap<Place, Option<ClientError>>,
-) -> Result<Vec<Place>, Failure> {
+    statuses: &mut BTreeMap<TopicPartition, Option<ClientError>>,
+) -> Result<Vec<TopicPartition>, Failure> {
     let mut topic_partitions = Vec::new();
     for text in asked.iter().filter(|text| text.contains(':')) {
         topic_partitions.extend(scope::partitions(text)?);
@@ -105,7 +105,7 @@ fn topic_partitions(
         match topics::describe(client, std::slice::from_ref(topic)) {
             Ok(described) => topic_partitions.extend(scope::all_partitions(&described)),
             Err(error) => {
-                statuses.insert(Place::new(topic, -1), Some(error));
+                statuses.insert(TopicPartition::new(topic, -1), Some(error));
             }
         }
     }
@@ -113,8 +113,8 @@ fn topic_partitions(
 }
 
 fn first_refusal(
-    topic_partitions: &[Place],
-    statuses: &BTreeMap<Place, Option<ClientError>>,
+    topic_partitions: &[TopicPartition],
+    statuses: &BTreeMap<TopicPartition, Option<ClientError>>,
 ) -> Option<ResponseError> {
     topic_partitions.iter().find_map(|topic_partition| match statuses.get(topic_partition) {
         Some(Some(ClientError::Refused(refused))) => Some(refused.code),

@@ -8,7 +8,7 @@ use std::io::Write;
 
 use super::table::{self, NONE, Table, or_none};
 use super::{Failure, print_error, selected};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::groups::{self, Group, Member};
 use crate::admin::offsets::{self, Committed};
 use crate::client::Client;
@@ -39,7 +39,7 @@ pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> R
 
 /// A line of the table of offsets.
 struct Row<'a> {
-    topic_partition: Place,
+    topic_partition: TopicPartition,
     committed: Option<Committed>,
     end: Option<i64>,
     member: Option<&'a Member>,
@@ -51,18 +51,19 @@ fn rows<'a>(client: &mut Client, group: &'a Group) -> Result<Vec<Row<'a>>, Failu
     let committed = offsets::committed_with_epochs(client, &group.id)?;
     let mut members: Vec<&Member> = group.members.iter().collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
-    let mut topic_partitions: Vec<(Place, Option<&Member>)> = Vec::new();
+    let mut topic_partitions: Vec<(TopicPartition, Option<&Member>)> = Vec::new();
     for member in members {
         topic_partitions.extend(
             sorted(group, member.assignment.clone()).map(|topic_partition| (topic_partition, Some(member))),
         );
     }
-    let assigned: HashSet<&Place> = group.members.iter().flat_map(|member| &member.assignment).collect();
+    let assigned: HashSet<&TopicPartition> =
+        group.members.iter().flat_map(|member| &member.assignment).collect();
     let unassigned =
         committed.keys().filter(|topic_partition| !assigned.contains(topic_partition)).cloned().collect();
     topic_partitions.extend(sorted(group, unassigned).map(|topic_partition| (topic_partition, None)));
 
-    let asked: Vec<(Place, i64)> = topic_partitions
+    let asked: Vec<(TopicPartition, i64)> = topic_partitions
         .iter()
         .map(|(topic_partition, _)| (topic_partition.clone(), offsets::LATEST))
         .collect();
@@ -76,7 +77,7 @@ fn rows<'a>(client: &mut Client, group: &'a Group) -> Result<Vec<Row<'a>>, Failu
     Ok(topic_partitions.into_iter().map(row).collect())
 }
 
-fn sorted(group: &Group, mut topic_partitions: Vec<Place>) -> impl Iterator<Item = Place> {
+fn sorted(group: &Group, mut topic_partitions: Vec<TopicPartition>) -> impl Iterator<Item = TopicPartition> {
     topic_partitions.sort();
     if group.is_classic() {
         topic_partitions.sort_by_key(|topic_partition| topic_partition.partition);
@@ -150,7 +151,7 @@ fn print_members(group: &Group, verbose: bool, out: &mut dyn Write) -> Result<()
 }
 
 fn add_epochs(table: &mut Table<'_, Member>, members: &[Member], target_epoch: i32) {
-    let assignment = |topic_partitions: &[Place]| {
+    let assignment = |topic_partitions: &[TopicPartition]| {
         or_none(Some(table::assignment(topic_partitions)).filter(|text| !text.is_empty()))
     };
     table.fixed("CURRENT-EPOCH", 15, &|member| or_none(member.epoch));
@@ -164,7 +165,7 @@ fn add_epochs(table: &mut Table<'_, Member>, members: &[Member], target_epoch: i
 }
 
 /// Formats an assignment as `topic(0,1), other(2)`.
-fn classic_assignment(topic_partitions: &[Place]) -> String {
+fn classic_assignment(topic_partitions: &[TopicPartition]) -> String {
     if topic_partitions.is_empty() {
         return NONE.to_owned();
     }
@@ -213,7 +214,8 @@ mod tests {
     #[test]
     fn an_assignment_is_shown_by_topic_in_order() {
         assert_eq!(classic_assignment(&[]), "-");
-        let topic_partitions = [Place::new("b", 1), Place::new("a", 2), Place::new("b", 0)];
+        let topic_partitions =
+            [TopicPartition::new("b", 1), TopicPartition::new("a", 2), TopicPartition::new("b", 0)];
         assert_eq!(classic_assignment(&topic_partitions), "a(2), b(0,1)");
     }
 
@@ -223,7 +225,7 @@ mod tests {
             host: "h".into(),
             client: "c".into(),
             epoch: Some(2),
-            target: vec![Place::new("t", 0)],
+            target: vec![TopicPartition::new("t", 0)],
             upgraded: Some(upgraded),
             ..Member::default()
         };

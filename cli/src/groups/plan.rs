@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use super::Failure;
 use super::reset::Plans;
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 
 /// A partition's entry in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,10 +18,10 @@ pub struct Given {
 }
 
 /// The partitions of each group that a file names.
-pub type File = BTreeMap<String, BTreeMap<Place, Given>>;
+pub type File = BTreeMap<String, BTreeMap<TopicPartition, Given>>;
 
 /// The target offsets of one group's partitions.
-pub fn offsets(topic_partitions: &BTreeMap<Place, Given>) -> BTreeMap<Place, i64> {
+pub fn offsets(topic_partitions: &BTreeMap<TopicPartition, Given>) -> BTreeMap<TopicPartition, i64> {
     topic_partitions.iter().map(|(topic_partition, given)| (topic_partition.clone(), given.offset)).collect()
 }
 
@@ -29,7 +29,7 @@ pub fn offsets(topic_partitions: &BTreeMap<Place, Given>) -> BTreeMap<Place, i64
 pub fn to_csv(plans: &Plans, one_group: bool) -> String {
     let mut text = String::new();
     for (group, offsets) in plans {
-        for (Place { topic, partition }, offset) in offsets {
+        for (TopicPartition { topic, partition }, offset) in offsets {
             match one_group {
                 true => text.push_str(&format!("{topic},{partition},{offset}\n")),
                 false => text.push_str(&format!("{},{topic},{partition},{offset}\n", quoted(group))),
@@ -135,10 +135,10 @@ impl Columns {
         })
     }
 
-    fn read(self, cells: &[String]) -> Result<(Place, i64), String> {
+    fn read(self, cells: &[String]) -> Result<(TopicPartition, i64), String> {
         let cell = |column: usize| cells.get(column).map_or("", String::as_str);
         let partition = number(cell(self.partition), "partition")?;
-        Ok((Place::new(cell(self.topic), partition), number(cell(self.offset), "offset")?))
+        Ok((TopicPartition::new(cell(self.topic), partition), number(cell(self.offset), "offset")?))
     }
 }
 
@@ -193,7 +193,10 @@ mod tests {
     }
 
     fn plans(group: &str) -> Plans {
-        Plans::from([(group.to_owned(), BTreeMap::from([(Place::new("t", 0), 5), (Place::new("t", 1), 7)]))])
+        Plans::from([(
+            group.to_owned(),
+            BTreeMap::from([(TopicPartition::new("t", 0), 5), (TopicPartition::new("t", 1), 7)]),
+        )])
     }
 
     #[test]
@@ -207,7 +210,7 @@ mod tests {
         #[test]
         fn a_plan_round_trips_through_csv(
             plans in btree_map("\\PC{0,9}".prop_map(|group| group.trim().to_owned()), btree_map(
-                ("[a-zA-Z0-9._-]{1,9}", 0..i32::MAX).prop_map(|(topic, partition)| Place::new(&topic, partition)),
+                ("[a-zA-Z0-9._-]{1,9}", 0..i32::MAX).prop_map(|(topic, partition)| TopicPartition::new(&topic, partition)),
                 0..i64::MAX,
                 1..4,
             ), 0..4),

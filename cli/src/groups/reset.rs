@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use super::{Failure, plan, print_error, scenario, scope, selected};
-use crate::admin::{Place, groups, offsets};
+use crate::admin::{TopicPartition, groups, offsets};
 use crate::client::Client;
 use crate::options::Parsed;
 use crate::text_file;
 
 /// The new offsets of each group.
-pub type Plans = BTreeMap<String, BTreeMap<Place, i64>>;
+pub type Plans = BTreeMap<String, BTreeMap<TopicPartition, i64>>;
 
 pub fn reset(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let groups = selected(client, options)?;

@@ -6,12 +6,12 @@ use std::io::Write;
 
 use super::options::SCENARIOS;
 use super::{Failure, plan, print_error, when};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::offsets::{self, EARLIEST, Found, LATEST};
 use crate::client::{Client, ClientError};
 use crate::options::Parsed;
 
-pub type Offsets = BTreeMap<Place, i64>;
+pub type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// The new offsets of one group's partitions.
 ///
@@ -21,7 +21,7 @@ pub fn prepare(
     client: &mut Client,
     options: &Parsed,
     group: &str,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
     given: Option<&plan::File>,
     out: &mut dyn Write,
 ) -> Result<Offsets, Failure> {
@@ -68,15 +68,15 @@ pub fn prepare(
 
 fn all_at(
     client: &mut Client,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
     time: i64,
-) -> Result<BTreeMap<Place, Found>, Failure> {
-    let asked: Vec<(Place, i64)> =
+) -> Result<BTreeMap<TopicPartition, Found>, Failure> {
+    let asked: Vec<(TopicPartition, i64)> =
         topic_partitions.iter().map(|topic_partition| (topic_partition.clone(), time)).collect();
     Ok(offsets::at(client, &asked)?)
 }
 
-fn ends(client: &mut Client, topic_partitions: &[Place], time: i64) -> Result<Offsets, Failure> {
+fn ends(client: &mut Client, topic_partitions: &[TopicPartition], time: i64) -> Result<Offsets, Failure> {
     let found = all_at(client, topic_partitions, time)?.into_iter();
     found
         .map(|(topic_partition, found)| match found {
@@ -90,7 +90,7 @@ fn shifted(
     client: &mut Client,
     options: &Parsed,
     group: &str,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
 ) -> Result<Offsets, Failure> {
     let by: i64 = number(options, "shift-by")?.unwrap_or_default();
     let committed = offsets::committed(client, group)?;
@@ -109,7 +109,7 @@ fn shifted(
 /// The offset of the first record at or after a time, or the end of the log if all records are older.
 fn at_time(
     client: &mut Client,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
     time: i64,
     out: &mut dyn Write,
 ) -> Result<Offsets, Failure> {
@@ -125,7 +125,7 @@ fn at_time(
         }
     }
     for topic_partition in &late {
-        let Place { topic, partition } = topic_partition;
+        let TopicPartition { topic, partition } = topic_partition;
         writeln!(
             out,
             "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
@@ -139,11 +139,11 @@ fn at_time(
 pub fn current(
     client: &mut Client,
     committed: &Offsets,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
 ) -> Result<Offsets, Failure> {
-    let (with, without): (Vec<&Place>, Vec<&Place>) =
+    let (with, without): (Vec<&TopicPartition>, Vec<&TopicPartition>) =
         topic_partitions.iter().partition(|topic_partition| committed.contains_key(topic_partition));
-    let without: Vec<Place> = without.into_iter().cloned().collect();
+    let without: Vec<TopicPartition> = without.into_iter().cloned().collect();
     let mut planned = ends(client, &without, LATEST)?;
     planned.extend(
         with.into_iter().map(|topic_partition| (topic_partition.clone(), committed[topic_partition])),
@@ -153,7 +153,7 @@ pub fn current(
 
 /// Clamps offsets to the log's offset range, with a warning.
 fn within_log(client: &mut Client, wanted: Offsets) -> Result<Offsets, Failure> {
-    let topic_partitions: Vec<Place> = wanted.keys().cloned().collect();
+    let topic_partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
     let (starts, ends) =
         (ends(client, &topic_partitions, EARLIEST)?, ends(client, &topic_partitions, LATEST)?);
     Ok(wanted

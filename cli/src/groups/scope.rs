@@ -6,14 +6,14 @@ use kafka_protocol::error::ResponseError::{InvalidTopicException, UnknownTopicOr
 
 use super::{Failure, plan};
 use crate::admin::topics::{self, Topic};
-use crate::admin::{Place, offsets};
+use crate::admin::{TopicPartition, offsets};
 use crate::client::{Client, KafkaError};
 use crate::java;
 use crate::options::Parsed;
 
 /// # Errors
 /// If a topic does not exist, or no scope is given.
-pub fn scope(client: &mut Client, options: &Parsed, group: &str) -> Result<Vec<Place>, Failure> {
+pub fn scope(client: &mut Client, options: &Parsed, group: &str) -> Result<Vec<TopicPartition>, Failure> {
     if options.has("all-topics") {
         return Ok(offsets::committed(client, group)?.into_keys().collect());
     }
@@ -24,7 +24,7 @@ pub fn scope(client: &mut Client, options: &Parsed, group: &str) -> Result<Vec<P
 ///
 /// # Errors
 /// As [`scope`].
-pub fn named(client: &mut Client, options: &Parsed) -> Result<Vec<Place>, Failure> {
+pub fn named(client: &mut Client, options: &Parsed) -> Result<Vec<TopicPartition>, Failure> {
     if !options.has("topic") {
         return match options.has("from-file") {
             true => Ok(Vec::new()),
@@ -42,9 +42,10 @@ pub fn named(client: &mut Client, options: &Parsed) -> Result<Vec<Place>, Failur
     Ok(topic_partitions)
 }
 
-pub fn all_partitions(topics: &[Topic]) -> Vec<Place> {
-    let topic_partitions =
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| Place::new(&topic.name, one.index)));
+pub fn all_partitions(topics: &[Topic]) -> Vec<TopicPartition> {
+    let topic_partitions = topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|one| TopicPartition::new(&topic.name, one.index)));
     topic_partitions.collect()
 }
 
@@ -53,7 +54,7 @@ pub fn all_partitions(topics: &[Topic]) -> Vec<Place> {
 /// # Errors
 /// Names the first such line.
 pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
-    let mut topic_partitions: Vec<(&Place, usize)> =
+    let mut topic_partitions: Vec<(&TopicPartition, usize)> =
         file.values().flatten().map(|(topic_partition, given)| (topic_partition, given.line)).collect();
     if topic_partitions.is_empty() {
         return Ok(());
@@ -66,7 +67,7 @@ pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
     let response = client.describe_topics(Some(&names))?;
     let found = response.topics.iter().filter_map(|topic| Some((topic.name.as_ref()?.as_str(), topic)));
     let found: BTreeMap<&str, _> = found.collect();
-    for (Place { topic, partition }, line) in topic_partitions {
+    for (TopicPartition { topic, partition }, line) in topic_partitions {
         let refused = |why: String| Failure::message(format!("Line {line} of the reset plan: {why}"));
         let Some(known) = found.get(topic.as_str()) else { continue };
         match KafkaError::of(known.error_code, None) {
@@ -92,7 +93,7 @@ pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
 ///
 /// # Errors
 /// If a partition is not a number.
-pub fn partitions(text: &str) -> Result<Vec<Place>, Failure> {
+pub fn partitions(text: &str) -> Result<Vec<TopicPartition>, Failure> {
     let parts: Vec<&str> = text.split(':').collect();
     let [topic, indexes] = parts.as_slice() else {
         return Err(Failure::usage(format!(
@@ -100,7 +101,7 @@ pub fn partitions(text: &str) -> Result<Vec<Place>, Failure> {
         )));
     };
     let topic_partition = |index: &str| match index.parse() {
-        Ok(index) => Ok(Place::new(topic, index)),
+        Ok(index) => Ok(TopicPartition::new(topic, index)),
         Err(_) => {
             Err(Failure::usage(format!("Invalid partition '{index}' specified in topic arg '{text}''")))
         }
@@ -114,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_topic_with_comma_separated_partitions_is_parsed() {
-        assert_eq!(partitions("t:0,2,").unwrap(), [Place::new("t", 0), Place::new("t", 2)]);
+        assert_eq!(partitions("t:0,2,").unwrap(), [TopicPartition::new("t", 0), TopicPartition::new("t", 2)]);
         assert!(partitions("t:0,x").unwrap_err().text().starts_with("Invalid partition 'x'"));
         assert!(partitions("a:b:c").unwrap_err().text().starts_with("Invalid topic arg 'a:b:c'"));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::client::Node;
 use crate::java;
 
@@ -65,7 +65,7 @@ pub fn coordinator(node: &Node) -> String {
 }
 
 /// Each topic with its partitions as `0,1,2`, both in order.
-pub fn partitions_by_topic(topic_partitions: &[Place]) -> BTreeMap<&str, String> {
+pub fn partitions_by_topic(topic_partitions: &[TopicPartition]) -> BTreeMap<&str, String> {
     let listed = |(topic, mut partitions): (_, Vec<i32>)| {
         partitions.sort_unstable();
         (topic, java::join(partitions, ","))
@@ -74,7 +74,7 @@ pub fn partitions_by_topic(topic_partitions: &[Place]) -> BTreeMap<&str, String>
 }
 
 /// An assignment as Kafka 4 prints it: `other:2;topic:0,1`.
-pub fn assignment(topic_partitions: &[Place]) -> String {
+pub fn assignment(topic_partitions: &[TopicPartition]) -> String {
     let topics = partitions_by_topic(topic_partitions).into_iter();
     let mut topics: Vec<String> = topics.map(|(topic, partitions)| format!("{topic}:{partitions}")).collect();
     topics.sort();
@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn an_assignment_is_sorted_as_text() {
-        let topic_partitions = [Place::new("t", 10), Place::new("t-1", 2), Place::new("t", 9)];
+        let topic_partitions =
+            [TopicPartition::new("t", 10), TopicPartition::new("t-1", 2), TopicPartition::new("t", 9)];
         assert_eq!(assignment(&topic_partitions), "t-1:2;t:9,10");
     }
 }

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use super::plan::Plan;
 use super::throttle::{self, Rates};
 use super::{check_log_dir_brokers, existing_replicas, live_brokers, plural, rollback_plan};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::log_dir_moves::{self, Location, ReplicaId, Targets};
 use crate::admin::reassignments::{self, Rejections};
 use crate::client::Client;
@@ -103,7 +103,7 @@ pub fn cancel(
 fn cancel_reassignments(client: &mut Client, plan: &Plan, out: &mut dyn Write) -> Result<(), Failure> {
     let mut running = reassignments::list_of(client, &Vec::from_iter(plan.assignment().into_keys()))?;
     running.retain(|_, reassignment| !reassignment.adding.is_empty() || !reassignment.removing.is_empty());
-    let topic_partitions: Vec<Place> = running.into_keys().collect();
+    let topic_partitions: Vec<TopicPartition> = running.into_keys().collect();
     if topic_partitions.is_empty() {
         return Ok(writeln!(out, "None of the specified partition reassignments are active.")?);
     }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use serde::Deserialize;
-use thalweg_zookeeper::tools::{Origin, topic_partition};
+use thalweg_zookeeper::tools::{Origin, place};
 use uuid::Uuid;
 
 use super::{existing_replicas, plan, rollback_plan};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::log_dir_moves::Targets;
 use crate::admin::reassignments::{self, Assignment};
 use crate::client::{Client, Node};
@@ -107,14 +107,13 @@ fn propose(current: &Assignment, brokers: &[Broker<'_>]) -> Result<Assignment, F
     }
     let mut proposed = Assignment::new();
     for (topic, (partitions, factor)) in topics {
-        let placed =
-            topic_partition(brokers, partitions, factor, random_origin(brokers.len())).ok_or_else(|| {
-                Failure::message(format!(
-                    "Replication factor: {factor} larger than available brokers: {}.",
-                    brokers.len()
-                ))
-            })?;
-        proposed.extend((0..).map(|index| Place::new(topic, index)).zip(placed));
+        let placed = place(brokers, partitions, factor, random_origin(brokers.len())).ok_or_else(|| {
+            Failure::message(format!(
+                "Replication factor: {factor} larger than available brokers: {}.",
+                brokers.len()
+            ))
+        })?;
+        proposed.extend((0..).map(|index| TopicPartition::new(topic, index)).zip(placed));
     }
     Ok(proposed)
 }
@@ -139,7 +138,10 @@ mod tests {
     }
 
     fn topic(factors: &[i32]) -> Assignment {
-        (0..).zip(factors).map(|(index, factor)| (Place::new("t", index), (0..*factor).collect())).collect()
+        (0..)
+            .zip(factors)
+            .map(|(index, factor)| (TopicPartition::new("t", index), (0..*factor).collect()))
+            .collect()
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::io::Write;
 use kafka_protocol::error::ResponseError;
 
 use crate::admin::reassignments::Assignment;
-use crate::admin::{Place, log_dir_moves};
+use crate::admin::{TopicPartition, log_dir_moves};
 use crate::client::{Client, ClientError, KafkaError};
 use crate::failure::Failure;
 use crate::options::Parsed;
@@ -67,7 +67,7 @@ fn current_replicas(
             Some(error) => return Err(ClientError::Refused(error)),
             None => assignment.extend(topic.partitions.iter().map(|partition| {
                 let replicas = partition.replica_nodes.iter().map(|id| id.0).collect();
-                (Place::new(&name, partition.partition_index), replicas)
+                (TopicPartition::new(&name, partition.partition_index), replicas)
             })),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::log_dir_moves::{ReplicaId, Targets};
 use crate::admin::reassignments::Assignment;
 use crate::failure::Failure;
@@ -18,7 +18,7 @@ const ANY_LOG_DIR: &str = "any";
 #[derive(Debug, Default)]
 pub struct Plan {
     /// The partitions as the file lists them, including any duplicates.
-    pub partitions: Vec<(Place, Vec<i32>)>,
+    pub partitions: Vec<(TopicPartition, Vec<i32>)>,
     pub log_dirs: Targets,
 }
 
@@ -48,7 +48,7 @@ impl Plan {
         json_file::check_version(file.version)?;
         let mut plan = Plan::default();
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
-            let topic_partition = Place { topic, partition };
+            let topic_partition = TopicPartition { topic, partition };
             if let Some(dirs) = log_dirs.as_ref().filter(|dirs| dirs.len() != replicas.len()) {
                 let (replicas, dirs) = (java::join(&replicas, ", "), dirs.join(", "));
                 return Err(Failure::message(format!(
@@ -146,7 +146,7 @@ mod tests {
         let marked = format!("\u{feff}{PLAN}");
         let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [PLAN.as_bytes(), marked.as_bytes(), &utf16] {
-            let (plan, topic_partition) = (read(bytes).unwrap(), Place::new("t", 0));
+            let (plan, topic_partition) = (read(bytes).unwrap(), TopicPartition::new("t", 0));
             assert_eq!(plan.partitions, [(topic_partition.clone(), vec![2, 1])]);
             assert_eq!(
                 plan.log_dirs,
@@ -174,7 +174,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_printed_plan_reads_back(partitions in btree_map((".{0,8}", any::<i32>()), vec(any::<i32>(), 0..4), 0..4)) {
-            let topic_partition = |((topic, partition), replicas)| (Place { topic, partition }, replicas);
+            let topic_partition = |((topic, partition), replicas)| (TopicPartition { topic, partition }, replicas);
             let assignment: Assignment = partitions.into_iter().map(topic_partition).collect();
             let plan = Plan::of(serde_json::from_str(&to_json(&assignment, &Targets::new())).unwrap()).unwrap();
             prop_assert!(plan.log_dirs.is_empty());

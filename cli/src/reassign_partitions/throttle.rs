@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::{live_brokers, plural};
 use crate::admin::reassignments::{Assignment, Reassignment};
 use crate::admin::throttles::{self, Moves};
-use crate::admin::{Place, log_dir_moves};
+use crate::admin::{TopicPartition, log_dir_moves};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::java;
@@ -40,7 +40,7 @@ pub fn set(
     client: &mut Client,
     rates: Rates,
     plan: &Plan,
-    running: &BTreeMap<Place, Reassignment>,
+    running: &BTreeMap<TopicPartition, Reassignment>,
     current: &Assignment,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {

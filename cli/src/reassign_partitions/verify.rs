@@ -4,7 +4,7 @@ use std::io::Write;
 
 use super::plan::Plan;
 use super::{check_log_dir_brokers, current_replicas, throttle};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::log_dir_moves::{self, Location, ReplicaId};
 use crate::admin::reassignments;
 use crate::client::Client;
@@ -64,7 +64,12 @@ pub fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
     Ok(())
 }
 
-fn partition_status(topic_partition: &Place, is_running: bool, current: &[i32], target: &[i32]) -> String {
+fn partition_status(
+    topic_partition: &TopicPartition,
+    is_running: bool,
+    current: &[i32],
+    target: &[i32],
+) -> String {
     if is_running {
         format!("Reassignment of partition {topic_partition} is still in progress.")
     } else if current == target {
@@ -112,13 +117,13 @@ mod tests {
 
     #[test]
     fn verification_compares_the_order_of_replicas() {
-        let status = partition_status(&Place::new("t", 0), false, &[1, 2], &[2, 1]);
+        let status = partition_status(&TopicPartition::new("t", 0), false, &[1, 2], &[2, 1]);
         assert!(status.ends_with("but replica set is 1,2 rather than 2,1."), "{status}");
     }
 
     #[test]
     fn a_log_dir_move_is_finished_only_if_completed_or_cancelled() {
-        let replica = ReplicaId { broker: 1, topic_partition: Place::new("t", 0) };
+        let replica = ReplicaId { broker: 1, topic_partition: TopicPartition::new("t", 0) };
         for (current, future, settled, status) in [
             (Some("/b"), None, true, "replica t-0-1 completed successfully"),
             (Some("/a"), None, true, "is not being moved from log dir /a to /b"),

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use thalweg_engine::log::is_old;
+use thalweg_engine::log::is_legacy_format;
 use thalweg_messages::share_fetch_response::{AcquiredRecords, PartitionData};
 use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, Records, TimestampType, WalkStop};
 use uuid::Uuid;
@@ -72,7 +72,7 @@ impl Delivery {
         let mut rest = &records[..];
         while !rest.is_empty() {
             let converted;
-            let view = if is_old(rest) {
+            let view = if is_legacy_format(rest) {
                 // A size limit can truncate the last batch.
                 let Some((message, after)) = legacy::split_message(rest) else { return Ok(()) };
                 (converted, rest) = (legacy::convert(message, self.checks_crcs).map_err(corrupt)?, after);

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use kafka_protocol::error::ResponseError;
 
-use crate::admin::{Place, share_groups, topics};
+use crate::admin::{TopicPartition, share_groups, topics};
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
 use crate::groups::reset::{Plans, read_plan};
@@ -27,7 +27,7 @@ pub fn reset(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Resu
     if planned.is_empty() {
         return Ok(writeln!(out)?);
     }
-    let rows: Vec<(Place, i64)> = planned.into_iter().collect();
+    let rows: Vec<(TopicPartition, i64)> = planned.into_iter().collect();
     let mut table = Table::new(&rows);
     table.fit("GROUP", 15, &|_| group.clone());
     table.fit("TOPIC", 15, &|(topic_partition, _)| topic_partition.topic.clone());
@@ -69,7 +69,7 @@ fn prepare(
     scenario::prepare(client, options, group, &topic_partitions, given.as_ref(), out)
 }
 
-fn check_existence(client: &mut Client, topic_partitions: &[Place]) -> Result<(), Failure> {
+fn check_existence(client: &mut Client, topic_partitions: &[TopicPartition]) -> Result<(), Failure> {
     let names: Vec<String> =
         crate::admin::by_topic(topic_partitions).into_keys().map(str::to_owned).collect();
     let mut existing = scope::all_partitions(&topics::describe(client, &names)?);
@@ -85,7 +85,11 @@ fn check_existence(client: &mut Client, topic_partitions: &[Place]) -> Result<()
 }
 
 /// The start offsets, or the end of the log where the group has no state.
-fn current(client: &mut Client, group: &str, topic_partitions: &[Place]) -> Result<Offsets, Failure> {
+fn current(
+    client: &mut Client,
+    group: &str,
+    topic_partitions: &[TopicPartition],
+) -> Result<Offsets, Failure> {
     let starts = share_groups::starts(client, group)?;
     // A partition with state but no start offset may have unacknowledged records, which a reset to the end of
     // the log would skip.

@@ -12,7 +12,7 @@ use super::assignment::comma_separated;
 use crate::admin::configs::{self, Entry, Resource, Source};
 use crate::admin::reassignments::{self, Reassignment};
 use crate::admin::topics::{self, Elr, Partition, Topic};
-use crate::admin::{Place, features};
+use crate::admin::{TopicPartition, features};
 use crate::client::{Client, ClientError, Target};
 use crate::failure::Failure;
 use crate::options::Parsed;
@@ -23,9 +23,9 @@ struct Shown<'a> {
     options: &'a Parsed,
     /// The live brokers.
     live: Vec<i32>,
-    reassignments: BTreeMap<Place, Reassignment>,
+    reassignments: BTreeMap<TopicPartition, Reassignment>,
     /// Empty unless the cluster has eligible leader replicas.
-    elr: BTreeMap<Place, Elr>,
+    elr: BTreeMap<TopicPartition, Elr>,
 }
 
 /// # Errors
@@ -81,7 +81,7 @@ fn eligible_leaders(
     client: &mut Client,
     described: &[Topic],
     page: i32,
-) -> Result<BTreeMap<Place, Elr>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, Elr>, ClientError> {
     if features::describe(client, &Target::Any)?.level(feature::ELR) == 0 {
         return Ok(BTreeMap::new());
     }
@@ -90,7 +90,7 @@ fn eligible_leaders(
 }
 
 /// The reassignments in progress. Errors are ignored, since a broker that cannot list them can still describe topics.
-fn reassignments(client: &mut Client) -> BTreeMap<Place, Reassignment> {
+fn reassignments(client: &mut Client) -> BTreeMap<TopicPartition, Reassignment> {
     reassignments::list(client).unwrap_or_else(|error| {
         if !matches!(error, ClientError::Unsupported { .. }) {
             tell!("Couldn't query reassignments through the AdminClient API: {error}");
@@ -152,7 +152,7 @@ impl Shown<'_> {
             let (adding, removing) = (comma_separated(&change.adding), comma_separated(&change.removing));
             write!(out, "\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")?;
         }
-        if let Some(elr) = self.elr.get(&Place::new(&topic.name, partition.index)) {
+        if let Some(elr) = self.elr.get(&TopicPartition::new(&topic.name, partition.index)) {
             let (current, last_known) = (comma_separated(&elr.current), comma_separated(&elr.last_known));
             write!(out, "\tElr: {current}\tLastKnownElr: {last_known}")?;
         }
@@ -161,7 +161,7 @@ impl Shown<'_> {
     }
 
     fn reassignment(&self, topic: &Topic, partition: &Partition) -> Option<&Reassignment> {
-        self.reassignments.get(&Place::new(&topic.name, partition.index))
+        self.reassignments.get(&TopicPartition::new(&topic.name, partition.index))
     }
 
     /// The replication factor, without the replicas that a reassignment is still adding.

@@ -2,7 +2,7 @@
 //! in which case the partition's leader supplies the rest, or by all fields of its abort marker.
 
 use super::{check, failed, topic_partition};
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::transactions::{self, AbortSpec};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -27,7 +27,11 @@ pub fn terminate(client: &mut Client, options: &Parsed) -> Result<(), Failure> {
 }
 
 /// The open transaction that starts at this offset.
-fn opened_at(client: &mut Client, topic_partition: Place, offset: i64) -> Result<AbortSpec, Failure> {
+fn opened_at(
+    client: &mut Client,
+    topic_partition: TopicPartition,
+    offset: i64,
+) -> Result<AbortSpec, Failure> {
     let found = check(client, &topic_partition)
         .and_then(|()| transactions::producers(client, std::slice::from_ref(&topic_partition), None))
         .map_err(|error| {
@@ -48,7 +52,7 @@ fn opened_at(client: &mut Client, topic_partition: Place, offset: i64) -> Result
 }
 
 /// The transaction that the options specify in full, which brokers before 3.0 require.
-fn named(options: &Parsed, topic_partition: Place) -> Result<AbortSpec, Failure> {
+fn named(options: &Parsed, topic_partition: TopicPartition) -> Result<AbortSpec, Failure> {
     let missing = |option: &str| Failure::message(format!("Missing required argument --{option}"));
     let producer = options.number("producer-id")?.ok_or_else(|| {
         Failure::message(

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{broker, check, failed, table, topic_partition};
-use crate::admin::{Place, transactions};
+use crate::admin::{TopicPartition, transactions};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::java;
@@ -48,7 +48,7 @@ pub fn transaction(client: &mut Client, options: &Parsed, out: &mut dyn Write) -
         found.timeout_ms.to_string(),
         or_none(found.start_ms),
         or_none(found.start_ms.map(|start| now_ms() - start)),
-        found.partitions.iter().map(Place::to_string).collect::<Vec<_>>().join(","),
+        found.partitions.iter().map(TopicPartition::to_string).collect::<Vec<_>>().join(","),
     ];
     let header = [
         "CoordinatorId",
@@ -106,7 +106,7 @@ pub fn now_ms() -> i64 {
 }
 
 /// `TopicPartition.hashCode`
-pub fn hash(topic_partition: &Place) -> u32 {
+pub fn hash(topic_partition: &TopicPartition) -> u32 {
     let partition = 31u32.wrapping_add(topic_partition.partition as u32);
     partition.wrapping_mul(31).wrapping_add(java::string_hash(&topic_partition.topic))
 }

@@ -7,7 +7,7 @@ use std::io::Write;
 use super::describe::{hash, now_ms};
 use super::{broker, check, failed, table, topic_partition};
 use crate::admin::transactions::{self, Description, Producer};
-use crate::admin::{Place, topics};
+use crate::admin::{TopicPartition, topics};
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
 use crate::java;
@@ -18,7 +18,7 @@ const REQUEST_ITEMS_MAX: usize = 500;
 
 /// A transaction that has been open in a partition for a long time.
 struct Open {
-    topic_partition: Place,
+    topic_partition: TopicPartition,
     producer: Producer,
 }
 
@@ -70,7 +70,11 @@ fn row(Open { topic_partition, producer }: &Open, now: i64) -> [String; 8] {
 
 /// The partitions that the options name. Without a topic, those of all topics, including internal ones,
 /// because offset commits can be transactional too.
-fn searched(client: &mut Client, options: &Parsed, broker: Option<i32>) -> Result<Vec<Place>, Failure> {
+fn searched(
+    client: &mut Client,
+    options: &Parsed,
+    broker: Option<i32>,
+) -> Result<Vec<TopicPartition>, Failure> {
     if let Some(topic_partition) = topic_partition(options)? {
         check(client, &topic_partition)
             .map_err(|error| failed(format!("Failed to describe {topic_partition}"), error))?;
@@ -90,7 +94,7 @@ fn searched(client: &mut Client, options: &Parsed, broker: Option<i32>) -> Resul
         for topic in &described {
             let there =
                 topic.partitions.iter().filter(|one| broker.is_none_or(|id| one.replicas.contains(&id)));
-            topic_partitions.extend(there.map(|one| Place::new(&topic.name, one.index)));
+            topic_partitions.extend(there.map(|one| TopicPartition::new(&topic.name, one.index)));
         }
     }
     Ok(topic_partitions)
@@ -99,7 +103,7 @@ fn searched(client: &mut Client, options: &Parsed, broker: Option<i32>) -> Resul
 /// The open transactions whose last record is older than the maximum transaction timeout.
 fn long_open(
     client: &mut Client,
-    topic_partitions: &[Place],
+    topic_partitions: &[TopicPartition],
     broker: Option<i32>,
     timeout_ms: i64,
 ) -> Result<Vec<Open>, Failure> {
@@ -111,7 +115,7 @@ fn long_open(
         )
     })?;
     let now = now_ms();
-    let mut found: Vec<(Place, Vec<Producer>)> = found.into_iter().collect();
+    let mut found: Vec<(TopicPartition, Vec<Producer>)> = found.into_iter().collect();
     let capacity = found.len().next_power_of_two();
     java::hash_order(&mut found, capacity, |(topic_partition, _)| hash(topic_partition));
     let open = found.into_iter().flat_map(|(topic_partition, producers)| {

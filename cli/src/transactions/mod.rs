@@ -9,7 +9,7 @@ mod table;
 use std::fmt::Display;
 use std::io::Write;
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::admin::topics;
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
@@ -46,13 +46,13 @@ fn failed(what: impl Display, why: impl Display) -> Failure {
 }
 
 /// `--topic` and `--partition`, if both were given.
-fn topic_partition(options: &Parsed) -> Result<Option<Place>, Failure> {
+fn topic_partition(options: &Parsed) -> Result<Option<TopicPartition>, Failure> {
     let (topic, partition) = (options.value("topic")?, options.number("partition")?);
-    Ok(topic.zip(partition).map(|(topic, partition)| Place::new(topic, partition)))
+    Ok(topic.zip(partition).map(|(topic, partition)| TopicPartition::new(topic, partition)))
 }
 
 /// Rejects a partition that does not exist. Kafka's clients would wait for it to appear.
-fn check(client: &mut Client, topic_partition: &Place) -> Result<(), ClientError> {
+fn check(client: &mut Client, topic_partition: &TopicPartition) -> Result<(), ClientError> {
     let described = topics::describe(client, std::slice::from_ref(&topic_partition.topic))?;
     let Some(topic) = described.first() else { return Ok(()) };
     if topic.partitions.iter().any(|partition| partition.index == topic_partition.partition) {

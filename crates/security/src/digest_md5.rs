@@ -93,7 +93,7 @@ impl Exchange {
     }
 
     /// The client's digest response.
-    pub fn answer(&self) -> Vec<u8> {
+    pub fn response(&self) -> Vec<u8> {
         let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         format!(
             "charset=utf-8,username=\"{}\",realm=\"{}\",nonce=\"{}\",nc={COUNT},cnonce=\"{}\",digest-uri=\"{}\",response={},qop=auth",
@@ -179,7 +179,7 @@ fn value(text: &str) -> Option<(String, &str)> {
 pub(crate) fn parse(bytes: &[u8]) {
     let login = Login { user: "\"a\\".to_owned(), password: Secret("b".to_owned()) };
     if let Ok(exchange) = Exchange::of_challenge(&login, "zookeeper/a", bytes) {
-        let answer = directives(&exchange.answer()).unwrap_or_default();
+        let answer = directives(&exchange.response()).unwrap_or_default();
         // Whatever the challenge contains, the response must echo its values unchanged and have no injected directives.
         let expected = [("username", &login.user), ("realm", &exchange.realm), ("nonce", &exchange.nonce)];
         assert!(expected.iter().all(|(name, value)| answer.get(*name) == Some(value)) && answer.len() == 9);
@@ -209,7 +209,7 @@ mod tests {
             nonce,
         );
         let exchange = exchange.unwrap();
-        let answer = String::from_utf8(exchange.answer()).unwrap();
+        let answer = String::from_utf8(exchange.response()).unwrap();
         assert!(answer.contains("response=d388dad90d4bbd760a152321f2143af7,"), "{answer}");
         assert!(exchange.is_proved_by(b"rspauth=ea40f60335c427b5527b84dbabcdfffd"));
         assert!(!exchange.is_proved_by(b"rspauth=ea40f60335c427b5527b84dbabcdfffe"));

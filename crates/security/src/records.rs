@@ -67,7 +67,7 @@ const HEADER_BYTES: usize = 5;
 
 impl Progress {
     /// Advances the position past `raw`.
-    pub fn pass(&mut self, mut raw: &[u8]) {
+    pub fn advance(&mut self, mut raw: &[u8]) {
         while !raw.is_empty() {
             let missing =
                 if self.body_bytes > 0 { self.body_bytes } else { HEADER_BYTES - self.header_bytes };
@@ -105,7 +105,7 @@ mod tests {
             let (mut progress, mut passed) = (Progress::default(), 0);
             assert!(progress.is_between_records());
             for some in stream.chunks(step) {
-                progress.pass(some);
+                progress.advance(some);
                 passed += some.len();
                 assert_eq!(progress.is_between_records(), ends.contains(&passed), "{step}: behind {passed}");
             }

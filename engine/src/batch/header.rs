@@ -101,7 +101,7 @@ impl BatchHeader {
     }
 
     /// Whether the checksum of the whole batch matches the header.
-    pub fn is_sound(&self, batch: &[u8]) -> bool {
+    pub fn has_valid_crc(&self, batch: &[u8]) -> bool {
         let mut checksum = self.checksum();
         checksum.add(batch);
         checksum.value() == self.crc
@@ -167,7 +167,7 @@ mod tests {
             (header.crc, header.max_timestamp, header.leader_epoch),
             (view.crc(), 66, view.leader_epoch())
         );
-        assert!(header.is_sound(&batch));
+        assert!(header.has_valid_crc(&batch));
     }
 
     #[test]
@@ -187,14 +187,14 @@ mod tests {
             let header = BatchHeader::decode(&stored).unwrap();
             assert_eq!((header.format, header.base_offset, header.last_offset), (format, 9, 9));
             assert_eq!((header.max_timestamp, header.total_bytes), (timestamp, stored.len()));
-            assert!(header.is_sound(&stored));
+            assert!(header.has_valid_crc(&stored));
             assert!(
                 BatchHeader::decode(&stored[..stored.len() - 1])
                     .unwrap_err()
                     .contains("truncated message header")
             );
             *stored.last_mut().unwrap() ^= 1;
-            assert!(!header.is_sound(&stored));
+            assert!(!header.has_valid_crc(&stored));
         }
     }
 

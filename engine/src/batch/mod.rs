@@ -46,8 +46,8 @@ impl<'a> StoredBatch<'a> {
     }
 
     /// Whether the batch's checksum is correct.
-    pub fn is_sound(&self) -> bool {
-        self.header.is_sound(self.bytes)
+    pub fn has_valid_crc(&self) -> bool {
+        self.header.has_valid_crc(self.bytes)
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
         let stored = of_each_format();
         let found: Vec<_> = StoredBatch::all(&stored).collect();
         assert_eq!(found.iter().map(|batch| batch.header.format).collect::<Vec<_>>(), [0, 1, 2]);
-        assert!(found.iter().all(StoredBatch::is_sound));
+        assert!(found.iter().all(StoredBatch::has_valid_crc));
         assert_eq!(found.iter().map(|batch| batch.bytes).collect::<Vec<_>>().concat(), stored);
         assert_eq!(found.iter().filter_map(StoredBatch::view).map(|view| view.producer_id()).next(), Some(9));
     }

@@ -6,25 +6,25 @@
 //! ```
 //!
 //! It follows Kafka's rules and file names; docs/decisions.md says why. A shard compacts one log at a time,
-//! yields to its other tasks between slices of work, and slows down while it receives appends (`pace`).
+//! yields to its other tasks between slices of work, and slows down while it receives appends (`throttle`).
 //!
 //! Invariants: the active segment, and data that no durable checkpoint covers, is never touched; offsets
 //! never change; memory is bounded by the offset map, a read window and a batch.
 
 mod filter;
 mod offset_map;
-mod pace;
 mod pass;
 mod range;
 mod segment;
+mod throttle;
 mod transactions;
 
 use std::time::Duration;
 
 pub use offset_map::OffsetMap;
-pub(crate) use pace::Pace;
 pub(crate) use pass::{CleanError, clean};
 pub(crate) use range::Range;
+pub(crate) use throttle::Throttle;
 
 /// The log cleaner's settings (`log.cleaner.*`).
 #[derive(Clone, Debug, PartialEq)]

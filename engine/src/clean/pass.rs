@@ -12,13 +12,15 @@ use thalweg_protocol::message_set::Messages;
 use super::CleanerOptions;
 use super::filter::{RecordFilter, Retained, Rules, cleanable_codec, emptied, horizon, with_horizon};
 use super::offset_map::OffsetMap;
-use super::pace::Pace;
 use super::range::Range;
 use super::segment::{CleanedWriter, SegmentReader};
+use super::throttle::Throttle;
 use super::transactions::CleanedTransactions;
-use crate::bounds::{BATCH_BYTES_MAX, CLEAN_ROOM_PAUSE, CLEAN_ROOM_WAIT, CLEAN_SLICE_BYTES};
+use crate::bounds::{BATCH_BYTES_MAX, CLEAN_DISK_SPACE_RETRY, CLEAN_DISK_SPACE_TIMEOUT, CLEAN_SLICE_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
-use crate::log::{Log, Replacement, SegmentInfo, compress, first_batch, is_old, packed_batch, unpack};
+use crate::log::{
+    Log, Replacement, SegmentInfo, compress, compress_batch, decompress, first_batch, is_legacy_format,
+};
 use crate::reactor::sync::Latch;
 
 /// Why a pass did not complete.
@@ -62,9 +64,9 @@ pub(crate) async fn clean(
     let keys = (range.end - range.first_dirty).unsigned_abs();
     let secret = (io.random(), io.random());
     let mut map = OffsetMap::new(keys, map_bytes_max, options.load_factor, secret);
-    let pace = Pace::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
+    let throttle = Throttle::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
     let transactions = CleanedTransactions::new(&log.aborted());
-    let mut pass = Pass { log, pace, over, cleaned: Cleaned::default(), transactions };
+    let mut pass = Pass { log, throttle, over, cleaned: Cleaned::default(), transactions };
     pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
     let end = (map.latest() + 1).min(range.end);
@@ -82,7 +84,7 @@ pub(crate) async fn clean(
 
 struct Pass<'a> {
     log: &'a Rc<Log>,
-    pace: Pace,
+    throttle: Throttle,
     over: &'a Latch,
     cleaned: Cleaned,
     transactions: CleanedTransactions,
@@ -90,7 +92,7 @@ struct Pass<'a> {
 
 impl Pass<'_> {
     async fn turn(&mut self, bytes: usize) -> Result<(), CleanError> {
-        self.pace.slice(bytes).await;
+        self.throttle.slice(bytes).await;
         self.check()
     }
 
@@ -107,7 +109,7 @@ impl Pass<'_> {
     async fn build_offset_map(&mut self, range: &Range, map: &mut OffsetMap) -> Result<(), CleanError> {
         for segment in range.segments.iter().filter(|segment| segment.next_offset > range.first_dirty) {
             let mut reader = SegmentReader::open(self.log, *segment).await?;
-            while let Some(stored) = reader.next(&mut self.pace).await? {
+            while let Some(stored) = reader.next(&mut self.throttle).await? {
                 let batch = self.current(&reader, &stored).await?;
                 let Ok(view) = BatchView::parse(&batch) else { panic!("a batch that was just checked") };
                 if view.last_offset() < range.first_dirty {
@@ -175,7 +177,7 @@ impl Pass<'_> {
         match cleanable_codec(view).map_err(|what| reader.damage(what))? {
             Codec::None => Ok(None),
             codec => {
-                let unpacked = unpack(self.log.io(), codec, view.body()).await;
+                let unpacked = decompress(self.log.io(), codec, view.body()).await;
                 unpacked.map(Some).map_err(|what| reader.damage(what))
             }
         }
@@ -210,14 +212,17 @@ impl Pass<'_> {
     /// pass has replaced.
     async fn wait_for_disk_space(&self, bytes: u64) -> Result<bool, CleanError> {
         let io = self.log.io();
-        let has_room = || self.log.room().has_beside_reserve(bytes);
-        let until =
-            io.now().after(if self.cleaned.bytes_before > 0 { CLEAN_ROOM_WAIT } else { Duration::ZERO });
+        let has_room = || self.log.disk_space().fits_above_reserve(bytes);
+        let until = io.now().after(if self.cleaned.bytes_before > 0 {
+            CLEAN_DISK_SPACE_TIMEOUT
+        } else {
+            Duration::ZERO
+        });
         while !has_room() {
             if io.now() >= until {
                 return Ok(false);
             }
-            io.sleep(CLEAN_ROOM_PAUSE).await;
+            io.sleep(CLEAN_DISK_SPACE_RETRY).await;
             self.check()?;
         }
         Ok(true)
@@ -259,7 +264,7 @@ impl Pass<'_> {
         let mut changed = false;
         for segment in group {
             let mut reader = SegmentReader::open(self.log, *segment).await?;
-            while let Some(batch) = reader.next(&mut self.pace).await? {
+            while let Some(batch) = reader.next(&mut self.throttle).await? {
                 let current = self.current(&reader, &batch).await?;
                 let Ok(view) = BatchView::parse(&current) else { panic!("a batch that was just checked") };
                 let keeps_sequence = last_of_producer.get(&view.producer_id()) == Some(&view.last_offset());
@@ -312,7 +317,7 @@ impl Pass<'_> {
         let body = compress(self.log.io(), codec, &part.body).await.map_err(|what| reader.damage(what))?;
         let mut left = part.seal(&body);
         if let Some(codec) = codec_of_old(batch) {
-            left = packed_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
+            left = compress_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
         }
         // Recompression may be worse than the producer's. Keep the original if the result would exceed the
         // maximum batch size.
@@ -349,6 +354,6 @@ impl Pass<'_> {
 
 /// The codec of a compressed message in format 0 or 1, whose up-converted batch is uncompressed.
 fn codec_of_old(stored: &[u8]) -> Option<Codec> {
-    let message = Messages::new(stored).next().filter(|_| is_old(stored))?.ok()?;
+    let message = Messages::new(stored).next().filter(|_| is_legacy_format(stored))?.ok()?;
     message.codec.filter(|codec| *codec != Codec::None)
 }

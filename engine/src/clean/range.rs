@@ -28,7 +28,7 @@ impl Range {
         if !options.compact
             || !log.has_topic_options()
             || log.corruption().is_some()
-            || log.left_out().is_some()
+            || log.unflushed_cause().is_some()
         {
             return Ok(None);
         }
@@ -38,7 +38,7 @@ impl Range {
         let first_dirty = if cleaned < log_start { log_start } else { cleaned };
         let end = first_uncleanable(log, &segments, first_dirty, now_ms).await?;
         // Stop at the last stable offset, because the outcome of open transactions is unknown.
-        let stable = log.last_stable();
+        let stable = log.last_stable_offset();
         segments.retain(|segment| segment.base_offset < end && segment.next_offset <= stable);
         let Some(last) = segments.last() else { return Ok(None) };
         let end = last.next_offset;

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_protocol::batch::HEADER_BYTES;
 
-use super::pace::Pace;
 use super::pass::CleanError;
+use super::throttle::Throttle;
 use crate::batch::BatchHeader;
 use crate::bounds::{CLEAN_COPIES, CLEAN_SLICE_BYTES, CLEAN_WINDOW_BYTES, LARGE_BATCH_BYTES};
-use crate::disk::DiskRoom;
+use crate::disk::DiskSpace;
 use crate::error::{Corruption, IoFailure};
 use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
 use crate::io::{AlignedBuf, PAGE_BYTES};
@@ -47,7 +47,7 @@ impl SegmentReader {
     }
 
     /// The next batch; None at the end of the segment.
-    pub async fn next(&mut self, pace: &mut Pace) -> Result<Option<Bytes>, CleanError> {
+    pub async fn next(&mut self, throttle: &mut Throttle) -> Result<Option<Bytes>, CleanError> {
         let left = usize::try_from(self.segment.bytes - self.position).unwrap_or(usize::MAX);
         if left == 0 {
             return Ok(None);
@@ -66,7 +66,7 @@ impl SegmentReader {
         self.check_offsets_and_epoch(&header)?;
         self.end = header.last_offset + 1;
         let batch = self.at_position(total).await?;
-        self.check_crc(&header, &batch, pace).await?;
+        self.check_crc(&header, &batch, throttle).await?;
         self.position += total as u64;
         Ok(Some(batch))
     }
@@ -87,11 +87,16 @@ impl SegmentReader {
         Ok(())
     }
 
-    async fn check_crc(&self, header: &BatchHeader, batch: &[u8], pace: &mut Pace) -> Result<(), CleanError> {
+    async fn check_crc(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+        throttle: &mut Throttle,
+    ) -> Result<(), CleanError> {
         let mut checksum = header.checksum();
         for (index, slice) in batch.chunks(4 * CLEAN_SLICE_BYTES).enumerate() {
             if index > 0 {
-                pace.slice(0).await;
+                throttle.slice(0).await;
             }
             checksum.add(slice);
         }
@@ -137,7 +142,7 @@ impl SegmentReader {
 /// Writes a compacted segment and its index.
 pub(super) struct CleanedWriter {
     file: File,
-    room: Rc<DiskRoom>,
+    room: Rc<DiskSpace>,
     path: PathBuf,
     base_offset: i64,
     /// The number of bytes accepted so far, and the number written to the file.
@@ -159,7 +164,7 @@ impl CleanedWriter {
         };
         Ok(Some(CleanedWriter {
             file,
-            room: log.room(),
+            room: log.disk_space(),
             path: FileKind::Log.path(&log.directory(), base_offset),
             base_offset,
             bytes: 0,

@@ -20,6 +20,13 @@ pub struct CleanShutdown {
     pub is_kafkas: bool,
 }
 
+impl CleanShutdown {
+    /// Returns [`is_kafkas`](Self::is_kafkas), a field that keeps its released name.
+    pub fn is_written_by_kafka(&self) -> bool {
+        self.is_kafkas
+    }
+}
+
 /// Encodes Thalweg's marker.
 pub fn encode(broker_epoch: i64) -> Vec<u8> {
     format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch},\"writer\":{WRITER}}}").into_bytes()

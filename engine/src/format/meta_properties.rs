@@ -115,9 +115,12 @@ fn expected(property: &Property, what: impl Into<String>) -> Malformed {
 
 /// Whether the file has a date comment, which shows that Kafka wrote it. With ZooKeeper, Kafka does so at
 /// every startup.
-pub fn is_dated(bytes: &[u8]) -> bool {
+pub fn has_date_comment(bytes: &[u8]) -> bool {
     bytes.split(|byte| matches!(byte, b'\n' | b'\r')).any(|line| line.len() > 1 && line.starts_with(b"#"))
 }
+
+#[doc(hidden)]
+pub use crate::deprecated::meta_properties::*;
 
 #[cfg(test)]
 mod tests {
@@ -147,7 +150,7 @@ mod tests {
         assert_eq!(with_zookeeper, expected);
         for file in [KAFKAS, KRAFT_3_2, KRAFT_4_1] {
             assert_eq!(encode(&decode(file).unwrap()), undated(file));
-            assert!(is_dated(file) && !is_dated(&undated(file)));
+            assert!(has_date_comment(file) && !has_date_comment(&undated(file)));
         }
         let directory = decode(KRAFT_4_1).unwrap().directory_id.unwrap();
         assert_eq!(topic_id::format(directory), "F0IWB2FASWqXX--cVHmhvg");

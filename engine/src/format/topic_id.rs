@@ -56,7 +56,7 @@ pub fn from_random(bytes: [u8; 16]) -> Option<Uuid> {
 }
 
 /// The id for a topic that has none: a hash of its name, as a UUID of version 8, which no random id has.
-pub fn of_name(topic: &str) -> Uuid {
+pub fn from_name(topic: &str) -> Uuid {
     let mut hasher = SipHasher24::new();
     hasher.write(topic.as_bytes());
     // Clear the first bit, so that the id's text never begins with a dash.
@@ -66,9 +66,12 @@ pub fn of_name(topic: &str) -> Uuid {
 
 /// Whether a broker may have generated the id at random, as a UUID of version 4. The first version of Thalweg
 /// gave other ids, one per partition, to topics that had none.
-pub fn is_drawn(id: Uuid) -> bool {
+pub fn is_random(id: Uuid) -> bool {
     id.as_u128() < RESERVED_IDS || id.get_version_num() == 4 && id.get_variant() == Variant::RFC4122
 }
+
+#[doc(hidden)]
+pub use crate::deprecated::topic_id::*;
 
 #[cfg(test)]
 mod tests {
@@ -78,8 +81,8 @@ mod tests {
     /// Data that is stored under such an id must be found by every later release.
     #[test]
     fn the_id_derived_from_a_name_never_changes() {
-        assert_eq!(format(of_name("orders")), "Y2D7cXRRj-K1syU8jduc5Q");
-        assert_eq!(format(of_name("__consumer_offsets")), "PNTZ-0CtgT2KLYdKH822XA");
+        assert_eq!(format(from_name("orders")), "Y2D7cXRRj-K1syU8jduc5Q");
+        assert_eq!(format(from_name("__consumer_offsets")), "PNTZ-0CtgT2KLYdKH822XA");
     }
 
     #[test]
@@ -105,7 +108,7 @@ mod tests {
     #[test]
     fn a_random_id_never_starts_with_a_dash() {
         assert_eq!(from_random([0xfb; 16]), None);
-        assert!(from_random([1; 16]).is_some_and(is_drawn));
+        assert!(from_random([1; 16]).is_some_and(is_random));
     }
 
     proptest! {
@@ -122,8 +125,8 @@ mod tests {
 
         #[test]
         fn an_id_derived_from_a_name_is_never_a_random_uuid(name: String) {
-            let id = of_name(&name);
-            prop_assert!(!is_drawn(id) && !format(id).starts_with('-'));
+            let id = from_name(&name);
+            prop_assert!(!is_random(id) && !format(id).starts_with('-'));
         }
     }
 }

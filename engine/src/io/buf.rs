@@ -108,7 +108,7 @@ impl AlignedBuf {
     ///
     /// # Panics
     /// If the bytes do not fit.
-    pub fn stream(&mut self, at: usize, bytes: &[u8]) {
+    pub fn copy_non_temporal(&mut self, at: usize, bytes: &[u8]) {
         super::stream::copy(&mut self[at..at + bytes.len()], bytes);
     }
 

@@ -122,6 +122,11 @@ impl DriverOptions {
         if let Some(cpus) = &self.allow_cpus {
             driver.allow_cpus(cpus);
         }
-        Rc::new(driver.lingering(self.lingering))
+        Rc::new(driver.with_busy_poll(self.busy_poll()))
+    }
+
+    /// Returns [`lingering`](Self::lingering), a field that keeps its released name.
+    pub fn busy_poll(&self) -> Duration {
+        self.lingering
     }
 }

@@ -66,7 +66,7 @@ pub struct KernelTls(Vec<(TlsVersion, TlsCipher)>);
 impl KernelTls {
     /// Probes the kernel. Blocking: for startup only, because the kernel may have to load modules, which
     /// takes many milliseconds.
-    pub fn ask() -> KernelTls {
+    pub fn probe() -> KernelTls {
         let ciphers = [TlsCipher::Aes128Gcm, TlsCipher::Aes256Gcm, TlsCipher::Chacha20Poly1305];
         let versions = [TlsVersion::Tls12, TlsVersion::Tls13];
         let all = versions.into_iter().flat_map(|version| ciphers.map(|cipher| (version, cipher)));

@@ -12,8 +12,8 @@ use super::file::{JournalFileId, Lane};
 use super::group::{CommitObserver, CommitTicket, Group};
 use super::space::Space;
 use super::writer::CommitWriter;
-use crate::bounds::{COMMIT_BYTES_WORTH_A_WRITE, COMMITS_IN_FLIGHT_MAX};
-use crate::disk::{DiskRoom, FailedMark};
+use crate::bounds::{COMMITS_IN_FLIGHT_MAX, CONCURRENT_COMMIT_BYTES_MIN};
+use crate::disk::{DiskSpace, FailedMark};
 use crate::error::IoFailure;
 use crate::id::ShardId;
 use crate::reactor::Io;
@@ -31,9 +31,16 @@ pub struct JournalSettings {
     /// Notified when half of the journal is in use or, in the cached lane, when a commit waits for space.
     pub checkpoint_wanted: Notify,
     /// The free space of the log directory. The journal's growth does not use its reserve.
-    pub room: Rc<DiskRoom>,
+    pub room: Rc<DiskSpace>,
     /// The log directory's failure flag, which is set when this journal first fails.
     pub has_failed: FailedMark,
+}
+
+impl JournalSettings {
+    /// Returns [`room`](Self::room), a field that keeps its released name.
+    pub fn disk_space(&self) -> &Rc<DiskSpace> {
+        &self.room
+    }
 }
 
 /// When a journal that finds no file creates one.
@@ -173,7 +180,7 @@ impl Journal {
         in_flight == 0
             || in_flight < COMMITS_IN_FLIGHT_MAX
                 && self.lane() == Lane::Durable
-                && (next.payload_bytes >= COMMIT_BYTES_WORTH_A_WRITE || queue.len() > 1)
+                && (next.payload_bytes >= CONCURRENT_COMMIT_BYTES_MIN || queue.len() > 1)
     }
 
     /// The failure after which nothing more is acknowledged, if there was one.
@@ -189,7 +196,7 @@ impl Journal {
 
     /// Records that a commit has failed. Nothing is acknowledged after that.
     pub(super) fn fail(&self, failure: &IoFailure) {
-        self.settings.has_failed.note();
+        self.settings.has_failed.set();
         if self.failure.borrow_mut().replace(failure.clone()).is_none() {
             tracing::error!(
                 event = "journal_failed",
@@ -221,13 +228,13 @@ impl Journal {
     }
 
     /// Whether the journal is full enough that its oldest records should be flushed to segments now.
-    pub fn is_pressed(&self) -> bool {
-        self.space.is_pressed()
+    pub fn needs_flush(&self) -> bool {
+        self.space.needs_flush()
     }
 
     /// Whether the journal is so full that appends would soon have to wait.
-    pub fn is_short(&self) -> bool {
-        self.space.is_short()
+    pub fn is_nearly_full(&self) -> bool {
+        self.space.is_nearly_full()
     }
 
     /// Bytes of all commits since the journal was opened, for [`release`](Self::release).
@@ -241,14 +248,14 @@ impl Journal {
     }
 
     /// Deletes an unused journal file to free disk space. Returns whether there was one.
-    pub async fn give_back(&self) -> bool {
-        self.space.give_back().await
+    pub async fn delete_unused_file(&self) -> bool {
+        self.space.delete_unused_file().await
     }
 
     /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file of a cached journal.
     /// Small flushes make it grow.
-    pub fn gathered(&self, logs: usize, bytes: u64) {
-        self.space.gathered(logs, bytes);
+    pub fn note_forced_flush(&self, logs: usize, bytes: u64) {
+        self.space.note_forced_flush(logs, bytes);
     }
 
     /// Lets a cached journal exceed its usual size for a while, to a total of at most `bytes_max`.

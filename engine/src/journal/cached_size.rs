@@ -8,7 +8,7 @@
 
 use std::cell::Cell;
 
-use crate::bounds::{CACHED_JOURNAL_CALM_BYTES, CACHED_JOURNAL_ROOM, WRITE_WORTH_BYTES};
+use crate::bounds::{CACHED_JOURNAL_BASE_BYTES, CACHED_JOURNAL_GROWTH_FACTOR, EFFICIENT_FLUSH_BYTES_MIN};
 
 pub(super) struct CachedSize {
     bytes_max: u64,
@@ -36,14 +36,14 @@ impl CachedSize {
 
     /// The size that the journal may reach while flushes lag.
     pub fn bytes_max(&self) -> u64 {
-        (self.bytes.get() * CACHED_JOURNAL_ROOM).min(self.bytes_max)
+        (self.bytes.get() * CACHED_JOURNAL_GROWTH_FACTOR).min(self.bytes_max)
     }
 
     /// Records that `logs` logs have to flush `bytes` early to free a file. The target size doubles if those
     /// writes are small.
-    pub fn gathered(&self, logs: usize, bytes: u64) {
+    pub fn note_forced_flush(&self, logs: usize, bytes: u64) {
         self.is_idle.set(false);
-        if bytes < logs as u64 * WRITE_WORTH_BYTES {
+        if bytes < logs as u64 * EFFICIENT_FLUSH_BYTES_MIN {
             self.bytes.set((self.bytes.get() * 2).min(self.bytes_max));
         }
     }
@@ -57,7 +57,7 @@ impl CachedSize {
 }
 
 fn base_bytes(bytes_max: u64) -> u64 {
-    CACHED_JOURNAL_CALM_BYTES.min(bytes_max / CACHED_JOURNAL_ROOM)
+    CACHED_JOURNAL_BASE_BYTES.min(bytes_max / CACHED_JOURNAL_GROWTH_FACTOR)
 }
 
 #[cfg(test)]
@@ -68,15 +68,15 @@ mod tests {
     fn small_flushes_grow_the_cached_journal_and_idle_periods_shrink_it() {
         let cached_size = CachedSize::new(256 << 20);
         let base = cached_size.bytes();
-        assert_eq!(cached_size.bytes_max(), CACHED_JOURNAL_ROOM * base);
-        cached_size.gathered(10, 10 * WRITE_WORTH_BYTES);
-        cached_size.gathered(0, 0);
+        assert_eq!(cached_size.bytes_max(), CACHED_JOURNAL_GROWTH_FACTOR * base);
+        cached_size.note_forced_flush(10, 10 * EFFICIENT_FLUSH_BYTES_MIN);
+        cached_size.note_forced_flush(0, 0);
         assert_eq!(cached_size.bytes(), base, "nothing small was written");
         assert!(!cached_size.has_grown());
-        cached_size.gathered(10, 10 * WRITE_WORTH_BYTES - 1);
+        cached_size.note_forced_flush(10, 10 * EFFICIENT_FLUSH_BYTES_MIN - 1);
         assert_eq!(cached_size.bytes(), 2 * base);
         assert!(cached_size.has_grown());
-        (0..10).for_each(|_| cached_size.gathered(2_000, 8 << 20));
+        (0..10).for_each(|_| cached_size.note_forced_flush(2_000, 8 << 20));
         assert_eq!((cached_size.bytes(), cached_size.bytes_max()), (256 << 20, 256 << 20));
         cached_size.decay();
         assert_eq!(cached_size.bytes(), 256 << 20, "there was work");

@@ -79,15 +79,27 @@ impl CommitHeader {
     pub fn table_end(&self) -> usize {
         HEADER_BYTES + self.entries as usize * ENTRY_BYTES
     }
+
+    /// Returns [`attests`](Self::attests), a field that keeps its released name.
+    pub fn durable_sequence(&self) -> u64 {
+        self.attests
+    }
 }
 
 /// The header fields that link a commit to the previous ones.
 #[derive(Clone, Copy, Debug)]
-pub struct Follows {
+pub struct CommitLink {
     pub id: CommitId,
     /// See [`CommitHeader::previous_crc`] and [`CommitHeader::attests`].
     pub previous_crc: u32,
     pub attests: u64,
+}
+
+impl CommitLink {
+    /// Returns [`attests`](Self::attests), a field that keeps its released name.
+    pub fn durable_sequence(&self) -> u64 {
+        self.attests
+    }
 }
 
 /// One batch in a commit's table.
@@ -139,11 +151,16 @@ pub fn used_bytes(entries: usize, payload_bytes: usize) -> usize {
 ///
 /// # Panics
 /// If `target` is too small or an entry is not a batch. Both are bugs; input cannot cause them.
-pub fn encode(target: &mut AlignedBuf, journal: Uuid, follows: Follows, entries: &[Entry]) -> CommitHeader {
+pub fn encode(
+    target: &mut AlignedBuf,
+    journal: Uuid,
+    follows: CommitLink,
+    entries: &[Entry],
+) -> CommitHeader {
     let mut at = front_bytes(entries.len());
     let header = encode_front(&mut target[..at], journal, follows, entries);
     for entry in entries {
-        target.stream(at, &entry.bytes);
+        target.copy_non_temporal(at, &entry.bytes);
         at += entry.bytes.len();
     }
     target[at..at.next_multiple_of(PAGE_BYTES)].fill(0);
@@ -160,8 +177,8 @@ pub fn front_bytes(entries: usize) -> usize {
 ///
 /// # Panics
 /// If an entry is not a batch. That is a bug; input cannot cause it.
-pub fn encode_front(table: &mut [u8], journal: Uuid, follows: Follows, entries: &[Entry]) -> CommitHeader {
-    let Follows { id, previous_crc, attests } = follows;
+pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entries: &[Entry]) -> CommitHeader {
+    let CommitLink { id, previous_crc, attests } = follows;
     let payload_bytes = entries.iter().map(|entry| entry.bytes.len()).sum();
     let used = used_bytes(entries.len(), payload_bytes);
     for (entry, slot) in entries.iter().zip(table[HEADER_BYTES..].chunks_exact_mut(ENTRY_BYTES)) {
@@ -191,7 +208,7 @@ fn version_for(entries: &[Entry]) -> u16 {
 fn encode_header(
     version: u16,
     journal: Uuid,
-    follows: Follows,
+    follows: CommitLink,
     entries: u32,
     used_bytes: u64,
 ) -> [u8; HEADER_BYTES] {
@@ -204,7 +221,7 @@ fn encode_header(
     header[48..52].copy_from_slice(&follows.previous_crc.to_le_bytes());
     header[52..56].copy_from_slice(&entries.to_le_bytes());
     header[56..64].copy_from_slice(&used_bytes.to_le_bytes());
-    header[64..72].copy_from_slice(&follows.attests.to_le_bytes());
+    header[64..72].copy_from_slice(&follows.durable_sequence().to_le_bytes());
     header
 }
 
@@ -231,7 +248,7 @@ pub fn rebuild_header(
         }
         for version in VERSION..=VERSION_WITH_OLD_FORMATS {
             for in_flight in 1..=COMMITS_IN_FLIGHT_MAX as u64 {
-                let follows = Follows { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
+                let follows = CommitLink { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
                 let count = u32::try_from(entries).unwrap_or(u32::MAX);
                 let mut header = encode_header(version, journal, follows, count, used_bytes);
                 if crc32c_append(crc32c(&header[COVERED_FROM..]), table) == crc {
@@ -297,7 +314,7 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
 
 /// Whether a page that [`decode_header`] rejected is the remnant of a commit of this journal: its magic
 /// number or journal id is intact.
-pub fn is_ruin(page: &[u8], journal: Uuid) -> bool {
+pub fn is_remnant(page: &[u8], journal: Uuid) -> bool {
     page.first_chunk::<HEADER_BYTES>()
         .is_some_and(|header| u64_at(header, 0) == MAGIC || header[16..32] == *journal.as_bytes())
 }
@@ -368,7 +385,7 @@ pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> 
     if stored != expected {
         return Err(format!("batch header {stored:?} does not match the commit's entry {expected:?}"));
     }
-    if !batch.is_sound() {
+    if !batch.has_valid_crc() {
         return Err(format!("batch CRC does not match {:#010x}", entry.batch_crc));
     }
     Ok(())
@@ -390,6 +407,9 @@ fn i32_at(bytes: &[u8], at: usize) -> i32 {
     u32_at(bytes, at) as i32
 }
 
+#[doc(hidden)]
+pub use crate::deprecated::commit::*;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -406,7 +426,7 @@ mod tests {
         let journal = Uuid::from_u128(77);
         let mut target = AlignedBuf::zeroed(2 * PAGE_BYTES);
         let id = CommitId { generation: 4, sequence: 9 };
-        let follows = Follows { id, previous_crc: 0xABCD, attests: 7 };
+        let follows = CommitLink { id, previous_crc: 0xABCD, attests: 7 };
         let header = encode(&mut target, journal, follows, entries);
         (target, header, journal)
     }

@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-use crate::bounds::{JOURNAL_BYTES_PER_CHECKPOINTED, JOURNAL_YOUNG_BYTES};
+use crate::bounds::{JOURNAL_BYTES_PER_CHECKPOINTED, JOURNAL_INITIAL_BYTES};
 
 pub(super) struct Demand {
     /// The value of `journal.bytes`.
@@ -19,7 +19,7 @@ pub(super) struct Demand {
 
 impl Demand {
     pub fn new(bytes_max: u64) -> Demand {
-        Demand { bytes_max, wanted: Cell::new(JOURNAL_YOUNG_BYTES.min(bytes_max)), committed: Cell::new(0) }
+        Demand { bytes_max, wanted: Cell::new(JOURNAL_INITIAL_BYTES.min(bytes_max)), committed: Cell::new(0) }
     }
 
     /// The limit on the total size of the journal's files.
@@ -41,7 +41,7 @@ impl Demand {
     pub fn checkpointed(&self, committed_bytes: u64) {
         let meanwhile = self.committed.get().saturating_sub(committed_bytes);
         let wanted = meanwhile.saturating_mul(JOURNAL_BYTES_PER_CHECKPOINTED);
-        self.wanted.set(wanted.max(JOURNAL_YOUNG_BYTES).min(self.bytes_max));
+        self.wanted.set(wanted.max(JOURNAL_INITIAL_BYTES).min(self.bytes_max));
     }
 
     /// The total file size at which a checkpoint frees some files before the others are full.
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn slow_checkpoints_raise_the_target_size_up_to_the_limit() {
         let demand = Demand::new(1 << 30);
-        assert_eq!(demand.wanted_bytes(), JOURNAL_YOUNG_BYTES);
+        assert_eq!(demand.wanted_bytes(), JOURNAL_INITIAL_BYTES);
         let begun = demand.committed_bytes();
         demand.commit(20 << 20);
         demand.checkpointed(begun);
@@ -66,7 +66,7 @@ mod tests {
         demand.checkpointed(begun);
         assert_eq!(demand.wanted_bytes(), 1 << 30);
         demand.checkpointed(demand.committed_bytes());
-        assert_eq!(demand.wanted_bytes(), JOURNAL_YOUNG_BYTES);
+        assert_eq!(demand.wanted_bytes(), JOURNAL_INITIAL_BYTES);
         assert_eq!(Demand::new(1 << 20).wanted_bytes(), 1 << 20);
     }
 }

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use super::commit::Entry;
-use super::rest::{RestId, RestReader, RestWriter};
 use super::scan::read_padded;
+use super::spill::{SpillFileId, SpillReader, SpillWriter};
 use crate::bounds::{CHECKPOINT_BYTES_MAX, HELD_COMMIT_BYTES};
 use crate::checkpoint::{self, Checkpoint, Encoder, PartitionCheckpoint};
 use crate::error::{Corruption, IoFailure, ReadError};
@@ -24,7 +24,7 @@ const LENGTH_BYTES: usize = 4;
 
 /// Writes a held file.
 pub(crate) struct HeldWriter {
-    writer: RestWriter,
+    writer: SpillWriter,
     temporary: PathBuf,
     path: PathBuf,
     waiting: Vec<Entry>,
@@ -61,7 +61,7 @@ impl HeldWriter {
             .copy_from_slice(&u32::try_from(encoded.len()).unwrap_or(u32::MAX).to_le_bytes());
         front[LENGTH_BYTES..LENGTH_BYTES + encoded.len()].copy_from_slice(&encoded);
         let (path, temporary) = (dir.join(id.file_name()), dir.join(id.file_name() + ".tmp"));
-        let mut writer = RestWriter::create(io, &temporary, journal, generation).await?;
+        let mut writer = SpillWriter::create(io, &temporary, journal, generation).await?;
         writer.add_pages(front.freeze().slice(..padded)).await?;
         Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: 0 })
     }
@@ -102,7 +102,7 @@ pub struct HeldFile {
     /// All records before the first batch were durable. Otherwise a power loss may have lost some. Stored as
     /// the checkpoint's `clean` flag.
     pub is_attested: bool,
-    pub batches: RestReader,
+    pub batches: SpillReader,
 }
 
 impl HeldFile {
@@ -126,8 +126,8 @@ impl HeldFile {
         let Some((partition, identity)) = partition.zip(identities.into_iter().flatten().next()) else {
             return Err(damage("the file is not of the partition that its name says".to_owned()).into());
         };
-        let rest = RestId { generation: head.generation, partition: id.partition, start: 0, end: 0 };
-        let batches = RestReader::open(io, path, head.journal, rest).await?.starting_at(front.len() as u64);
+        let rest = SpillFileId { generation: head.generation, partition: id.partition, start: 0, end: 0 };
+        let batches = SpillReader::open(io, path, head.journal, rest).await?.starting_at(front.len() as u64);
         Ok(HeldFile { partition, identity, is_attested: head.clean, batches })
     }
 }

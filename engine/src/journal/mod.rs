@@ -20,9 +20,9 @@ pub mod file;
 mod group;
 pub mod held;
 mod overflow;
-pub mod rest;
 pub mod scan;
 mod space;
+pub mod spill;
 mod window;
 mod write;
 mod writer;
@@ -32,3 +32,6 @@ pub use appender::{Journal, JournalSettings, Submitted};
 pub use commit::CommitId;
 pub use file::{JournalFileId, Lane};
 pub use group::{CommitObserver, CommitTicket};
+
+#[doc(hidden)]
+pub use crate::deprecated::journal::*;

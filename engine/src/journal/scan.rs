@@ -184,20 +184,20 @@ impl Scan {
     }
 
     /// The valid commits from sequence `needed` on, in order, with their bytes.
-    pub fn sound_from<'s>(&'s self, io: &'s Io, needed: u64) -> SoundCommits<'s> {
+    pub fn valid_from<'s>(&'s self, io: &'s Io, needed: u64) -> ValidCommits<'s> {
         let from = self.commits.partition_point(|found| found.header.id.sequence < needed);
-        SoundCommits { scan: self, io, next: from, prefetched: VecDeque::new(), prefetched_bytes: 0 }
+        ValidCommits { scan: self, io, next: from, prefetched: VecDeque::new(), prefetched_bytes: 0 }
     }
 
     /// The highest sequence up to which a valid commit records all commits as durable.
-    pub fn attested(&self) -> u64 {
+    pub fn durable_sequence(&self) -> u64 {
         let sound = self.commits.iter().filter(|found| found.damage.is_none());
-        sound.map(|found| found.header.attests).max().unwrap_or(0)
+        sound.map(|found| found.header.durable_sequence()).max().unwrap_or(0)
     }
 
     /// The damaged commits that may have been acknowledged: their sequence is at least `expected`, or they
     /// lie where the commit after `last` would be, whatever their damaged header says.
-    pub fn damaged_behind<'s>(
+    pub fn damaged_after<'s>(
         &'s self,
         expected: u64,
         last: Option<&'s FoundCommit>,
@@ -210,7 +210,7 @@ impl Scan {
 
     /// The remnant of a commit where the one after `last` would be. In a durable journal it may have been
     /// acknowledged. A remnant elsewhere is from an earlier use of its file.
-    pub fn ruin_behind(&self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> {
+    pub fn remnant_after(&self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> {
         let (file, position) =
             self.remnants.iter().find(|(file, position)| follows(last, *file, *position))?;
         Some((self.files[*file].path.as_path(), *position))
@@ -229,7 +229,7 @@ impl Scan {
     ///
     /// # Errors
     /// If the read fails.
-    pub async fn bytes_of_ruin(&self, path: &Path, position: u64) -> Result<Bytes, IoFailure> {
+    pub async fn bytes_of_remnant(&self, path: &Path, position: u64) -> Result<Bytes, IoFailure> {
         let Some(file) = self.files.iter().find(|file| file.path == path) else {
             return Ok(Bytes::new());
         };
@@ -272,7 +272,7 @@ impl OpenedCommit {
 }
 
 /// Iterates over valid commits and their bytes, and reads ahead while the caller processes one.
-pub struct SoundCommits<'s> {
+pub struct ValidCommits<'s> {
     scan: &'s Scan,
     io: &'s Io,
     /// Index of the first commit that is not being read yet.
@@ -281,7 +281,7 @@ pub struct SoundCommits<'s> {
     prefetched_bytes: usize,
 }
 
-impl<'s> SoundCommits<'s> {
+impl<'s> ValidCommits<'s> {
     /// # Errors
     /// When the next commit cannot be read.
     pub async fn next(&mut self) -> Result<Option<(&'s FoundCommit, Bytes)>, IoFailure> {
@@ -360,7 +360,7 @@ impl ScannedFile {
             let page = window.bytes(self, position, PAGE_BYTES).await?;
             let available = self.bytes - position;
             let Ok(header) = commit::decode_header(page, journal, available) else {
-                if commit::is_ruin(page, journal) {
+                if commit::is_remnant(page, journal) {
                     remnants.push((index, position));
                 }
                 position += PAGE_BYTES as u64;
@@ -368,7 +368,7 @@ impl ScannedFile {
             };
             let table = window.bytes(self, position, header.table_end()).await?;
             let table = commit::decode_table(&header, table);
-            let damage = table.map(|entries| observer(&header, &entries)).err().map(in_words);
+            let damage = table.map(|entries| observer(&header, &entries)).err().map(describe_fault);
             let sound = damage.is_none();
             found.push(FoundCommit { file: index, position, header, damage, repaired: None });
             // The length in a damaged header is not trusted.
@@ -378,7 +378,7 @@ impl ScannedFile {
     }
 }
 
-pub(crate) fn in_words(fault: CommitFault) -> String {
+pub(crate) fn describe_fault(fault: CommitFault) -> String {
     match fault {
         CommitFault::Absent => "a commit is missing".to_owned(),
         CommitFault::Damaged(what) => what,
@@ -411,3 +411,6 @@ impl Window {
         Ok(&self.bytes[at..at + len])
     }
 }
+
+#[doc(hidden)]
+pub use crate::deprecated::scan::*;

@@ -25,13 +25,13 @@ use super::expectation::Expectations;
 use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
 use super::overflow::Overflow;
 use crate::bounds::{
-    CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
-    JOURNAL_PRESSED_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT,
+    CACHED_JOURNAL_FILES, GROWN_JOURNAL_FLUSH_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
+    JOURNAL_FLUSH_PERCENT, JOURNAL_NEARLY_FULL_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS,
     JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
     PREWRITE_UNTIL_SHARE,
 };
 use crate::canary::Canary;
-use crate::disk::{DiskRoom, SpaceClaim};
+use crate::disk::{DiskSpace, SpaceClaim};
 use crate::error::IoFailure;
 use crate::id::ShardId;
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
@@ -65,7 +65,7 @@ pub(super) struct Space {
     cached_size: CachedSize,
     overflow: Overflow,
     checkpoint_wanted: Notify,
-    room: Rc<DiskRoom>,
+    room: Rc<DiskSpace>,
     files: RefCell<Vec<JournalFile>>,
     /// Index of the file being written, and where in it the next commit goes.
     active: Cell<Option<(usize, u64)>>,
@@ -95,7 +95,7 @@ impl Space {
             cached_size: CachedSize::new(settings.bytes_max),
             overflow: Overflow::default(),
             checkpoint_wanted: settings.checkpoint_wanted.clone(),
-            room: Rc::clone(&settings.room),
+            room: Rc::clone(settings.disk_space()),
             files: RefCell::new(Vec::new()),
             active: Cell::new(None),
             growing: Cell::new(false),
@@ -212,7 +212,7 @@ impl Space {
     pub fn take_now(self: &Rc<Self>, bytes: u64, sequence: u64) -> Option<Slot> {
         let slot = self.find(bytes, sequence)?;
         self.grow_ahead();
-        if self.is_pressed() && self.has_full_file() {
+        if self.needs_flush() && self.has_full_file() {
             self.checkpoint_wanted.notify_one();
         }
         Some(slot)
@@ -298,7 +298,7 @@ impl Space {
     }
 
     /// Deletes an unused file because the disk is full. The journal grows again when there is space.
-    pub async fn give_back(&self) -> bool {
+    pub async fn delete_unused_file(&self) -> bool {
         let Some(idle) = self.drop_idle() else { return false };
         tracing::warn!("Deleting unused journal file {} to free space on a full disk", idle.path.display());
         self.expectations.remove(idle.id).await && self.io.unlink(&*idle.path).await.is_ok()
@@ -315,7 +315,7 @@ impl Space {
         self.cached_size.decay();
         let has_grown = self.lane == Lane::Cached && self.total_bytes() > self.cached_size.bytes();
         let has_overflowed = self.total_bytes() > self.bytes_max() + self.next_file_bytes();
-        let idle = if has_grown && (has_overflowed || !self.is_pressed()) { self.drop_idle() } else { None };
+        let idle = if has_grown && (has_overflowed || !self.needs_flush()) { self.drop_idle() } else { None };
         if let Some(idle) = idle
             && self.expectations.remove(idle.id).await
         {
@@ -503,8 +503,8 @@ impl Space {
     }
 
     /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file.
-    pub fn gathered(&self, logs: usize, bytes: u64) {
-        self.cached_size.gathered(logs, bytes);
+    pub fn note_forced_flush(&self, logs: usize, bytes: u64) {
+        self.cached_size.note_forced_flush(logs, bytes);
     }
 
     /// Whether a checkpoint would free a file at once.
@@ -515,25 +515,25 @@ impl Space {
     }
 
     /// Whether the journal is full enough that its oldest records should be flushed to segments now.
-    pub fn is_pressed(&self) -> bool {
+    pub fn needs_flush(&self) -> bool {
         if self.cached_size.has_grown() {
             // This uses the target size, not the size of the existing files: the journal adds a file only
             // when all are in use.
-            return self.uses_more_than(GATHERING_PRESSED_PERCENT, self.cached_size.bytes());
+            return self.uses_more_than(GROWN_JOURNAL_FLUSH_PERCENT, self.cached_size.bytes());
         }
         let capacity_bytes = match self.lane {
             Lane::Durable => self.capacity_bytes(),
             Lane::Cached => self.capacity_bytes().min(self.cached_size.bytes()),
         };
-        self.uses_more_than(JOURNAL_PRESSED_PERCENT, capacity_bytes)
+        self.uses_more_than(JOURNAL_FLUSH_PERCENT, capacity_bytes)
     }
 
     /// Whether the journal is so full that appends would soon have to wait.
-    pub fn is_short(&self) -> bool {
+    pub fn is_nearly_full(&self) -> bool {
         // The cached lane creates files almost instantly, so its limit counts as its capacity.
         let capacity_bytes =
             if self.lane == Lane::Cached { self.cached_size.bytes_max() } else { self.capacity_bytes() };
-        self.uses_more_than(JOURNAL_SHORT_PERCENT, capacity_bytes)
+        self.uses_more_than(JOURNAL_NEARLY_FULL_PERCENT, capacity_bytes)
     }
 
     /// Whether more than `percent` of the capacity is in use. It is always true while a commit waits for space.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::appender::Journal;
-use super::commit::{self, Entry, Follows};
+use super::commit::{self, CommitLink, Entry};
 use super::file::Lane;
 use super::space::Slot;
-use crate::bounds::{COMMIT_PATIENCE_MS, GATHERED_PARTS_MAX, JOURNAL_RETRY_MS};
+use crate::bounds::{COMMIT_TIMEOUT_MS, GATHERED_PARTS_MAX, JOURNAL_RETRY_MS};
 use crate::error::{IoFailure, is_no_space};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 
@@ -26,7 +26,7 @@ pub(super) enum Encoded {
 
 impl Encoded {
     /// Returns the commit of `padded` bytes, and its checksum.
-    pub fn new(journal: &Journal, follows: Follows, entries: &[Entry], padded: usize) -> (Encoded, u32) {
+    pub fn new(journal: &Journal, follows: CommitLink, entries: &[Entry], padded: usize) -> (Encoded, u32) {
         let id = journal.settings.journal;
         if journal.lane() == Lane::Durable || entries.len() + 2 > GATHERED_PARTS_MAX {
             let mut target = AlignedBuf::recycled(padded);
@@ -61,7 +61,7 @@ impl Encoded {
         let Slot { file, position, .. } = slot;
         match self {
             Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
-                journal.settings.room.awaited(file.write_at(bytes.clone(), *position, true)).await
+                journal.settings.disk_space().timed_write(file.write_at(bytes.clone(), *position, true)).await
             }
             Encoded::Copied(bytes) => file.write_gathered(std::slice::from_ref(bytes), *position).await,
             Encoded::Gathered(parts) => file.write_gathered(parts, *position).await,
@@ -74,15 +74,15 @@ impl Encoded {
         slot: &Slot,
         mut error: io::Error,
     ) -> io::Result<()> {
-        let _blocked = journal.settings.room.block_commit();
+        let _blocked = journal.settings.disk_space().block_commit();
         let began = journal.io.now();
         let outcome = loop {
             if !is_no_space(&error) || journal.closing.get() || journal.failure().is_some() {
                 // The commit fails, so the disk keeps counting as full.
-                journal.settings.room.set_full(true);
+                journal.settings.disk_space().set_full(true);
                 break Err(error);
             }
-            if journal.io.now().since(began) >= Duration::from_millis(COMMIT_PATIENCE_MS) {
+            if journal.io.now().since(began) >= Duration::from_millis(COMMIT_TIMEOUT_MS) {
                 journal.stuck.replace(Some(IoFailure::new("commit to", &*slot.path, error)));
                 journal.work.notify_all();
             }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use super::appender::Journal;
-use super::commit::{self, CommitId, Follows};
+use super::commit::{self, CommitId, CommitLink};
 use super::file::Lane;
 use super::group::Group;
 use super::space::Slot;
 use super::window::{Ended, Window};
 use super::write::Encoded;
-use crate::bounds::{ATTEST_AFTER_MS, COMMIT_PATIENCE_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX};
+use crate::bounds::{COMMIT_TIMEOUT_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX, EMPTY_COMMIT_AFTER_MS};
 use crate::error::IoFailure;
 use crate::io::PAGE_BYTES;
 
@@ -131,7 +131,7 @@ impl CommitWriter {
         let journal = Rc::clone(&self.journal);
         let mut place = pin!(journal.space.take(bytes, sequence));
         let slot = loop {
-            let timeout = Duration::from_millis(COMMIT_PATIENCE_MS);
+            let timeout = Duration::from_millis(COMMIT_TIMEOUT_MS);
             match journal.io.timeout(timeout, place.as_mut()).await {
                 Ok(slot) => break slot,
                 // Shutdown must not hang. It is unclean then, and the acknowledged records are recovered from
@@ -161,7 +161,7 @@ impl CommitWriter {
         let journal = &self.journal;
         let id = CommitId { generation: journal.settings.generation, sequence: group.sequence };
         let attests = journal.committed_sequence.get();
-        let follows = Follows { id, previous_crc: self.previous_crc, attests };
+        let follows = CommitLink { id, previous_crc: self.previous_crc, attests };
         let (encoded, crc) = Encoded::new(journal, follows, &group.entries, padded_bytes(&group));
         self.previous_crc = crc;
         let path = Rc::clone(&slot.path);
@@ -214,7 +214,7 @@ impl CommitWriter {
         let work = self.journal.work.notified();
         if self.is_attested() {
             work.await;
-        } else if self.journal.io.timeout(Duration::from_millis(ATTEST_AFTER_MS), work).await.is_err() {
+        } else if self.journal.io.timeout(Duration::from_millis(EMPTY_COMMIT_AFTER_MS), work).await.is_err() {
             self.attest().await;
         }
     }

@@ -7,7 +7,9 @@
 use std::path::Path;
 
 use super::{Log, LogState};
-use crate::bounds::{ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_SHARE_OF_ROOM, SEGMENT_FILLED_QUICKLY};
+use crate::bounds::{
+    ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_FREE_SPACE_DIVISOR, SEGMENT_FILLED_QUICKLY,
+};
 use crate::error::IoFailure;
 use crate::io::PAGE_BYTES;
 use crate::reactor::File;
@@ -28,7 +30,7 @@ impl Log {
         let (wanted, needed) =
             (self.allocation_target(base_offset, allocated, end), end.next_multiple_of(PAGE));
         // The appends have already reserved the space that they need, so only the excess is reserved here.
-        let ahead = (wanted > needed).then(|| self.room().claim_spare(wanted - needed)).flatten();
+        let ahead = (wanted > needed).then(|| self.disk_space().claim_spare(wanted - needed)).flatten();
         let mut target = if ahead.is_some() { wanted } else { needed };
         let from = allocated / PAGE * PAGE;
         let failed = |error| IoFailure::new("allocate", path, error);
@@ -47,7 +49,7 @@ impl Log {
 
     /// The next size of a file that has `allocated` bytes and needs `end`.
     fn allocation_target(&self, base_offset: i64, allocated: u64, end: u64) -> u64 {
-        let spare = self.room().spare_bytes();
+        let spare = self.disk_space().spare_bytes();
         let state = self.state.borrow();
         let full = u64::from(state.options.segment_bytes);
         // A free-space sample taken during the allocation counts it twice, which must not cause appends to be rejected.
@@ -55,7 +57,8 @@ impl Log {
             full
         } else {
             let expected = state.expected_bytes(base_offset);
-            let step_max = (spare / ALLOCATE_SHARE_OF_ROOM).clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
+            let step_max =
+                (spare / ALLOCATE_FREE_SPACE_DIVISOR).clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
             let step = allocated.max(expected).clamp(ALLOCATE_BYTES_MIN, step_max);
             (allocated + step).min(expected.max(2 * end)).min(full)
         };

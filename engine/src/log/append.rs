@@ -38,15 +38,15 @@ pub struct Appended {
 /// The verification guard of KIP-890: lets a producer's next batch begin a transaction, unless one of its
 /// transactions has ended since the guard was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TransactionPass {
+pub struct VerificationGuard {
     /// The offset of the producer's last marker when the guard was issued. None if the producer epoch fences
     /// late batches instead.
     pub(super) last_marker: Option<i64>,
 }
 
-impl TransactionPass {
+impl VerificationGuard {
     /// The guard for producers whose epoch is bumped with each transaction (KIP-890). They need no guard from the log.
-    pub const BY_EPOCH: TransactionPass = TransactionPass { last_marker: None };
+    pub const BY_EPOCH: VerificationGuard = VerificationGuard { last_marker: None };
 
     fn is_good(self, last_marker: i64) -> bool {
         self.last_marker.is_none_or(|known| known == last_marker)
@@ -57,9 +57,9 @@ impl TransactionPass {
 #[derive(Clone, Copy, Debug)]
 pub enum Origin {
     /// A producer. Sequence numbers are checked, and a batch can begin a transaction only with a verification guard.
-    Producer(Option<TransactionPass>),
+    Producer(Option<VerificationGuard>),
     /// The group coordinator, on behalf of a producer. Sequence numbers are not checked.
-    Group(Option<TransactionPass>),
+    Group(Option<VerificationGuard>),
     /// The transaction coordinator.
     Transaction,
 }
@@ -108,7 +108,7 @@ impl Log {
     /// # Errors
     /// As `end_transaction`, and if the open transaction has the marker's epoch: the marker then belongs to
     /// the previous transaction.
-    pub async fn end_transaction_raising_epoch(
+    pub async fn end_transaction_with_epoch_bump(
         self: &Rc<Self>,
         marker: TransactionMarker,
     ) -> Result<Appended, AppendError> {
@@ -121,11 +121,11 @@ impl Log {
     /// Issues a verification guard. Call it before verifying with the coordinator that the partition is in
     /// the producer's transaction. None if that transaction is already open in this log, so that no
     /// verification is needed.
-    pub fn transaction_pass(&self, producer_id: i64) -> Option<TransactionPass> {
+    pub fn verification_guard(&self, producer_id: i64) -> Option<VerificationGuard> {
         let state = self.state.borrow();
         let is_open = state.transactions.of_producer(producer_id).is_some();
         let last_marker = state.producers.last_marker(producer_id);
-        (!is_open).then_some(TransactionPass { last_marker: Some(last_marker) })
+        (!is_open).then_some(VerificationGuard { last_marker: Some(last_marker) })
     }
 
     /// As [`append`](Self::append), for a batch from the given origin.
@@ -191,7 +191,7 @@ impl Log {
         if !self.is_tail_ready() {
             Box::pin(self.prepare_tail()).await?;
         }
-        if claim == Claim::Reserve || !self.room().has_credit(batch.len() as u64) {
+        if claim == Claim::Reserve || !self.disk_space().has_credit(batch.len() as u64) {
             // Other appends may have used up the free space during the waits. From here on, this batch counts
             // against it.
             self.check_room(claim, batch.len())?;
@@ -241,7 +241,7 @@ impl Log {
             Claim::All => self.volume().check_acknowledging(),
             claim if self.is_on_other_disk() => {
                 self.volume().check_writable(claim, 0)?;
-                self.room().check_claim(claim, bytes as u64)
+                self.disk_space().check_claim(claim, bytes as u64)
             }
             claim => self.volume().check_writable(claim, bytes),
         }
@@ -255,7 +255,7 @@ impl Log {
     ) -> Result<T, AppendError> {
         match claim {
             Claim::All => Ok(permit.await),
-            claim => self.volume().unless_refused(claim, permit).await,
+            claim => self.volume().wait_while_writable(claim, permit).await,
         }
     }
 
@@ -367,9 +367,9 @@ impl Log {
         // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
         let follows = state.offsets.end();
         let mark = Mark { base_offset: follows, start: 0, sequence: 0 };
-        let now = self.io.recent();
+        let now = self.io.cached_now();
         let stored = state.tail.append(batch, mark, last_offset + 1, patch, now);
-        state.active_mut().note(batch.len(), last_offset, timestamp_ms, now);
+        state.active_mut().record_append(batch.len(), last_offset, timestamp_ms, now);
         state.offsets.append(last_offset + 1);
         state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
         if let Some(produced) = produced {
@@ -402,7 +402,7 @@ impl Log {
         entry: Entry,
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
-        self.room().appended(entry.bytes.len() as u64);
+        self.disk_space().appended(entry.bytes.len() as u64);
         state.direct.load.add(entry.bytes.len());
         let admitted = match self.submit_direct(state, entry.bytes.len(), admitted) {
             Ok(ticket) => {
@@ -432,7 +432,7 @@ impl Log {
         last_offset: i64,
         timestamp_ms: i64,
     ) -> Option<i64> {
-        let now = self.io.recent();
+        let now = self.io.cached_now();
         let options = Arc::clone(&state.options);
         if state.active().must_roll(&options, bytes, last_offset, timestamp_ms, now)
             || state.must_leave_linked_segment()

@@ -72,7 +72,7 @@ impl Log {
         if let Some(corruption) = self.corruption().or_else(|| self.half_replaced()) {
             return Err(corruption.into());
         }
-        if let Some(cause) = self.left_out() {
+        if let Some(cause) = self.unflushed_cause() {
             return Err(cause.into());
         }
         let state = self.state.borrow();

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use super::Log;
 use super::span::Span;
 use super::tail::Chunk;
-use crate::bounds::{CACHED_LOG_RATE_MIN, READER_BEHIND_FOR, READER_FORGOTTEN_AFTER, READER_SILENT_AFTER};
+use crate::bounds::{CACHED_LOG_RATE_MIN, READER_FORGOTTEN_AFTER, READER_LAGGING_FOR, READER_SILENT_AFTER};
 use crate::io::Monotonic;
 
 /// The recent fetch activity of a log's consumers and followers.
@@ -27,7 +27,7 @@ impl Readers {
         let is_away = |(at, offset): (Monotonic, i64)| {
             offset < log_end && (READER_SILENT_AFTER..READER_FORGOTTEN_AFTER).contains(&now.since(at))
         };
-        self.last_behind.get().is_some_and(|at| now.since(at) < READER_BEHIND_FOR)
+        self.last_behind.get().is_some_and(|at| now.since(at) < READER_LAGGING_FOR)
             || self.last_fetch.get().is_some_and(is_away)
     }
 }
@@ -35,7 +35,7 @@ impl Readers {
 impl Log {
     /// Records that a consumer or follower fetches from `offset`, whether or not there are records.
     pub fn note_fetch(&self, offset: i64) {
-        let now = self.io.recent();
+        let now = self.io.cached_now();
         self.readers.last_fetch.set(Some((now, offset)));
         if offset < self.end() && !self.is_in_tail(offset) {
             self.readers.last_behind.set(Some(now));
@@ -48,7 +48,7 @@ impl Log {
 
     /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
     pub(super) fn should_cache_write(&self, is_commit: bool) -> bool {
-        let now = self.io.recent();
+        let now = self.io.cached_now();
         self.readers.lag(self.end(), now)
             || !is_commit
                 && self.cold.pace.is_load_moderate()
@@ -59,7 +59,7 @@ impl Log {
     /// as its first byte is cached: a fetch never reads unwritten data, and a direct write of the remainder
     /// removes the batch again.
     pub(super) fn note_caching(&self, chunk: &Chunk, from: usize, to: usize, is_cached: bool) {
-        let (key, now) = ((self.content.get(), chunk.segment), self.io.recent());
+        let (key, now) = ((self.content.get(), chunk.segment), self.io.cached_now());
         if is_cached {
             // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
             let to = if chunk.sealed && to >= chunk.flush_end() { chunk.filled() } else { to };

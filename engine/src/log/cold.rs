@@ -147,14 +147,14 @@ impl ColdCache {
 
     /// Waits for a permit to read from a segment file.
     pub(super) async fn read_permit(&self, volume: &Volume) -> OwnedPermit {
-        self.reads(volume).acquire(|| volume.producers().is_active(self.io.recent())).await
+        self.reads(volume).acquire(|| volume.producers().is_active(self.io.cached_now())).await
     }
 
     /// As [`read_permit`](Self::read_permit), but throttled if producers are active or become active during the wait.
     async fn throttled_permit(&self, source: ColdSource<'_>, bytes: usize) -> OwnedPermit {
         if !self.pace.is_active(self.io.now()) {
             let permit = self.read_permit(source.volume).await;
-            if source.max_delay.is_zero() || !self.pace.is_active(self.io.recent()) {
+            if source.max_delay.is_zero() || !self.pace.is_active(self.io.cached_now()) {
                 return permit;
             }
         }
@@ -271,14 +271,14 @@ impl ColdCache {
             .throttled_permit(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted })
             .await;
         let file = source.volume.files.open_buffered(source.path).await?;
-        let began = self.io.recent();
+        let began = self.io.cached_now();
         let origin = self.trusted.before_read(source.key(), &file, range, source.valid, began);
         if origin.is_disk {
             self.detach_later_chunks(key);
         }
         let (read, buf) = file.read_at(AlignedBuf::recycled(COLD_CHUNK_BYTES), wanted, offset).await;
         let read = read.map_err(|error| IoFailure::new("read", source.path, error))?;
-        self.reads(source.volume).note_latency(self.io.recent().since(began));
+        self.reads(source.volume).note_latency(self.io.cached_now().since(began));
         self.totals.borrow_mut().read_bytes += read as u64;
         if read < wanted {
             let error =
@@ -338,7 +338,7 @@ impl ColdCache {
 
     /// Reads the chunks after `index` in the background, for a reader that moves forward.
     pub(super) fn read_ahead(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
-        if !source.max_delay.is_zero() && self.pace.is_backlogged(self.io.recent()) {
+        if !source.max_delay.is_zero() && self.pace.is_backlogged(self.io.cached_now()) {
             return;
         }
         for ahead in source.existing(index + 1..index + 1 + READ_AHEAD_CHUNKS) {

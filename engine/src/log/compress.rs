@@ -1,14 +1,14 @@
-//! Compresses a batch's body; the inverse of `unpack`. It uses Kafka's framings: gzip, xerial snappy, LZ4
+//! Compresses a batch's body; the inverse of `decompress`. It uses Kafka's framings: gzip, xerial snappy, LZ4
 //! frames with independent blocks of 64 KiB, and zstd.
 
 use std::io::Write;
 
 use thalweg_protocol::batch::{BatchView, Codec};
 
+use super::decompress::XERIAL_MAGIC;
 use super::reseal::with_new_body;
-use super::unpack::XERIAL_MAGIC;
 use super::{CompressionLevels, lz4_high};
-use crate::bounds::UNPACK_SLICE_BYTES;
+use crate::bounds::DECOMPRESS_SLICE_BYTES;
 use crate::reactor::Io;
 
 /// The block size of xerial snappy, as in the Java client.
@@ -66,14 +66,14 @@ pub(super) async fn compress_at(
 ///
 /// # Errors
 /// If compression fails, or `batch` is not a valid batch.
-pub async fn packed_batch(io: &Io, batch: &[u8], codec: Codec) -> Result<Vec<u8>, String> {
+pub async fn compress_batch(io: &Io, batch: &[u8], codec: Codec) -> Result<Vec<u8>, String> {
     let view = BatchView::parse(batch).map_err(|error| error.to_string())?;
     let body = compress(io, codec, view.body()).await?;
     Ok(with_new_body(&view, codec, view.max_timestamp(), &body))
 }
 
 async fn write_slices(io: &Io, encoder: &mut impl Write, body: &[u8]) -> std::io::Result<()> {
-    for slice in body.chunks(usize::try_from(UNPACK_SLICE_BYTES).unwrap_or(usize::MAX)) {
+    for slice in body.chunks(usize::try_from(DECOMPRESS_SLICE_BYTES).unwrap_or(usize::MAX)) {
         encoder.write_all(slice)?;
         io.yield_now().await;
     }
@@ -118,7 +118,7 @@ async fn compress_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::unpack::unpack;
+    use super::super::decompress::decompress;
     use super::*;
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
     use std::time::Duration;
@@ -132,7 +132,7 @@ mod tests {
             let round = async move {
                 let packed = compress(&io, codec, &body).await?;
                 assert!(codec == Codec::None || packed.len() < body.len() / 4, "{codec:?}: {}", packed.len());
-                unpack(&io, codec, &packed).await
+                decompress(&io, codec, &packed).await
             };
             assert_eq!(runner.run(0, Duration::from_secs(60), round).unwrap().unwrap(), text, "{codec:?}");
         }

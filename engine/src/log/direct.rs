@@ -2,7 +2,7 @@
 //!
 //! Small batches share the journal's writes. A log with many bytes in flight (`load`) justifies its own
 //! writes, and the journal would write those bytes twice. Such a log bypasses the journal once all of its
-//! records are in synced segments and a durable checkpoint tells recovery to look for more there (`leads`).
+//! records are in synced segments and a durable checkpoint tells recovery to look for more there (`may_exceed_journal`).
 //! From then on, one durable write at a time takes everything that has arrived meanwhile, and is acknowledged
 //! when it returns. When the load drops, the log returns to the journal. Where disk bandwidth is the limit,
 //! several logs with less load do the same together and share their syncs (`volume::sharing`).
@@ -81,7 +81,7 @@ impl Log {
             return;
         }
         let volume = self.volume();
-        volume.sharing.note_durable(bytes as u64, self.io.recent());
+        volume.sharing.note_durable(bytes as u64, self.io.cached_now());
         let Some(most) = most else { return };
         volume.sharing.note_load(most, &mut state.direct.load.counted);
         if state.direct.load.note(most, volume.direct_bytes_min()) {
@@ -100,7 +100,7 @@ impl Log {
         if !state.direct.is_wanted() && state.direct.is_idle() {
             state.direct.on = None;
         }
-        state.direct.is_wanted() && state.direct.on.is_none() && state.leads
+        state.direct.is_wanted() && state.direct.on.is_none() && state.may_exceed_journal
     }
 
     /// Switches to direct appends. The caller holds `append_lock`.
@@ -109,13 +109,13 @@ impl Log {
         if self.wait_committed(self.end() - 1).await.is_err() {
             return;
         }
-        let Ok(reached) = self.settle().await else {
+        let Ok(reached) = self.flush_and_sync().await else {
             self.state.borrow_mut().direct.stop();
             return;
         };
         self.note_synced(reached);
         let mut state = self.state.borrow_mut();
-        if reached.offset != state.offsets.end() || !state.leads || !state.direct.is_wanted() {
+        if reached.offset != state.offsets.end() || !state.may_exceed_journal || !state.direct.is_wanted() {
             return;
         }
         state.direct.on = Some(Box::new(DirectWriter {
@@ -143,7 +143,7 @@ impl Log {
         let waiting = on.waiting.get_or_insert_with(Waiting::default);
         waiting.end = end;
         waiting.bytes += bytes;
-        waiting.batches.push((self.io.recent(), admitted));
+        waiting.batches.push((self.io.cached_now(), admitted));
         if on.linger.is_complete(waiting.batches.len()) {
             waiting.complete.notify_all();
         }
@@ -158,8 +158,8 @@ impl Log {
         loop {
             self.wait_for_more_batches().await;
             let Some(waiting) = self.take_waiting() else { break };
-            let (room, began) = (Rc::clone(&self.volume().room), self.io.now());
-            if let Err(failure) = room.awaited(self.write_durably(waiting.end)).await {
+            let (room, began) = (Rc::clone(self.volume().disk_space()), self.io.now());
+            if let Err(failure) = room.timed_write(self.write_durably(waiting.end)).await {
                 tracing::warn!(
                     "Direct write to a segment of {} failed: {failure}. Falling back to the journal",
                     self.name
@@ -273,7 +273,7 @@ impl LogState {
     }
 
     /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
-    pub(crate) fn may_lead(&self) -> bool {
+    pub(crate) fn needs_segment_scan(&self) -> bool {
         let direct = &self.direct;
         let is_direct =
             direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets.synced().offset;

@@ -22,7 +22,7 @@ impl Log {
     /// have joined the ISR.
     pub fn set_replicated(&self, offset: i64) {
         self.state.borrow_mut().offsets.set_replicated(offset);
-        self.tell_high_watermark(offset);
+        self.advance_high_watermark(offset);
     }
 
     /// Waits until everything that followers can fetch now is committed. False if the log closes or its directory fails first.

@@ -36,7 +36,7 @@ impl EpochHistory {
     /// Builds the cache from stored entries, applied in order.
     pub fn from_starts(starts: impl IntoIterator<Item = EpochStart>) -> EpochHistory {
         let mut history = EpochHistory::default();
-        starts.into_iter().for_each(|start| history.note(start.epoch, start.start_offset));
+        starts.into_iter().for_each(|start| history.assign(start.epoch, start.start_offset));
         history
     }
 
@@ -59,7 +59,7 @@ impl EpochHistory {
     }
 
     /// Records that the newest batch, at `offset`, has this leader epoch. An epoch of -1 is ignored.
-    pub fn note(&mut self, epoch: i32, offset: i64) {
+    pub fn assign(&mut self, epoch: i32, offset: i64) {
         let is_known = |last: &EpochStart| last.epoch == epoch && last.start_offset <= offset;
         if epoch < 0 || self.starts.last().is_some_and(is_known) {
             return;
@@ -73,10 +73,10 @@ impl EpochHistory {
         self.starts.push(EpochStart { epoch, start_offset: offset });
     }
 
-    /// As [`note`](Self::note), for a batch of this record `format`. A message of the formats 0 and 1 clears the history, as in
+    /// As [`assign`](Self::assign), for a batch of this record `format`. A message of the formats 0 and 1 clears the history, as in
     /// Kafka: any leader may have written it, so the epoch before it no longer shows where two logs agree.
     pub(crate) fn note_batch(&mut self, format: i8, epoch: i32, offset: i64) {
-        if format < MAGIC { self.starts.clear() } else { self.note(epoch, offset) }
+        if format < MAGIC { self.starts.clear() } else { self.assign(epoch, offset) }
     }
 
     /// The leader epoch in which `offset` was written; -1 if unknown.
@@ -107,12 +107,12 @@ impl EpochHistory {
     }
 
     /// Removes the epochs that start at or above `end`, after the log was truncated there.
-    pub fn trim_above(&mut self, end: i64) {
+    pub fn truncate_from_end(&mut self, end: i64) {
         self.starts.retain(|start| start.start_offset < end);
     }
 
     /// Removes the epochs that end at or before the new log start offset, and keeps the one that covers it.
-    pub fn trim_below(&mut self, log_start: i64) {
+    pub fn truncate_from_start(&mut self, log_start: i64) {
         let covering = self.starts.partition_point(|start| start.start_offset <= log_start).saturating_sub(1);
         self.starts.drain(..covering);
         if let Some(first) = self.starts.first_mut() {
@@ -128,7 +128,7 @@ mod tests {
     fn history() -> EpochHistory {
         let mut history = EpochHistory::default();
         for (epoch, offset) in [(0, 0), (2, 10), (2, 12), (5, 20)] {
-            history.note(epoch, offset);
+            history.assign(epoch, offset);
         }
         history
     }
@@ -148,7 +148,7 @@ mod tests {
     fn an_epoch_without_records_ends_where_the_next_begins() {
         assert_eq!(EpochHistory::default().end_of(0, 5, 7), EpochEnd { epoch: 0, end_offset: 7 });
         let mut history = history();
-        history.trim_below(20);
+        history.truncate_from_start(20);
         assert_eq!(history.end_of(0, 5, 30), EpochEnd { epoch: 0, end_offset: 20 });
         assert_eq!(history.end_of(2, 5, 30), EpochEnd { epoch: 2, end_offset: 20 });
     }
@@ -162,8 +162,8 @@ mod tests {
     #[test]
     fn an_epoch_that_wrote_nothing_leaves_no_entry() {
         let mut history = history();
-        history.note(6, 25);
-        history.note(7, 25);
+        history.assign(6, 25);
+        history.assign(7, 25);
         assert_eq!(history.starts().last(), Some(&EpochStart { epoch: 7, start_offset: 25 }));
         assert_eq!(history.at(24), 5);
     }
@@ -173,20 +173,20 @@ mod tests {
     fn a_lower_epoch_removes_the_conflicting_entries() {
         let mut history = EpochHistory::default();
         for (epoch, offset) in [(0, 0), (3, 100), (57, 200), (5, 300)] {
-            history.note(epoch, offset);
+            history.assign(epoch, offset);
         }
         let starts = [(0, 0), (3, 100), (5, 300)];
         assert_eq!(history.starts(), starts.map(|(epoch, start_offset)| EpochStart { epoch, start_offset }));
         assert_eq!([250, 300].map(|offset| history.exactly_at(offset)), [None, Some(5)]);
         assert_eq!(history.end_of(3, 5, 400), EpochEnd { epoch: 3, end_offset: 300 });
-        history.note(0, 350);
+        history.assign(0, 350);
         assert_eq!(history.starts(), [EpochStart { epoch: 0, start_offset: 350 }]);
     }
 
     #[test]
     fn trimming_keeps_the_epoch_that_covers_the_start() {
         let mut history = history();
-        history.trim_below(15);
+        history.truncate_from_start(15);
         assert_eq!(history.starts()[0], EpochStart { epoch: 2, start_offset: 15 });
     }
 }

@@ -79,7 +79,7 @@ impl FileRange {
     }
 
     fn is_trusted(&self, io: &Io) -> bool {
-        self.trust.holds() && io.recent().since(self.span.since) < SPAN_LIFETIME
+        self.trust.holds() && io.cached_now().since(self.span.since) < SPAN_LIFETIME
     }
 
     async fn read_again(&self, io: &Io) -> io::Result<Bytes> {
@@ -112,7 +112,7 @@ impl FileRange {
             let header = &batch.header;
             let is_in_order =
                 header.base_offset == next_offset || checked > 0 && header.base_offset > next_offset;
-            if !is_in_order || header.leader_epoch != self.span.leader_epoch || !batch.is_sound() {
+            if !is_in_order || header.leader_epoch != self.span.leader_epoch || !batch.has_valid_crc() {
                 return false;
             }
             (next_offset, checked) = (header.last_offset + 1, checked + batch.bytes.len());

@@ -153,7 +153,7 @@ impl Log {
             self.note_disk(&outcome);
             self.note_written(&write, outcome?);
             self.trim_rolled_segments().await.inspect_err(|_| self.failing.set(true))?;
-            if goal == Goal::Sealed && self.flushing.is_awaited() {
+            if goal == Goal::Sealed && self.flushing.has_waiters() {
                 return Ok(Written::Yielded);
             }
         }
@@ -199,7 +199,7 @@ impl Log {
     fn note_disk(&self, outcome: &Result<Route, IoFailure>) {
         self.failing.set(outcome.is_err());
         // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
-        self.room().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
+        self.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
     }
 
     /// Plans the next write of data below offset `until`.
@@ -237,12 +237,12 @@ impl Log {
         let is_commit = goal == Goal::Appended;
         let (file, route) = self.choose_route(file, &path, is_commit).await;
         // Write in pieces, because one large write would delay the journal's commits in the device queue.
-        let piece_bytes = if is_commit { usize::MAX } else { self.volume().piece_bytes() };
+        let piece_bytes = if is_commit { usize::MAX } else { self.volume().write_bytes_max() };
         let began = self.io.now();
         let written = write.perform(&file, route, piece_bytes).await;
         written.map_err(|error| IoFailure::new("write", &path, error))?;
         if !is_commit {
-            self.volume().sharing.note_behind(bytes as u64, began, self.io.now());
+            self.volume().sharing.note_background_flush(bytes as u64, began, self.io.now());
         }
         Ok(route)
     }
@@ -267,18 +267,18 @@ impl Log {
             return None;
         }
         let path = FileKind::Log.path(&self.directory(), write.segment);
-        volume.behind.take_room(&path, write.pages.len() + write.last_page.len()).await
+        volume.write_behind.acquire(&path, write.pages.len() + write.last_page.len()).await
     }
 
     async fn write_behind(&self, write: &Write, path: &Path, room: OwnedPermit) -> Result<(), IoFailure> {
-        let open = self.volume().behind.open(&self.io, path).await?;
+        let open = self.volume().write_behind.open(&self.io, path).await?;
         let position = write.file_start + write.from as u64;
         let failed = |error| IoFailure::new("write", path, error);
         open.file
             .write_both(write.pages.clone(), write.last_page.clone(), position, false)
             .await
             .map_err(failed)?;
-        self.volume().behind.add(open, path, position, room, self.io.now());
+        self.volume().write_behind.add(open, path, position, room, self.io.now());
         Ok(())
     }
 
@@ -313,7 +313,7 @@ impl Log {
 
     fn note_written(&self, write: &Write, route: Route) {
         let state = &mut *self.state.borrow_mut();
-        self.room().flushed(write.fresh_bytes);
+        self.disk_space().flushed(write.fresh_bytes);
         let is_it = |chunk: &&mut Chunk| chunk.first_offset() == write.first_offset;
         let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
         self.note_caching(chunk, write.from, write.to, route == Route::PageCache);

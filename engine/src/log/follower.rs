@@ -28,9 +28,9 @@ pub struct LogRole {
 
 impl Log {
     /// Sets whether replication controls the high watermark, through
-    /// [`tell_high_watermark`](Self::tell_high_watermark). Otherwise it advances as soon as a batch is as
+    /// [`advance_high_watermark`](Self::advance_high_watermark). Otherwise it advances as soon as a batch is as
     /// durable as the topic requires.
-    pub fn let_tell(&self, is_external: bool) {
+    pub fn set_external_high_watermark(&self, is_external: bool) {
         let mut state = self.state.borrow_mut();
         if state.offsets.set_external(is_external) {
             state.settle_transactions();
@@ -41,7 +41,7 @@ impl Log {
 
     /// The end offset of `epoch` in this replica, or of the latest epoch before it. A follower uses it to
     /// find where its log diverges from the leader's.
-    pub fn epoch_reach(&self, epoch: i32) -> EpochEnd {
+    pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
         let state = self.state.borrow();
         let current = state.epochs.latest().unwrap_or(-1).max(epoch);
         // Pass a later epoch as the current one, so that this replica's latest epoch also gets an end offset.
@@ -49,7 +49,7 @@ impl Log {
     }
 
     /// Advances the high watermark to `offset`, as far as this replica has the records.
-    pub fn tell_high_watermark(&self, offset: i64) {
+    pub fn advance_high_watermark(&self, offset: i64) {
         let mut state = self.state.borrow_mut();
         if state.offsets.advance_high_watermark(offset) {
             state.settle_transactions();
@@ -75,7 +75,7 @@ impl Log {
         if leads {
             let mut state = self.state.borrow_mut();
             let end = state.offsets.end();
-            state.epochs.note(epoch, end);
+            state.epochs.assign(epoch, end);
         } else {
             self.forget_empty_epoch();
         }
@@ -97,12 +97,12 @@ impl Log {
     pub(super) fn forget_empty_epoch(&self) {
         if !Canary::EmptyEpochKept.is_active() {
             let state = &mut *self.state.borrow_mut();
-            state.epochs.trim_above(state.offsets.end());
+            state.epochs.truncate_from_end(state.offsets.end());
         }
     }
 
     /// Whether the log's disk has room for an append.
-    pub fn has_room(&self) -> bool {
+    pub fn has_disk_space(&self) -> bool {
         !matches!(self.check_room(self.claim(), 0), Err(AppendError::NoSpace { .. }))
     }
 
@@ -119,7 +119,7 @@ impl Log {
     ///
     /// # Errors
     /// If the log cannot be read or [truncated](Self::cut).
-    pub async fn compare_copies(
+    pub async fn truncate_at_divergence(
         self: &Rc<Self>,
         mut from: i64,
         batches: &[u8],
@@ -134,7 +134,7 @@ impl Log {
             let request = ReadRequest { offset: from, max_bytes: 1, at_least_one: true, once: true };
             let ours = self.read_isolated(request, Isolation::Replica).await.map_err(append_error)?;
             if ours.bytes.concat() != theirs.bytes {
-                self.cut(from).await?;
+                self.truncate_to(from).await?;
                 return Ok(None);
             }
             from = theirs.header.last_offset + 1;
@@ -148,7 +148,7 @@ impl Log {
     /// # Errors
     /// As [`append`](Self::append). A batch that is corrupt or overlaps the log end stops the append, and the
     /// batches before it stay. If the offsets are out of order, no batch is appended.
-    pub async fn append_copies(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
+    pub async fn append_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
         self.check_appendable()?;
         let claim = self.claim();
         self.check_room(claim, batches.len())?;
@@ -158,9 +158,9 @@ impl Log {
         if let Ok(Some(first)) = StoredBatch::first(&batches)
             && self.log_start() == self.end()
             && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
-            && first.is_sound()
+            && first.has_valid_crc()
         {
-            Box::pin(self.begin_at(first.header.base_offset)).await?;
+            Box::pin(self.truncate_fully_and_start_at(first.header.base_offset)).await?;
         }
         let permit = self.wait_unless_full(claim, self.append_lock.acquire(1)).await?;
         if self.lane_stale.get() {
@@ -194,7 +194,7 @@ impl Log {
             let admitted = self.wait_unless_full(claim, room).await?;
             self.prepare_tail().await?;
             self.check_appendable()?;
-            if !self.room().has_credit(batch.len() as u64) {
+            if !self.disk_space().has_credit(batch.len() as u64) {
                 self.check_room(claim, batch.len())?;
             }
             has_gaps |= base_offset > self.end();
@@ -211,7 +211,7 @@ impl Log {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
             let permit = self.append_lock.acquire(1).await;
-            self.note_synced(self.settle().await?);
+            self.note_synced(self.flush_and_sync().await?);
             drop(permit);
             self.volume().try_checkpointed().await?;
         }
@@ -237,7 +237,7 @@ fn check_order(batches: &[u8]) -> Result<(), Rejection> {
 fn checked(bytes: &[u8], end: i64) -> Result<Option<StoredBatch<'_>>, String> {
     let Some(batch) = StoredBatch::first(bytes)? else { return Ok(None) };
     let BatchHeader { base_offset, last_offset, crc, .. } = batch.header;
-    if !batch.is_sound() {
+    if !batch.has_valid_crc() {
         return Err(format!("the CRC of the batch at offset {base_offset} does not match {crc:#010x}"));
     }
     if base_offset < end && last_offset >= end {
@@ -251,6 +251,6 @@ fn checked(bytes: &[u8], end: i64) -> Result<Option<StoredBatch<'_>>, String> {
 impl LogState {
     /// Whether recovery may have to scan the segments for data that neither checkpoint nor journals cover.
     fn needs_gapless_segments(&self) -> bool {
-        self.lane == Lane::Cached || self.may_lead()
+        self.lane == Lane::Cached || self.needs_segment_scan()
     }
 }

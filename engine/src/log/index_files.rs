@@ -20,7 +20,7 @@ impl Log {
         let aborted = self.state.borrow().transactions.markers_in(segment.clone());
         let path = FileKind::TransactionIndex.path(&self.directory(), segment.start);
         replace_file(&self.io, &path, transaction_index::encode(&aborted).into()).await?;
-        self.state.borrow_mut().transactions.note_stored(&segment);
+        self.state.borrow_mut().transactions.mark_indexed(&segment);
         Ok(())
     }
 
@@ -29,7 +29,7 @@ impl Log {
     pub(super) async fn write_all_aborted(&self) -> Result<Vec<i64>, IoFailure> {
         let segments = {
             let state = self.state.borrow();
-            let unstored = state.transactions.unstored(i64::MAX);
+            let unstored = state.transactions.unindexed(i64::MAX);
             let bases = state.segments.iter().map(|segment| segment.base_offset);
             let ends = bases.clone().skip(1).chain([i64::MAX]);
             let has_any =

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, NO_TIMESTAMP, Records};
 
 use super::compress::compress_at;
+use super::decompress::decompress;
 use super::record_check::{RecordCheck, TimestampLimits};
 use super::reseal::with_new_body;
-use super::unpack::unpack;
 use super::{AppendOptions, Log, LogOptions, TimestampType};
-use crate::bounds::{LOOKUP_RECORDS_PER_TURN, UNPACK_SLICE_BYTES};
+use crate::bounds::{DECOMPRESS_SLICE_BYTES, LOOKUP_RECORDS_PER_TURN};
 use crate::error::{ProduceError, Rejection};
 use crate::reactor::Io;
 
@@ -92,11 +92,11 @@ impl Log {
         if target.is_none() && !options.compact && !corrects_max && bytes_max.is_none() {
             return Ok(batch);
         }
-        let _slot = self.volume().unpacking.acquire(1).await;
+        let _slot = self.volume().decompressions().acquire(1).await;
         let io = &self.io;
         let unpacked = match codec {
             Codec::None => None,
-            codec => Some(unpack(io, codec, view.body()).await.map_err(unreadable)?),
+            codec => Some(decompress(io, codec, view.body()).await.map_err(unreadable)?),
         };
         let body = unpacked.as_deref().unwrap_or(view.body());
         let check = RecordCheck::new(&self.name, options.compact, limits, io.wall_clock_ms());
@@ -136,7 +136,7 @@ impl Log {
             let offset = view.base_offset().wrapping_add(record.offset_delta.into());
             latest = latest.max(timestamp_ms);
             check.record(index, offset, timestamp_ms, record.key.is_some());
-            let slice = usize::try_from(UNPACK_SLICE_BYTES).unwrap_or(usize::MAX);
+            let slice = usize::try_from(DECOMPRESS_SLICE_BYTES).unwrap_or(usize::MAX);
             let is_long = records.position() - turned > slice;
             if is_long || index as usize % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
                 turned = records.position();

@@ -36,7 +36,7 @@ impl Log {
     /// `index.interval.bytes`, `segment.index.bytes` and `segment.jitter.ms` apply from the next segment on.
     ///
     /// After a change to `durability=disk` appends first wait until everything before them is on stable
-    /// storage. See [`settle_options`](Self::settle_options).
+    /// storage. See [`apply_durability`](Self::apply_durability).
     pub fn set_options(&self, options: Arc<LogOptions>) {
         let mut state = self.state.borrow_mut();
         let stronger = options.lane() == Lane::Durable && state.lane == Lane::Cached;
@@ -62,7 +62,7 @@ impl Log {
     /// # Errors
     /// If earlier appends cannot be made durable; appends then fail with the same error until they can. A
     /// change to a weaker durability never fails: the log keeps the stronger guarantee for the time being.
-    pub async fn settle_options(self: &Rc<Self>) -> Result<(), AppendError> {
+    pub async fn apply_durability(self: &Rc<Self>) -> Result<(), AppendError> {
         let wanted = self.options().lane();
         self.volume().open_lane(wanted).await;
         if self.state.borrow().lane == wanted {

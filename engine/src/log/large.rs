@@ -15,7 +15,7 @@ use super::read::ColdSegment;
 use super::window::{BatchLocation, SegmentWindow};
 use super::{Log, LogSlice, ReadRequest};
 use crate::bounds::{
-    LARGE_BATCH_PATIENCE, LARGE_BATCH_PAUSE, LARGE_BATCH_SPARES_SHARE, LARGE_BATCHES_BYTES_MAX,
+    LARGE_BATCH_HEADROOM_DIVISOR, LARGE_BATCH_PAUSE, LARGE_BATCH_TIMEOUT, LARGE_BATCHES_BYTES_MAX,
 };
 use crate::error::ReadError;
 use crate::reactor::Io;
@@ -51,7 +51,7 @@ impl Drop for Room {
 impl LargeBatches {
     /// Reserves `bytes`, waiting until they fit the budget or no other large batch is held.
     pub(super) async fn room_for(&self, io: &Io, bytes: usize) -> Result<Room, ReadError> {
-        let until = io.now().after(LARGE_BATCH_PATIENCE);
+        let until = io.now().after(LARGE_BATCH_TIMEOUT);
         loop {
             let held = self.0.load(Ordering::Relaxed);
             if held == 0 || held.saturating_add(bytes) <= LARGE_BATCHES_BYTES_MAX {
@@ -76,7 +76,7 @@ impl LargeBatches {
 /// [`ReadError::NoMemory`].
 pub(crate) fn check_memory(io: &Io, bytes: usize) -> Result<(), ReadError> {
     let available = io.driver().memory_available();
-    let usable = available - available / LARGE_BATCH_SPARES_SHARE;
+    let usable = available - available / LARGE_BATCH_HEADROOM_DIVISOR;
     if bytes as u64 > usable { Err(ReadError::NoMemory { bytes, available: usable }) } else { Ok(()) }
 }
 

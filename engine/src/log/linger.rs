@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use crate::bounds::{GATHERING_KEPT, GATHERING_MAX, GATHERING_TRIED, GATHERING_WORTH};
+use crate::bounds::{
+    DIRECT_LINGER_GAIN_MIN, DIRECT_LINGER_KEPT_WRITES, DIRECT_LINGER_MAX, DIRECT_LINGER_TRIAL_WRITES,
+};
 use crate::io::Monotonic;
 
 /// Measurements of one strategy. It sums rates and not durations, so that a random disk stall weighs no more
@@ -87,15 +89,17 @@ impl Linger {
     pub fn note(&mut self, ended: &Ended) {
         let Ended { began, now, batches, waited, arrived } = *ended;
         self.expected = batches + arrived;
-        self.until = now.after((now.since(began) * 2).min(GATHERING_MAX));
+        self.until = now.after((now.since(began) * 2).min(DIRECT_LINGER_MAX));
         let since_last = now.since(std::mem::replace(&mut self.last_end, now));
         self.trial.note(batches as f64, since_last, waited);
         self.stage = match self.stage {
-            Stage::Immediate if self.trial.writes == GATHERING_TRIED => Stage::Waiting(self.trial.score()),
-            Stage::Waiting(other) if self.trial.writes == GATHERING_TRIED => {
-                Stage::Chosen { waits: self.trial.score() > other * GATHERING_WORTH }
+            Stage::Immediate if self.trial.writes == DIRECT_LINGER_TRIAL_WRITES => {
+                Stage::Waiting(self.trial.score())
             }
-            Stage::Chosen { .. } if self.trial.writes == GATHERING_KEPT => Stage::Immediate,
+            Stage::Waiting(other) if self.trial.writes == DIRECT_LINGER_TRIAL_WRITES => {
+                Stage::Chosen { waits: self.trial.score() > other * DIRECT_LINGER_GAIN_MIN }
+            }
+            Stage::Chosen { .. } if self.trial.writes == DIRECT_LINGER_KEPT_WRITES => Stage::Immediate,
             _ => return,
         };
         self.trial = Trial::default();
@@ -116,7 +120,7 @@ mod tests {
         // When the next batch of each producer arrives.
         let mut due = [0, 10, 100, 110].map(Duration::from_micros);
         let (mut now, mut batches) = (Duration::ZERO, 0);
-        for _ in 0..4 * GATHERING_TRIED {
+        for _ in 0..4 * DIRECT_LINGER_TRIAL_WRITES {
             now = now.max(*due.iter().min().unwrap());
             loop {
                 batches = due.iter().filter(|due| **due <= now).count();

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
+use super::decompress::decompress;
 use super::old_format::first_batch;
 use super::read::{ColdSegment, joined};
-use super::unpack::unpack;
 use super::{Isolation, Log, ReadRequest};
 use crate::batch::BatchHeader;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
@@ -36,7 +36,7 @@ impl Log {
         self: &Rc<Self>,
         timestamp_ms: i64,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.look_up_time(Some(timestamp_ms), Isolation::Uncommitted).await
+        self.look_up_timestamp(Some(timestamp_ms), Isolation::Uncommitted).await
     }
 
     /// As [`offset_for_timestamp`](Self::offset_for_timestamp), or as [`max_timestamp`](Self::max_timestamp)
@@ -44,7 +44,7 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn look_up_time(
+    pub async fn look_up_timestamp(
         self: &Rc<Self>,
         timestamp_ms: Option<i64>,
         isolation: Isolation,
@@ -82,7 +82,7 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub async fn max_timestamp(self: &Rc<Self>) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.look_up_time(None, Isolation::Uncommitted).await
+        self.look_up_timestamp(None, Isolation::Uncommitted).await
     }
 
     async fn find_max_timestamp(
@@ -170,7 +170,7 @@ impl Log {
         let codec = view.codec().ok_or_else(|| fault("unknown compression codec"))?;
         let unpacked = match codec {
             Codec::None => None,
-            codec => Some(unpack(&self.io, codec, view.body()).await.map_err(|what| fault(&what))?),
+            codec => Some(decompress(&self.io, codec, view.body()).await.map_err(|what| fault(&what))?),
         };
         let body = unpacked.as_deref().unwrap_or(view.body());
         for (index, record) in Records::new(body, view.count()).enumerate() {

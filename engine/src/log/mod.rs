@@ -17,6 +17,7 @@ mod cold_size;
 mod cold_throttle;
 mod compact;
 mod compress;
+mod decompress;
 mod direct;
 mod early;
 pub mod epoch;
@@ -69,7 +70,6 @@ mod traffic;
 mod transactions;
 mod truncation;
 mod trusted;
-mod unpack;
 mod unsynced;
 mod verification;
 mod walk;
@@ -83,12 +83,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use append::{Appended, Origin, TransactionPass};
+pub use append::{Appended, Origin, VerificationGuard};
 pub use backup::LogCut;
 pub use cold::{ColdCache, ColdTotals};
 pub(crate) use compact::SegmentInfo;
 pub(crate) use compress::compress;
-pub use compress::packed_batch;
+pub use compress::compress_batch;
+pub use decompress::decompress;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
 pub use file_range::FileRange;
 pub(crate) use flush::{Goal, Written};
@@ -97,7 +98,7 @@ pub use identity::{Anchor, LogIdentity};
 pub(crate) use large::check_memory;
 pub(crate) use local_options::LocalOptions;
 pub use lookup::TimestampedOffset;
-pub use old_format::{first_batch, is_old, unpack_set};
+pub use old_format::{decompress_message_set, first_batch, is_legacy_format};
 pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 pub use produced::TransactionMarker;
 pub(crate) use produced::{Produced, note_stored};
@@ -113,17 +114,16 @@ pub(crate) use reseal::BatchHeaderBytes;
 pub(crate) use retention::unlink_all;
 pub(crate) use scan::SegmentScan;
 pub use segment::{FileKind, Index, Phase, Segment};
-pub use spill::LeftOut;
+pub use spill::Unflushed;
 pub(crate) use sync::Checkpointed;
 pub use tail_cache::{TailCache, TailShare};
 pub use traffic::Traffic;
 pub use transactions::{OpenTransaction, Transactions};
-pub use unpack::unpack;
 
 use thalweg_protocol::batch::MAGIC;
 
 use crate::batch::BatchHeader;
-use crate::disk::DiskRoom;
+use crate::disk::DiskSpace;
 use crate::error::{AppendError, Corruption, ReadError};
 use crate::format::transaction_index::AbortedTransaction;
 use crate::id::{PartitionId, TopicPartition};
@@ -192,9 +192,21 @@ pub struct LogSeed {
     /// Why the partition must not be served.
     pub corruption: Option<Corruption>,
     /// Set if recovery could not write all records to the segments.
-    pub left_out: Option<LeftOut>,
+    pub left_out: Option<Unflushed>,
     /// The last known high watermark of a replicated log. None if the high watermark depends on this log alone.
     pub told: Option<i64>,
+}
+
+impl LogSeed {
+    /// Returns [`told`](Self::told), a field that keeps its released name.
+    pub fn high_watermark(&self) -> Option<i64> {
+        self.told
+    }
+
+    /// Returns [`cleaned`](Self::cleaned), a field that keeps its released name.
+    pub fn first_dirty_offset(&self) -> i64 {
+        self.cleaned
+    }
 }
 
 /// The bookkeeping for an evicted chunk whose data is written to its segment but not synced yet.
@@ -239,7 +251,7 @@ pub(crate) struct LogState {
     lane: Lane,
     /// Whether a durable checkpoint tells recovery to scan the segments for data that neither checkpoint nor
     /// journals cover.
-    leads: bool,
+    may_exceed_journal: bool,
     direct: Direct,
     /// The first dirty offset: the log is compacted below it.
     cleaned: i64,
@@ -248,7 +260,7 @@ pub(crate) struct LogState {
     /// Set while the segments cannot be written and the unflushed records are in a spill file instead of the journal.
     spill: Option<Spill>,
     /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
-    cut_below: [u64; 2],
+    truncated_below: [u64; 2],
     /// Whether a truncation is in progress: no durable checkpoint records it yet, or the segments still hold
     /// truncated data.
     is_truncating: bool,
@@ -263,12 +275,12 @@ struct LogLocation {
     volume: Rc<Volume>,
     /// The free space of the file system that holds the directory. That is the volume's, unless a symlink
     /// leads elsewhere.
-    room: Rc<DiskRoom>,
+    disk_space: Rc<DiskSpace>,
 }
 
 impl LogLocation {
     fn new(directory: PathBuf, volume: Rc<Volume>) -> LogLocation {
-        LogLocation { room: volume.room_for(&directory), directory, volume }
+        LogLocation { disk_space: volume.disk_space_for(&directory), directory, volume }
     }
 }
 
@@ -351,6 +363,7 @@ impl Log {
         options: Arc<LogOptions>,
         leader_epoch: i32,
     ) -> Rc<Log> {
+        let (high_watermark, first_dirty_offset) = (seed.high_watermark(), seed.first_dirty_offset());
         let (Some(id), Some(name)) = (seed.id, seed.name) else { panic!("a log without identity") };
         let mut segments = open_segments(&seed.segments, seed.active_base, &options);
         if let Some(active) = segments.last_mut() {
@@ -364,8 +377,8 @@ impl Log {
         };
         let content = cold.new_key();
         let mut transactions = seed.transactions;
-        let offsets = LogOffsets::recovered(seed.log_start, at_end, seed.told);
-        transactions.settle(offsets.high_watermark());
+        let offsets = LogOffsets::recovered(seed.log_start, at_end, high_watermark);
+        transactions.advance_high_watermark(offsets.high_watermark());
         transactions.forget_synced(seed.end_offset);
         let mut unsynced = Unsynced::default();
         if at_end.position == 0 && segments.last().is_some_and(|active| active.created) {
@@ -390,12 +403,12 @@ impl Log {
             transactions,
             epochs: seed.epochs,
             lane: Lane::Durable,
-            leads: false,
+            may_exceed_journal: false,
             direct: Direct::default(),
-            cleaned: seed.cleaned,
+            cleaned: first_dirty_offset,
             moves: seed.moves,
             spill: seed.left_out.map(Spill::from),
-            cut_below: [0, 0],
+            truncated_below: [0, 0],
             is_truncating: false,
             identity: IdentityState::default(),
         };
@@ -410,7 +423,7 @@ impl Log {
             tails,
             end_at_open,
             leader_epoch: Cell::new(leader_epoch),
-            is_leading: Cell::new(seed.told.is_none()),
+            is_leading: Cell::new(high_watermark.is_none()),
             replicates_early: Cell::new(false),
             awaits_role: Cell::new(false),
             state: RefCell::new(state),
@@ -458,14 +471,14 @@ impl Log {
     }
 
     /// The free space of the file system that holds the segments.
-    pub(crate) fn room(&self) -> Rc<DiskRoom> {
-        Rc::clone(&self.location.borrow().room)
+    pub(crate) fn disk_space(&self) -> Rc<DiskSpace> {
+        Rc::clone(&self.location.borrow().disk_space)
     }
 
     /// Whether the segments are on another file system than the journal.
     pub(crate) fn is_on_other_disk(&self) -> bool {
         let location = self.location.borrow();
-        !Rc::ptr_eq(&location.room, &location.volume.room)
+        !Rc::ptr_eq(&location.disk_space, location.volume.disk_space())
     }
 
     pub(crate) fn io(&self) -> &Io {
@@ -524,7 +537,7 @@ impl Log {
     }
 
     /// The last stable offset (LSO): the first offset of the earliest open transaction, or else the high watermark.
-    pub fn last_stable(&self) -> i64 {
+    pub fn last_stable_offset(&self) -> i64 {
         self.state.borrow().visible_end(Isolation::Committed)
     }
 
@@ -558,7 +571,7 @@ impl Log {
     }
 
     /// The first offset of a producer's open transaction.
-    pub fn transaction_of(&self, producer_id: i64) -> Option<i64> {
+    pub fn open_transaction_offset(&self, producer_id: i64) -> Option<i64> {
         self.state.borrow().transactions.of_producer(producer_id)
     }
 
@@ -615,7 +628,9 @@ impl Log {
 
     fn check_readable(&self) -> Result<(), ReadError> {
         match &self.state.borrow().status {
-            Status::Open | Status::Closing => self.left_out().map_or(Ok(()), |cause| Err(cause.into())),
+            Status::Open | Status::Closing => {
+                self.unflushed_cause().map_or(Ok(()), |cause| Err(cause.into()))
+            }
             Status::Removed => Err(ReadError::Removed),
             Status::Corrupt(corruption) => Err(corruption.clone().into()),
         }
@@ -725,7 +740,7 @@ impl LogState {
 
     /// Updates the transaction state after the high watermark may have advanced.
     fn settle_transactions(&mut self) {
-        self.transactions.settle(self.offsets.high_watermark());
+        self.transactions.advance_high_watermark(self.offsets.high_watermark());
     }
 
     pub(crate) fn transactions(&self) -> &Transactions {
@@ -760,13 +775,13 @@ impl LogState {
     }
 
     /// The high watermark that replication has set. None if the log is not replicated.
-    pub(crate) fn told(&self) -> Option<i64> {
+    pub(crate) fn external_high_watermark(&self) -> Option<i64> {
         self.offsets.external_high_watermark()
     }
 
     /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
-    pub(crate) fn cut_below(&self) -> [u64; 2] {
-        self.cut_below
+    pub(crate) fn truncated_below(&self) -> [u64; 2] {
+        self.truncated_below
     }
 
     /// The position up to which the segments are synced, so that the data survives without the journal.
@@ -781,7 +796,9 @@ impl LogState {
 
     /// Whether the cached lane must keep all of this log's entries until the next checkpoint.
     pub(crate) fn awaits_checkpoint(&self) -> bool {
-        self.lane == Lane::Cached && !self.leads && self.offsets.end() > self.offsets.checkpointed().offset
+        self.lane == Lane::Cached
+            && !self.may_exceed_journal
+            && self.offsets.end() > self.offsets.checkpointed().offset
     }
 
     /// Whether recovery, scanning from a checkpoint's `position`, finds all written data after the failures
@@ -797,7 +814,7 @@ impl LogState {
     /// protects against.
     /// For the cached lane, written segment data is enough, because the page cache survives a process crash.
     fn recoverable(&self) -> i64 {
-        if self.leads && self.lane == Lane::Cached {
+        if self.may_exceed_journal && self.lane == Lane::Cached {
             self.kept().max(self.offsets.written().offset)
         } else {
             self.kept()
@@ -848,7 +865,7 @@ fn gap_between(end: i64, base_offset: i64) -> u32 {
 /// Builds the segment list from the recovered segments, and adds a new active segment unless the last one is active.
 fn open_segments(seeds: &[SegmentSeed], active_base: i64, options: &LogOptions) -> Vec<Segment> {
     let mut segments: Vec<Segment> =
-        seeds.iter().map(|seed| Segment::found(seed.base_offset, seed.bytes)).collect();
+        seeds.iter().map(|seed| Segment::recovered(seed.base_offset, seed.bytes)).collect();
     match segments.last_mut().filter(|last| last.base_offset == active_base) {
         Some(last) => last.reopen(options),
         None => segments.push(Segment::new(active_base, options, 0)),
@@ -879,3 +896,6 @@ impl CommitObserver for Log {
         self.progress.notify_all();
     }
 }
+
+#[doc(hidden)]
+pub use crate::deprecated::log::*;

@@ -13,7 +13,7 @@ use thalweg_protocol::batch::{
 use thalweg_protocol::message_set::{Message, Messages};
 use twox_hash::XxHash32;
 
-use super::unpack::unpack;
+use super::decompress::decompress;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::reactor::Io;
 
@@ -22,7 +22,7 @@ use crate::reactor::Io;
 /// # Errors
 /// A description of why the bytes are invalid.
 pub async fn first_batch<'a>(io: &Io, stored: &'a [u8]) -> Result<(Cow<'a, [u8]>, usize), String> {
-    if !is_old(stored) {
+    if !is_legacy_format(stored) {
         let view = BatchView::parse(stored).map_err(|error| error.to_string())?;
         return Ok((Cow::Borrowed(view.bytes()), view.total_bytes()));
     }
@@ -33,7 +33,7 @@ pub async fn first_batch<'a>(io: &Io, stored: &'a [u8]) -> Result<(Cow<'a, [u8]>
 }
 
 /// Whether `records` starts with a message of format 0 or 1.
-pub fn is_old(records: &[u8]) -> bool {
+pub fn is_legacy_format(records: &[u8]) -> bool {
     matches!(records.get(MAGIC_AT), Some(0 | 1))
 }
 
@@ -41,11 +41,11 @@ pub fn is_old(records: &[u8]) -> bool {
 ///
 /// # Errors
 /// A description of why the message is invalid.
-pub async fn unpack_set(io: &Io, codec: Codec, message: &Message<'_>) -> Result<Vec<u8>, String> {
+pub async fn decompress_message_set(io: &Io, codec: Codec, message: &Message<'_>) -> Result<Vec<u8>, String> {
     let packed = message.value.ok_or("compressed message has no value")?;
     match (codec, message.format) {
-        (Codec::Lz4, 0) => unpack(io, codec, &with_right_lz4_header(packed)).await,
-        _ => unpack(io, codec, packed).await,
+        (Codec::Lz4, 0) => decompress(io, codec, &with_right_lz4_header(packed)).await,
+        _ => decompress(io, codec, packed).await,
     }
 }
 
@@ -58,7 +58,9 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
             let batch = BatchBuilder::new().base_offset(message.offset);
             return Ok(stamped(message, batch.record(message.timestamp, message.key, message.value)));
         }
-        Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => unpack_set(io, codec, message).await?,
+        Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => {
+            decompress_message_set(io, codec, message).await?
+        }
         _ => return Err("unknown compression codec".to_owned()),
     };
     let (first, last) = ends_of(io, &set).await?;

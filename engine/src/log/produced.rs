@@ -2,7 +2,7 @@
 
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
-use super::producer::{ProducerClaim, ProducerMarker, Producers, sequence_after};
+use super::producer::{ProducerMarker, ProducerSequence, Producers, sequence_after};
 use super::transactions::Transactions;
 
 /// A commit or abort marker, which the coordinator writes to end a producer's transaction in one partition.
@@ -48,7 +48,7 @@ impl TransactionMarker {
 /// The effect of a batch on its producer's state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Produced {
-    Records { claim: ProducerClaim, is_transactional: bool },
+    Records { claim: ProducerSequence, is_transactional: bool },
     Marker(TransactionMarker),
 }
 
@@ -69,7 +69,7 @@ impl Produced {
         if view.is_control() {
             return TransactionMarker::of(view).map(Produced::Marker);
         }
-        let claim = ProducerClaim {
+        let claim = ProducerSequence {
             producer_id: view.producer_id(),
             epoch: view.producer_epoch(),
             base_sequence: view.base_sequence(),

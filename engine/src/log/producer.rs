@@ -55,14 +55,14 @@ impl ProducerEntry {
 
 /// The producer fields of a batch to be appended.
 #[derive(Clone, Copy, Debug)]
-pub struct ProducerClaim {
+pub struct ProducerSequence {
     pub producer_id: i64,
     pub epoch: i16,
     pub base_sequence: i32,
     pub last_sequence: i32,
 }
 
-impl ProducerClaim {
+impl ProducerSequence {
     /// The metadata to remember once the batch has these offsets.
     pub fn batch(&self, base_offset: i64, last_offset: i64, timestamp_ms: i64) -> ProducedBatch {
         let (base_sequence, last_sequence) = (self.base_sequence, self.last_sequence);
@@ -151,8 +151,8 @@ impl Producers {
     ///
     /// # Errors
     /// If the epoch is older than the current one, or the sequence is out of order.
-    pub fn check(&self, claim: &ProducerClaim) -> Result<Verdict, Rejection> {
-        let ProducerClaim { producer_id, epoch, base_sequence, .. } = *claim;
+    pub fn check(&self, claim: &ProducerSequence) -> Result<Verdict, Rejection> {
+        let ProducerSequence { producer_id, epoch, base_sequence, .. } = *claim;
         let Some(entry) = self.entries.get(&producer_id) else { return self.check_first(claim) };
         if epoch < entry.epoch {
             return Err(Rejection::InvalidProducerEpoch { producer_id, current: entry.epoch, got: epoch });
@@ -177,8 +177,8 @@ impl Producers {
         }
     }
 
-    fn check_first(&self, claim: &ProducerClaim) -> Result<Verdict, Rejection> {
-        let ProducerClaim { producer_id, base_sequence: got, .. } = *claim;
+    fn check_first(&self, claim: &ProducerSequence) -> Result<Verdict, Rejection> {
+        let ProducerSequence { producer_id, base_sequence: got, .. } = *claim;
         match self
             .first_sequences
             .get(&producer_id)
@@ -192,8 +192,8 @@ impl Producers {
     }
 
     /// Records that a batch has entered verification. A known producer needs no record: its entry has the next sequence.
-    pub(super) fn note_verification(&mut self, claim: &ProducerClaim, bumps_epoch: bool, now_ms: i64) {
-        let ProducerClaim { producer_id, epoch, base_sequence, .. } = *claim;
+    pub(super) fn note_verification(&mut self, claim: &ProducerSequence, bumps_epoch: bool, now_ms: i64) {
+        let ProducerSequence { producer_id, epoch, base_sequence, .. } = *claim;
         if self.entries.contains_key(&producer_id) {
             return;
         }
@@ -212,7 +212,7 @@ impl Producers {
     }
 
     /// Records an appended batch.
-    pub fn record(&mut self, claim: &ProducerClaim, batch: ProducedBatch, now_ms: i64) {
+    pub fn record(&mut self, claim: &ProducerSequence, batch: ProducedBatch, now_ms: i64) {
         let entry = self.entry(claim.producer_id, claim.epoch, now_ms);
         if entry.batches.len() == PRODUCER_BATCHES_MAX {
             entry.batches.pop_front();
@@ -249,7 +249,7 @@ impl Producers {
 
     /// Removes the batches at or above `end` after a truncation, and the producers that have no batch or
     /// marker left. An unknown producer may continue at any sequence, so this causes no rejections.
-    pub fn trim_above(&mut self, end: i64) {
+    pub fn truncate_to(&mut self, end: i64) {
         self.entries.retain(|_, entry| {
             entry.batches.retain(|batch| batch.last_offset < end);
             entry.marker = entry.marker.filter(|marker| marker.offset < end);
@@ -270,7 +270,7 @@ impl Producers {
     }
 
     /// Adds the producers of `others` that have no entry yet.
-    pub fn learn(&mut self, others: Producers) {
+    pub fn merge_missing(&mut self, others: Producers) {
         for (producer_id, entry) in others.entries {
             self.entries.entry(producer_id).or_insert(entry);
         }
@@ -299,6 +299,9 @@ pub fn sequence_after(sequence: i32, delta: i32) -> i32 {
     i32::try_from(wrapped).unwrap_or(-1)
 }
 
+#[doc(hidden)]
+pub use crate::deprecated::producer::*;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -310,8 +313,8 @@ mod tests {
         assert_eq!(sequence_after(i32::MAX, 1), 0);
     }
 
-    fn claim(epoch: i16, base: i32, count: i32) -> ProducerClaim {
-        ProducerClaim { producer_id: 7, epoch, base_sequence: base, last_sequence: base + (count - 1) }
+    fn claim(epoch: i16, base: i32, count: i32) -> ProducerSequence {
+        ProducerSequence { producer_id: 7, epoch, base_sequence: base, last_sequence: base + (count - 1) }
     }
 
     fn with(batches: &[(i32, i32)]) -> Producers {
@@ -378,9 +381,9 @@ mod tests {
         assert_eq!(producers.check(&claim(1, 0, 1)), Ok(Verdict::New));
         assert_eq!(producers.check_epochs(7, 1, Some(2)), Ok(()));
         assert!(matches!(producers.check_epochs(7, 1, Some(1)), Err(Rejection::CoordinatorFenced { .. })));
-        producers.trim_above(5);
+        producers.truncate_to(5);
         assert_eq!(producers.last_marker(7), 4, "it is kept without a batch");
-        producers.trim_above(4);
+        producers.truncate_to(4);
         assert!(producers.is_empty());
     }
 
@@ -422,7 +425,11 @@ mod tests {
     fn producers_that_never_pass_verification_take_bounded_memory() {
         let mut producers = Producers::default();
         for producer_id in (0..).take(PRODUCERS_PER_PARTITION_MAX + 2) {
-            producers.note_verification(&ProducerClaim { producer_id, ..claim(0, 0, 1) }, true, producer_id);
+            producers.note_verification(
+                &ProducerSequence { producer_id, ..claim(0, 0, 1) },
+                true,
+                producer_id,
+            );
         }
         assert_eq!(producers.first_sequences.len(), PRODUCERS_PER_PARTITION_MAX);
         assert_eq!(producers.first_sequences.keys().min(), Some(&2));

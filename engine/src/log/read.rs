@@ -52,7 +52,7 @@ pub struct LogSlice {
     pub bytes: Vec<Bytes>,
     pub total_bytes: usize,
     pub high_watermark: i64,
-    /// See [`Log::last_stable`].
+    /// See [`Log::last_stable_offset`].
     pub last_stable: i64,
     /// The offset after the last record that is visible at the read's isolation level.
     pub visible_end: i64,
@@ -283,7 +283,7 @@ impl Log {
         if request.once || isolation == Isolation::Replica {
             return Duration::ZERO;
         }
-        cold_throttle::max_delay(self.state.borrow().tail.growth_rate(self.io.recent()))
+        cold_throttle::max_delay(self.state.borrow().tail.growth_rate(self.io.cached_now()))
     }
 
     /// The on-disk part of the segment that would hold `offset`.

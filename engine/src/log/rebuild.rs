@@ -141,10 +141,10 @@ impl Log {
 impl LogState {
     /// Restores the producer and transaction state that the log had when it ended at `end`.
     pub(super) fn truncate_producers(&mut self, end: i64, rebuilt: RebuiltProducers) {
-        self.producers.trim_above(end);
+        self.producers.truncate_to(end);
         self.producers.forget(|id| rebuilt.producer_ids.contains(&id));
-        self.producers.learn(rebuilt.producers);
-        self.transactions.cut(end);
+        self.producers.merge_missing(rebuilt.producers);
+        self.transactions.truncate_to(end);
         for open in rebuilt.transactions.open_at(end) {
             self.transactions.begin(open.producer_id, open.first_offset);
         }

@@ -13,7 +13,7 @@ use super::segment::Phase;
 use super::tail::Chunk;
 use super::unsynced::Unsynced;
 use super::{Goal, Log, LogLocation, Status};
-use crate::bounds::RELOCATION_PATIENCE_MS;
+use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::error::{AppendError, Corruption, IoFailure};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
@@ -68,7 +68,7 @@ impl Log {
     }
 
     /// Flushes all committed data to the segment files.
-    pub(crate) async fn settle_files(self: &Rc<Self>) -> Result<(), IoFailure> {
+    pub(crate) async fn flush_committed(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.flush(Goal::Committed).await.map(drop)
     }
 
@@ -87,7 +87,7 @@ impl Log {
         let source = self.volume();
         // Block checkpoints of the source, which would otherwise record the log's state in the target.
         let _unchecked = source.checkpointing.acquire(1).await;
-        let timeout = Duration::from_millis(RELOCATION_PATIENCE_MS);
+        let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
         let Ok(_permit) = self.io.timeout(timeout, self.append_lock.acquire(1)).await else {
             return Ok(false);
         };
@@ -96,7 +96,7 @@ impl Log {
             Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
             Ok(Err(_)) | Err(_) => return Ok(false),
         }
-        self.settle_files().await?;
+        self.flush_committed().await?;
         let _files = self.flushing.acquire(1).await;
         let _indexes = self.indexing.acquire(1).await;
         if !self.is_quiescent() {
@@ -127,8 +127,8 @@ impl Log {
         head: &Checkpoint,
         source: &Rc<Volume>,
     ) -> Result<(), RelocationError> {
-        copy.hurry();
-        copy.follow(self).await?;
+        copy.stop_throttling();
+        copy.catch_up(self).await?;
         copy.copy_open_indexes(self).await?;
         let live = self.free_name_in(&relocation.target).await?;
         copy.complete(self.checkpoint_after_move(), head).await?;
@@ -142,7 +142,7 @@ impl Log {
     fn checkpoint_after_move(&self) -> PartitionCheckpoint {
         let written = self.state.borrow().offsets.written();
         let now = PartitionCheckpoint::up_to(self, written);
-        // `cut_below` refers to the source's journals, so it is reset.
+        // `truncated_below` refers to the source's journals, so it is reset.
         PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
     }
 
@@ -229,8 +229,8 @@ impl Log {
         state.evicted.clear();
         state.unsynced = Unsynced::default();
         state.trimmed_segment = Some(state.active().base_offset);
-        state.leads = false;
-        state.cut_below = [0, 0];
+        state.may_exceed_journal = false;
+        state.truncated_below = [0, 0];
         state.direct.stop();
         state.moves += 1;
         for segment in state.segments.iter_mut().filter(|segment| segment.phase != Phase::Closed) {

@@ -57,9 +57,9 @@ impl Log {
             unwritten
         };
         let (volume, directory) = (self.volume(), self.directory());
-        self.room().written(unwritten);
+        self.disk_space().discarded(unwritten);
         // Deleting the files frees space. The next write shows whether the disk is still full.
-        self.room().set_full(false);
+        self.disk_space().set_full(false);
         volume.forget_files(&directory);
         // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
         volume.checkpoint_stale.set(true);

@@ -188,7 +188,7 @@ impl Log {
     fn swap_state(&self, group: &[i64], cleaned: &CleanedSegment) {
         let mut state = self.state.borrow_mut();
         let from = state.segments.partition_point(|segment| segment.base_offset < cleaned.base_offset);
-        let mut segment = Segment::found(cleaned.base_offset, cleaned.bytes);
+        let mut segment = Segment::recovered(cleaned.base_offset, cleaned.bytes);
         segment.max_timestamp = cleaned.max_timestamp;
         state.segments.splice(from..from + group.len(), [segment]);
         for base in group {

@@ -48,10 +48,10 @@ impl Log {
         let mark = Mark { base_offset: end, start: 0, sequence: 1 };
         let now = self.io.now();
         state.tail.append(batch.bytes, mark, last_offset + 1, |_| (), now);
-        state.active_mut().note(total_bytes, last_offset, max_timestamp, now);
+        state.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
         state.offsets.append(last_offset + 1);
         state.offsets.commit(last_offset + 1);
-        self.room().appended(total_bytes as u64);
+        self.disk_space().appended(total_bytes as u64);
         state.remember(batch, self.io.wall_clock_ms());
         Ok(Replayed::Appended { sealed: sealed.is_some() })
     }

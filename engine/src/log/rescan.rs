@@ -44,7 +44,8 @@ impl Log {
         // If the log could not be flushed, its last batches are only in memory, and the scan misses them.
         let written = self.state.borrow().offsets.written().offset;
         let has_producers = producers.is_some() && written == self.end();
-        let (producers, transactions) = (producers.unwrap_or_default(), Transactions::found(open, [], []));
+        let (producers, transactions) =
+            (producers.unwrap_or_default(), Transactions::recovered(open, [], []));
         let mut found = LogSeed { producers, transactions, ..LogSeed::default() };
         let known = self.aborted();
         let mut kept_end = from;
@@ -54,7 +55,7 @@ impl Log {
                 // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
                 kept_end = i64::MAX;
             }
-            found.transactions.settle(self.high_watermark());
+            found.transactions.advance_high_watermark(self.high_watermark());
             found.transactions.forget_synced(next);
         }
         let kept = known.into_iter().filter(|aborted| !(kept_end..written).contains(&aborted.last_offset));
@@ -62,7 +63,7 @@ impl Log {
         {
             let state = &mut *self.state.borrow_mut();
             if has_producers {
-                found.producers.learn(std::mem::take(&mut state.producers));
+                found.producers.merge_missing(std::mem::take(&mut state.producers));
                 (state.producers, state.transactions) = (found.producers, found.transactions);
             }
             state.transactions.replace_aborted(aborted);
@@ -158,7 +159,7 @@ impl Log {
                 probe = low + (high - low) / 2;
             }
         }
-        epochs.trim_below(self.log_start());
+        epochs.truncate_from_start(self.log_start());
         self.state.borrow_mut().epochs = epochs.with_exact_from(self.end());
         Ok(())
     }

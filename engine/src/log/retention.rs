@@ -45,7 +45,7 @@ impl Log {
     /// Applies `retention.ms` and `retention.bytes`, and expires producers that were idle for
     /// `producer.id.expiration.ms`. Returns the number of deleted segments.
     pub(crate) async fn apply_retention(self: &Rc<Self>) -> usize {
-        if self.left_out().is_some()
+        if self.unflushed_cause().is_some()
             || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
         {
             return 0;
@@ -200,7 +200,7 @@ impl Log {
             state.offsets.start_at(target);
             let log_start = state.offsets.log_start();
             self.volume().checkpoint_stale.set(true);
-            state.epochs.trim_below(log_start);
+            state.epochs.truncate_from_start(log_start);
             state.transactions.trim(log_start);
             state.below(log_start)
         };
@@ -227,11 +227,11 @@ impl Log {
             state.forget_indexes(|base| base <= last);
             state.offsets.start_at(next);
             let log_start = state.offsets.log_start();
-            state.epochs.trim_below(log_start);
+            state.epochs.truncate_from_start(log_start);
             state.transactions.trim(log_start);
             state.raise_to(LogPosition { segment: next, position: 0, offset: next });
             // Deleted segments are never synced, so a power loss can leave a hole before the next segment.
-            state.leads &= state.is_contiguous_from(state.offsets.checkpointed());
+            state.may_exceed_journal &= state.is_contiguous_from(state.offsets.checkpointed());
             self.volume().checkpoint_stale.set(true);
             self.volume().checkpoint_wanted.notify_one();
             while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {

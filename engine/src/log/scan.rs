@@ -76,7 +76,7 @@ impl SegmentScan {
     pub async fn next_batch(&mut self, end_offset: i64) -> Result<Option<BatchHeader>, IoFailure> {
         let Some(header) = self.next_header(end_offset).await? else { return Ok(None) };
         let bytes = self.at_position(header.total_bytes).await?;
-        Ok(Some(header).filter(|header| header.is_sound(bytes)))
+        Ok(Some(header).filter(|header| header.has_valid_crc(bytes)))
     }
 
     /// As [`next_batch`](Self::next_batch), without the CRC check.
@@ -102,7 +102,7 @@ impl SegmentScan {
     /// Skips to the next valid batch. No crash has left a hole in this segment, so the batches after the
     /// corruption belong to the log.
     async fn skip_damaged_range(&mut self, seed: &mut LogSeed) -> Result<bool, IoFailure> {
-        if Canary::ZeroedBlockEndsSegment.is_active() || self.rest_is_blank().await? {
+        if Canary::ZeroedBlockEndsSegment.is_active() || self.rest_is_zero().await? {
             return Ok(false);
         }
         let resume = self.position;
@@ -130,7 +130,7 @@ impl SegmentScan {
         let end_offset = header.last_offset + 1;
         let is_followed = match self.position == self.bytes {
             true => is_whole,
-            false => self.next_batch(end_offset).await?.is_some() || is_whole && self.rest_is_blank().await?,
+            false => self.next_batch(end_offset).await?.is_some() || is_whole && self.rest_is_zero().await?,
         };
         if is_followed {
             tracing::error!(
@@ -217,7 +217,7 @@ impl SegmentScan {
     }
 
     /// Whether only zeros follow.
-    pub async fn rest_is_blank(&mut self) -> Result<bool, IoFailure> {
+    pub async fn rest_is_zero(&mut self) -> Result<bool, IoFailure> {
         let resume = self.position;
         let mut blank = true;
         while blank && self.position < self.bytes {

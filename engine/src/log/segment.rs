@@ -78,7 +78,7 @@ impl Segment {
     }
 
     /// A closed segment that was loaded from disk, whose file has no preallocated space.
-    pub fn found(base_offset: i64, bytes: u64) -> Segment {
+    pub fn recovered(base_offset: i64, bytes: u64) -> Segment {
         Segment {
             base_offset,
             bytes,
@@ -118,7 +118,7 @@ impl Segment {
     }
 
     /// Records that a batch of `total` bytes was appended.
-    pub fn note(&mut self, total: usize, last_offset: i64, timestamp_ms: i64, now: Monotonic) {
+    pub fn record_append(&mut self, total: usize, last_offset: i64, timestamp_ms: i64, now: Monotonic) {
         if self.bytes == 0 {
             self.first_timestamp_ms = Some(timestamp_ms);
         }
@@ -241,7 +241,7 @@ mod tests {
         let mut segment = Segment::new(5, &options(), 0);
         let now = Monotonic(0);
         assert!(!segment.must_roll(&options(), 5000, 5, 0, now), "an empty segment takes any batch");
-        segment.note(600, 5, 1_000, now);
+        segment.record_append(600, 5, 1_000, now);
         assert!(!segment.must_roll(&options(), 400, 6, 1_100, now));
         assert!(segment.must_roll(&options(), 401, 6, 1_100, now), "size");
         assert!(segment.must_roll(&options(), 10, 6, 1_101, now), "time of the records");

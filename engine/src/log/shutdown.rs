@@ -13,7 +13,7 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(crate) async fn finish(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.left_out().map_or(Ok(()), Err)?;
+        self.unflushed_cause().map_or(Ok(()), Err)?;
         self.wait_direct().await;
         let _ = self.flush(Goal::Committed).await?;
         let (segment, bytes, is_created, is_only) = self.with_state(|state| {

@@ -1,7 +1,7 @@
 //! Spilling: frees the journal space of a log whose segments cannot be written.
 //!
 //! The batches that are in no synced segment are written to a spill file in the log directory
-//! (`journal/rest.rs`), and the log rejects appends. So the file stays complete, and no other log has to wait
+//! (`journal/spill.rs`), and the log rejects appends. So the file stays complete, and no other log has to wait
 //! for this one. Both end with the checkpoint that covers the whole log. Until then every shutdown is
 //! unclean, and the next recovery begins with the spill file.
 //!
@@ -22,11 +22,11 @@ use crate::bounds::COMMIT_BYTES_MAX;
 use crate::error::{IoFailure, ReadError};
 use crate::io::PAGE_BYTES;
 use crate::journal::commit::Entry;
-use crate::journal::rest::{RestId, RestWriter};
+use crate::journal::spill::{SpillFileId, SpillWriter};
 
 /// A log that recovery could not flush to its segments. It is offline until a later recovery succeeds.
 #[derive(Clone, Debug)]
-pub struct LeftOut {
+pub struct Unflushed {
     pub cause: IoFailure,
     /// The spill file with the records that the segments lack.
     pub file: PathBuf,
@@ -46,8 +46,8 @@ pub(super) struct Spill {
 /// An offset that no checkpoint reaches, so the log stays offline until a restart.
 const NEVER: i64 = i64::MAX;
 
-impl From<LeftOut> for Spill {
-    fn from(LeftOut { cause, file }: LeftOut) -> Spill {
+impl From<Unflushed> for Spill {
+    fn from(Unflushed { cause, file }: Unflushed) -> Spill {
         Spill { cause, until: NEVER, kept: NEVER, files: vec![file] }
     }
 }
@@ -98,18 +98,18 @@ impl Log {
     ///
     /// # Errors
     /// If the spill file cannot be written either.
-    pub(crate) async fn leave_out(
+    pub(crate) async fn spill_in_recovery(
         self: &Rc<Self>,
         cause: IoFailure,
         generation: u64,
-    ) -> Result<LeftOut, ReadError> {
+    ) -> Result<Unflushed, ReadError> {
         let missing = self.with_state(|state| state.offsets.synced().offset..state.offsets.committed());
         let file = self.create_spill_file(missing, generation).await?;
-        Ok(LeftOut { cause, file })
+        Ok(Unflushed { cause, file })
     }
 
     /// The error that keeps the log offline, if recovery could not flush it.
-    pub(crate) fn left_out(&self) -> Option<IoFailure> {
+    pub(crate) fn unflushed_cause(&self) -> Option<IoFailure> {
         let state = self.state.borrow();
         state.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
     }
@@ -120,9 +120,9 @@ impl Log {
         generation: u64,
     ) -> Result<PathBuf, ReadError> {
         let volume = self.volume();
-        let id = RestId { generation, partition: self.id, start: missing.start, end: missing.end };
+        let id = SpillFileId { generation, partition: self.id, start: missing.start, end: missing.end };
         let path = volume.dir().join(id.file_name());
-        if !volume.room.has_beside_reserve(self.state.borrow().unsynced_bytes()) {
+        if !volume.disk_space().fits_above_reserve(self.state.borrow().unsynced_bytes()) {
             return Err(
                 IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into()
             );
@@ -147,9 +147,9 @@ impl Log {
         Ok(path)
     }
 
-    async fn write_spill_file(self: &Rc<Self>, path: &Path, id: RestId) -> Result<(), ReadError> {
+    async fn write_spill_file(self: &Rc<Self>, path: &Path, id: SpillFileId) -> Result<(), ReadError> {
         let journal = self.volume().journal_id();
-        let mut writer = RestWriter::create(&self.io, path, journal, id.generation).await?;
+        let mut writer = SpillWriter::create(&self.io, path, journal, id.generation).await?;
         let mut offset = id.start;
         while offset < id.end {
             let bytes = self.unsynced_from(offset, id.end).await?;

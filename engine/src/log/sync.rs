@@ -18,7 +18,7 @@ pub(crate) struct Checkpointed {
     /// The position up to which the segments are synced.
     pub synced: LogPosition,
     /// Whether recovery scans the segments beyond `synced`.
-    pub leads: bool,
+    pub may_exceed_journal: bool,
 }
 
 impl Log {
@@ -27,7 +27,7 @@ impl Log {
     /// # Errors
     /// The first failed step. If the flush fails, nothing is synced: a rolled segment may not be trimmed yet,
     /// and recovery takes its length from the file size.
-    pub(crate) async fn settle(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+    pub(crate) async fn flush_and_sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let _ = self.flush(Goal::Committed).await?;
         self.sync().await
     }
@@ -79,7 +79,7 @@ impl Log {
     ///
     /// # Errors
     /// After a failed sync the volume is fenced.
-    pub(crate) async fn sync_behind(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+    pub(crate) async fn sync_in_background(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let content = self.content.get();
         let reached = self.sync_written().await?;
         // After a truncation the position may be of records that are gone.
@@ -99,7 +99,11 @@ impl Log {
             self.sync_names().await?;
         }
         for mark in segments {
-            if self.volume().behind.has_much(&FileKind::Log.path(&self.directory(), mark.segment)) {
+            if self
+                .volume()
+                .write_behind
+                .has_many_dirty_bytes(&FileKind::Log.path(&self.directory(), mark.segment))
+            {
                 return Ok(end.min(LogPosition::start_of(mark.segment)));
             }
             if let Err(failure) = self.sync_segment(mark).await {
@@ -134,7 +138,9 @@ impl Log {
     async fn sync_file(&self, segment: i64) -> Result<(), IoFailure> {
         let path = FileKind::Log.path(&self.directory(), segment);
         let file = self.volume().files.open(&path).await?;
-        self.synced_or_fenced(file.sync_alone().await.map_err(|error| IoFailure::new("sync", &path, error)))
+        self.synced_or_fenced(
+            file.sync_serialized().await.map_err(|error| IoFailure::new("sync", &path, error)),
+        )
     }
 
     pub(super) async fn sync_names(&self) -> Result<(), IoFailure> {
@@ -166,15 +172,18 @@ impl Log {
     }
 
     /// Records that a checkpoint with this entry is durable.
-    pub(crate) fn note_checkpointed(&self, Checkpointed { log_start, synced, leads }: Checkpointed) {
+    pub(crate) fn note_checkpointed(
+        &self,
+        Checkpointed { log_start, synced, may_exceed_journal }: Checkpointed,
+    ) {
         let mut state = self.state.borrow_mut();
         state.offsets.checkpoint(log_start, synced);
-        state.leads = leads && state.is_contiguous_from(synced);
+        state.may_exceed_journal = may_exceed_journal && state.is_contiguous_from(synced);
     }
 
-    /// Clears `leads` while a checkpoint without that flag is written, because it supersedes the earlier one.
-    pub(crate) fn clear_leads(&self) {
-        self.state.borrow_mut().leads = false;
+    /// Clears `may_exceed_journal` while a checkpoint without that flag is written, because it supersedes the earlier one.
+    pub(crate) fn clear_may_exceed_journal(&self) {
+        self.state.borrow_mut().may_exceed_journal = false;
     }
 
     /// Before a segment file is created, syncs the previous segment's directory entry, and its growth if it

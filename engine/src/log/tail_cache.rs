@@ -59,7 +59,7 @@ impl TailCache {
 
     /// Creates the cache for recovery. The chunk size is fixed so that one open chunk for each of `logs`
     /// takes half of the memory. The other half is for chunks that are being flushed.
-    pub fn shared_by(logs: usize, bytes_max: usize) -> Rc<TailCache> {
+    pub fn for_recovery(logs: usize, bytes_max: usize) -> Rc<TailCache> {
         let share = (bytes_max / 2 / logs.max(1)).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
         TailCache::with_chunks_of(Some(1 << share.ilog2()), bytes_max, usize::MAX, 1)
     }

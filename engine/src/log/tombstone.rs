@@ -19,7 +19,7 @@ impl Log {
     /// # Errors
     /// If the log directory cannot be synced.
     pub(crate) async fn leave_tombstone(&self) -> Result<(), IoFailure> {
-        let has_had_no_record = self.with_state(|it| it.end() == 0 && it.cut_below == [0, 0]);
+        let has_had_no_record = self.with_state(|it| it.end() == 0 && it.truncated_below == [0, 0]);
         if has_had_no_record || Canary::RemovalNotRecorded.is_active() {
             return Ok(());
         }

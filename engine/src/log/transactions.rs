@@ -54,7 +54,7 @@ pub struct Transactions {
 impl Transactions {
     /// Builds the recovered state. `stored` are the aborted transactions from index files, and `noted` those
     /// from a checkpoint.
-    pub fn found(
+    pub fn recovered(
         open: impl IntoIterator<Item = OpenTransaction>,
         stored: impl IntoIterator<Item = AbortedTransaction>,
         noted: impl IntoIterator<Item = AbortedTransaction>,
@@ -96,7 +96,7 @@ impl Transactions {
     }
 
     /// Makes the transactions stable whose markers are below `high_watermark`.
-    pub fn settle(&mut self, high_watermark: i64) {
+    pub fn advance_high_watermark(&mut self, high_watermark: i64) {
         while let Some(ended) = self.ended.get(self.settled).filter(|e| e.marker_offset < high_watermark) {
             self.unstable.remove(&ended.transaction.first_offset);
             self.settled += 1;
@@ -140,11 +140,11 @@ impl Transactions {
     }
 
     /// Rolls the state back to when the log ended at `end`, for a truncation or a replay.
-    pub fn cut(&mut self, end: i64) {
+    pub fn truncate_to(&mut self, end: i64) {
         let open = self.open_at(end);
         self.aborted.retain(|aborted| aborted.transaction.last_offset < end);
         let aborted = std::mem::take(&mut self.aborted);
-        *self = Transactions { aborted, ..Transactions::found(open, [], []) };
+        *self = Transactions { aborted, ..Transactions::recovered(open, [], []) };
     }
 
     /// Discards the aborted transactions that ended below `log_start`.
@@ -175,14 +175,14 @@ impl Transactions {
     }
 
     /// Records that the aborted transactions with markers in `offsets` are written to a transaction index.
-    pub fn note_stored(&mut self, offsets: &Range<i64>) {
+    pub fn mark_indexed(&mut self, offsets: &Range<i64>) {
         for aborted in &mut self.aborted {
             aborted.is_stored |= offsets.contains(&aborted.transaction.last_offset);
         }
     }
 
     /// The aborted transactions below `end` that are in no transaction index, so that a checkpoint must store them.
-    pub fn unstored(&self, end: i64) -> Vec<AbortedTransaction> {
+    pub fn unindexed(&self, end: i64) -> Vec<AbortedTransaction> {
         let unstored = self.aborted.iter().filter(|aborted| !aborted.is_stored);
         unstored.map(|aborted| aborted.transaction).filter(|aborted| aborted.last_offset < end).collect()
     }
@@ -205,7 +205,7 @@ impl Transactions {
     /// Replaces the aborted transactions, and marks them as not written to an index. Of two with the same
     /// marker, the first is kept.
     pub(super) fn replace_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTransaction>) {
-        self.aborted = Transactions::found([], [], aborted).aborted;
+        self.aborted = Transactions::recovered([], [], aborted).aborted;
     }
 
     /// Discards aborted transactions whose records and markers compaction has removed. `markers` are their
@@ -231,9 +231,9 @@ mod tests {
         log.begin(1, 30);
         assert_eq!(log.first_unstable(), Some(10));
         log.end(1, 40, true);
-        log.settle(40);
+        log.advance_high_watermark(40);
         assert_eq!(log.first_unstable(), Some(10), "its marker is not committed");
-        log.settle(41);
+        log.advance_high_watermark(41);
         assert_eq!(log.first_unstable(), Some(20));
         log.end(3, 50, false);
         assert_eq!(log.aborted_in(0..100), [], "a marker without records");
@@ -270,19 +270,19 @@ mod tests {
         log.begin(1, 10);
         log.begin(2, 15);
         log.end(1, 20, false);
-        log.settle(100);
+        log.advance_high_watermark(100);
         assert_eq!(log.open_at(12), [open(1, 10)]);
         assert_eq!(log.open_at(20), [open(1, 10), open(2, 15)]);
         assert_eq!(log.open_at(21), [open(2, 15)]);
-        assert_eq!((log.unstored(20), log.unstored(21).len()), (vec![], 1));
+        assert_eq!((log.unindexed(20), log.unindexed(21).len()), (vec![], 1));
         let mut cut = log.clone();
-        cut.cut(20);
+        cut.truncate_to(20);
         assert_eq!((cut.open_at(20), cut.aborted_in(0..100)), (log.open_at(20), vec![]));
         cut.end(1, 20, false);
         assert_eq!(cut.aborted_in(0..100), log.aborted_in(0..100), "told again it is the same");
         log.forget_synced(21);
         assert_eq!(log.open_at(12), []);
-        log.note_stored(&(0..21));
-        assert_eq!(log.unstored(21), []);
+        log.mark_indexed(&(0..21));
+        assert_eq!(log.unindexed(21), []);
     }
 }

@@ -31,7 +31,7 @@ impl Log {
     ///
     /// # Errors
     /// If the log is offline or its directory fails. It then rejects appends until a restart.
-    pub async fn cut(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
+    pub async fn truncate_to(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
         let permit = self.quiesce().await?;
         if end >= self.end() {
             self.forget_empty_epoch();
@@ -39,7 +39,7 @@ impl Log {
         }
         if end < self.log_start() {
             drop(permit);
-            self.begin_at(end).await?;
+            self.truncate_fully_and_start_at(end).await?;
             return Ok(end);
         }
         let at = self.position_of(end).await.map_err(append_error)?;
@@ -59,8 +59,8 @@ impl Log {
     /// Truncates the log fully and starts it at `offset`, because the leader has none of its records.
     ///
     /// # Errors
-    /// As [`cut`](Self::cut).
-    pub async fn begin_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
+    /// As [`truncate_to`](Self::truncate_to).
+    pub async fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
         let permit = self.quiesce().await?;
         tracing::info!(
             "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
@@ -75,7 +75,7 @@ impl Log {
 
     /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
     pub(crate) fn ignore_commits_below(&self, sequences: [u64; 2]) {
-        self.state.borrow_mut().cut_below = sequences;
+        self.state.borrow_mut().truncated_below = sequences;
     }
 
     /// Takes the append lock, and flushes and syncs all appended data.
@@ -90,7 +90,7 @@ impl Log {
             self.check_appendable()?;
             self.wait_committed(self.end() - 1).await?;
             self.wait_direct().await;
-            let reached = self.settle().await?;
+            let reached = self.flush_and_sync().await?;
             self.note_synced(reached);
             if reached.offset == self.end() {
                 return Ok(permit);
@@ -162,7 +162,7 @@ impl Log {
         let state = &mut *guard;
         while self.drop_front(state) {}
         for journal in volume.journals() {
-            state.cut_below[journal.lane().index()] = journal.committed_sequence() + 1;
+            state.truncated_below[journal.lane().index()] = journal.committed_sequence() + 1;
         }
         let gone = match rebuilt {
             Some(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
@@ -262,7 +262,7 @@ impl LogState {
             active.started.get_or_insert(now);
         }
         self.offsets.truncate_to(at);
-        self.epochs.trim_above(at.offset);
+        self.epochs.truncate_from_end(at.offset);
         self.truncate_producers(at.offset, rebuilt);
         self.finish_truncation(at, gone)
     }
@@ -286,7 +286,7 @@ impl LogState {
         self.evicted.clear();
         self.carry = None;
         self.direct = Direct::default();
-        self.leads = false;
+        self.may_exceed_journal = false;
         self.is_truncating = true;
         self.identity.forget_batches();
         self.cleaned = self.cleaned.min(at.offset);

@@ -1,8 +1,8 @@
 //! The first step of a transactional append (KIP-890): decides whether the coordinator must verify the
 //! partition before the batch may start a transaction in it.
 
-use super::producer::ProducerClaim;
-use super::{Log, TransactionPass};
+use super::producer::ProducerSequence;
+use super::{Log, VerificationGuard};
 use crate::error::Rejection;
 
 impl Log {
@@ -15,10 +15,10 @@ impl Log {
     /// If the log has seen a newer epoch of the producer.
     pub fn begin_verification(
         &self,
-        claim: &ProducerClaim,
+        claim: &ProducerSequence,
         bumps_epoch: bool,
-    ) -> Result<Option<TransactionPass>, Rejection> {
-        let ProducerClaim { producer_id, epoch, .. } = *claim;
+    ) -> Result<Option<VerificationGuard>, Rejection> {
+        let ProducerSequence { producer_id, epoch, .. } = *claim;
         let mut state = self.state.borrow_mut();
         state.producers.check_epochs(producer_id, epoch, None)?;
         let is_open = state.transactions.of_producer(producer_id).is_some();
@@ -31,6 +31,6 @@ impl Log {
             state.producers.note_verification(claim, bumps_epoch, self.io.wall_clock_ms());
         }
         let last_marker = (!bumps_epoch).then(|| state.producers.last_marker(producer_id));
-        Ok(Some(TransactionPass { last_marker }))
+        Ok(Some(VerificationGuard { last_marker }))
     }
 }

@@ -23,7 +23,7 @@ impl Log {
         self.wait_for_replacement().await;
         self.wait_committed(self.end() - 1).await?;
         self.wait_direct().await;
-        self.note_synced(self.settle().await?);
+        self.note_synced(self.flush_and_sync().await?);
         self.roll_to(base_offset).await?;
         // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
         // before the next commit.
@@ -58,7 +58,7 @@ impl Log {
     }
 
     async fn checkpoint_end(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.note_synced(self.settle().await?);
+        self.note_synced(self.flush_and_sync().await?);
         self.volume().try_checkpointed().await
     }
 }

@@ -180,10 +180,15 @@ impl<'a> SegmentWindow<'a> {
                 self.pieces(range.clone()).map(|(chunk, within)| chunk.take_disk_bytes(within.len()));
             cold.count_fetched((range.end - range.start) as usize, from_disk.sum());
         }
-        let is_recent =
-            |chunk: &ColdChunk| chunk.copied().is_some_and(|at| io.recent().since(at) < SPAN_EXPIRY_INTERVAL);
+        let is_recent = |chunk: &ColdChunk| {
+            chunk.copied().is_some_and(|at| io.cached_now().since(at) < SPAN_EXPIRY_INTERVAL)
+        };
         if !self.validated.is_empty() && self.chunks.iter().all(is_recent) {
-            cold.trusted.add(self.segment.source().key(), std::mem::take(&mut self.validated), io.recent());
+            cold.trusted.add(
+                self.segment.source().key(),
+                std::mem::take(&mut self.validated),
+                io.cached_now(),
+            );
         }
         self.pieces(range).map(|(chunk, within)| chunk.bytes.slice(within)).collect()
     }

@@ -29,7 +29,7 @@ struct OpenFile {
     id: FileId,
     /// The alignment at which a short read or write is resumed: a page for direct I/O, otherwise a byte.
     unit: usize,
-    /// Serializes the calls of [`File::sync_alone`].
+    /// Serializes the calls of [`File::sync_serialized`].
     syncing: OnceCell<Semaphore>,
 }
 
@@ -247,7 +247,7 @@ impl File {
     /// Like [`sync`](Self::sync), but serialized with other calls of this method. The kernel reports a
     /// failure to only one of several overlapping syncs, so another could otherwise succeed before that
     /// failure is known.
-    pub(crate) async fn sync_alone(&self) -> io::Result<()> {
+    pub(crate) async fn sync_serialized(&self) -> io::Result<()> {
         let _one = self.open.syncing.get_or_init(|| Semaphore::new(1)).acquire(1).await;
         self.sync().await
     }

@@ -79,12 +79,12 @@ pub struct MeshEnd<C> {
 
 impl<C: 'static> MeshEnd<C> {
     /// Creates the endpoints of a mesh of `shards` shards, in shard order.
-    pub fn wire(shards: u16) -> Vec<MeshEnd<C>> {
-        MeshEnd::wire_bounded(shards, MESH_CALLS_PER_PAIR_MAX)
+    pub fn for_shards(shards: u16) -> Vec<MeshEnd<C>> {
+        MeshEnd::for_shards_bounded(shards, MESH_CALLS_PER_PAIR_MAX)
     }
 
-    /// Like [`MeshEnd::wire`], with `calls_per_pair` calls in flight from one shard to another.
-    pub fn wire_bounded(shards: u16, calls_per_pair: usize) -> Vec<MeshEnd<C>> {
+    /// Like [`MeshEnd::for_shards`], with `calls_per_pair` calls in flight from one shard to another.
+    pub fn for_shards_bounded(shards: u16, calls_per_pair: usize) -> Vec<MeshEnd<C>> {
         Mailbox::wire(shards).into_iter().map(|mailbox| MeshEnd { mailbox, calls_per_pair }).collect()
     }
 
@@ -369,7 +369,7 @@ mod tests {
     fn two_shards_with_tiny_queues_call_each_other_without_a_deadlock() {
         let calls: u64 = std::env::var("THALWEG_MESH_CALLS").map_or(20_000, |calls| calls.parse().unwrap());
         let stopped = Arc::new(AtomicBool::new(false));
-        let threads: Vec<_> = MeshEnd::wire_bounded(2, 2)
+        let threads: Vec<_> = MeshEnd::for_shards_bounded(2, 2)
             .into_iter()
             .map(|end| {
                 let stopped = Arc::clone(&stopped);
@@ -383,7 +383,7 @@ mod tests {
 
     /// Two shards on this thread, which the test steps manually.
     fn pair() -> (Io, Mesh<Counter>, Io, Mesh<Counter>) {
-        let mut ends = MeshEnd::wire_bounded(2, 1).into_iter().map(|end| {
+        let mut ends = MeshEnd::for_shards_bounded(2, 1).into_iter().map(|end| {
             let io = reactor();
             let context = Rc::new(Counter { me: end.me(), served: Cell::new(0) });
             let mesh = end.attach(&io, context);
@@ -459,7 +459,7 @@ mod tests {
     #[test]
     fn a_call_to_a_shard_that_never_starts_fails() {
         let io = reactor();
-        let mesh = MeshEnd::wire(2).remove(0).attach(&io, Rc::new(()));
+        let mesh = MeshEnd::for_shards(2).remove(0).attach(&io, Rc::new(()));
         assert_eq!(io.block_on(mesh.call(ShardId(1), |_| async {})).unwrap(), Err(ShardGone));
         io.shutdown();
     }
@@ -475,7 +475,7 @@ mod tests {
     #[test]
     fn credits_are_allocated_only_for_shards_that_are_called() {
         let io = reactor();
-        let mesh = MeshEnd::wire(64).remove(0).attach(&io, Rc::new(()));
+        let mesh = MeshEnd::for_shards(64).remove(0).attach(&io, Rc::new(()));
         assert_eq!(io.block_on(mesh.call(ShardId(9), |_| async {})).unwrap(), Err(ShardGone));
         assert_eq!(mesh.0.targets.iter().filter(|target| target.credits.get().is_some()).count(), 1);
         io.shutdown();

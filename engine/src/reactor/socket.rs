@@ -174,7 +174,7 @@ impl Socket {
     ///
     /// # Errors
     /// As the driver's method. The connection stays usable in any case.
-    pub fn offer_tls(&self) -> io::Result<()> {
+    pub fn prepare_kernel_tls(&self) -> io::Result<()> {
         self.io.driver().offer_tls(self.id())
     }
 
@@ -183,7 +183,7 @@ impl Socket {
     ///
     /// # Errors
     /// As the driver's method. The connection is unusable afterwards.
-    pub fn encrypt(&mut self, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
+    pub fn enable_kernel_tls(&mut self, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
         self.io.driver().encrypt(self.id(), sends, receives)?;
         self.record = Some(RecordType::DATA);
         Ok(())
@@ -193,7 +193,7 @@ impl Socket {
     ///
     /// # Errors
     /// As recvmsg(2).
-    pub fn take_record(&self) -> io::Result<(RecordType, Vec<u8>)> {
+    pub fn read_tls_control_record(&self) -> io::Result<(RecordType, Vec<u8>)> {
         self.io.driver().take_record(self.id())
     }
 

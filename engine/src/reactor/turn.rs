@@ -280,7 +280,7 @@ impl Io {
     /// The most recent clock reading on this shard, which is no older than the start of the running task's
     /// poll. It is for timeouts, where that precision is enough and reading the clock for each request would
     /// cost too much.
-    pub fn recent(&self) -> Monotonic {
+    pub fn cached_now(&self) -> Monotonic {
         self.0.last_now.get()
     }
 

@@ -65,7 +65,7 @@ impl Directory {
         let start = LogPosition { segment: last.base_offset, position: 0, offset: last.base_offset };
         let stored_epochs = seed.epochs.clone();
         // The scan adds the last segment's epochs again.
-        seed.epochs.trim_above(start.offset);
+        seed.epochs.truncate_from_end(start.offset);
         let trailing = if marked { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
         self.scan_from(seed, on_disk, start, trailing).await?;
         if !marked {
@@ -91,7 +91,8 @@ impl Directory {
     /// the log clamps it to the log's start and end.
     pub(super) async fn take_kafkas_high_watermark(&self, seed: &mut LogSeed) -> Result<(), IoFailure> {
         let without = "High watermarks start at the log start offset";
-        seed.told = self.stored_offset(seed, HIGH_WATERMARK_FILE_NAME, without).await?.or(seed.told);
+        seed.told =
+            self.stored_offset(seed, HIGH_WATERMARK_FILE_NAME, without).await?.or(seed.high_watermark());
         Ok(())
     }
 
@@ -163,7 +164,7 @@ impl Directory {
             on_disk.iter().copied().filter(|segment| segment.base_offset < from.segment).collect();
         seed.end_offset = from.offset;
         seed.active_base = from.segment;
-        seed.transactions.cut(from.offset);
+        seed.transactions.truncate_to(from.offset);
         let is_kafkas = matches!(trailing, TrailingBytes::Kafkas | TrailingBytes::Nothing);
         let mut is_closed = false;
         for segment in on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {
@@ -194,7 +195,7 @@ impl Directory {
                 scan.run(seed).await?;
             }
             self.anchors.borrow_mut().extend(seed.id.zip(scan.last.map(|last| (segment.base_offset, last))));
-            let is_explained = scan.position == segment.bytes || scan.rest_is_blank().await?;
+            let is_explained = scan.position == segment.bytes || scan.rest_is_zero().await?;
             let is_last = on_disk.last() == Some(segment);
             if is_kafkas && !is_explained && !is_last {
                 tracing::error!(
@@ -239,7 +240,7 @@ impl Directory {
     /// Whether a segment has nothing but zeros.
     pub(super) async fn is_blank(&self, directory: &Path, segment: &SegmentSeed) -> Result<bool, IoFailure> {
         let path = FileKind::Log.path(directory, segment.base_offset);
-        SegmentScan::open_at(&self.io, &path, segment.bytes).await?.rest_is_blank().await
+        SegmentScan::open_at(&self.io, &path, segment.bytes).await?.rest_is_zero().await
     }
 
     /// Whether a segment was trimmed, which happens once it is complete. An untrimmed segment is a whole

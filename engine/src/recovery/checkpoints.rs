@@ -28,7 +28,7 @@ pub(super) struct Stored {
 impl Stored {
     /// An entry without an identity: from a checkpoint before version 8, or of a partition that has just been moved.
     pub fn without_identity(checkpoint: PartitionCheckpoint) -> Stored {
-        let is_truncating = checkpoint.cut_below != [0, 0];
+        let is_truncating = checkpoint.truncated_below() != [0, 0];
         Stored { checkpoint, identity: LogIdentity { is_truncating, ..LogIdentity::default() } }
     }
 
@@ -140,13 +140,16 @@ impl Checkpoints {
     fn add_from_base(&mut self, base: Stored, shards: u16) {
         match self.partitions.entry(base.id) {
             Entry::Vacant(free) => {
-                self.superseded.extend(self.needed.contains_key(&base.id.home(shards)).then_some(base.id));
+                self.superseded
+                    .extend(self.needed.contains_key(&base.id.owning_shard(shards)).then_some(base.id));
                 free.insert(base);
             }
             // A running checkpoint has an anchor only if the log was flushed in that run, so fall back to the base's.
             Entry::Occupied(running) => {
                 let running = running.into_mut();
-                if (running.synced, running.moves, running.cut_below) == (base.synced, base.moves, [0, 0]) {
+                if (running.synced, running.moves, running.truncated_below())
+                    == (base.synced, base.moves, [0, 0])
+                {
                     running.identity.anchor = running.identity.anchor.or(base.identity.anchor);
                 }
             }
@@ -183,7 +186,7 @@ impl Checkpoints {
 
     /// Whether the checkpoint that would have this partition is damaged, missing or outdated.
     pub fn is_distrusted(&self, id: PartitionId) -> bool {
-        let is_damaged = |base: &Checkpoint| self.damaged.contains(&id.home(base.shards));
+        let is_damaged = |base: &Checkpoint| self.damaged.contains(&id.owning_shard(base.shards));
         self.base_damaged || self.base.as_ref().map_or(!self.damaged.is_empty(), is_damaged)
     }
 

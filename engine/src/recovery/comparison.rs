@@ -124,7 +124,7 @@ struct Walk {
 
 impl Claim {
     pub fn new(stored: &Stored, batches: Batches, trust: Trust) -> Claim {
-        let (synced, log_start, leads) = (stored.synced, stored.log_start, stored.leads);
+        let (synced, log_start, leads) = (stored.synced, stored.log_start, stored.may_exceed_journal());
         Claim { synced, log_start, leads, identity: stored.identity, batches, trust }
     }
 }
@@ -259,7 +259,7 @@ impl Segments {
         // Thalweg writes whole pages, so a copy of a segment that was being written may end with a part of a batch.
         let is_cut_short =
             segment.bytes < synced.position && !segment.bytes.is_multiple_of(PAGE_BYTES as u64);
-        Ok(match (is_written, is_cut_short && !scan.rest_is_blank().await?) {
+        Ok(match (is_written, is_cut_short && !scan.rest_is_zero().await?) {
             // The data is corrupt but belongs to this log. Reads will report the corruption.
             (true, _) => Fit::Exact,
             (_, true) => Fit::Truncated { segment: segment.base_offset, bytes: segment.bytes },

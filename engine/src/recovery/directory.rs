@@ -31,10 +31,10 @@ use crate::handover::{GUARD_NAME, Handover, METADATA_LOG_NAME, PLAIN_GUARD_NAME}
 use crate::id::{PartitionId, TopicPartition};
 use crate::io::DirEntry;
 use crate::journal::JournalFileId;
-use crate::journal::rest::RestId;
+use crate::journal::spill::SpillFileId;
 use crate::log::{
-    Anchor, ColdCache, FileKind, LeftOut, Log, LogPosition, LogSeed, Producers, SegmentSeed, TailCache,
-    Transactions,
+    Anchor, ColdCache, FileKind, Log, LogPosition, LogSeed, Producers, SegmentSeed, TailCache, Transactions,
+    Unflushed,
 };
 use crate::reactor::Io;
 use crate::sidecar::{ACCEPT_LOSS_NAME, Expected, HeldId, Rewound, Tombstone};
@@ -101,7 +101,7 @@ pub(super) struct Directory {
     /// The offline partitions whose evidence is already saved, usually by an earlier recovery.
     pub refused_before: HashSet<PartitionId>,
     /// Partitions whose segments cannot be written.
-    pub left_out: HashMap<PartitionId, LeftOut>,
+    pub left_out: HashMap<PartitionId, Unflushed>,
     pub stale_names: Vec<String>,
     /// The segments that each partition's directory had at startup.
     pub found: HashMap<PartitionId, Vec<SegmentSeed>>,
@@ -176,7 +176,7 @@ impl Directory {
         let cold = ColdCache::new(io, 16 << 20, crate::bounds::RECOVERY_READS_MAX, None);
         let partitions = entries.iter().filter(|entry| entry.is_dir).count();
         let memory_bytes = usize::try_from(options.memory_bytes_max).unwrap_or(usize::MAX);
-        let tails = TailCache::shared_by(partitions, memory_bytes);
+        let tails = TailCache::for_recovery(partitions, memory_bytes);
         let mut directory = Directory {
             io: io.clone(),
             path: path.to_path_buf(),
@@ -209,7 +209,11 @@ impl Directory {
             anchors: RefCell::default(),
             ignored_kafka_offsets: HashSet::new(),
             torn_journals: Vec::new(),
-            spill_files: entries.iter().filter(|it| RestId::parse(&it.name).is_some()).cloned().collect(),
+            spill_files: entries
+                .iter()
+                .filter(|it| SpillFileId::parse(&it.name).is_some())
+                .cloned()
+                .collect(),
             volume: Volume::for_recovery(io, seed),
             logs: HashMap::new(),
             refused: HashMap::new(),
@@ -252,7 +256,7 @@ impl Directory {
     }
 
     /// The spill files of this generation, whose records the journals may no longer have.
-    pub fn spills(&self) -> Vec<RestId> {
+    pub fn spills(&self) -> Vec<SpillFileId> {
         spill_files_of(&self.spill_files, self.generation)
     }
 
@@ -386,7 +390,8 @@ impl Directory {
         let mut broken = Vec::new();
         // In a log without `durability=disk`, a power loss explains the gap.
         let may_have_hole = |id| {
-            self.may_have_holes() && self.checkpoints.partitions.get(id).is_some_and(|stored| stored.leads)
+            self.may_have_holes()
+                && self.checkpoints.partitions.get(id).is_some_and(|stored| stored.may_exceed_journal())
         };
         for (id, log) in
             self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id) && !may_have_hole(*id))
@@ -410,7 +415,7 @@ impl Directory {
 
     pub(super) fn open(&mut self, mut seed: LogSeed) {
         // The transaction indexes may have entries beyond the log end that is recovered so far.
-        seed.transactions.cut(seed.end_offset);
+        seed.transactions.truncate_to(seed.end_offset);
         let Some(id) = seed.id else { return };
         if let Some(corruption) = &seed.corruption {
             self.refused.insert(id, corruption.clone());
@@ -433,15 +438,15 @@ impl Directory {
         seed.end_offset = synced.offset;
         seed.active_base = synced.segment;
         seed.cleaned = stored.cleaned;
-        seed.told = stored.told;
+        seed.told = stored.high_watermark();
         seed.moves = stored.moves;
         seed.epochs = stored.epochs.clone();
-        seed.epochs.trim_above(synced.offset);
+        seed.epochs.truncate_from_end(synced.offset);
         seed.producers = stored.producers();
-        seed.producers.trim_above(synced.offset);
+        seed.producers.truncate_to(synced.offset);
         let indexed = seed.transactions.markers_in(i64::MIN..synced.offset);
         seed.transactions =
-            Transactions::found(stored.open.iter().copied(), indexed, stored.aborted.iter().copied());
+            Transactions::recovered(stored.open.iter().copied(), indexed, stored.aborted.iter().copied());
         let checksum = stored.identity.aborted_checksum;
         self.derived.note_checkpoint(seed, stored.log_start, checksum, self.checkpoints.clean);
         // Segments entirely below the log start offset count as deleted, even if their files still exist.
@@ -490,7 +495,7 @@ fn stale_names(entries: &[DirEntry]) -> Vec<String> {
             || Tombstone::parse(name).is_some()
             || ([checkpoint::BASE_NAME, HeldId::PREFIX].iter().any(|it| name.starts_with(it))
                 && name.ends_with(".tmp"))
-            || (name.starts_with(RestId::PREFIX)
+            || (name.starts_with(SpillFileId::PREFIX)
                 && !name.ends_with(REFUSED_SUFFIX)
                 && !name.ends_with(STALE_SUFFIX))
             || KAFKAS_CHECKPOINTS.contains(&name)

@@ -22,8 +22,8 @@ use crate::id::PartitionId;
 use crate::journal::Lane;
 use crate::journal::commit::{Entry, check_payload};
 use crate::journal::held::{HeldFile, HeldId, HeldWriter};
-use crate::journal::rest::RestReader;
 use crate::journal::scan::OpenedCommit;
+use crate::journal::spill::SpillReader;
 use crate::log::{Log, Replayed};
 use crate::reactor::Io;
 
@@ -210,7 +210,7 @@ impl Directory {
             let Some(writer) = writers.get_mut(&spill.partition) else { continue };
             let floor = self.survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
             let mut reader =
-                RestReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
+                SpillReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
             loop {
                 let part = match reader.next().await {
                     Ok(Some(part)) => part,
@@ -239,7 +239,7 @@ impl Directory {
         ScannedJournal { shard, lane, scan }: &ScannedJournal,
         writers: &mut BTreeMap<PartitionId, HeldWriter>,
     ) -> Result<(), IoFailure> {
-        let mut commits = scan.sound_from(&self.io, self.needed(*shard, *lane));
+        let mut commits = scan.valid_from(&self.io, self.needed(*shard, *lane));
         while let Some((found, bytes)) = commits.next().await? {
             let opened = OpenedCommit::decode(&found.header, &bytes).map(|opened| opened.entries);
             for (entry, range) in opened.unwrap_or_default() {

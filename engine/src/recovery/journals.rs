@@ -96,11 +96,11 @@ impl Directory {
         // With a corrupt checkpoint, the first needed commit is unknown, and earlier ones may have been overwritten.
         let is_start_known = stored.is_some() || !self.distrusted();
         let needed = stored.unwrap_or(1);
-        let attested = scan.attested();
+        let attested = scan.durable_sequence();
         let mut expected = needed.max(1);
         let mut last: Option<&FoundCommit> = None;
         let io = self.io.clone();
-        let mut commits = scan.sound_from(&io, needed);
+        let mut commits = scan.valid_from(&io, needed);
         while let Some((found, bytes)) = commits.next().await? {
             let sequence = found.header.id.sequence;
             let is_reused = match lane {
@@ -283,13 +283,13 @@ impl Directory {
         last: Option<&FoundCommit>,
     ) -> Result<(), StartError> {
         if lane == Lane::Cached {
-            if scan.damaged_behind(expected, last).next().is_some() || scan.ruin_behind(last).is_some() {
+            if scan.damaged_after(expected, last).next().is_some() || scan.remnant_after(last).is_some() {
                 self.keep_cached_journal(scan);
             }
             return Ok(());
         }
         let mut kept = false;
-        for (found, damage) in scan.damaged_behind(expected, last) {
+        for (found, damage) in scan.damaged_after(expected, last) {
             let bytes = scan.bytes_of(found).await?;
             self.save_torn(scan, found, &bytes, damage).await?;
             kept = true;
@@ -297,8 +297,8 @@ impl Directory {
         if kept {
             return Ok(());
         }
-        let Some((path, position)) = scan.ruin_behind(last) else { return Ok(()) };
-        let bytes = scan.bytes_of_ruin(path, position).await?;
+        let Some((path, position)) = scan.remnant_after(last) else { return Ok(()) };
+        let bytes = scan.bytes_of_remnant(path, position).await?;
         let name = format!("byte-{position}");
         Ok(self.keep_torn(path, position, &name, &bytes, "the commit header is damaged").await?)
     }
@@ -314,7 +314,7 @@ impl Directory {
             self.path.display()
         );
         let homed: Vec<PartitionId> =
-            self.logs.keys().copied().filter(|id| id.home(self.shards) == shard).collect();
+            self.logs.keys().copied().filter(|id| id.owning_shard(self.shards) == shard).collect();
         for id in homed {
             self.refuse(id, damage.clone());
         }

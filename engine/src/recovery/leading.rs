@@ -93,7 +93,7 @@ impl Directory {
                 continue;
             }
             let mut scan = SegmentScan::open(&self.io, &seed, &found, end.bytes).await?;
-            if !scan.rest_is_blank().await? {
+            if !scan.rest_is_zero().await? {
                 scan.save_torn(&self.io).await?;
                 self.truncations.push(Truncation { partition: id, segment: end });
             }

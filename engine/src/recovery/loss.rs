@@ -54,8 +54,11 @@ impl Directory {
             );
         }
         // Mark replicas as rewound: a restored directory may be an older copy, which no later checkpoint would reveal.
-        let replicas: Vec<_> =
-            missing.iter().filter(|stored| stored.told.is_some()).map(|stored| stored.id).collect();
+        let replicas: Vec<_> = missing
+            .iter()
+            .filter(|stored| stored.high_watermark().is_some())
+            .map(|stored| stored.id)
+            .collect();
         self.has_rewound |= !missing.is_empty();
         self.note_rewound(&replicas).await
     }

@@ -100,6 +100,11 @@ impl RecoveryReport {
         let what = self.failed_dirs.iter().map(what).collect::<Vec<_>>().join("; ");
         Err(StartError::Unsupported(format!("all log directories have failed: {what}")))
     }
+
+    /// Returns [`refused`](Self::refused), a field that keeps its released name.
+    pub fn offline_partitions(&self) -> &[(TopicPartition, Corruption)] {
+        &self.refused
+    }
 }
 
 /// The result of recovery: plain data for the shards to start from.

@@ -100,7 +100,8 @@ impl Directory {
 
     /// The bounds below which journal entries are obsolete, for both present and missing partitions.
     pub(super) fn floors(&self) -> HashMap<PartitionId, Floor> {
-        let floor = |stored: &Stored| Floor { offset: stored.synced.offset, sequences: stored.cut_below };
+        let floor =
+            |stored: &Stored| Floor { offset: stored.synced.offset, sequences: stored.truncated_below() };
         let mut floors: HashMap<_, _> =
             self.checkpoints.partitions.iter().map(|(id, it)| (*id, floor(it))).collect();
         for tombstone in self.tombstones.iter().filter(|tombstone| tombstone.generation == self.generation) {
@@ -141,11 +142,11 @@ impl Directory {
         let aborted = self.aborted_transactions(id, &partition.path, &partition.files).await?;
         self.last_indexed_aborts
             .extend(aborted.iter().map(|one| one.last_offset).max().map(|last| (id, last)));
-        seed.transactions = Transactions::found([], aborted, []);
+        seed.transactions = Transactions::recovered([], aborted, []);
         tracing::debug!(
             "{}: {:?}, {:?}",
             partition.path.display(),
-            plan.stored.as_ref().map(|it| (it.synced, it.leads, it.log_start, it.identity)),
+            plan.stored.as_ref().map(|it| (it.synced, it.may_exceed_journal(), it.log_start, it.identity)),
             plan.comparison
         );
         self.seed(&mut seed, &partition, &plan).await?;
@@ -254,8 +255,8 @@ impl Directory {
         }
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
-        if is_ahead || stored.leads {
-            let trailing = match stored.leads {
+        if is_ahead || stored.may_exceed_journal() {
+            let trailing = match stored.may_exceed_journal() {
                 true if !self.has_later_run() || plan.is_held && !self.has_kafka_run => {
                     TrailingBytes::Leading
                 }
@@ -264,7 +265,7 @@ impl Directory {
             };
             self.scan_past_checkpoint(seed, stored, from_first_kept(seed, on_disk, stored), trailing).await?;
         }
-        if stored.cut_below != [0, 0] {
+        if stored.truncated_below() != [0, 0] {
             self.truncated.insert(stored.id);
             // The last segment may still have truncated data.
             self.leading.push(stored.id);
@@ -370,7 +371,7 @@ fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> 
     let is_unexplained =
         plan.comparison.as_ref().is_some_and(|comparison| !comparison.unexplained.is_empty());
     let is_journaled = stored.log_start < first && plan.journal_start == Some(stored.synced.offset);
-    if stored.leads && first > stored.synced.segment && is_unexplained && !is_journaled {
+    if stored.may_exceed_journal() && first > stored.synced.segment && is_unexplained && !is_journaled {
         let checkpoint = &mut stored.checkpoint;
         checkpoint.synced = LogPosition::start_of(first);
         // The deleted segments may have ended these transactions, or held later batches of these producers.

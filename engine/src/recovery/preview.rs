@@ -141,8 +141,8 @@ async fn read_log(
     preview.is_complete = match depth {
         _ if is_spilled => false,
         _ if checkpoints.clean => true,
-        PreviewDepth::Journal if !stored.leads => {
-            let needed = checkpoints.needed.get(&id.home(base.shards));
+        PreviewDepth::Journal if !stored.may_exceed_journal() => {
+            let needed = checkpoints.needed.get(&id.owning_shard(base.shards));
             let needed = needed.map_or(1, |needed| needed[Lane::Durable.index()]);
             preview.read_journal(io, dir, &entries, base, id, needed.max(1)).await?
         }
@@ -190,7 +190,7 @@ impl LogPreview {
             return Err(format!("the batch starts at unexpected offset {}", batch.header.base_offset));
         }
         if batch.header.last_offset >= self.log_start {
-            if !batch.is_sound() {
+            if !batch.has_valid_crc() {
                 return Err("the batch does not match its CRC".to_owned());
             }
             self.batches.push(bytes.slice(..batch.bytes.len()));
@@ -211,10 +211,11 @@ impl LogPreview {
         mut needed: u64,
     ) -> Result<bool, IoFailure> {
         let files = entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name));
-        let files: Vec<_> =
-            files.filter(|file| (file.lane, file.shard) == (Lane::Durable, id.home(base.shards))).collect();
+        let files: Vec<_> = files
+            .filter(|file| (file.lane, file.shard) == (Lane::Durable, id.owning_shard(base.shards)))
+            .collect();
         let scan = Scan::of(io, dir, &files, base.journal, base.generation).await?;
-        let mut commits = scan.sound_from(io, needed);
+        let mut commits = scan.valid_from(io, needed);
         while let Some((found, bytes)) = commits.next().await? {
             let opened = OpenedCommit::decode(&found.header, &bytes).ok();
             let Some(opened) = opened.filter(|_| found.header.id.sequence == needed) else {

@@ -163,7 +163,8 @@ impl Directory {
         // The held file may have been written with an outdated checkpoint. Prefer the latest one if it has
         // been restored.
         let latest = self.checkpoints.of_held.get(&(partition.id, held.id.generation));
-        let latest = latest.filter(|it| it.synced.offset >= stored.synced.offset && it.cut_below == [0, 0]);
+        let latest =
+            latest.filter(|it| it.synced.offset >= stored.synced.offset && it.truncated_below() == [0, 0]);
         let stored = latest.cloned().unwrap_or(stored);
         let claim = Claim::new(&stored, batches, Trust::Unclean);
         let mut comparison = self.segments_of(partition).compare(&claim).await?;

@@ -231,7 +231,7 @@ impl Found {
     /// Whether the partition has a live directory. One with the same name may belong to a deleted topic.
     async fn is_live(&mut self, io: &Io, copy: &Copy) -> bool {
         // A partition without a stored topic id may have the id that is derived from its topic's name.
-        let own = PartitionDirectory::parse(&copy.name).map(|live| topic_id::of_name(&live.topic));
+        let own = PartitionDirectory::parse(&copy.name).map(|live| topic_id::from_name(&live.topic));
         for path in self.live.get(&copy.name).into_iter().flatten() {
             match topic_of(io, path).await {
                 Ok(topic) if copy.topic.is_some() && topic.or(own) == copy.topic => return true,

@@ -367,7 +367,7 @@ impl Changes<'_> {
         let directory = log_dir.join(name.to_string());
         let created = self.io.make_dir(&directory).await;
         created.map_err(|error| IoFailure::new("create directory", &directory, error))?;
-        if id.topic != topic_id::of_name(&name.topic) {
+        if id.topic != topic_id::from_name(&name.topic) {
             mark_with_id(self.io, &directory, id.topic).await?;
         }
         write_synced(self.io, &FileKind::Log.path(&directory, offset), Bytes::new()).await?;

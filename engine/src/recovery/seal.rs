@@ -63,7 +63,7 @@ impl Directory {
         if failure.is_no_space() && !log.is_on_other_disk() || self.distrusted() {
             return Err(failure);
         }
-        let left_out = match log.leave_out(failure.clone(), self.next_generation).await {
+        let left_out = match log.spill_in_recovery(failure.clone(), self.next_generation).await {
             Ok(left_out) => left_out,
             Err(error) => {
                 tracing::error!("Failed to write a spill file for {}: {error}", log.name());

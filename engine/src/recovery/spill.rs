@@ -8,12 +8,12 @@ use super::adopt::corruption;
 use super::directory::Directory;
 use crate::error::{Corruption, ReadError, StartError};
 use crate::io::DirEntry;
-use crate::journal::rest::{RestId, RestReader};
+use crate::journal::spill::{SpillFileId, SpillReader};
 use crate::log::Log;
 
 /// The spill files of a generation, in replay order.
-pub(super) fn spill_files_of(entries: &[DirEntry], generation: u64) -> Vec<RestId> {
-    let mut spills: Vec<_> = entries.iter().filter_map(|entry| RestId::parse(&entry.name)).collect();
+pub(super) fn spill_files_of(entries: &[DirEntry], generation: u64) -> Vec<SpillFileId> {
+    let mut spills: Vec<_> = entries.iter().filter_map(|entry| SpillFileId::parse(&entry.name)).collect();
     spills.retain(|spill| spill.generation == generation);
     spills.sort_unstable();
     spills
@@ -62,12 +62,12 @@ impl Directory {
     /// Replays one spill file. The inner error says why the log did not get all of its records.
     async fn replay_spill_file(
         &mut self,
-        spill: RestId,
+        spill: SpillFileId,
         log: &Rc<Log>,
         report: &mut RecoveryReport,
     ) -> Result<Result<(), Corruption>, StartError> {
         let path = self.path.join(spill.file_name());
-        let mut reader = RestReader::open(&self.io, &path, self.journal, spill).await?;
+        let mut reader = SpillReader::open(&self.io, &path, self.journal, spill).await?;
         loop {
             let part = match reader.next().await {
                 Ok(Some(part)) => part,

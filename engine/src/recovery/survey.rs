@@ -13,8 +13,8 @@ use crate::error::{IoFailure, ReadError};
 use crate::id::{PartitionId, ShardId};
 use crate::journal::commit::{CommitHeader, EntryHeader};
 use crate::journal::file::FIRST_COMMIT;
-use crate::journal::rest::RestReader;
 use crate::journal::scan::{FoundCommit, Scan};
+use crate::journal::spill::SpillReader;
 use crate::journal::{JournalFileId, Lane};
 
 /// The batches of one partition in a journal or a held file.
@@ -57,7 +57,7 @@ impl Batches {
 
     /// Adds the batches of a spill file or held file from offset `floor` on. After an error, those before the
     /// corruption are kept.
-    pub async fn add_file(&mut self, reader: &mut RestReader, floor: i64) -> Result<(), ReadError> {
+    pub async fn add_file(&mut self, reader: &mut SpillReader, floor: i64) -> Result<(), ReadError> {
         let read = async {
             while let Some(part) = reader.next().await? {
                 for (batch, gap) in
@@ -195,10 +195,10 @@ impl Directory {
         (survey.batches, survey.newest_generation) = (batches.take(), newest.get());
         let durable = survey.journals.iter().filter(|journal| journal.lane == Lane::Durable);
         let attested: HashMap<_, _> =
-            durable.map(|journal| (journal.shard, journal.scan.attested())).collect();
+            durable.map(|journal| (journal.shard, journal.scan.durable_sequence())).collect();
         for (id, batches) in &mut survey.batches {
             batches.sorted.sort_unstable();
-            let attested = attested.get(&id.home(self.shards)).copied().unwrap_or(0);
+            let attested = attested.get(&id.owning_shard(self.shards)).copied().unwrap_or(0);
             if let Some(first) = &mut batches.first {
                 first.unattested.take_if(|(lane, sequence)| *lane == Lane::Durable && *sequence <= attested);
             }
@@ -211,7 +211,7 @@ impl Directory {
         for spill in self.spills() {
             let floor = self.survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
             let mut reader =
-                RestReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
+                SpillReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
             let batches = self.survey.batches.entry(spill.partition).or_default();
             if let Err(ReadError::Io(failure)) = batches.add_file(&mut reader, floor).await {
                 return Err(failure);
@@ -272,13 +272,13 @@ impl Directory {
 /// leave partial commits instead.
 fn has_reused_a_needed_file(scan: &Scan, needed: u64) -> bool {
     let sound = scan.commits.iter().filter(|found| found.damage.is_none());
-    let (attested, mut last_in_file) = (scan.attested(), HashMap::new());
+    let (attested, mut last_in_file) = (scan.durable_sequence(), HashMap::new());
     let mut last: Option<&FoundCommit> = None;
     for found in sound {
         let expected = last.map_or(needed.max(1), |last| last.header.id.sequence + 1);
         let follows_hole = found.header.id.sequence > expected && expected <= attested;
         let has_remains =
-            || scan.damaged_behind(expected, last).next().is_some() || scan.ruin_behind(last).is_some();
+            || scan.damaged_after(expected, last).next().is_some() || scan.remnant_after(last).is_some();
         let is_next_lap =
             last_in_file.insert(found.file, found.position).is_some_and(|at| at > found.position);
         if is_next_lap || follows_hole && found.position == FIRST_COMMIT && !has_remains() {

@@ -15,7 +15,7 @@ use crate::format::offset_checkpoint::{
 use crate::handover::{self, GUARD_NAME, Handover, KRAFT_MARK_NAME};
 use crate::io::DirEntry;
 use crate::journal::JournalFileId;
-use crate::journal::rest::RestId;
+use crate::journal::spill::SpillFileId;
 use crate::reactor::Io;
 use crate::sidecar::Expected;
 use crate::small_file::read_file;
@@ -60,7 +60,8 @@ async fn discard_if_stale(
     entries: &[DirEntry],
     marker: Option<&[u8]>,
 ) -> Result<(), IoFailure> {
-    let is_own_marker = |bytes| clean_shutdown::decode(bytes).is_some_and(|marker| !marker.is_kafkas);
+    let is_own_marker =
+        |bytes| clean_shutdown::decode(bytes).is_some_and(|marker| !marker.is_written_by_kafka());
     // An empty marker is from a run under ZooKeeper, for which recovery compares each log with its checkpoint.
     if !has(entries, BASE_NAME) || marker.is_some_and(|bytes| bytes.is_empty() || is_own_marker(bytes)) {
         return Ok(());
@@ -99,7 +100,8 @@ async fn discard(io: &Io, dir: &Path, entries: &[DirEntry], was_clean: bool) -> 
         handover::unlink(io, &dir.join(&entry.name)).await?;
     }
     handover::sync(io, dir).await?;
-    let holds_records = |name: &str| JournalFileId::parse(name).is_some() || RestId::parse(name).is_some();
+    let holds_records =
+        |name: &str| JournalFileId::parse(name).is_some() || SpillFileId::parse(name).is_some();
     for entry in entries.iter().filter(|entry| holds_records(&entry.name)) {
         let path = dir.join(&entry.name);
         if was_clean {

@@ -86,7 +86,7 @@ impl TopicIds {
                 };
             let agreed = agreed.filter(|_| handover == Handover::Plain);
             found.extend(partitions.into_iter().map(|(path, _, stored)| {
-                let id = agreed.or(stored).unwrap_or_else(|| topic_id::of_name(&topic));
+                let id = agreed.or(stored).unwrap_or_else(|| topic_id::from_name(&topic));
                 (path, Ok(TopicId { stored, id }))
             }));
         }
@@ -129,7 +129,7 @@ impl TopicIds {
             Some(found) => found,
             None => {
                 let stored = topic_of(io, path).await?;
-                Ok(TopicId { stored, id: stored.unwrap_or_else(|| topic_id::of_name(topic)) })
+                Ok(TopicId { stored, id: stored.unwrap_or_else(|| topic_id::from_name(topic)) })
             }
         }
     }
@@ -182,7 +182,7 @@ async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
 
 /// The common id of a topic's partitions, only some of which may store one. None if they belong to different topics.
 fn agreed(topic: &str, partitions: impl Iterator<Item = (i32, Option<Uuid>)>) -> Option<Uuid> {
-    let own = topic_id::of_name(topic);
+    let own = topic_id::from_name(topic);
     let (mut indices, mut is_twice) = (BTreeSet::new(), false);
     let mut counts: BTreeMap<Uuid, usize> = BTreeMap::new();
     for (index, stored) in partitions {
@@ -192,7 +192,7 @@ fn agreed(topic: &str, partitions: impl Iterator<Item = (i32, Option<Uuid>)>) ->
         }
     }
     let (shared, single): (Vec<_>, Vec<_>) = counts.into_iter().partition(|(_, count)| *count > 1);
-    let is_made_up = |(id, _): &(Uuid, usize)| !topic_id::is_drawn(*id);
+    let is_made_up = |(id, _): &(Uuid, usize)| !topic_id::is_random(*id);
     match (&shared[..], &single[..]) {
         ([], []) => Some(own),
         ([(id, _)], []) | ([], [(id, _)]) => Some(*id),
@@ -231,7 +231,7 @@ impl Directory {
             }
             return Ok(None);
         }
-        let is_of_name = id == topic_id::of_name(&parsed.topic);
+        let is_of_name = id == topic_id::from_name(&parsed.topic);
         match stored {
             // Without a segment, keep the file, because nothing else would identify the directory as a partition.
             Some(_) if is_of_name && has_segment && self.handover == Handover::Plain => {
@@ -262,14 +262,14 @@ mod tests {
 
     #[test]
     fn a_topic_without_an_id_gets_one_derived_from_its_name() {
-        let own = topic_id::of_name("t");
+        let own = topic_id::from_name("t");
         assert_eq!((of(&[]), of(&[own, own])), (Some(own), Some(own)));
         assert_eq!(agreed("t", [(0, None), (1, None)].into_iter()), Some(own));
     }
 
     #[test]
     fn partitions_without_an_id_inherit_the_id_of_their_topic() {
-        let own = topic_id::of_name("t");
+        let own = topic_id::from_name("t");
         assert_eq!(agreed("t", [(0, None), (1, Some(DRAWN)), (2, None)].into_iter()), Some(DRAWN));
         assert_eq!(of(&[DRAWN, DRAWN, own]), Some(DRAWN));
         // A topic with one partition was served under such an id, so it keeps it.
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn per_partition_ids_of_the_first_version_are_discarded() {
-        let own = topic_id::of_name("t");
+        let own = topic_id::from_name("t");
         assert_eq!(of(&MADE_UP), Some(own));
         assert_eq!(of(&[MADE_UP[0], DRAWN]), Some(own), "one may look like a drawn one");
         assert_eq!(of(&[DRAWN, MADE_UP[0], DRAWN, MADE_UP[1]]), Some(DRAWN));

@@ -21,7 +21,7 @@ pub struct Cores {
     /// The claimed CPU of each shard. None if shards are not pinned.
     claimed: Option<Vec<Claim>>,
     /// Whether shards may busy-poll before they sleep.
-    pub may_linger: bool,
+    pub may_busy_poll: bool,
 }
 
 struct Claim {
@@ -40,13 +40,13 @@ impl Cores {
                 usable,
                 "Shard threads are not pinned: a CPU quota applies, or there are too few CPUs"
             );
-            return Cores { claimed: None, may_linger: false };
+            return Cores { claimed: None, may_busy_poll: false };
         }
         let claimed = enough(shards, allowed.into_iter().filter_map(claim));
         if claimed.is_none() {
             tracing::info!("Other brokers on this machine have claimed CPUs. Shard threads are not pinned");
         }
-        Cores { claimed, may_linger: true }
+        Cores { claimed, may_busy_poll: true }
     }
 
     /// The CPUs of all shards, to which a pinned shard may move while its own is contended. None unless

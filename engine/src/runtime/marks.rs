@@ -46,7 +46,7 @@ impl CleanPartition {
     }
 }
 
-/// One shard's partitions after a clean shutdown: see [`Storage::clean_stop`](crate::storage::Storage::clean_stop).
+/// One shard's partitions after a clean shutdown: see [`Storage::clean_shutdown_state`](crate::storage::Storage::clean_shutdown_state).
 #[derive(Clone, Debug)]
 pub struct CleanStop {
     logs: Vec<Stopped>,
@@ -124,7 +124,7 @@ async fn close_directory(
 /// log without it as a stray.
 async fn store_topic_ids(io: &Io, dir: &Path, all: &[&Stopped]) -> Result<(), IoFailure> {
     for stopped in
-        all.iter().filter(|stopped| stopped.topic_id == topic_id::of_name(&stopped.partition.name.topic))
+        all.iter().filter(|stopped| stopped.topic_id == topic_id::from_name(&stopped.partition.name.topic))
     {
         mark_with_id(io, &dir.join(stopped.partition.name.to_string()), stopped.topic_id).await?;
     }

@@ -46,7 +46,7 @@ pub struct EngineOptions {
     /// Throttle for a shard's cold reads for consumers while it receives appends, bytes per second. None: unlimited.
     pub cold_read_rate: Option<u64>,
     /// The logs may have replicas on other brokers, so the caller sets each high watermark
-    /// (`Log::tell_high_watermark`).
+    /// (`Log::advance_high_watermark`).
     pub in_cluster: bool,
     /// The longest time for which a shard busy-polls before its thread sleeps. Zero disables busy polling.
     pub idle_poll: Duration,
@@ -113,12 +113,12 @@ pub fn run_with<C: 'static>(
     capabilities.notes.iter().for_each(|note| tracing::warn!(event = "capability_missing", "{note}"));
     let shared = Arc::new((make, attach, main));
     let cores = Cores::claim(usize::from(options.shards));
-    let linger = if cores.may_linger { options.idle_poll } else { Duration::ZERO };
+    let linger = if cores.may_busy_poll { options.idle_poll } else { Duration::ZERO };
     // The threads start before recovery, so a start that fails to create them changes no file. They exit if
     // they get no seed.
     let (mut threads, mut senders) = (Vec::new(), Vec::new());
     let gates = StartGate::for_shards(usize::from(options.shards));
-    for ((shard, end), gate) in (0..options.shards).zip(MeshEnd::wire(options.shards)).zip(gates) {
+    for ((shard, end), gate) in (0..options.shards).zip(MeshEnd::for_shards(options.shards)).zip(gates) {
         let (shared, driver, capabilities) = (Arc::clone(&shared), driver.clone(), capabilities.clone());
         let (isolate, allow_cpus) = (options.dirs.clone(), cores.shared());
         let driver_options = DriverOptions { isolate, allow_cpus, lingering: linger, allow_workers: None };
@@ -214,7 +214,8 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
             report.dropped_batches
         );
     }
-    for (name, corruption) in report.refused.iter().filter(|(_, cause)| !crate::recovery::is_conflict(cause))
+    for (name, corruption) in
+        report.offline_partitions().iter().filter(|(_, cause)| !crate::recovery::is_conflict(cause))
     {
         tracing::error!(event = "partition_corrupt", "Partition {name} is offline: {corruption}");
     }
@@ -226,12 +227,12 @@ pub fn seeds(options: &EngineOptions, recovered: &Recovered) -> Vec<StorageSeed>
     let default_options = Arc::new(options.default_log_options.clone());
     let mut logs: Vec<Vec<LogSeed>> = vec![Vec::new(); usize::from(shards)];
     for log in &recovered.logs {
-        if let Some(home) = log.id.map(|id: PartitionId| id.home(shards)) {
+        if let Some(home) = log.id.map(|id: PartitionId| id.owning_shard(shards)) {
             logs[usize::from(home.0)].push(log.clone());
         }
     }
     let of_shard = |shard| {
-        let is_here = move |(id, _): &&(PartitionId, PathBuf)| id.home(shards) == ShardId(shard);
+        let is_here = move |(id, _): &&(PartitionId, PathBuf)| id.owning_shard(shards) == ShardId(shard);
         recovered.relocations.iter().filter(is_here).cloned().collect()
     };
     let write_behind_bytes =
@@ -298,7 +299,7 @@ fn run_shard<C: 'static>(
     let context = Rc::new(make(ShardContext { id, shards, io: io.clone(), storage: Rc::clone(&storage) }));
     attach(&context, end.attach(&io, Rc::clone(&context)));
     let outcome = io.block_on(main(context)).map_err(failed);
-    let partitions = storage.clean_stop();
+    let partitions = storage.clean_shutdown_state();
     io.shutdown();
     outcome.map(|()| partitions)
 }

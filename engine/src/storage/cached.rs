@@ -43,13 +43,13 @@ impl Storage {
         let Some(journal) = volume.cached_journal().filter(|journal| journal.failure().is_none()) else {
             return false;
         };
-        let Some(last) = journal.oldest_full().filter(|_| journal.is_pressed()) else { return false };
+        let Some(last) = journal.oldest_full().filter(|_| journal.needs_flush()) else { return false };
         let began = journal.committed_bytes();
         let holds_file =
             |log: &Log| log.first_needed_sequence(Lane::Cached).is_some_and(|first| first <= last);
         let holding = self.logs_on(volume, holds_file);
         let bytes = holding.iter().map(|log| log.with_state(|state| state.unwritten_bytes())).sum();
-        journal.gathered(holding.len(), bytes);
+        journal.note_forced_flush(holding.len(), bytes);
         let writing = self.each(holding.clone(), CHECKPOINT_SYNCS_MAX, |log| async move {
             log.write_out(Goal::Committed).await
         });
@@ -119,11 +119,11 @@ impl Storage {
 
 async fn sync_cached(log: Rc<Log>) -> Result<(), IoFailure> {
     let volume = log.volume();
-    if volume.behind.lags() {
+    if volume.write_behind.lags() {
         volume.io().sleep(LAGGING_SYNC_PAUSE).await;
     }
     let _ = log.write_out(Goal::Committed).await?;
-    let reached = log.sync_behind().await?;
+    let reached = log.sync_in_background().await?;
     log.note_synced(reached);
     Ok(())
 }
@@ -135,7 +135,7 @@ fn failures<T>(done: Vec<(Rc<Log>, Result<T, IoFailure>)>) -> Vec<(Rc<Log>, IoFa
 
 async fn write_back(volume: Rc<Volume>) {
     loop {
-        if let Err(failure) = volume.behind.write_next(volume.io()).await {
+        if let Err(failure) = volume.write_behind.write_next(volume.io()).await {
             volume.fence(failure);
         }
     }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use super::Storage;
-use crate::bounds::CLEAN_REST_MIN;
+use crate::bounds::CLEAN_BACKOFF_MIN;
 use crate::clean::{self, CleanError, CleanerOptions, Range};
 use crate::id::PartitionId;
 use crate::log::Log;
@@ -25,7 +25,7 @@ impl CleanerRun {
 
 impl Storage {
     /// Reconfigures the running cleaner. A pass in progress is aborted and restarted, and uncleanable logs
-    /// are tried again. Only [`maintain`](Self::maintain) reads `enabled`, so this cannot start or stop the
+    /// are tried again. Only [`start_maintenance`](Self::start_maintenance) reads `enabled`, so this cannot start or stop the
     /// cleaner.
     pub fn set_cleaner_options(&self, options: CleanerOptions) {
         if self.closing.get() || self.cleaner.borrow().options == options {
@@ -49,7 +49,7 @@ impl Storage {
             let left_out = |id: PartitionId| uncleanable.contains(&id) || backing_off.contains(&id);
             let Some((log, range)) = self.dirtiest(left_out).await else {
                 backing_off.clear();
-                let backoff = run.options.backoff.max(CLEAN_REST_MIN);
+                let backoff = run.options.backoff.max(CLEAN_BACKOFF_MIN);
                 let _over = self.io.timeout(backoff, run.over.wait()).await;
                 continue;
             };

@@ -20,8 +20,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::bounds::{
-    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, DEPARTURES_MAX, OTHER_FILES_SHARE,
-    SHUTDOWN_LOGS_MAX, SNAPSHOT_LOGS_PER_TURN,
+    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
+    OTHER_FILES_SHARE, SHUTDOWN_LOGS_MAX, SNAPSHOT_LOGS_PER_TURN,
 };
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::clean::CleanerOptions;
@@ -93,9 +93,9 @@ pub struct Storage {
     cleaning: Semaphore,
     /// Allows one move between log directories at a time.
     relocating: Semaphore,
-    /// The moves that the last shutdown or crash interrupted. `maintain` resumes them.
+    /// The moves that the last shutdown or crash interrupted. `start_maintenance` resumes them.
     interrupted: RefCell<Vec<(PartitionId, PathBuf)>>,
-    /// The directories of removed partitions that were left at the last shutdown. `maintain` deletes them.
+    /// The directories of removed partitions that were left at the last shutdown. `start_maintenance` deletes them.
     removed: RefCell<Vec<PathBuf>>,
     retention_check_interval: Duration,
     cleaner: RefCell<Rc<CleanerRun>>,
@@ -111,7 +111,7 @@ pub struct Storage {
 
 impl Storage {
     /// Opens this shard's recovered logs, and starts the tasks that write segments and checkpoints.
-    /// Nothing is removed before [`maintain`](Self::maintain).
+    /// Nothing is removed before [`start_maintenance`](Self::start_maintenance).
     ///
     /// # Errors
     /// If no log directory's journal can be opened. A directory that fails, now or later, takes only its own
@@ -167,7 +167,7 @@ impl Storage {
 
     fn adopt(&self, mut seed: LogSeed, options: &Arc<LogOptions>) {
         // Start from the last known high watermark, until replication advances it.
-        let high_watermark = seed.told.unwrap_or(seed.log_start);
+        let high_watermark = seed.high_watermark().unwrap_or(seed.log_start);
         seed.told = self.in_cluster.then_some(high_watermark);
         let volume = self.volumes.iter().find(|volume| seed.directory.parent() == Some(volume.dir()));
         let Some(volume) = volume else {
@@ -261,14 +261,14 @@ impl Storage {
     pub async fn set_options(&self, id: PartitionId, options: Arc<LogOptions>) -> Result<(), AppendError> {
         let Some(log) = self.log(id) else { return Ok(()) };
         log.set_options(options);
-        log.settle_options().await
+        log.apply_durability().await
     }
 
     /// Starts retention and compaction, and resumes interrupted moves and removals. A standalone broker calls
     /// it only once every partition has its topic's options (see [`set_options`](Self::set_options)), because
     /// the defaults might delete records that the topic keeps. In a cluster, each log is skipped until it has
     /// been given options.
-    pub fn maintain(self: &Rc<Self>) {
+    pub fn start_maintenance(self: &Rc<Self>) {
         for volume in &self.volumes {
             self.io.spawn("retention", Rc::clone(self).retain_periodically(Rc::clone(volume))).detach();
         }
@@ -315,7 +315,7 @@ impl Storage {
             if volume.closed.get() {
                 return;
             }
-            if is_early && !volume.is_pressed() && !volume.checkpoint_stale.get() {
+            if is_early && !volume.needs_flush() && !volume.checkpoint_stale.get() {
                 // The request came from commits during the checkpoint that has just finished, so it is obsolete.
                 continue;
             }
@@ -356,10 +356,10 @@ impl Storage {
     /// The first failed step; the journal keeps what was not checkpointed. A log that cannot be flushed does
     /// not block the checkpoint of the others, unless this is the checkpoint of a `clean` shutdown.
     pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
-        let _alone = volume.checkpointing.acquire(DEPARTURES_MAX).await;
+        let _alone = volume.checkpointing.acquire(CONCURRENT_REMOVALS_MAX).await;
         let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
         let dirty = self.logs_on(volume, is_due);
-        let has_news = !dirty.is_empty() || volume.checkpoint_stale.get() || volume.is_pressed();
+        let has_news = !dirty.is_empty() || volume.checkpoint_stale.get() || volume.needs_flush();
         if !(has_news || clean) || volume.closed.get() {
             return Ok(());
         }
@@ -419,7 +419,7 @@ impl Storage {
     /// others. It skips logs that failed because the journal's own disk is full: that rejects all appends,
     /// and has no room for a spill file either.
     async fn spill_failed_logs(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
-        if !volume.is_short() || volume.failure().is_some() {
+        if !volume.is_journal_nearly_full() || volume.failure().is_some() {
             return;
         }
         for (log, failure) in
@@ -434,7 +434,7 @@ impl Storage {
         let (mut reached, mut failed) = (Vec::with_capacity(logs.len()), Vec::new());
         let sound = logs.into_iter().filter(|log| log.corruption().is_none()).collect();
         for (log, settled) in
-            self.each(sound, CHECKPOINT_SYNCS_MAX, |log| async move { log.settle().await }).await
+            self.each(sound, CHECKPOINT_SYNCS_MAX, |log| async move { log.flush_and_sync().await }).await
         {
             match settled {
                 Ok(position) => reached.push((log, position)),
@@ -501,15 +501,17 @@ impl Storage {
                     needed[lane.index()] = needed[lane.index()].min(first);
                 }
                 // A corrupt or offline log is skipped, because its entry in the base checkpoint is still current.
-                if log.corruption().is_none() && log.left_out().is_none() {
+                if log.corruption().is_none() && log.unflushed_cause().is_none() {
                     let partition = PartitionCheckpoint::of(log);
-                    if !partition.leads {
-                        log.clear_leads();
+                    if !partition.may_exceed_journal() {
+                        log.clear_may_exceed_journal();
                     }
                     encoder.push_with(&partition, &log.identity(partition.synced));
-                    let PartitionCheckpoint { log_start, leads, .. } = partition;
-                    synced
-                        .push((Rc::clone(log), Checkpointed { log_start, synced: partition.synced, leads }));
+                    let PartitionCheckpoint { log_start, leads: may_exceed_journal, .. } = partition;
+                    synced.push((
+                        Rc::clone(log),
+                        Checkpointed { log_start, synced: partition.synced, may_exceed_journal },
+                    ));
                 }
             }
             self.io.yield_in_background().await;
@@ -534,11 +536,11 @@ impl Storage {
             if self.cold.indexes.is_over() || is_idle && !self.cold.indexes.is_half_free() {
                 volume.index_spill_wanted.notify_one();
             }
-            volume.refresh_rooms();
-            if volume.is_pressed() {
+            volume.refresh_disk_space();
+            if volume.needs_flush() {
                 volume.checkpoint_wanted.notify_one();
             }
-            if volume.cached_journal().is_some_and(|journal| journal.is_pressed()) {
+            if volume.cached_journal().is_some_and(|journal| journal.needs_flush()) {
                 volume.cached_journal_filled.notify_one();
             }
         }
@@ -609,7 +611,7 @@ impl Storage {
 
     /// The shard's part of the files of a clean shutdown, for
     /// [`write_clean_stop`](crate::runtime::write_clean_stop). None unless `shutdown` has succeeded.
-    pub fn clean_stop(&self) -> Option<CleanStop> {
+    pub fn clean_shutdown_state(&self) -> Option<CleanStop> {
         self.clean.get().then(|| CleanStop::of(&self.logs(), &self.volumes, self.broker_epoch.get()))
     }
 }
@@ -633,7 +635,7 @@ async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, Io
         match opened {
             Ok(volume) => volumes.push(volume),
             Err(failure) => {
-                volume.has_failed.note();
+                volume.has_failed.set();
                 let (dir, shard) = (volume.dir.display(), seed.shard.0);
                 tracing::error!(
                     event = "log_dir_offline",

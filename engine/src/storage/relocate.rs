@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Storage;
-use crate::bounds::{RELOCATION_LAG_BYTES, RELOCATION_PATIENCE_MS};
+use crate::bounds::{RELOCATION_LAG_BYTES, RELOCATION_SWITCH_TIMEOUT_MS};
 use crate::checkpoint::Checkpoint;
 use crate::error::{IoFailure, StorageError};
 use crate::format::names::DirectoryStage;
@@ -32,7 +32,7 @@ impl Storage {
         if let Some(corruption) = log.corruption().or_else(|| log.half_replaced()) {
             return Err(corruption.into());
         }
-        if let Some(failure) = log.volume().failure().or_else(|| log.left_out()) {
+        if let Some(failure) = log.volume().failure().or_else(|| log.unflushed_cause()) {
             return Err(failure.into());
         }
         if log.relocation().is_some_and(|running| running.dir() == dir) {
@@ -124,7 +124,7 @@ impl Storage {
         match self.copy(&log, &relocation).await {
             Ok(()) => {
                 // Delete the topic id file if only the copy needed it, as recovery would.
-                if log.id().topic == topic_id::of_name(&name.topic)
+                if log.id().topic == topic_id::from_name(&name.topic)
                     && !log.written_segments().is_empty()
                     && let Err(failure) = unmark(&self.io, &log.directory()).await
                 {
@@ -165,12 +165,12 @@ impl Storage {
         let mut lag_before = u64::MAX;
         loop {
             relocation.check(log)?;
-            log.settle_files().await?;
-            copy.follow(log).await?;
+            log.flush_committed().await?;
+            copy.catch_up(log).await?;
             let lag = log.size_bytes().saturating_sub(copy.bytes());
             if lag == lag_before {
                 // There was no progress, because the remaining data is not committed yet.
-                self.io.sleep(Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
+                self.io.sleep(Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS)).await;
             }
             tracing::debug!("Moving {}: copied {} bytes, {lag} remaining", log.name(), copy.bytes());
             if lag <= RELOCATION_LAG_BYTES && self.moves_need_approval.get() && !relocation.is_approved() {
@@ -178,7 +178,9 @@ impl Storage {
                     self.placement_changed();
                 }
                 // Wait only briefly, so that the copy keeps following the log.
-                relocation.wait_for_approval(&self.io, Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
+                relocation
+                    .wait_for_approval(&self.io, Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS))
+                    .await;
                 lag_before = u64::MAX;
                 continue;
             }
@@ -187,9 +189,9 @@ impl Storage {
                 if log.hand_over(&mut copy, relocation, &head).await? {
                     return Ok(());
                 }
-                self.io.sleep(Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
+                self.io.sleep(Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS)).await;
             } else if lag > lag_before / 2 {
-                copy.hurry();
+                copy.stop_throttling();
             }
             lag_before = lag;
         }

@@ -52,7 +52,7 @@ impl Removals {
     /// Ends the declaration once the new log is open, because checkpoints then record its real state.
     pub fn created(&mut self, log: &Log) {
         if let Some((_, empty)) = self.declared.remove(&log.id()) {
-            log.ignore_commits_below(empty.cut_below);
+            log.ignore_commits_below(empty.truncated_below());
         }
     }
 }
@@ -116,7 +116,7 @@ impl Storage {
     pub async fn mark_stray(&self, id: PartitionId) -> Result<Option<PathBuf>, StorageError> {
         let Some(log) = self.log(id) else { return Ok(None) };
         let (volume, directory) = (log.volume(), log.directory());
-        if let Some(failure) = volume.failure().or_else(|| log.left_out()) {
+        if let Some(failure) = volume.failure().or_else(|| log.unflushed_cause()) {
             return Err(failure.into());
         }
         if log.corruption().is_none() {
@@ -134,7 +134,7 @@ impl Storage {
     }
 
     /// Partitions that are closed, and whose [removal](Self::remove) has failed.
-    pub fn unremoved(&self) -> Vec<(TopicPartition, PartitionId)> {
+    pub fn failed_removals(&self) -> Vec<(TopicPartition, PartitionId)> {
         self.removals.borrow().failed.values().map(|log| (log.name().clone(), log.id())).collect()
     }
 

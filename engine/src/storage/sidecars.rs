@@ -28,7 +28,7 @@ impl Storage {
     pub(super) async fn find_sidecars(&self, volume: &Rc<Volume>) -> Result<(), IoFailure> {
         let dir = volume.dir();
         let entries = self.io.list_dir(dir).await.map_err(|error| IoFailure::new("list", dir, error))?;
-        let is_own = |id: PartitionId| id.home(self.shards) == self.shard;
+        let is_own = |id: PartitionId| id.owning_shard(self.shards) == self.shard;
         for entry in entries {
             if let Some(held) = HeldId::parse(&entry.name).filter(|held| is_own(held.partition)) {
                 self.sidecars.borrow_mut().held.entry(held.partition).or_default().push((dir.into(), held));

@@ -8,7 +8,7 @@ use thalweg_protocol::checksum::crc32c;
 use uuid::Uuid;
 
 use super::source::Source;
-use crate::bounds::REST_COMMIT_BYTES_MAX;
+use crate::bounds::SPILL_COMMIT_BYTES_MAX;
 use crate::io::PAGE_BYTES;
 use crate::journal::commit::{self, CommitFault, CommitHeader, EntryHeader};
 use crate::journal::scan::OpenedCommit;
@@ -33,7 +33,7 @@ pub(super) fn commit_at(
     position: u64,
     journal: Uuid,
 ) -> io::Result<Result<Commit, CommitFault>> {
-    let available = source.len.saturating_sub(position).min(REST_COMMIT_BYTES_MAX);
+    let available = source.len.saturating_sub(position).min(SPILL_COMMIT_BYTES_MAX);
     let header = match commit::decode_header(source.bytes(position, PAGE_BYTES)?, journal, available) {
         Ok(header) => header,
         Err(fault) => return Ok(Err(fault)),

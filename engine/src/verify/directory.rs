@@ -159,16 +159,16 @@ fn traces(dir: &Path, names: &BTreeSet<String>, report: &mut Report<'_>) -> Trac
         .ok()
         .flatten();
     // Under ZooKeeper, Kafka writes a date comment into the file at each startup, and Thalweg removes it.
-    let is_dated = decoded.is_some_and(|it| it.version == MetaVersion::ZooKeeper)
-        && meta.is_some_and(|it| meta_properties::is_dated(&it));
+    let has_date_comment = decoded.is_some_and(|it| it.version == MetaVersion::ZooKeeper)
+        && meta.is_some_and(|it| meta_properties::has_date_comment(&it));
     let is_kafkas_marker =
-        marker.as_deref().and_then(clean_shutdown::decode).is_some_and(|marker| marker.is_kafkas);
+        marker.as_deref().and_then(clean_shutdown::decode).is_some_and(|marker| marker.is_written_by_kafka());
     // A KRaft broker leaves its guard or its marker, and only Kafka removes the marker.
     let has_lost_marker = names.contains(KRAFT_MARK_NAME) && marker.is_none();
     let is_guarded = GUARD_NAMES.iter().any(|name| names.contains(*name));
     Traces {
         has_clean_marker: marker.is_some() && !is_guarded,
-        kafka_has_run: !is_guarded && (is_dated || is_kafkas_marker || has_lost_marker),
+        kafka_has_run: !is_guarded && (has_date_comment || is_kafkas_marker || has_lost_marker),
     }
 }
 

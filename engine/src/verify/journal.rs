@@ -19,7 +19,7 @@ use crate::id::{PartitionId, ShardId, TopicPartition};
 use crate::io::PAGE_BYTES;
 use crate::journal::commit::{CommitHeader, EntryHeader};
 use crate::journal::file::{FIRST_COMMIT, decode_header};
-use crate::journal::rest::RestId;
+use crate::journal::spill::SpillFileId;
 use crate::journal::{JournalFileId, Lane};
 use crate::sidecar::{Expected, HeldId};
 
@@ -83,7 +83,7 @@ impl<'a> Journals<'a> {
             for spill in dir
                 .names
                 .iter()
-                .filter_map(|name| RestId::parse(name))
+                .filter_map(|name| SpillFileId::parse(name))
                 .filter(|it| it.generation == base.generation)
             {
                 let path = dir.path.join(spill.file_name());
@@ -136,7 +136,7 @@ impl<'a> Journals<'a> {
         };
         let attested = commits
             .iter()
-            .map(|(header, ..)| header.attests)
+            .map(|(header, ..)| header.durable_sequence())
             .max()
             .filter(|_| lane == Lane::Durable)
             .unwrap_or(0);
@@ -221,7 +221,10 @@ impl<'a> Journals<'a> {
         for placed @ (entry, range) in &commit.entries {
             let stored = self.stored.get(&entry.partition);
             // A truncation or removal makes a partition's earlier entries obsolete.
-            let floors = stored.map(|it| &it.cut_below).into_iter().chain(self.removed.get(&entry.partition));
+            let floors = stored
+                .map(|it| it.truncated_below())
+                .into_iter()
+                .chain(self.removed.get(&entry.partition).copied());
             if floors
                 .zip(lane.into_iter().cycle())
                 .any(|(below, lane)| commit.header.id.sequence < below[lane.index()])

@@ -58,7 +58,7 @@ impl<'a> Partition<'a> {
 
     pub fn id(&self) -> PartitionId {
         let stored = self.stored.as_ref().map(|stored| stored.id.topic);
-        let topic = self.topic_id.or(stored).unwrap_or_else(|| topic_id::of_name(&self.name.topic));
+        let topic = self.topic_id.or(stored).unwrap_or_else(|| topic_id::from_name(&self.name.topic));
         PartitionId { topic, index: self.name.partition }
     }
 

@@ -11,7 +11,7 @@ use super::source::Source;
 use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, Checkpoint};
 use crate::io::PAGE_BYTES;
-use crate::journal::scan::in_words;
+use crate::journal::scan::describe_fault;
 
 /// Reads the consecutive commits of a spill file or held file.
 pub(super) struct Chain {
@@ -32,7 +32,7 @@ impl Chain {
     pub fn next(&mut self) -> io::Result<Result<Option<Commit>, String>> {
         let commit = match commit_at(&mut self.source, self.position, self.journal)? {
             Ok(commit) => commit,
-            Err(fault) => return Ok(Err(in_words(fault))),
+            Err(fault) => return Ok(Err(describe_fault(fault))),
         };
         let header = commit.header;
         if (header.id.sequence, header.previous_crc) != (self.sequence, self.previous_crc) {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::bounds::{CORE_BUSY_SHARE, CORE_LOOK_EVERY, CORE_MEMORY};
+use crate::bounds::{CORE_BUSY_SHARE, CPU_AVERAGE_WINDOW, CPU_SAMPLE_INTERVAL};
 use crate::io::Monotonic;
 use crate::reactor::Io;
 
@@ -22,15 +22,15 @@ impl CoreUse {
     /// Takes a sample if one is due. Call it often.
     pub fn sample(&self, io: &Io) {
         let (before, had_wanted) = self.last_sample.get();
-        let now = io.recent();
+        let now = io.cached_now();
         let passed = now.since(before);
-        if passed < CORE_LOOK_EVERY {
+        if passed < CPU_SAMPLE_INTERVAL {
             return;
         }
         let wanted = io.driver().cpu_wanted();
         self.last_sample.set((now, wanted));
         let share = wanted.saturating_sub(had_wanted).as_secs_f64() / passed.as_secs_f64();
-        let weight = (passed.as_secs_f64() / CORE_MEMORY.as_secs_f64()).min(1.0);
+        let weight = (passed.as_secs_f64() / CPU_AVERAGE_WINDOW.as_secs_f64()).min(1.0);
         self.share.set(self.share.get() + (share - self.share.get()) * weight);
     }
 

@@ -22,7 +22,7 @@ use crate::bounds::{
     DISCARD_STEP_BYTES_MAX, DISCARD_URGENT_SHARE,
 };
 use crate::canary::Canary;
-use crate::disk::DiskRoom;
+use crate::disk::DiskSpace;
 use crate::io::{Monotonic, OpenMode};
 use crate::reactor::sync::Semaphore;
 use crate::reactor::{File, Io};
@@ -31,14 +31,14 @@ use crate::reactor::{File, Io};
 #[derive(Clone)]
 pub(crate) struct Discarder {
     io: Io,
-    room: Rc<DiskRoom>,
+    room: Rc<DiskSpace>,
     lock: Rc<Semaphore>,
     /// When a step last saw new appends, and the total bytes appended at that time.
     last_append: Rc<Cell<(Monotonic, u64)>>,
 }
 
 impl Discarder {
-    pub fn new(io: &Io, room: &Rc<DiskRoom>) -> Discarder {
+    pub fn new(io: &Io, room: &Rc<DiskSpace>) -> Discarder {
         Discarder {
             io: io.clone(),
             room: Rc::clone(room),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn discarder(runner: &SimRunner) -> Discarder {
-        Discarder::new(runner.io(0), &Rc::new(DiskRoom::new(runner.io(0), Path::new("/data"))))
+        Discarder::new(runner.io(0), &Rc::new(DiskSpace::new(runner.io(0), Path::new("/data"))))
     }
 
     /// Deletes three files concurrently. Returns samples of how many still have a name, and of the disk bytes in use.
@@ -244,7 +244,7 @@ mod tests {
         let (io, dir) = (runner.io(0), Path::new("/data"));
         world.make_dirs(dir).unwrap();
         world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::Truncate).nth(1));
-        let discarder = Discarder::new(io, &Rc::new(DiskRoom::new(io, dir)));
+        let discarder = Discarder::new(io, &Rc::new(DiskSpace::new(io, dir)));
         for number in 0..8 {
             let (path, discarder) = (dir.join(number.to_string()), discarder.clone());
             world.put_file(&path, &vec![1; 2 * STEP as usize]).unwrap();

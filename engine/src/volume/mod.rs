@@ -4,7 +4,6 @@
 //! A failed sync fences the volume: no append to it is acknowledged after that, but reads continue. Other
 //! volumes of the shard are not affected.
 
-mod behind;
 mod cold_reads;
 mod core_use;
 mod discard;
@@ -15,6 +14,7 @@ mod reserve_file;
 mod shared_sync;
 mod sharing;
 mod unshare;
+mod write_behind;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -25,12 +25,12 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use behind::WriteBehind;
 use core_use::CoreUse;
 use other_disks::OtherDisks;
 use reserve_file::ReserveFile;
 use shared_sync::SharedSync;
-use sharing::Sharing;
+use sharing::SharedSyncPolicy;
+use write_behind::WriteBehind;
 
 pub(crate) use cold_reads::ColdReads;
 pub(crate) use discard::Discarder;
@@ -39,12 +39,13 @@ pub(crate) use reserve_file::is_reserve_file;
 pub use sharing::SharedSyncs;
 
 use crate::bounds::{
-    BALLAST_BYTES, BALLAST_UNUSED_BYTES, CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE, CHUNK_BYTES_MAX,
-    DEPARTURES_MAX, DISK_SPACE_EVERY_MS, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN,
-    RECOVERY_LOGS_MAX, SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES,
-    SEGMENT_WRITES_BYTES_MAX, SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX, UNPACKING_MAX,
+    CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE, CHUNK_BYTES_MAX, CONCURRENT_REMOVALS_MAX,
+    DECOMPRESSIONS_MAX, DISK_SPACE_EVERY_MS, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN,
+    RECOVERY_LOGS_MAX, RESERVE_FILE_BYTES, RESERVE_FILE_UNUSED_BYTES, SEGMENT_BACKLOG_BYTES,
+    SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX, SEGMENT_WRITES_PACED,
+    SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX,
 };
-use crate::disk::{Claim, DiskRoom, FailedMark, ProducerActivity};
+use crate::disk::{Claim, DiskSpace, FailedMark, ProducerActivity};
 use crate::error::{AppendError, IoFailure};
 use crate::id::ShardId;
 use crate::journal::{FirstFile, Journal, JournalFileId, JournalSettings, Lane};
@@ -118,15 +119,15 @@ pub struct Volume {
     pub(crate) index_spill_wanted: Notify,
     core_use: CoreUse,
     /// The dirty pages of logs with `durability=os` or `memory`.
-    pub(crate) behind: WriteBehind,
+    pub(crate) write_behind: WriteBehind,
     pub files: SegmentFiles,
     /// The tail memory of this volume's logs.
     pub(crate) tails: TailShare,
     pub(crate) options: LocalOptions,
     /// Decides whether the logs that bypass the journal share their syncs.
-    pub(crate) sharing: Sharing,
+    pub(crate) sharing: SharedSyncPolicy,
     pub(crate) shared_sync: SharedSync,
-    pub room: Rc<DiskRoom>,
+    pub room: Rc<DiskSpace>,
     /// The device number of the directory's file system.
     device: u64,
     other_disks: OtherDisks,
@@ -181,7 +182,7 @@ impl Volume {
     ) -> Result<Rc<Volume>, IoFailure> {
         let paced = Some(Semaphore::new(SEGMENT_WRITES_PACED));
         let volume = Volume::new(io, seed, shard, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
-        volume.room.refresh();
+        volume.disk_space().refresh();
         let journal = volume.open_journal(Lane::Durable, first_file).await?;
         let _ = volume.durable.set(journal);
         Ok(volume)
@@ -217,9 +218,9 @@ impl Volume {
         limits: VolumeLimits,
         (writes_bytes_max, paced_writes): (usize, Option<Semaphore>),
     ) -> Rc<Volume> {
-        let behind = WriteBehind::new(limits.write_behind_bytes, limits.open_segments / 2);
+        let write_behind = WriteBehind::new(limits.write_behind_bytes, limits.open_segments / 2);
         let device = io.driver().path_status(&seed.dir).map_or(0, |status| status.device);
-        let room = Rc::new(DiskRoom::with_ledger(io, &seed.dir, seed.has_failed.ledgers.of_device(device)));
+        let room = Rc::new(DiskSpace::with_ledger(io, &seed.dir, seed.has_failed.ledgers.of_device(device)));
         Rc::new(Volume {
             io: io.clone(),
             shard,
@@ -230,7 +231,7 @@ impl Volume {
             cached_settled: Cell::new(false),
             cached_opened: Notify::new(),
             admission: Semaphore::new(UNCOMMITTED_BYTES_MAX),
-            unpacking: Semaphore::new(UNPACKING_MAX),
+            unpacking: Semaphore::new(DECOMPRESSIONS_MAX),
             writes: Semaphore::new(writes_bytes_max),
             paced_writes,
             cold_reads: OnceCell::new(),
@@ -238,11 +239,11 @@ impl Volume {
             index_builds: Semaphore::new(crate::bounds::INDEX_BUILDS_BYTES_MAX),
             index_spill_wanted: Notify::new(),
             core_use: CoreUse::new(),
-            files: SegmentFiles::new(io, limits.open_segments, behind.open_files()),
-            behind,
+            files: SegmentFiles::new(io, limits.open_segments, write_behind.open_files()),
+            write_behind,
             tails: TailShare::default(),
             options: LocalOptions::default(),
-            sharing: Sharing::new(limits.shared_syncs),
+            sharing: SharedSyncPolicy::new(limits.shared_syncs),
             shared_sync: SharedSync::default(),
             tombstones: RefCell::default(),
             discarder: Discarder::new(io, &room),
@@ -257,7 +258,7 @@ impl Volume {
             checkpoint_wanted: Notify::new(),
             cached_journal_filled: Notify::new(),
             checkpoint_stale: Cell::new(false),
-            checkpointing: Semaphore::new(DEPARTURES_MAX),
+            checkpointing: Semaphore::new(CONCURRENT_REMOVALS_MAX),
             checkpoints: Cell::new((0, 0)),
             checkpoint_done: Notify::new(),
             checkpoint_failures: RefCell::default(),
@@ -286,7 +287,7 @@ impl Volume {
             generation: self.seed.generation,
             bytes_max,
             checkpoint_wanted: checkpoint_wanted.clone(),
-            room: Rc::clone(&self.room),
+            room: Rc::clone(self.disk_space()),
             has_failed: self.seed.has_failed.clone(),
         };
         Journal::open_with(&self.io, settings, &files, first_file).await
@@ -294,8 +295,8 @@ impl Volume {
 
     /// A log with `durability=disk` bypasses the journal if it has this many bytes in flight.
     pub(crate) fn direct_bytes_min(&self) -> u64 {
-        let alone = self.limits.direct_bytes_min;
-        if self.sharing.is_on() { alone.min(SHARED_BYTES_MIN) } else { alone }
+        let unshared = self.limits.direct_bytes_min;
+        if self.sharing.is_on() { unshared.min(SHARED_BYTES_MIN) } else { unshared }
     }
 
     fn cached_journal_bytes_max(&self) -> u64 {
@@ -388,7 +389,7 @@ impl Volume {
 
     /// Stops all acknowledgements, because after a failed sync it is unknown which data is on disk.
     pub fn fence(&self, failure: IoFailure) {
-        self.seed.has_failed.note();
+        self.seed.has_failed.set();
         if self.failure.borrow().is_none() {
             tracing::error!(
                 event = "volume_failed",
@@ -408,7 +409,7 @@ impl Volume {
             return true;
         }
         for journal in self.journals() {
-            if journal.give_back().await {
+            if journal.delete_unused_file().await {
                 return true;
             }
         }
@@ -422,8 +423,8 @@ impl Volume {
 
     /// Allocates or refills the reserve file for checkpoints, if the disk has space.
     pub(crate) async fn allocate_reserve_file(&self) {
-        let bytes = if self.is_in_use() { BALLAST_BYTES } else { BALLAST_UNUSED_BYTES };
-        self.reserve_file.allocate(&self.room, bytes).await;
+        let bytes = if self.is_in_use() { RESERVE_FILE_BYTES } else { RESERVE_FILE_UNUSED_BYTES };
+        self.reserve_file.allocate(self.disk_space(), bytes).await;
     }
 
     /// Whether the log directory itself was removed, so that writes go to unlinked files.
@@ -442,7 +443,7 @@ impl Volume {
     ///
     /// # Errors
     /// As [`check_writable`](Self::check_writable).
-    pub async fn unless_refused<T>(
+    pub async fn wait_while_writable<T>(
         &self,
         claim: Claim,
         what: impl Future<Output = T>,
@@ -466,7 +467,7 @@ impl Volume {
         if let Some(failure) = self.journals().find_map(|journal| journal.stuck()) {
             return Err(failure.into());
         }
-        self.room.check_claim(claim, bytes as u64)
+        self.disk_space().check_claim(claim, bytes as u64)
     }
 
     /// Whether what was appended can still be acknowledged.
@@ -505,28 +506,28 @@ impl Volume {
     }
 
     /// The current maximum size of one write of a chunk, bytes.
-    pub(crate) fn piece_bytes(&self) -> usize {
+    pub(crate) fn write_bytes_max(&self) -> usize {
         if self.paced_writes.is_none() || self.is_behind() { usize::MAX } else { SEGMENT_WRITE_BYTES }
     }
 
     fn is_behind(&self) -> bool {
-        self.unwritten_bytes() > SEGMENT_BACKLOG_BYTES || self.is_short()
+        self.unwritten_bytes() > SEGMENT_BACKLOG_BYTES || self.is_journal_nearly_full()
     }
 
     /// Whether the disk lags so much that appends with `durability=os` or `memory` would have to wait. A full
     /// journal on a CPU-bound shard does not count, because direct I/O costs the least CPU.
     pub(crate) fn disk_lags(&self) -> bool {
         self.core_use.sample(&self.io);
-        let is_short = self.cached.get().is_some_and(|journal| journal.is_short());
-        self.behind.lags() || is_short && !self.core_use.is_busy()
+        let is_short = self.cached.get().is_some_and(|journal| journal.is_nearly_full());
+        self.write_behind.lags() || is_short && !self.core_use.is_busy()
     }
 
     /// Lets the cached journal overflow if it is filling up because flushes are stalled. If they are limited by the core or by the
     /// disk's bandwidth instead, a full journal is the backpressure that producers need.
     pub(crate) fn absorb_stall(&self) {
         self.core_use.sample(&self.io);
-        let Some(journal) = self.cached.get().filter(|journal| journal.is_short()) else { return };
-        if !self.core_use.is_busy() && !self.behind.is_exhausted() {
+        let Some(journal) = self.cached.get().filter(|journal| journal.is_nearly_full()) else { return };
+        if !self.core_use.is_busy() && !self.write_behind.is_exhausted() {
             let share = self.limits.write_behind_bytes / JOURNAL_OVERFLOW_SHARE;
             journal.allow_overflow(share.min(self.limits.journal_bytes));
         }
@@ -535,7 +536,7 @@ impl Volume {
     /// Drops the cached descriptors of a file, or of all files below a directory, before or after a rename or removal.
     pub(crate) fn forget_files(&self, path: &Path) {
         self.files.forget(path);
-        self.behind.forget(path);
+        self.write_behind.forget(path);
     }
 
     /// Records that a checkpoint has captured its state. Returns its number.
@@ -589,12 +590,22 @@ impl Volume {
     }
 
     /// Whether half of the durable journal is in use, so that its oldest records should be flushed to segments now.
-    pub fn is_pressed(&self) -> bool {
-        self.durable.get().is_some_and(|journal| journal.is_pressed())
+    pub fn needs_flush(&self) -> bool {
+        self.durable.get().is_some_and(|journal| journal.needs_flush())
     }
 
     /// Whether a journal is so full that appends would soon have to wait.
-    pub(crate) fn is_short(&self) -> bool {
-        self.journals().any(|journal| journal.is_short())
+    pub(crate) fn is_journal_nearly_full(&self) -> bool {
+        self.journals().any(|journal| journal.is_nearly_full())
+    }
+
+    /// Returns [`room`](Self::room), a field that keeps its released name.
+    pub fn disk_space(&self) -> &Rc<DiskSpace> {
+        &self.room
+    }
+
+    /// Returns [`unpacking`](Self::unpacking), a field that keeps its released name.
+    pub fn decompressions(&self) -> &Semaphore {
+        &self.unpacking
     }
 }

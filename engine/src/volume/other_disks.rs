@@ -7,24 +7,24 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::Volume;
-use crate::disk::DiskRoom;
+use crate::disk::DiskSpace;
 
 /// The free space of each other file system, by device number.
-pub(super) type OtherDisks = RefCell<BTreeMap<u64, Rc<DiskRoom>>>;
+pub(super) type OtherDisks = RefCell<BTreeMap<u64, Rc<DiskSpace>>>;
 
 impl Volume {
     /// The free space of the file system that holds a partition's directory.
-    pub(crate) fn room_for(&self, directory: &Path) -> Rc<DiskRoom> {
+    pub(crate) fn disk_space_for(&self, directory: &Path) -> Rc<DiskSpace> {
         let status = self.io.driver().path_status(directory);
         let Some(status) = status.ok().filter(|status| status.device != self.device) else {
-            return Rc::clone(&self.room);
+            return Rc::clone(self.disk_space());
         };
         let open = || {
             // Queries use the link's target, which outlives the partition: other partitions may be on the
             // same file system.
             let path =
                 status.link_target.map_or_else(|| directory.to_path_buf(), |target| self.dir().join(target));
-            Rc::new(DiskRoom::with_ledger(
+            Rc::new(DiskSpace::with_ledger(
                 &self.io,
                 &path,
                 self.seed.has_failed.ledgers.of_device(status.device),
@@ -34,13 +34,14 @@ impl Volume {
     }
 
     /// Whether all file systems that hold this volume's partitions have space for appends.
-    pub fn has_room_everywhere(&self) -> bool {
-        self.room.check().is_ok() && self.other_disks.borrow().values().all(|room| room.check().is_ok())
+    pub fn all_disks_have_space(&self) -> bool {
+        self.disk_space().check().is_ok()
+            && self.other_disks.borrow().values().all(|room| room.check().is_ok())
     }
 
     /// Refreshes the free space of all file systems in use. Call it several times a second.
-    pub(crate) fn refresh_rooms(&self) {
-        self.room.refresh();
+    pub(crate) fn refresh_disk_space(&self) {
+        self.disk_space().refresh();
         self.other_disks.borrow_mut().retain(|_, room| {
             room.refresh();
             Rc::strong_count(room) > 1
@@ -49,7 +50,7 @@ impl Volume {
 
     /// Bytes that were appended and are in no segment yet.
     pub(super) fn unwritten_bytes(&self) -> u64 {
-        self.room.unwritten_bytes()
+        self.disk_space().unwritten_bytes()
             + self.other_disks.borrow().values().map(|room| room.unwritten_bytes()).sum::<u64>()
     }
 }

@@ -7,8 +7,8 @@
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 
-use super::DiskRoom;
-use crate::bounds::BALLAST_BYTES;
+use super::DiskSpace;
+use crate::bounds::RESERVE_FILE_BYTES;
 use crate::id::ShardId;
 use crate::io::{OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
@@ -46,7 +46,7 @@ impl ReserveFile {
     /// Grows the file to `wanted` bytes if that fits without using the disk's reserve. Released space is
     /// allocated again as soon as it fits, before other files take it: a checkpoint frees the space of the
     /// one that it replaces.
-    pub async fn allocate(&self, room: &DiskRoom, wanted: u64) {
+    pub async fn allocate(&self, room: &DiskSpace, wanted: u64) {
         let growth = (wanted > self.full_bytes.get()).then(|| room.claim_spare(wanted)).flatten();
         let bytes = if growth.is_some() { wanted } else { self.full_bytes.get() };
         if self.bytes.get() == bytes {
@@ -74,7 +74,7 @@ impl ReserveFile {
         let before = self.bytes.get();
         let Some(file) = self.file.borrow().clone().filter(|_| before > 0) else { return false };
         // Directory entries and metadata need some space too.
-        let left = before.saturating_sub(bytes.next_multiple_of(PAGE_BYTES as u64) + BALLAST_BYTES / 16);
+        let left = before.saturating_sub(bytes.next_multiple_of(PAGE_BYTES as u64) + RESERVE_FILE_BYTES / 16);
         self.bytes.set(left);
         file.truncate(left).await.is_ok()
     }

@@ -10,8 +10,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use crate::bounds::{
-    DIRECT_BYTES_MIN, SHARED_BYTES_MIN, SHARING_AGAIN, SHARING_KEPT, SHARING_WINDOW, SHARING_WORTH,
-    SLOW_BYTES_PER_S, SLOW_EVIDENCE_BYTES,
+    DIRECT_BYTES_MIN, SHARED_BYTES_MIN, SHARED_SYNC_GAIN_MIN, SHARED_SYNC_RETRY, SHARING_KEPT,
+    SHARING_WINDOW, SLOW_BYTES_PER_S, SLOW_EVIDENCE_BYTES,
 };
 use crate::io::Monotonic;
 
@@ -50,7 +50,7 @@ struct Window {
 }
 
 /// Measures a volume's throughput, and switches shared syncs on and off.
-pub(crate) struct Sharing {
+pub(crate) struct SharedSyncPolicy {
     rule: SharedSyncs,
     stage: Cell<Stage>,
     window: RefCell<Window>,
@@ -58,10 +58,10 @@ pub(crate) struct Sharing {
     number: Cell<u32>,
 }
 
-impl Sharing {
-    pub fn new(rule: SharedSyncs) -> Sharing {
+impl SharedSyncPolicy {
+    pub fn new(rule: SharedSyncs) -> SharedSyncPolicy {
         let stage = Cell::new(Stage::Separate(Monotonic(0)));
-        Sharing { rule, stage, window: RefCell::default(), number: Cell::new(1) }
+        SharedSyncPolicy { rule, stage, window: RefCell::default(), number: Cell::new(1) }
     }
 
     pub fn is_on(&self) -> bool {
@@ -72,7 +72,7 @@ impl Sharing {
     }
 
     /// Records a completed background flush of `bytes`.
-    pub fn note_behind(&self, bytes: u64, began: Monotonic, now: Monotonic) {
+    pub fn note_background_flush(&self, bytes: u64, began: Monotonic, now: Monotonic) {
         let window = &mut *self.window.borrow_mut();
         window.behind_bytes += bytes;
         window.behind_time += now.since(began.max(window.behind_until));
@@ -119,8 +119,10 @@ impl Sharing {
             Stage::Separate(until) if now >= until && has_enough_load && window.is_slow() => {
                 Stage::Trial(rate)
             }
-            Stage::Trial(apart) if rate > apart * SHARING_WORTH => Stage::Shared(now.after(SHARING_KEPT)),
-            Stage::Trial(_) => Stage::Separate(now.after(SHARING_AGAIN)),
+            Stage::Trial(apart) if rate > apart * SHARED_SYNC_GAIN_MIN => {
+                Stage::Shared(now.after(SHARING_KEPT))
+            }
+            Stage::Trial(_) => Stage::Separate(now.after(SHARED_SYNC_RETRY)),
             Stage::Shared(until) if now >= until || !has_enough_load => Stage::Separate(now),
             stage => stage,
         }
@@ -142,14 +144,18 @@ mod tests {
 
     /// A disk with four logs that each have 64 KiB in flight.
     struct Disk {
-        sharing: Sharing,
+        sharing: SharedSyncPolicy,
         now: Monotonic,
         counted: [u32; 4],
     }
 
     impl Disk {
         fn new() -> Disk {
-            Disk { sharing: Sharing::new(SharedSyncs::default()), now: Monotonic(1), counted: [0; 4] }
+            Disk {
+                sharing: SharedSyncPolicy::new(SharedSyncs::default()),
+                now: Monotonic(1),
+                counted: [0; 4],
+            }
         }
 
         /// Simulates `seconds` with these rates in MB/s: `apart` with separate syncs, `together` with shared
@@ -159,7 +165,7 @@ mod tests {
                 let began = self.now;
                 self.now = self.now.after(Duration::from_millis(100));
                 if !self.sharing.is_on() {
-                    self.sharing.note_behind(behind * MB / 10, began, self.now);
+                    self.sharing.note_background_flush(behind * MB / 10, began, self.now);
                 }
                 self.counted.iter_mut().for_each(|counted| self.sharing.note_load(64 << 10, counted));
                 let rate = if self.sharing.is_on() { together } else { apart };

@@ -57,7 +57,7 @@ fn shards_and_log_directories_together_do_not_use_up_the_disk_reserve() {
             server.set_options(id, LogOptions { segment_bytes: 6 << 20, preallocate, ..small_options() });
             let log = server.log(id).unwrap();
             let producer = async move { while log.append(numbered(1, 60_000)).await.is_ok() {} };
-            server.runner.io(server.home(id)).spawn("producer", producer).detach();
+            server.runner.io(server.owning_shard(id)).spawn("producer", producer).detach();
         }
         server.runner.run_for(Duration::from_secs(20)).unwrap();
         // The last batch may use part of the reserve, as do indexes and checkpoints.

@@ -95,7 +95,7 @@ fn index_write_failures_in_some_logs_do_not_block_the_indexes_of_others() {
         world.live_image().contains_key(&index)
     };
     assert!(!has_index(1) && has_index(FAILING + 1));
-    world.lift_all();
+    world.clear_faults();
     server.runner.run_for(Duration::from_secs(2)).unwrap();
     assert!((1..=FAILING).all(has_index), "they are tried again");
 }

@@ -45,9 +45,9 @@ fn stopped(high_watermark: i64) -> (SimWorld, PartitionId) {
     for _ in 0..BATCHES {
         append(&server, id, batch(0).into()).unwrap();
     }
-    log.tell_high_watermark(high_watermark);
+    log.advance_high_watermark(high_watermark);
     server.shutdown().unwrap();
-    let (io, shards) = (server.runner.io(0).clone(), [server.storages[0].clean_stop().unwrap()]);
+    let (io, shards) = (server.runner.io(0).clone(), [server.storages[0].clean_shutdown_state().unwrap()]);
     server.run(id, async move { write_clean_stop(&io, &shards).await }).unwrap().unwrap();
     drop(server);
     (world.process_kill(), id)

@@ -176,7 +176,7 @@ fn the_cache_grows_only_for_repeated_reads_of_data_that_fits_in_it() {
 /// Starts a task that reads from `offset` to the end of the log, and returns the number of bytes read.
 fn read_to_end(server: &Server, id: PartitionId, mut offset: i64, max_bytes: usize) -> Task<usize> {
     let log = server.log(id).unwrap();
-    server.runner.io(server.home(id)).spawn("reader", async move {
+    server.runner.io(server.owning_shard(id)).spawn("reader", async move {
         let mut bytes = 0;
         while offset < BATCHES as i64 {
             let slice =
@@ -255,7 +255,7 @@ fn many_readers(server: &Server, id: PartitionId) -> Vec<Task<usize>> {
 fn replay_depth(server: &Server, id: PartitionId) -> usize {
     let (readers, mut depth) = (many_readers(server, id), 0);
     let is_done = || {
-        depth = depth.max(server.runner.io(server.home(id)).operations_in_flight());
+        depth = depth.max(server.runner.io(server.owning_shard(id)).operations_in_flight());
         readers.iter().all(Task::is_finished)
     };
     server.runner.run_until(LIMIT, is_done).unwrap();
@@ -273,7 +273,7 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
     let server = Server::start(&server.runner.world().process_kill(), &options);
     let other = (2..)
         .map(|topic| create(&server, topic))
-        .find(|other| server.home(*other) != server.home(id))
+        .find(|other| server.owning_shard(*other) != server.owning_shard(id))
         .unwrap();
     // This loads the index.
     replay_depth(&server, id);

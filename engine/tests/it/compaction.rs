@@ -187,7 +187,11 @@ impl Machine {
     fn restart(&mut self, world: SimWorld) {
         self.world = world;
         self.server = Server::start(&self.world, &self.engine);
-        assert!(self.server.report.refused.is_empty(), "{:?}", self.server.report.refused);
+        assert!(
+            self.server.report.offline_partitions().is_empty(),
+            "{:?}",
+            self.server.report.offline_partitions()
+        );
         let options = Arc::new(self.options.clone());
         let storage = Rc::clone(self.server.storage_of(ID));
         self.server.run(ID, async move { storage.set_options(ID, options).await }).unwrap().unwrap();

@@ -129,7 +129,7 @@ impl Flip<'_> {
         for (id, acked) in &self.stopped.acked {
             let is_refused =
                 |(name, _): &(TopicPartition, _)| server.log(*id).is_some_and(|log| log.name() == name);
-            if server.report.refused.iter().any(is_refused) {
+            if server.report.offline_partitions().iter().any(is_refused) {
                 continue;
             }
             if self.path.extension().is_some_and(|kind| kind == "log" || kind == "index") {

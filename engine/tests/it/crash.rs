@@ -141,7 +141,7 @@ impl CrashRun {
             }
             Err(StartFailure::Refused(error)) => panic!("no start: {error}"),
         };
-        self.reported = self.corrupts_checkpoint && !server.report.refused.is_empty();
+        self.reported = self.corrupts_checkpoint && !server.report.offline_partitions().is_empty();
         if self.reported {
             return Ok(server);
         }

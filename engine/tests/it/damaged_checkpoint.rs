@@ -40,7 +40,11 @@ fn a_corrupt_checkpoint_loses_no_records_after_the_journal_wrapped_around() {
         let world = world.power_loss();
         damage(&world, name);
         let server = Server::start(&world, &engine_options(1));
-        assert!(server.report.refused.is_empty(), "{name}: {:?}", server.report.refused);
+        assert!(
+            server.report.offline_partitions().is_empty(),
+            "{name}: {:?}",
+            server.report.offline_partitions()
+        );
         assert_eq!(ids(&server, id), all, "{name}");
         assert_eq!(ids(&server, idle), [1], "{name}");
     }
@@ -67,7 +71,11 @@ fn a_corrupt_checkpoint_loses_no_records_after_segments_were_deleted() {
         let world = world.power_loss();
         damage(&world, name);
         let server = Server::start(&world, &engine_options(1));
-        assert!(server.report.refused.is_empty(), "{name}: {:?}", server.report.refused);
+        assert!(
+            server.report.offline_partitions().is_empty(),
+            "{name}: {:?}",
+            server.report.offline_partitions()
+        );
         let found = ids(&server, id);
         assert!(found.ends_with(&(21..=45).collect::<Vec<_>>()), "{name}: {found:?}");
     }
@@ -85,7 +93,11 @@ fn segment_data_lost_in_a_power_loss_is_replayed_from_the_journal() {
         for life in 1..=3 {
             let server = Server::start(&world, &engine_options(1));
             let id = if life == 1 { create(&server, 1) } else { partition(1) };
-            assert!(server.report.refused.is_empty(), "{:?}", server.report.refused);
+            assert!(
+                server.report.offline_partitions().is_empty(),
+                "{:?}",
+                server.report.offline_partitions()
+            );
             assert_eq!(ids(&server, id), (1..=end).collect::<Vec<_>>());
             let more = prng.between(2, 12);
             append_all(&server, id, end + 1..=end + more, 30_000);
@@ -114,7 +126,7 @@ fn a_corrupt_base_checkpoint_of_an_idle_server_loses_no_records() {
     let world = world.power_loss();
     damage(&world, "thalweg-checkpoint");
     let server = Server::start(&world, &engine_options(1));
-    assert!(server.report.refused.is_empty(), "{:?}", server.report.refused);
+    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
     assert_eq!(ids(&server, id), all);
 }
 
@@ -144,7 +156,7 @@ fn an_interrupted_recovery_does_not_duplicate_the_records_of_a_segment() {
             let _ = world.corrupt("/data/thalweg-checkpoint.0", 20, 1);
         }
         let server = Server::start(&world, &engine_options(1));
-        assert!(server.report.refused.is_empty(), "{:?}", server.report.refused);
+        assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
         assert_eq!(ids(&server, id), (1..=60).collect::<Vec<_>>());
     });
 }

@@ -44,7 +44,11 @@ fn a_flipped_bit_in_a_commit_header_loses_no_records() {
         let (commit, byte) = (attested[(case / HEADER_BYTES) as usize], case % HEADER_BYTES);
         disk.corrupt(&journal, commit + byte, 1 << (case % 8)).unwrap();
         let server = Server::start(&disk, &engine_options(1));
-        assert!(server.report.refused.is_empty(), "byte {byte} at {commit}: {:?}", server.report.refused);
+        assert!(
+            server.report.offline_partitions().is_empty(),
+            "byte {byte} at {commit}: {:?}",
+            server.report.offline_partitions()
+        );
         for (id, last) in partitions.iter().zip([4, 4, 6]) {
             assert_eq!(ids(&server, *id), (1..=last).collect::<Vec<_>>(), "byte {byte} at {commit}");
         }

@@ -80,7 +80,7 @@ impl DerivedResults {
         let producers = log.active_producers();
         DerivedResults {
             aborted: log.aborted_in(0..i64::MAX),
-            last_stable: log.last_stable(),
+            last_stable: log.last_stable_offset(),
             producers: producers
                 .iter()
                 .map(|p| (p.producer_id, p.epoch, p.batches.back().map(untimed)))

@@ -154,7 +154,7 @@ fn a_failed_direct_write_falls_back_to_the_journal() {
         assert_eq!(acked.unwrap(), 10, "{errno}");
         drop((log, server));
         let world = world.power_loss();
-        world.lift_all();
+        world.clear_faults();
         assert_eq!(ids(&Server::start(&world, &options), id), (1..=70).collect::<Vec<_>>(), "{errno}");
     }
 }
@@ -190,7 +190,7 @@ fn a_failed_second_switch_to_direct_writes_keeps_the_data_of_the_first() {
     server.runner.run_for(Duration::from_secs(1)).unwrap();
     drop(server);
     let world = world.power_loss();
-    world.lift_all();
+    world.clear_faults();
     assert_eq!(ids(&Server::start(&world, &options()), id), (1..=140).collect::<Vec<_>>());
 }
 

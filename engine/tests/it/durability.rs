@@ -91,7 +91,7 @@ fn change_and_crash(seed: u64) -> usize {
     let default_log_options = (*options(Durability::Os)).clone();
     let server =
         Server::start(&world.power_loss(), &EngineOptions { default_log_options, ..engine_options(1) });
-    assert!(server.report.refused.is_empty(), "{:?}", server.report.refused);
+    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
     let found: BTreeMap<i64, BatchId> =
         server.read_all(ID).unwrap().unwrap().iter().map(|batch| identify(batch)).collect();
     for (offset, id) in &*known.promised.borrow() {
@@ -129,7 +129,7 @@ fn delete_and_lose(seed: u64) -> bool {
     }
     let log = server.log(id).unwrap();
     let log_start = server.run(id, async move { log.delete_records(-1).await }).unwrap().unwrap();
-    world.lift(fault);
+    world.remove_fault(fault);
     server.runner.run_for(Duration::from_millis(prng.between(1_500, 3_000))).unwrap();
     drop(server);
 

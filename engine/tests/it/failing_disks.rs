@@ -68,7 +68,7 @@ fn a_directory_that_fails_at_runtime_affects_only_its_own_partitions() {
     // might still seem to work.
     let fresh: Vec<_> = [0, 1]
         .map(|shard| {
-            let lives_there = |topic: &u128| server.home(partition(*topic)) == shard;
+            let lives_there = |topic: &u128| server.owning_shard(partition(*topic)) == shard;
             create(&server, (70..).find(lives_there).unwrap())
         })
         .into();
@@ -114,7 +114,7 @@ fn a_directory_that_fails_during_startup_goes_offline_and_later_recovers_fully()
             assert!(!failed || server.log(*id).is_none(), "operation {nth}: served from a failed directory");
         }
         drop(server);
-        world.lift(fault);
+        world.remove_fault(fault);
         let world = world.power_loss();
         let server = Server::start(&world, &two_dirs(2));
         assert!(server.report.failed_dirs.is_empty());
@@ -163,7 +163,7 @@ fn a_failed_segment_write_is_retried() {
     }
     server.runner.run_for(Duration::from_secs(10)).unwrap();
     assert_eq!((ids(&server, id), ids(&server, other)), (acked.clone(), acked.clone()));
-    world.lift(fault);
+    world.remove_fault(fault);
     server.runner.run_for(Duration::from_secs(10)).unwrap();
     append(&server, id, numbered(21, 100)).unwrap();
     server.shutdown().unwrap();
@@ -220,7 +220,7 @@ fn a_failed_cold_read_names_its_file_and_other_reads_continue() {
     }
     assert_eq!(ids(&server, other), (1..=10).collect::<Vec<_>>());
     append(&server, other, numbered(11, 100)).unwrap();
-    world.lift(fault);
+    world.remove_fault(fault);
     append(&server, id, numbered(11, 100)).unwrap();
     assert_eq!(ids(&server, id), (1..=11).collect::<Vec<_>>());
 }
@@ -383,7 +383,7 @@ fn live_through(kind: OpKind, fault: Fault) {
             }
         }
     }
-    world.lift_all();
+    world.clear_faults();
     let server = Server::start(&world.power_loss(), &options);
     let found = if server.log(id).is_some() { ids(&server, id) } else { Vec::new() };
     assert!(acked.iter().all(|n| found.contains(n)), "{found:?} lacks some of {acked:?}");

@@ -39,7 +39,7 @@ fn is_fenced(server: &Server, id: PartitionId) -> bool {
 /// Whether the partition's disk has free space, by the check before a leadership handover and by the check for writes.
 fn has_room(server: &Server, id: PartitionId) -> [bool; 2] {
     let volume = server.log(id).unwrap().volume();
-    [volume.room.check().is_ok(), volume.check_writable(Claim::Spare, 0).is_ok()]
+    [volume.disk_space().check().is_ok(), volume.check_writable(Claim::Spare, 0).is_ok()]
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_commit_on_a_full_disk_waits_for_free_space() {
         let full = world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Write).path("/two/thalweg-journal"));
         assert!(matches!(append(&server, id, numbered(10, 100)), Err(AppendError::Io(_))));
         assert_eq!((has_room(&server, id), is_fenced(&server, id)), ([false; 2], false));
-        world.lift(full);
+        world.remove_fault(full);
         wait(&server, 1);
         assert_eq!(has_room(&server, id), [true; 2]);
         append(&server, id, numbered(11, 100)).unwrap();
@@ -137,7 +137,7 @@ fn freed_disk_space_is_noticed_without_an_append() {
 fn a_disk_does_not_count_as_full_for_ever_when_no_write_is_left_to_retry() {
     let (_world, server, [_, id]) = started(Durability::Disk);
     wait(&server, 10);
-    server.log(id).unwrap().volume().room.set_full(true);
+    server.log(id).unwrap().volume().disk_space().set_full(true);
     assert_eq!(has_room(&server, id), [false; 2]);
     wait(&server, 20);
     assert_eq!(has_room(&server, id), [true; 2]);
@@ -151,11 +151,11 @@ fn a_follower_on_a_full_disk_is_not_fenced_and_resumes_when_space_is_freed() {
     let copy = |offset: i64| {
         let (log, mut batch) = (server.log(id).unwrap(), numbered(offset.unsigned_abs(), 20_000).to_vec());
         stamp(&mut batch, offset, 0);
-        server.run(id, async move { log.append_copies(batch.into()).await }).unwrap()
+        server.run(id, async move { log.append_as_follower(batch.into()).await }).unwrap()
     };
     let truncate = |end: i64| {
         let log = server.log(id).unwrap();
-        server.run(id, async move { log.cut(end).await }).unwrap()
+        server.run(id, async move { log.truncate_to(end).await }).unwrap()
     };
     (0..8).for_each(|offset| assert!(copy(offset).is_ok()));
     world.set_disk_bytes(1 << 20);

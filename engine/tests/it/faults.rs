@@ -128,7 +128,7 @@ fn an_unwritable_log_does_not_block_other_logs() {
     let segments = names.iter().filter(|entry| entry.name.ends_with(".log")).count();
     assert!((1..=11).contains(&segments), "{segments} segments are left of 50");
     assert_eq!(ids(&server, failing), [1, 2, 3]);
-    world.lift(fault);
+    world.remove_fault(fault);
     server.shutdown().unwrap();
     drop(server);
     let server = Server::start(&world.power_loss(), &engine_options(1));
@@ -187,7 +187,7 @@ fn clients_get_an_error_when_the_journal_has_no_space_for_their_commit() {
             let acked = placed.len() - 1;
             assert_eq!(ids(&server, id)[..acked], placed[..acked]);
         } else {
-            world.lift_all();
+            world.clear_faults();
             server.runner.run_for(std::time::Duration::from_secs(6)).unwrap();
             assert_eq!(ids(&server, id), placed);
             append(&server, id, numbered(2_000, 100)).unwrap();

@@ -50,7 +50,7 @@ fn a_partial_batch_at_the_end_of_a_response_is_left_for_the_next_fetch() {
 #[test]
 fn an_empty_log_accepts_a_first_batch_that_begins_below_its_log_start_offset() {
     let follower = Replica::new(keeping());
-    follower.run(async |log| log.begin_at(5).await).unwrap();
+    follower.run(async |log| log.truncate_fully_and_start_at(5).await).unwrap();
     assert_eq!(follower.try_copy(batch(0..2)).unwrap(), 5, "it lies wholly below");
     assert_eq!(follower.try_copy(batch(4..7)).unwrap(), 7);
     assert_eq!((follower.log.log_start(), follower.stored()), (4, vec![batch(4..7)]));
@@ -61,7 +61,7 @@ fn retention_deletes_no_segment_with_records_at_or_above_the_high_watermark() {
     let follower = Replica::new(LogOptions { retention_bytes: Some(1), ..keeping() });
     follower.try_copy((0..12).flat_map(|offset| batch(offset..offset + 1)).collect()).unwrap();
     for (high_watermark, log_start) in [(0, 0), (5, 3), (6, 6)] {
-        follower.log.tell_high_watermark(high_watermark);
+        follower.log.advance_high_watermark(high_watermark);
         follower.wait(10);
         assert_eq!(follower.log.log_start(), log_start, "high watermark {high_watermark}");
     }
@@ -72,7 +72,7 @@ fn retention_deletes_no_segment_with_records_at_or_above_the_high_watermark() {
 fn compaction_stops_at_the_high_watermark() {
     let follower = Replica::new(LogOptions { compact: true, ..keeping() });
     follower.try_copy((0..24).flat_map(|offset| batch(offset..offset + 1)).collect()).unwrap();
-    follower.log.tell_high_watermark(7);
+    follower.log.advance_high_watermark(7);
     follower.wait(30);
     let batches = follower.stored();
     assert!(!batches.contains(&batch(0..1)), "nothing was compacted");

@@ -52,7 +52,7 @@ fn previous_epochs(server: &Server) -> [i64; 2] {
 
 fn stop(world: &SimWorld, server: Server) -> SimWorld {
     server.shutdown().unwrap();
-    let shards = [server.storages[0].clean_stop().unwrap()];
+    let shards = [server.storages[0].clean_shutdown_state().unwrap()];
     with_io(&server, async move |io| write_clean_stop(&io, &shards).await).unwrap();
     drop(server);
     world.power_loss()
@@ -163,7 +163,7 @@ fn a_failed_directory_prevents_the_clean_shutdown_marker_in_all_directories() {
     assert!(append(&server, partition(1), numbered(4, 100)).is_err());
     let storage = Rc::clone(&server.storages[0]);
     assert!(with_io(&server, async move |_| storage.shutdown().await).is_err());
-    assert!(server.storages[0].clean_stop().is_none());
+    assert!(server.storages[0].clean_shutdown_state().is_none());
 }
 
 /// Kafka truncates and refetches a follower's log after a leader change. Its size is then at most what the
@@ -295,14 +295,14 @@ fn a_log_without_a_topic_id_does_not_take_that_of_its_siblings() {
     world.put_file("/data/topic1-1/00000000000000000000.log", &batches(&[1])).unwrap();
     let server = start(&world);
     assert!(server.log(PartitionId { index: 1, ..partition(1) }).is_none());
-    assert_eq!(ids(&server, PartitionId { topic: topic_id::of_name("topic1"), index: 1 }), [1]);
+    assert_eq!(ids(&server, PartitionId { topic: topic_id::from_name("topic1"), index: 1 }), [1]);
 }
 
 #[test]
 fn a_topic_id_that_comes_from_the_name_is_stored_for_kafka() {
     let (world, server) = running();
     let (id, storage) =
-        (PartitionId { topic: topic_id::of_name("old"), index: 0 }, Rc::clone(&server.storages[0]));
+        (PartitionId { topic: topic_id::from_name("old"), index: 0 }, Rc::clone(&server.storages[0]));
     let name = TopicPartition { topic: "old".into(), partition: 0 };
     let log =
         with_io(&server, async move |_| storage.create(&name, id, small_options().into()).await).unwrap();

@@ -193,7 +193,7 @@ fn removed_records_stay_in_a_segment_that_is_linked_or_open() {
                 0 => server.set_options(id, LogOptions { retention_bytes: Some(1), ..options }),
                 1 => server.run(id, async move { storage.remove(id).await }).unwrap().unwrap(),
                 _ => {
-                    server.run(id, async move { log.cut(2).await }).unwrap().unwrap();
+                    server.run(id, async move { log.truncate_to(2).await }).unwrap().unwrap();
                     append_all(&server, id, [9], 1_000);
                     assert_eq!(ids(&server, id), [1, 2, 9]);
                 }

@@ -115,7 +115,7 @@ impl Server {
             let opened = server.runner.run(shard, LIMIT, async move { Storage::open(&io, seed).await });
             tracing::debug!("shard {shard} is open");
             let storage = opened?.map_err(|failure| StartFailure::Refused(failure.into()))?;
-            storage.maintain();
+            storage.start_maintenance();
             server.storages.push(storage);
         }
         Ok(server)
@@ -131,12 +131,12 @@ impl Server {
     }
 
     /// The shard of a partition.
-    pub fn home(&self, id: PartitionId) -> usize {
-        usize::from(id.home(self.storages.len() as u16).0)
+    pub fn owning_shard(&self, id: PartitionId) -> usize {
+        usize::from(id.owning_shard(self.storages.len() as u16).0)
     }
 
     pub fn storage_of(&self, id: PartitionId) -> &Rc<Storage> {
-        &self.storages[self.home(id)]
+        &self.storages[self.owning_shard(id)]
     }
 
     pub fn log(&self, id: PartitionId) -> Option<Rc<Log>> {
@@ -154,7 +154,7 @@ impl Server {
         id: PartitionId,
         future: impl Future<Output = T> + 'static,
     ) -> Result<T, RunError> {
-        self.runner.run(self.home(id), LIMIT, future)
+        self.runner.run(self.owning_shard(id), LIMIT, future)
     }
 
     /// Stops every shard cleanly.

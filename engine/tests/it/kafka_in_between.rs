@@ -53,7 +53,7 @@ pub fn put_recovery_point(world: &SimWorld, offset: i64) {
 
 fn check(world: &SimWorld, id: PartitionId, mut expected: Vec<u64>) {
     let server = Server::start(world, &engine_options(1));
-    assert!(server.report.refused.is_empty(), "{:?}", server.report.refused);
+    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
     assert_eq!(ids(&server, id), expected);
     assert_eq!(append(&server, id, numbered(11, 100)).unwrap().base_offset, 10);
     expected.push(11);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use thalweg_engine::format::partition_metadata;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, ReadRequest, TimestampedOffset, first_batch, unpack};
+use thalweg_engine::log::{LogOptions, ReadRequest, TimestampedOffset, decompress, first_batch};
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
 use thalweg_protocol::message_set::{Message, push_message};
@@ -208,7 +208,7 @@ fn compaction_removes_superseded_records_from_old_formats() {
             while !rest.is_empty() {
                 let (batch, taken) = first_batch(&io, rest).await.unwrap();
                 let view = BatchView::parse(&batch).unwrap();
-                let body = unpack(&io, view.codec().unwrap(), view.body()).await.unwrap();
+                let body = decompress(&io, view.codec().unwrap(), view.body()).await.unwrap();
                 for record in Records::new(&body, view.count()) {
                     let record = record.unwrap();
                     left.push((
@@ -276,7 +276,7 @@ fn a_log_with_corruption_that_no_crash_explains_is_refused_and_left_unchanged() 
         let bytes = [&batch(0, 0, 2)[..], behind].concat();
         let (world, id) = left_by_kafka(&[(0, &bytes)], cleanly);
         let server = Server::start(&world, &engine_options(1));
-        assert_eq!(server.report.refused.len(), 1);
+        assert_eq!(server.report.offline_partitions().len(), 1);
         assert!(append(&server, id, numbered(1, 100)).is_err());
         server.shutdown().unwrap();
         drop(server);

@@ -55,7 +55,8 @@ fn a_power_loss_while_a_wide_gap_is_crossed_loses_nothing() {
         replica.try_copy(all[0].clone()).unwrap();
         replica.world.crash_at(CrashPoint::OpIssued(replica.world.ops_issued() + ops));
         let (log, response) = (replica.log.clone(), all[1].clone().into());
-        let is_done = replica.server.run(log.id(), async move { log.append_copies(response).await }).is_ok();
+        let is_done =
+            replica.server.run(log.id(), async move { log.append_as_follower(response).await }).is_ok();
         let replica = replica.restart();
         if !is_done {
             replica.try_copy(all[1].clone()).unwrap();

@@ -142,7 +142,11 @@ impl Oracle {
     /// # Panics
     /// If the server has broken a guarantee.
     pub fn check(&mut self, server: &Server, survival: impl Fn(&Known) -> Survival) -> Result<(), RunError> {
-        assert!(server.report.refused.is_empty(), "refused: {:?}", server.report.refused);
+        assert!(
+            server.report.offline_partitions().is_empty(),
+            "refused: {:?}",
+            server.report.offline_partitions()
+        );
         assert!(server.report.failed_dirs.is_empty(), "failed: {:?}", server.report.failed_dirs);
         for (id, known) in &mut self.partitions {
             let log = server.log(*id);

@@ -27,7 +27,7 @@ fn spread_with_cordons(shards: u16, dirs: usize, partitions: i32, cordoned: usiz
         storage.set_cordoned_dirs(&dirs[..cordoned]);
         let name = TopicPartition { topic: "wide".into(), partition: id.index };
         let create = async move { drop(storage.create(&name, id, small_options().into()).await.unwrap()) };
-        server.runner.io(server.home(id)).spawn("create", create).detach();
+        server.runner.io(server.owning_shard(id)).spawn("create", create).detach();
     }
     server.runner.run_for(Duration::from_secs(2)).unwrap();
     let count = |dir| ids.iter().filter(|id| server.log(**id).unwrap().directory().starts_with(dir)).count();

@@ -84,10 +84,10 @@ fn an_abort_is_not_lost_with_a_transaction_index_that_cannot_be_written() {
     replica.copy(&[transactional(1, 0), marker(1, false)]);
     replica.copy(&[Batch::Plain; 6]);
     assert_eq!(replica.files(".txnindex"), []);
-    replica.world.lift_all();
+    replica.world.clear_faults();
     let replica = replica.restart().restart();
     replica.commit();
-    assert_eq!((replica.log.last_stable(), replica.log.aborted_in(0..1).len()), (8, 1));
+    assert_eq!((replica.log.last_stable_offset(), replica.log.aborted_in(0..1).len()), (8, 1));
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range() {
 #[test]
 fn a_read_that_races_with_a_full_truncation_is_out_of_range() {
     let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
-    let read = overtake(read, async |log| log.begin_at(23).await.unwrap());
+    let read = overtake(read, async |log| log.truncate_fully_and_start_at(23).await.unwrap());
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 23, .. })), "{read:?}");
 }
 

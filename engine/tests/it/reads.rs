@@ -25,7 +25,7 @@ fn each_isolation_level_reads_exactly_the_batches_below_its_offset_bound() {
         for (high_watermark, last_stable) in
             [(0, 0), (2, 2), (5, 3), (8, 3), (9, 6), (10, 6), (11, 11), (12, 12)]
         {
-            replica.log.tell_high_watermark(high_watermark);
+            replica.log.advance_high_watermark(high_watermark);
             let bounds = [
                 (Isolation::Committed, last_stable),
                 (Isolation::Uncommitted, high_watermark),
@@ -88,7 +88,8 @@ fn a_timestamp_lookup_finds_replicated_records_with_their_leader_epochs() {
             (None, Some((106, 70, 1))),
         ] {
             let time_ms = wanted.map(|ms| NOW_MS + ms);
-            let found = replica.run(async move |log| log.look_up_time(time_ms, Isolation::Uncommitted).await);
+            let found =
+                replica.run(async move |log| log.look_up_timestamp(time_ms, Isolation::Uncommitted).await);
             let found = found.unwrap().map(|at| (at.offset, at.timestamp_ms - NOW_MS, at.leader_epoch));
             assert_eq!(found, expected, "{wanted:?}");
         }

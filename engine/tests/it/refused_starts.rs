@@ -145,6 +145,6 @@ fn a_start_continues_without_a_directory_that_lacks_space_for_recovery() {
     assert!(server.log(id).is_none());
     append(&server, create(&server, 2), numbered(1, 100)).unwrap();
     drop(server);
-    world.lift_all();
+    world.clear_faults();
     assert_eq!(ids(&Server::start(&world.power_loss(), &options), id).len(), 11);
 }

@@ -169,7 +169,7 @@ fn a_directory_that_fails_anywhere_in_a_move_loses_nothing() {
             assert!(matches!(ended, Ok(()) | Err(RunError::TimeLimit { .. })));
             let acked = append(&server, id, numbered(5, 100)).is_ok();
             arrived = acked && log.volume().dir() != before;
-            world.lift(fault);
+            world.remove_fault(fault);
             drop((log, server));
             let server = Server::start(&world.power_loss(), &two_dirs(1));
             let found = ids(&server, id);

@@ -58,11 +58,11 @@ fn a_removal_fails_until_the_directory_is_gone() {
     append(&server, id, numbered(1, 100)).unwrap();
     let fault = world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Rename).path("topic1-0"));
     assert!(remove(&server, id).is_err() && remove(&server, id).is_err());
-    assert_eq!(server.storage_of(id).unremoved().len(), 1);
-    world.lift(fault);
+    assert_eq!(server.storage_of(id).failed_removals().len(), 1);
+    world.remove_fault(fault);
     let fault = world.inject(Fault::error(Errno::EIO).on(OpKind::SyncDir).nth(1));
     assert!(remove(&server, id).is_err(), "its new name is not durable");
-    world.lift(fault);
+    world.remove_fault(fault);
     remove(&server, id).unwrap();
     drop(server);
     assert!(Server::start(&world.process_kill(), &engine_options(1)).log(id).is_none());
@@ -81,7 +81,7 @@ fn a_partition_is_removed_again_while_its_earlier_files_are_still_being_deleted(
         server.runner.run_for(Duration::from_secs(6)).unwrap();
         remove(&server, id).unwrap();
     }
-    world.lift(stall);
+    world.remove_fault(stall);
     server.runner.run_for(Duration::from_secs(120)).unwrap();
     let entries = server.runner.io(0).driver().list_dir("/data".as_ref()).unwrap();
     assert!(entries.iter().all(|entry| !entry.is_dir || entry.name == PLAIN_GUARD_NAME), "{entries:?}");

@@ -109,7 +109,7 @@ impl Replica {
 
     /// Appends a fetch response. Returns the log end offset.
     pub fn try_copy(&self, response: Vec<u8>) -> Result<i64, AppendError> {
-        self.run(async |log| log.append_copies(response.into()).await)
+        self.run(async |log| log.append_as_follower(response.into()).await)
     }
 
     /// Appends batches as a follower of a leader with epoch 1.
@@ -120,11 +120,11 @@ impl Replica {
 
     /// Raises the high watermark to the log end offset.
     pub fn commit(&self) {
-        self.log.tell_high_watermark(self.log.end());
+        self.log.advance_high_watermark(self.log.end());
     }
 
     pub fn truncate(&self, end: i64) {
-        assert_eq!(self.run(async move |log| log.cut(end).await).unwrap(), end);
+        assert_eq!(self.run(async move |log| log.truncate_to(end).await).unwrap(), end);
     }
 
     pub fn delete_records(&self, before: i64) {

@@ -115,11 +115,11 @@ async fn compare(log: &Rc<Log>, theirs: &[Bytes]) {
     let mut doubted_from = Some(log.high_watermark());
     for response in theirs.chunks(3) {
         let Some(from) = doubted_from else { return };
-        doubted_from = log.compare_copies(from, &response.concat()).await.unwrap();
+        doubted_from = log.truncate_at_divergence(from, &response.concat()).await.unwrap();
     }
     // The leader has no records from this offset on.
     if let Some(end) = doubted_from {
-        log.cut(end).await.unwrap();
+        log.truncate_to(end).await.unwrap();
     }
 }
 
@@ -155,7 +155,7 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
         compare(log, &theirs).await;
         assert_eq!(log.end(), agrees, "the copy goes on where it is another log than its leader's");
     }
-    log.cut(agrees).await.unwrap();
+    log.truncate_to(agrees).await.unwrap();
     let rest = {
         let mut model = model.borrow_mut();
         model.before = None;
@@ -163,7 +163,7 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
         let from = model.batches.partition_point(|batch| end_of(std::slice::from_ref(batch)) <= agrees);
         model.batches[from..].concat()
     };
-    let end = log.append_copies(rest.into()).await.unwrap();
+    let end = log.append_as_follower(rest.into()).await.unwrap();
     model.borrow_mut().acked_end = end;
 }
 
@@ -171,17 +171,17 @@ async fn follow(log: Rc<Log>, model: Rc<RefCell<Model>>, mut prng: Prng, steps: 
     for _ in 0..steps {
         if prng.chance(0.2) {
             let end = model.borrow_mut().change_leader(&mut prng);
-            assert_eq!(log.cut(end).await.unwrap(), end);
+            assert_eq!(log.truncate_to(end).await.unwrap(), end);
             model.borrow_mut().before = None;
         }
         let response = model.borrow_mut().grow(&mut prng);
-        let end = log.append_copies(response).await.unwrap();
+        let end = log.append_as_follower(response).await.unwrap();
         model.borrow_mut().acked_end = end;
         if prng.chance(0.5) {
             let leader_high_watermark = i64::try_from(prng.between(0, u64::try_from(end).unwrap())).unwrap();
             let mut model = model.borrow_mut();
             model.high_watermark = model.high_watermark.max(leader_high_watermark);
-            log.tell_high_watermark(leader_high_watermark);
+            log.advance_high_watermark(leader_high_watermark);
         }
     }
 }
@@ -199,7 +199,7 @@ fn crash_and_rejoin(seed: u64, durability: Durability, old_share: f64) {
         if life == 0 {
             create(&server, 1);
         }
-        assert_eq!(server.report.refused, [], "life {life}");
+        assert_eq!(server.report.offline_partitions(), [], "life {life}");
         let log = server.log(id).unwrap();
         server.set_options(id, LogOptions { durability, ..small_options() });
         let (follower, known) = (Rc::clone(&log), Rc::clone(&model));
@@ -254,11 +254,11 @@ fn a_power_loss_after_an_interrupted_truncation_restores_no_truncated_records() 
             server.run(id, async move { rejoin(&follower, &known, Durability::Os, true).await }).unwrap();
             let response = model.borrow_mut().grow(&mut prng);
             let follower = Rc::clone(&log);
-            server.run(id, async move { follower.append_copies(response).await }).unwrap().unwrap();
+            server.run(id, async move { follower.append_as_follower(response).await }).unwrap().unwrap();
             if life == 0 {
                 let end = model.borrow_mut().change_leader(&mut prng);
                 world.crash_at(CrashPoint::OpIssued(world.ops_issued() + ops));
-                let _ = server.run(id, async move { log.cut(end).await });
+                let _ = server.run(id, async move { log.truncate_to(end).await });
             }
             drop(server);
             world = if life == 0 { world.process_kill() } else { world.power_loss() };
@@ -294,8 +294,8 @@ fn a_log_that_is_truncated_in_a_gap_ends_with_its_last_batch() {
     for (cut, end, left) in [(30, 22, 5), (22, 22, 5), (21, 21, 4), (20, 7, 3), (6, 6, 2), (3, 1, 1)] {
         let (follower, all) = (Rc::clone(&log), batches.concat());
         let ends = server.run(id, async move {
-            follower.append_copies(all.into()).await.unwrap();
-            (follower.cut(cut).await.unwrap(), follower.end(), all_of(&follower).await.len())
+            follower.append_as_follower(all.into()).await.unwrap();
+            (follower.truncate_to(cut).await.unwrap(), follower.end(), all_of(&follower).await.len())
         });
         assert_eq!(ends.unwrap(), (end, end, left), "cut at {cut}");
     }
@@ -315,11 +315,11 @@ fn a_follower_restarts_its_log_at_the_leaders_log_start_offset() {
     let leaders_start = BatchView::parse(&second).unwrap().base_offset();
     let follower = Rc::clone(&log);
     let end = server.run(id, async move {
-        follower.append_copies(first).await.unwrap();
-        follower.begin_at(leaders_start + 1_000).await.unwrap();
+        follower.append_as_follower(first).await.unwrap();
+        follower.truncate_fully_and_start_at(leaders_start + 1_000).await.unwrap();
         assert_eq!((follower.log_start(), follower.end()), (leaders_start + 1_000, leaders_start + 1_000));
-        follower.begin_at(leaders_start).await.unwrap();
-        follower.append_copies(second).await.unwrap()
+        follower.truncate_fully_and_start_at(leaders_start).await.unwrap();
+        follower.append_as_follower(second).await.unwrap()
     });
     let end = end.unwrap();
     let world = world.power_loss();

@@ -59,7 +59,7 @@ fn leader_epochs_begin_no_earlier_than_the_log() {
     let bytes = 7 * Batch::Plain.bytes().len() as u64;
     replica.server.set_options(replica.log.id(), LogOptions { retention_bytes: Some(bytes), ..keeping() });
     replica.wait(8);
-    let ends = |replica: &Replica| [0, 1, 2].map(|epoch| replica.log.epoch_reach(epoch).end_offset);
+    let ends = |replica: &Replica| [0, 1, 2].map(|epoch| replica.log.end_offset_for_epoch(epoch).end_offset);
     assert_eq!((ends(&replica), replica.log.epoch_of(4), replica.log.epoch_of(5)), ([5, 7, 12], -1, 1));
     replica.delete_records(12);
     assert_eq!((ends(&replica), replica.log.epoch_of(11), replica.log.last_epoch()), ([12, 12, 12], -1, 2));
@@ -88,14 +88,14 @@ fn the_last_stable_offset_follows_the_log_start_into_an_open_transaction() {
     for log_start in [3, 7] {
         replica.commit();
         replica.delete_records(log_start);
-        assert_eq!(replica.log.last_stable(), log_start);
+        assert_eq!(replica.log.last_stable_offset(), log_start);
         replica.wait(8);
         replica = replica.restart();
-        assert_eq!(replica.log.last_stable(), log_start);
+        assert_eq!(replica.log.last_stable_offset(), log_start);
     }
     replica.copy(&[marker(1, false)]);
     replica.commit();
-    assert_eq!((replica.log.last_stable(), replica.log.aborted_in(7..8).len()), (13, 1));
+    assert_eq!((replica.log.last_stable_offset(), replica.log.aborted_in(7..8).len()), (13, 1));
 }
 
 /// An empty log has no epoch after a restart, so its broker could lead in that epoch again.
@@ -131,8 +131,8 @@ fn retention_keeps_the_last_committed_batch_while_the_next_is_replicated_early()
         io.spawn("stalled append", append).detach();
     });
     replica.wait(1);
-    replica.world.lift(fault);
-    replica.log.tell_high_watermark(1);
+    replica.world.remove_fault(fault);
+    replica.log.advance_high_watermark(1);
     replica.wait(8);
     let log = &replica.log;
     assert_eq!((log.log_start(), log.committed(), log.visible_end(Isolation::Replica)), (0, 1, 2));

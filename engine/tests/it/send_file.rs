@@ -269,7 +269,7 @@ fn a_response_that_is_evicted_and_damaged_while_it_is_sent_ends_before_the_damag
 #[test]
 fn records_above_the_high_watermark_are_not_sent_from_their_file() {
     let rig = Rig::usual();
-    rig.log().let_tell(true);
+    rig.log().set_external_high_watermark(true);
     rig.append(b'b');
     assert_eq!(rig.log().high_watermark(), BATCHES);
     let (slice, range) = rig.fetch(BATCHES, Isolation::Replica).unwrap();
@@ -312,8 +312,8 @@ fn change_while_sending(seed: u64, change: Change, send_buffer_bytes: usize) {
             Change::Eviction => (),
             Change::Retention => drop(log.delete_records(BATCHES).await.unwrap()),
             Change::Removal => storage.remove(log.id()).await.unwrap(),
-            Change::Truncation => drop(log.cut(end).await.unwrap()),
-            Change::FullTruncation => log.begin_at(0).await.unwrap(),
+            Change::Truncation => drop(log.truncate_to(end).await.unwrap()),
+            Change::FullTruncation => log.truncate_fully_and_start_at(0).await.unwrap(),
             Change::Compaction => {
                 let options = LogOptions { compact: true, min_cleanable_dirty_ratio: 0.1, ..log_options() };
                 storage.set_options(log.id(), options.into()).await.unwrap();

@@ -26,8 +26,11 @@ fn options(dir: &Path) -> EngineOptions {
 
 /// A partition of the first shard.
 fn partition() -> PartitionId {
-    let at_home = |id: &PartitionId| id.home(2) == ShardId(0);
-    (2..).map(|topic| PartitionId { topic: Uuid::from_u128(topic), index: 0 }).find(at_home).unwrap()
+    let is_on_first_shard = |id: &PartitionId| id.owning_shard(2) == ShardId(0);
+    (2..)
+        .map(|topic| PartitionId { topic: Uuid::from_u128(topic), index: 0 })
+        .find(is_on_first_shard)
+        .unwrap()
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use thalweg_engine::bounds::{
-    BALLAST_BYTES, BALLAST_UNUSED_BYTES, JOURNAL_FIRST_FILE_BYTES, JOURNAL_SMALL_FILE_BYTES,
+    JOURNAL_FIRST_FILE_BYTES, JOURNAL_SMALL_FILE_BYTES, RESERVE_FILE_BYTES, RESERVE_FILE_UNUSED_BYTES,
 };
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::io::Driver;
@@ -30,7 +30,7 @@ fn pass_a_second(server: &Server) {
 
 /// The number of a topic whose partition 0 is on this shard.
 fn topic_on(shard: u16) -> u128 {
-    (1..1_000).find(|topic| partition(*topic).home(SHARDS).0 == shard).unwrap()
+    (1..1_000).find(|topic| partition(*topic).owning_shard(SHARDS).0 == shard).unwrap()
 }
 
 /// Bytes of a shard's journal files and of its reserve file.
@@ -45,7 +45,7 @@ fn taken(server: &Server, shard: u16) -> (u64, u64) {
 /// If space were taken at startup, an empty broker with 64 shards would use 641 MB of disk.
 #[test]
 fn a_shard_uses_disk_space_only_once_it_has_a_partition() {
-    let (used, unused) = ((JOURNAL_FIRST_FILE_BYTES, BALLAST_BYTES), (0, BALLAST_UNUSED_BYTES));
+    let (used, unused) = ((JOURNAL_FIRST_FILE_BYTES, RESERVE_FILE_BYTES), (0, RESERVE_FILE_UNUSED_BYTES));
     let server = start(&SimWorld::new(SimOptions::new(1)));
     assert_eq!([0, 3, 4].map(|shard| taken(&server, shard)), [used, unused, unused]);
     create(&server, topic_on(3));
@@ -77,7 +77,7 @@ fn a_first_partition_is_refused_until_its_journal_can_be_made_and_then_survives_
     let storage = server.storage_of(id).clone();
     let refused = async move { storage.create(&name, id, small_options().into()).await.is_err() };
     assert!(server.run(id, refused).unwrap() && server.log(id).is_none());
-    world.lift(fault);
+    world.remove_fault(fault);
     create(&server, topic);
     append(&server, id, numbered(1, 3_000)).unwrap();
     assert_eq!(ids(&start(&world.power_loss()), id), [1]);
@@ -129,7 +129,7 @@ fn a_shard_with_a_partition_and_no_journal_starts_on_a_nearly_full_disk() {
     let refused = async move { storage.create(&name, id, small_options().into()).await.is_err() };
     assert!(server.run(id, refused).unwrap());
     drop(server);
-    world.lift_all();
+    world.clear_faults();
     let world = world.process_kill();
     let (free, total) = world.driver().disk_space(Path::new("/data")).unwrap();
     world.set_disk_bytes(total - free + (4 << 20));

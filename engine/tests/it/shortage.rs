@@ -164,7 +164,7 @@ fn a_partially_failed_creation_is_retried_in_the_same_directory() {
     for topic in 2..=4 {
         create(&server, topic);
     }
-    world.lift(fault);
+    world.remove_fault(fault);
     assert!(created());
     append(&server, id, numbered(1, 100)).unwrap();
     drop(server);
@@ -186,7 +186,7 @@ fn a_batch_that_waits_for_a_larger_journal_does_not_block_other_partitions_perma
     let log = server.log(large).unwrap();
     let waiting = server.runner.io(0).spawn("append", async move { log.append(batch.into()).await });
     server.runner.run_for(Duration::from_secs(3)).unwrap();
-    world.lift(fault);
+    world.remove_fault(fault);
     server.run(large, waiting).unwrap().unwrap();
     append(&server, other, numbered(2, 100)).unwrap();
     assert_eq!(ids(&server, other), [1, 2]);

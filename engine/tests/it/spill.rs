@@ -62,7 +62,7 @@ fn an_unwritable_log_is_spilled_and_frees_the_journal_for_other_logs() {
         let (server, fault, [failing, sound], expected) = beside_a_failing_log(&world);
         let epoch = server.log(failing).unwrap().leader_epoch();
         drop(server);
-        world.lift(fault);
+        world.remove_fault(fault);
         let server = Server::start(&ends(&world), &engine_options(1));
         assert_eq!(ids(&server, failing), expected);
         assert_eq!(ids(&server, sound), (1..=120).collect::<Vec<u64>>());
@@ -89,14 +89,17 @@ fn a_follower_log_with_offset_gaps_is_spilled_too() {
     }
     copies.push(batch::old(10, 1, 40, 1_000).to_vec());
     let (log, all) = (server.log(failing).unwrap(), copies.concat());
-    assert_eq!(server.run(failing, async move { log.append_copies(all.into()).await }).unwrap().unwrap(), 41);
+    assert_eq!(
+        server.run(failing, async move { log.append_as_follower(all.into()).await }).unwrap().unwrap(),
+        41
+    );
     server.log(sound).unwrap().begin_epoch(4, true);
     for n in 1..=120 {
         append(&server, sound, numbered(n, 400_000)).unwrap();
     }
     assert_eq!(spill_files(&server).len(), 1);
     drop(server);
-    world.lift(fault);
+    world.remove_fault(fault);
     let server = Server::start(&world.power_loss(), &options);
     let log = server.log(failing).unwrap();
     assert_eq!(log.end(), 41);
@@ -107,7 +110,7 @@ fn a_follower_log_with_offset_gaps_is_spilled_too() {
 fn a_spilled_log_accepts_appends_again_once_it_is_writable() {
     let world = SimWorld::new(SimOptions::new(32));
     let (server, fault, [failing, sound], mut expected) = beside_a_failing_log(&world);
-    world.lift(fault);
+    world.remove_fault(fault);
     server.runner.run_for(Duration::from_secs(6)).unwrap();
     assert_eq!(spill_files(&server), [""; 0]);
     append(&server, failing, numbered(21, 100)).unwrap();
@@ -125,7 +128,7 @@ fn a_shutdown_with_an_unwritable_log_is_unclean() {
     let storage = server.storage_of(failing).clone();
     assert!(server.run(failing, async move { storage.shutdown().await }).unwrap().is_err());
     drop(server);
-    world.lift(fault);
+    world.remove_fault(fault);
     let server = Server::start(&world.power_loss(), &engine_options(1));
     assert!(!server.report.clean);
     assert_eq!(ids(&server, failing), expected);
@@ -157,12 +160,12 @@ fn corruption_in_a_spill_file_is_detected() {
     let (server, fault, [failing, sound], _) = beside_a_failing_log(&world);
     let path = Path::new("/data").join(&spill_files(&server)[0]);
     drop(server);
-    world.lift(fault);
+    world.remove_fault(fault);
     let world = world.power_loss();
     world.corrupt(&path, 300_000, 1).unwrap();
     let server = Server::start(&world, &engine_options(1));
-    assert_eq!(server.report.refused.len(), 1);
-    assert_eq!(server.report.refused[0].1.path, path);
+    assert_eq!(server.report.offline_partitions().len(), 1);
+    assert_eq!(server.report.offline_partitions()[0].1.path, path);
     assert!(server.log(failing).unwrap().corruption().is_some());
     assert_eq!(ids(&server, sound).len(), 120);
     assert_eq!(spill_files(&server), [format!("{}.refused", path.file_name().unwrap().display())]);
@@ -177,7 +180,7 @@ fn a_start_that_cannot_write_a_log_serves_the_others() {
         drop(server);
         for n in 121..=123 {
             world = world.power_loss();
-            world.lift_all();
+            world.clear_faults();
             fail_segments(&world, 1);
             let server = Server::start(&world, &engine_options(1));
             let refused = append(&server, failing, numbered(21, 100));
@@ -195,7 +198,7 @@ fn a_start_that_cannot_write_a_log_serves_the_others() {
             assert!(server.run(failing, async move { storage.shutdown().await }).unwrap().is_err());
         }
         let world = world.power_loss();
-        world.lift_all();
+        world.clear_faults();
         let server = Server::start(&world, &engine_options(1));
         if !is_removed {
             assert_eq!(ids(&server, failing), expected);
@@ -243,7 +246,7 @@ fn send(server: &Server, id: PartitionId, sent: &mut Sent, sizes: &[usize]) -> R
     let first = sent.0.len() as u64 + 1;
     let batches: Vec<Bytes> = (first..).zip(sizes).map(|(n, bytes)| numbered(n, *bytes)).collect();
     sent.0.extend((first..).zip(sizes).map(|(n, _)| (n, false)));
-    let (log, io) = (server.log(id).unwrap(), server.runner.io(server.home(id)).clone());
+    let (log, io) = (server.log(id).unwrap(), server.runner.io(server.owning_shard(id)).clone());
     let appends = async move {
         let append = |batch| {
             let log = log.clone();
@@ -265,9 +268,9 @@ fn send(server: &Server, id: PartitionId, sent: &mut Sent, sizes: &[usize]) -> R
 
 /// Clears all faults, restarts, and checks that all acknowledged batches are present.
 fn check_after(world: &SimWorld, partitions: &[(PartitionId, Sent)]) {
-    world.lift_all();
+    world.clear_faults();
     let server = Server::start(world, &engine_options(1));
-    assert!(server.report.refused.is_empty(), "{:?}", server.report.refused);
+    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
     for (id, sent) in partitions {
         let found = server.read_all(*id).unwrap().unwrap();
         sent.check(&ids_of(&found));
@@ -331,12 +334,12 @@ fn live(seed: u64) -> bool {
     if prng.chance(0.7) {
         world.crash_at(CrashPoint::OpIssued(world.ops_issued() + 1 + prng.below(2_500)));
     }
-    let mut was_set_aside = false;
+    let mut has_spilled = false;
     for _ in 0..70 {
-        was_set_aside |= !spill_files(&server).is_empty();
+        has_spilled |= !spill_files(&server).is_empty();
         match prng.below(12) {
             0 | 1 => drop(fail_segments(&world, 1 + u128::from(prng.below(2)))),
-            2 if prng.chance(0.5) => world.lift_all(),
+            2 if prng.chance(0.5) => world.clear_faults(),
             3 => {
                 let pause = Duration::from_millis(prng.pick(&[20, 600, 6_000]));
                 if server.runner.run_for(pause).is_err() {
@@ -355,7 +358,7 @@ fn live(seed: u64) -> bool {
     drop(server);
     for _ in 0..2 {
         world = if prng.chance(0.7) { world.power_loss() } else { world.process_kill() };
-        world.lift_all();
+        world.clear_faults();
         if prng.chance(0.5) {
             fail_segments(&world, 1 + u128::from(prng.below(2)));
         }
@@ -367,7 +370,7 @@ fn live(seed: u64) -> bool {
         }
     }
     check_after(&world.power_loss(), &partitions);
-    was_set_aside
+    has_spilled
 }
 
 #[test]

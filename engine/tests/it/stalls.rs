@@ -75,7 +75,7 @@ fn appends_continue_during_a_disk_stall_and_survive_a_kill() {
         assert!(world.now().since(begun) < STALL, "appends waited for {step:?}");
         drop(server);
         let world = world.process_kill();
-        world.lift_all();
+        world.clear_faults();
         assert_eq!(ids(&Server::start(&world, &options()), id), Vec::from_iter(1..=last), "{step:?}");
     }
 }
@@ -144,7 +144,7 @@ fn a_crash_around_a_disk_stall_keeps_the_guarantees_of_os_durability() {
         drop(server);
         let is_kill = prng.chance(0.5);
         let world = if is_kill { world.process_kill() } else { world.power_loss() };
-        world.lift_all();
+        world.clear_faults();
         let found = ids(&Server::start(&world, &options()), id);
         assert!(found.windows(2).all(|pair| pair[0] + 1 == pair[1]), "a gap in {found:?}");
         assert!(found.first().is_none_or(|first| *first <= log_start + 1), "{found:?} from {log_start}");
@@ -167,7 +167,7 @@ fn retention_does_not_make_appends_wait_for_a_checkpoint() {
     assert!(world.now().since(begun) < STALL, "appends waited for the checkpoint");
     drop(server);
     let world = world.process_kill();
-    world.lift_all();
+    world.clear_faults();
     assert_eq!(ids(&Server::start(&world, &options()), id), Vec::from_iter(1..=last));
 }
 
@@ -189,7 +189,7 @@ fn direct_appends_do_not_wait_while_a_checkpoint_closes_segments() {
     }
     drop(server);
     let world = world.power_loss();
-    world.lift_all();
+    world.clear_faults();
     assert_eq!(ids(&Server::start(&world, &options), id), Vec::from_iter(1..=400));
 }
 
@@ -228,7 +228,7 @@ fn direct_appends_during_a_slow_checkpoint_survive_a_power_loss() {
         }
         drop(server);
         let world = world.power_loss();
-        world.lift_all();
+        world.clear_faults();
         let found = ids(&Server::start(&world, &options), id);
         assert!(found.starts_with(&Vec::from_iter(1..=acknowledged)), "{found:?} of {acknowledged}");
     });

@@ -50,7 +50,7 @@ fn marks(world: &SimWorld, directories: &[&str]) -> Vec<String> {
 #[test]
 fn a_topic_without_an_id_gets_the_same_id_in_all_directories_and_stays_usable_by_kafka() {
     let world = world();
-    let topic = topic_id::of_name("t");
+    let topic = topic_id::from_name("t");
     let server = Server::start(&world, &options());
     assert_eq!((ids(&server, partition(topic, 0)), ids(&server, partition(topic, 1))), (vec![1], vec![2]));
     let added = partition(topic, 2);
@@ -92,7 +92,7 @@ fn topic_ids_that_were_generated_per_partition_are_removed() {
         world.put_file(format!("{directory}/partition.metadata"), &partition_metadata::encode(id)).unwrap();
     }
     let server = Server::start(&world, &options());
-    let topic = topic_id::of_name("t");
+    let topic = topic_id::from_name("t");
     assert_eq!((ids(&server, partition(topic, 0)), ids(&server, partition(topic, 1))), (vec![1], vec![2]));
     assert_eq!(marks(&world, &["/data/t-0", "/other/t-1"]), [""; 0]);
 }
@@ -122,5 +122,5 @@ fn a_directory_of_another_topic_is_not_reused_for_a_new_partition() {
     let created = async move { storage.create(&name, id, small_options().into()).await.map(drop) };
     let refused = server.run(id, created).unwrap().unwrap_err().to_string();
     assert!(refused.contains("/data/t-0 belongs to another topic"), "{refused}");
-    assert_eq!(ids(&server, partition(topic_id::of_name("t"), 0)), [1]);
+    assert_eq!(ids(&server, partition(topic_id::from_name("t"), 0)), [1]);
 }

@@ -47,7 +47,7 @@ fn append(server: &Server, batch: Bytes, has_pass: bool) -> Result<Appended, App
     let log = server.log(ID).unwrap();
     let append = async move {
         let producer = BatchView::parse(&batch).unwrap().producer_id();
-        let pass = log.transaction_pass(producer).filter(|_| has_pass);
+        let pass = log.verification_guard(producer).filter(|_| has_pass);
         log.append_for(Origin::Producer(pass), batch).await
     };
     server.run(ID, append).unwrap()
@@ -64,7 +64,7 @@ fn committed(server: &Server, from: i64, max_bytes: usize) -> Vec<u64> {
     let log = server.log(ID).unwrap();
     let read = async move {
         let (mut numbers, mut offset) = (Vec::new(), from);
-        while offset < log.last_stable() {
+        while offset < log.last_stable_offset() {
             let request = ReadRequest { offset, max_bytes, at_least_one: true, once: false };
             let slice = log.read_isolated(request, Isolation::Committed).await.unwrap();
             assert!(slice.next_offset > offset && slice.next_offset <= slice.last_stable);
@@ -139,7 +139,7 @@ impl Model {
     fn check(&self, server: &Server, prng: &mut Prng) {
         let log = server.log(ID).unwrap();
         let stable = self.open.values().map(|(_, first)| *first).min().unwrap_or(log.high_watermark());
-        assert_eq!(log.last_stable(), stable);
+        assert_eq!(log.last_stable_offset(), stable);
         let from = if prng.below(2) == 0 { 0 } else { prng.below(stable as u64 + 1) as i64 };
         let visible = self.batches.range(from..stable.max(from)).map(|(_, batch)| *batch);
         let visible = visible.filter(|(_, of)| of.is_none_or(|of| !self.aborted.contains(&of)));
@@ -196,11 +196,14 @@ fn a_transaction_begins_only_with_a_verification_guard_and_a_late_batch_is_rejec
     append(&server, first, true).unwrap();
     append(&server, batch(1, b"k", Some((5, 0, 1))), false).unwrap();
     let log = server.log(ID).unwrap();
-    assert_eq!((log.transaction_of(5), log.last_stable(), log.high_watermark()), (Some(0), 0, 2));
+    assert_eq!(
+        (log.open_transaction_offset(5), log.last_stable_offset(), log.high_watermark()),
+        (Some(0), 0, 2)
+    );
 
     end(&server, 5, 0, true).unwrap();
-    assert_eq!((log.transaction_of(5), log.last_stable()), (None, 3));
-    let pass = log.transaction_pass(5);
+    assert_eq!((log.open_transaction_offset(5), log.last_stable_offset()), (None, 3));
+    let pass = log.verification_guard(5);
     end(&server, 5, 0, false).unwrap();
     let late = batch(2, b"k", Some((5, 0, 2)));
     let of_before = Rc::clone(&log);

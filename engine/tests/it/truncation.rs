@@ -21,9 +21,9 @@ impl Replica {
         let aborted = log.aborted_in(0..i64::MAX).into_iter();
         State {
             last_batches: last_batches.collect(),
-            open: (0..PRODUCERS).filter_map(|id| Some((id, log.transaction_of(id)?))).collect(),
+            open: (0..PRODUCERS).filter_map(|id| Some((id, log.open_transaction_offset(id)?))).collect(),
             aborted: aborted.map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect(),
-            last_stable: log.last_stable(),
+            last_stable: log.last_stable_offset(),
         }
     }
 }
@@ -199,7 +199,7 @@ fn a_producer_whose_new_epoch_is_truncated_begins_it_again() {
 fn a_full_truncation_clears_the_producer_and_transaction_state() {
     let follower =
         Replica::with(&[idempotent(1, 0), transactional(2, 0), marker(2, false), transactional(4, 0)]);
-    follower.run(async |log| log.begin_at(9).await).unwrap();
+    follower.run(async |log| log.truncate_fully_and_start_at(9).await).unwrap();
     let empty = || State { last_stable: 9, ..State::default() };
     assert_eq!((follower.state(), follower.log.last_epoch()), (empty(), -1));
     assert_eq!(follower.restart().state(), empty());
@@ -210,7 +210,7 @@ fn a_truncation_lowers_the_high_watermark_and_drops_later_epochs() {
     let follower = Replica::with(&[Batch::Plain; 3]);
     follower.produce(Batch::Plain).unwrap();
     let log = &follower.log;
-    log.tell_high_watermark(4);
+    log.advance_high_watermark(4);
     log.begin_epoch(3, false);
     assert_eq!((log.high_watermark(), log.last_epoch()), (4, 2));
     follower.truncate(2);
@@ -228,7 +228,7 @@ fn a_crash_during_a_truncation_leaves_no_abort_behind() {
         let follower = Replica::with(&batches);
         follower.world.crash_at(CrashPoint::OpIssued(follower.world.ops_issued() + ops));
         let log = follower.log.clone();
-        if follower.server.run(log.id(), async move { log.cut(2).await }).is_ok() {
+        if follower.server.run(log.id(), async move { log.truncate_to(2).await }).is_ok() {
             break;
         }
         let follower = follower.restart();
@@ -245,7 +245,7 @@ fn a_truncation_removes_bytes_and_segments_and_the_last_remaining_segment_is_reu
     for (target, end, segments) in
         [(13, 12, &[0, 5, 10][..]), (12, 12, &[0, 5, 10]), (7, 7, &[0, 5]), (0, 0, &[0])]
     {
-        assert_eq!(follower.run(async move |log| log.cut(target).await).unwrap(), end);
+        assert_eq!(follower.run(async move |log| log.truncate_to(target).await).unwrap(), end);
         assert_eq!(
             (follower.log.size_bytes(), &follower.files(".log")[..]),
             (end as u64 * batch_bytes, segments)
@@ -273,7 +273,7 @@ fn a_truncation_at_or_above_the_log_end_drops_an_epoch_without_records() {
     for (epoch, target) in [(4, 2), (6, 3)] {
         follower.log.begin_epoch(epoch, true);
         assert_eq!(follower.log.last_epoch(), epoch);
-        follower.run(async move |log| log.cut(target).await).unwrap();
+        follower.run(async move |log| log.truncate_to(target).await).unwrap();
         assert_eq!((follower.log.last_epoch(), follower.log.end()), (1, 2));
     }
 }

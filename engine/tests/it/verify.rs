@@ -90,7 +90,8 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 
 fn stop(server: Server) {
     server.shutdown().unwrap();
-    let shards: Vec<_> = server.storages.iter().map(|storage| storage.clean_stop().unwrap()).collect();
+    let shards: Vec<_> =
+        server.storages.iter().map(|storage| storage.clean_shutdown_state().unwrap()).collect();
     let io = server.runner.io(0).clone();
     server.runner.run(0, LIMIT, async move { write_clean_stop(&io, &shards).await }).unwrap().unwrap();
 }
@@ -109,7 +110,7 @@ fn transactions(world: &SimWorld) -> (Server, PartitionId) {
         let records =
             move |builder: BatchBuilder| builder.record(now, Some(b"key"), Some(&[7; 150])).build().into();
         let work = async move {
-            let origin = Origin::Producer(log.transaction_pass(5));
+            let origin = Origin::Producer(log.verification_guard(5));
             log.append_for(origin, records(BatchBuilder::new().producer(5, 0, number).transactional()))
                 .await
                 .unwrap();

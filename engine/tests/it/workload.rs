@@ -75,7 +75,7 @@ impl Clients {
     }
 
     fn shard(&self, id: PartitionId) -> &Shard {
-        &self.shards[usize::from(id.home(self.shards.len() as u16).0)]
+        &self.shards[usize::from(id.owning_shard(self.shards.len() as u16).0)]
     }
 
     fn spawn(&self, id: PartitionId, client: impl Future<Output = ()> + 'static) {

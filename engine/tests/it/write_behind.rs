@@ -258,7 +258,7 @@ fn a_slow_directory_blocks_only_its_own_producers() {
     let before = appended.get();
     server.runner.run_for(Duration::from_secs(60)).unwrap();
     assert_eq!(before, appended.get(), "it does not wait for the disk");
-    world.lift_all();
+    world.clear_faults();
     let begun = world.now();
     for number in 1..=100 {
         append(&server, logs[1 - lagging], numbered(number, 1_000_000)).unwrap();

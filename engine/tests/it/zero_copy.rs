@@ -61,7 +61,7 @@ impl Rig {
         };
         runner.io(0).spawn("server", serve).detach();
         let client = world.connect(address).unwrap();
-        runner.run_to_rest(LIMIT).unwrap();
+        runner.run_until_idle(LIMIT).unwrap();
         Rig { runner, client, freed }
     }
 
@@ -81,7 +81,7 @@ impl Rig {
     }
 
     fn settle(&self) -> ZeroCopyStats {
-        self.runner.run_to_rest(LIMIT).unwrap();
+        self.runner.run_until_idle(LIMIT).unwrap();
         let stats = self.runner.io(0).zero_copy_stats();
         assert_eq!(stats.pinned_bytes, 0);
         stats
@@ -163,7 +163,7 @@ fn a_stalled_peer_pins_no_large_batch() {
         };
         runner.io(0).spawn("server", serve).detach();
         let _client = world.connect(address).unwrap();
-        runner.run_to_rest(LIMIT).unwrap();
+        runner.run_until_idle(LIMIT).unwrap();
         assert_eq!(runner.io(0).zero_copy_stats().pinned_bytes > 0, is_pinned, "{bytes}");
     }
 }

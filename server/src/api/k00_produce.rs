@@ -20,14 +20,14 @@ use thalweg_coordinator::transaction::{self, Producer, VerificationError, Verifi
 use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
 use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, TransactionPass, is_old};
+use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, VerificationGuard, is_legacy_format};
 use thalweg_metadata::{Dialect, MetadataImage, Topic};
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, RecordRefusal, TopicProduceResponse,
 };
 use thalweg_protocol::{CurrentLeader, NodeEndpoint, TopicRef};
-use thalweg_replication::{Awaited, Until};
+use thalweg_replication::{ReplicationWait, WaitCondition};
 use thalweg_runtime::{join_all, long_call_on, scatter};
 
 use super::{Api, DataServices, Frame, Handler, Reply, Request, RequestError, leader_hint};
@@ -99,7 +99,7 @@ struct Append {
     partition: PartitionId,
     batch: Bytes,
     options: AppendOptions,
-    pass: Option<TransactionPass>,
+    pass: Option<VerificationGuard>,
     /// The minimum ISR size, if the request has acks=all.
     in_sync_min: Option<usize>,
 }
@@ -107,7 +107,7 @@ struct Append {
 /// Why an append failed. The owning shard returns it to the connection's shard.
 enum AppendFailure {
     /// This broker does not lead the partition, or its log is not here: its directory has failed.
-    NotLed(ResponseError),
+    NotLeader(ResponseError),
     TooFewInSync {
         minimum: usize,
         in_sync: usize,
@@ -256,7 +256,7 @@ async fn join_transaction(
                 append.pass = guard;
                 return true;
             }
-            Err(VerificationError::NotLed(code)) => code,
+            Err(VerificationError::NotLeader(code)) => code,
             Err(VerificationError::Transaction(error)) => {
                 errors::in_produce(error, version >= ABORTABLE_FROM, raises_epoch)
             }
@@ -351,7 +351,7 @@ fn plan(
         let known = find_topic(&image, access, topic.topic);
         for partition in topic.partitions() {
             let records = partition.records.unwrap_or_default();
-            let is_converted = request.version < FORMAT_2_FROM && is_old(&records);
+            let is_converted = request.version < FORMAT_2_FROM && is_legacy_format(&records);
             let records = converted.next().unwrap_or(Ok(records));
             let checked = match known {
                 Ok(known) => check(request, produce, &image, known, partition.index, records, isr_size_max),
@@ -440,7 +440,7 @@ async fn append(
     services: &Rc<DataServices>,
     mut appends: Vec<(ShardId, Append)>,
     results: &mut [PartitionResult],
-) -> Vec<(usize, Awaited)> {
+) -> Vec<(usize, ReplicationWait)> {
     let awaits = |(_, append): &(ShardId, Append)| Some((append.partition, append.in_sync_min?));
     let mut awaiting = services.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
     let mut appended_indexes = Vec::new();
@@ -465,10 +465,10 @@ async fn append(
                 appended_indexes.extend(awaits.map(|(partition, in_sync_min)| {
                     (
                         place,
-                        Awaited {
+                        ReplicationWait {
                             partition,
                             leader_epoch,
-                            until: Until::Replicated { last_offset, in_sync_min },
+                            until: WaitCondition::Replicated { last_offset, in_sync_min },
                         },
                     )
                 }));
@@ -490,7 +490,7 @@ async fn append_all(
 
 /// Appends one batch. It also returns the leader epoch in which the append began.
 async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appended, i32), AppendFailure> {
-    let log = services.replicas.leader_log(append.partition).map_err(AppendFailure::NotLed)?;
+    let log = services.replicas.leader_log(append.partition).map_err(AppendFailure::NotLeader)?;
     if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
         let in_sync = services.replicas.isr_size(append.partition);
         if in_sync < minimum {
@@ -513,7 +513,7 @@ async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appen
 impl From<AppendFailure> for Refusal {
     fn from(failure: AppendFailure) -> Refusal {
         match failure {
-            AppendFailure::NotLed(error) => error.into(),
+            AppendFailure::NotLeader(error) => error.into(),
             AppendFailure::TooFewInSync { minimum, in_sync } => Refusal {
                 code: ResponseError::NotEnoughReplicas,
                 message: Some(too_few(minimum, in_sync)),
@@ -548,11 +548,11 @@ fn too_few(minimum: usize, in_sync: usize) -> String {
 /// Waits until all in-sync replicas have the appended batches.
 async fn wait_for_replicas(
     services: &Rc<DataServices>,
-    appended: Vec<(usize, Awaited)>,
+    appended: Vec<(usize, ReplicationWait)>,
     timeout_ms: i32,
     results: &mut [PartitionResult],
 ) {
-    let (places, awaited): (Vec<usize>, Vec<Awaited>) = appended.into_iter().unzip();
+    let (places, awaited): (Vec<usize>, Vec<ReplicationWait>) = appended.into_iter().unzip();
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     let outcomes = services.replicas.wait_for_all(awaited, timeout).await;
     for (place, outcome) in places.into_iter().zip(outcomes) {

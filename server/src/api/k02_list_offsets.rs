@@ -264,7 +264,7 @@ async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResu
 }
 
 async fn look_up(log: &Rc<Log>, timestamp: i64, isolation: Isolation) -> Result<QueryResult, ResponseError> {
-    let found = log.look_up_time((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
+    let found = log.look_up_timestamp((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
     let found = found.map_err(|error| {
         tracing::warn!(partition = %log.name(), timestamp, "Failed to look up an offset by timestamp: {error}");
         errors::of_read(&error)

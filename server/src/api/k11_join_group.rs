@@ -81,7 +81,7 @@ fn join(services: &GroupServices, request: &Request, body: JoinGroupRequest) -> 
         protocols: body.protocols.into_iter().map(|protocol| (protocol.name, protocol.metadata)).collect(),
         requires_member_id: request.version >= 4 && is_dynamic,
         can_skip_assignment: request.version >= 9,
-        fresh: random_id(&services.io),
+        random_id: random_id(&services.io),
     }
 }
 

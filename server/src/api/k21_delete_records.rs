@@ -18,7 +18,7 @@ use thalweg_engine::error::ReadError;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::MetadataImage;
-use thalweg_replication::{Awaited, Until};
+use thalweg_replication::{ReplicationWait, WaitCondition};
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, string};
@@ -95,7 +95,11 @@ async fn wait_for_followers(
 ) {
     let awaited = partitions.iter().zip(&*deleted).filter_map(|(partition, deleted)| {
         let (start, leader_epoch) = deleted.ok()?;
-        Some(Awaited { partition: *partition, leader_epoch, until: Until::DeletedBelow(start) })
+        Some(ReplicationWait {
+            partition: *partition,
+            leader_epoch,
+            until: WaitCondition::DeletedBelow(start),
+        })
     });
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     let outcomes = services.replicas.wait_for_all(awaited.collect(), timeout).await;

@@ -89,7 +89,7 @@ fn code_of(error: &MarkerError) -> i16 {
     let error = match error {
         MarkerError::NoPartition => ResponseError::UnknownTopicOrPartition,
         MarkerError::NoLog => ResponseError::KafkaStorageError,
-        MarkerError::NotLed(error) => *error,
+        MarkerError::NotLeader(error) => *error,
         MarkerError::Append(error) => errors::of_append(error),
     };
     error.code()

@@ -85,8 +85,11 @@ fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
     };
     let mut dirs: BTreeMap<PathBuf, Found> = BTreeMap::new();
     for volume in services.storage.volumes() {
-        let found =
-            Found { failed: volume.failure().is_some(), space: volume.room.space(), partitions: Vec::new() };
+        let found = Found {
+            failed: volume.failure().is_some(),
+            space: volume.disk_space().space(),
+            partitions: Vec::new(),
+        };
         dirs.insert(volume.dir().to_path_buf(), found);
     }
     for log in services.storage.logs() {

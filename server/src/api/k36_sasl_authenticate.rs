@@ -91,7 +91,7 @@ async fn take(
         let keys = security.token_keys.as_deref();
         let authenticator = OnListener { services, client, image: &image, sasl, keys };
         let claim = client.session.claim(token);
-        let taken = client.session.take(token, sasl, services.io.recent(), &authenticator);
+        let taken = client.session.take(token, sasl, services.io.cached_now(), &authenticator);
         if let (Some(Err(denied)), Some((mechanism, user))) = (&taken, claim) {
             log_failure(services, client, mechanism.name(), &user, &denied.to_string());
         }
@@ -108,7 +108,7 @@ pub(super) fn log_failure(
     reason: &str,
 ) {
     let listener = &client.listener.name;
-    LoginFailure { peer: client.peer, listener, mechanism, user, reason }.log(services.io.recent());
+    LoginFailure { peer: client.peer, listener, mechanism, user, reason }.log(services.io.cached_now());
 }
 
 struct OnListener<'a> {

@@ -80,7 +80,7 @@ async fn inspect_all(services: Rc<DataServices>, queries: Vec<PartitionId>) -> V
         // A follower has the producer state too, and may be queried with `--broker-id`.
         let log = services.storage.log(id).map_or_else(|| services.replicas.leader_log(id), Ok)?;
         let with_transaction = |producer: ProducerEntry| {
-            let open = log.transaction_of(producer.producer_id);
+            let open = log.open_transaction_offset(producer.producer_id);
             (producer, open)
         };
         Ok(log.active_producers().into_iter().map(with_transaction).collect())

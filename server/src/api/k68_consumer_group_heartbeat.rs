@@ -91,7 +91,7 @@ fn heartbeat(services: &GroupServices, request: &Request, body: ConsumerGroupHea
         regex: body.subscribed_topic_regex,
         assignor: body.server_assignor,
         owned: owned.map(Iterator::collect),
-        fresh: random_id(&services.io),
+        random_id: random_id(&services.io),
         regex_error: None,
     }
 }

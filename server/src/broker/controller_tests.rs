@@ -101,7 +101,7 @@ impl Rig {
             ShardContext { id: ShardId(0), shards: 1, io, storage }
         };
         let context = self.runner.run(id, LIMIT, opening).unwrap();
-        let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
+        let shard = broker.shard(&Shard::attached(context, MeshEnd::for_shards(1).remove(0)));
         self.brokers.push(Rc::clone(&shard));
         self.runner.io(id).spawn("broker", async move { broker.run(shard).await }).detach();
         self.settle();

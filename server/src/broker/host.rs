@@ -47,7 +47,7 @@ impl Host for ServerHost {
             on_all_shards(&self.services, |there| async move {
                 there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
                 there.storage.set_cordoned_dirs(&there.metadata.image().config.cordoned_log_dirs);
-                there.storage.maintain();
+                there.storage.start_maintenance();
                 there.share_state.start();
                 there.groups.start();
                 there.transactions.start();

@@ -75,7 +75,7 @@ pub(crate) fn run_on(
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
         let context = open_shard(&io, &broker).await;
-        let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
+        let shard = broker.shard(&Shard::attached(context, MeshEnd::for_shards(1).remove(0)));
         let (running, on) = (Rc::clone(&broker), Rc::clone(&shard));
         io.spawn("broker", async move { running.run(on).await }).detach();
         let rig = Rig { broker, shard, zookeeper };

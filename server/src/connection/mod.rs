@@ -280,7 +280,7 @@ fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
     let carried = carried.unwrap_or_else(|| Box::new(ConnectionState::new(&connections.config, &listener)));
     let (session, dialect, input) = carried.unpack(connections);
     let (quota_state, affinity, gone) = (QuotaState::default(), ShardAffinity::default(), Latch::new());
-    let last_received = Cell::new(connections.io.recent());
+    let last_received = Cell::new(connections.io.cached_now());
     let client = Rc::new(Client {
         connection_id,
         peer,

@@ -341,7 +341,7 @@ impl Connection {
     /// The time until which the connection is muted because the client exceeded a quota. Requests that were
     /// received before the connection closed still run.
     fn muted_until(&self) -> Option<Monotonic> {
-        let until = self.client.quota_state.muted_until(self.connections.io.recent());
+        let until = self.client.quota_state.muted_until(self.connections.io.cached_now());
         until.filter(|_| self.end.is_none())
     }
 
@@ -365,7 +365,7 @@ impl Connection {
             Ok(0) => self.end_with(End::Closed),
             Ok(bytes) => {
                 self.connections.counters.received_bytes.add(bytes as u64);
-                self.active = self.connections.io.recent();
+                self.active = self.connections.io.cached_now();
                 self.client.last_received.set(self.active);
             }
         }
@@ -461,12 +461,12 @@ impl Connection {
                 self.end_with(End::Unauthenticated);
             }
             if self.unsent.bytes() == 0 {
-                self.progress = SendProgress { since: self.connections.io.recent(), bytes: 0 };
+                self.progress = SendProgress { since: self.connections.io.cached_now(), bytes: 0 };
             }
             self.unsent.add(drained);
             if drained > 0 {
                 // A long poll may outlast the idle timeout, so the idle time starts now.
-                self.active = self.connections.io.recent();
+                self.active = self.connections.io.cached_now();
             }
             if self.is_broken {
                 self.unsent.reset_to(0);
@@ -489,13 +489,13 @@ impl Connection {
             self.unsent.subtract(bytes);
             self.progress.bytes += bytes;
             self.connections.counters.sent_bytes.add(bytes as u64);
-            self.active = self.connections.io.recent();
+            self.active = self.connections.io.cached_now();
         }
     }
 
     fn sent(&mut self, result: io::Result<()>) {
         self.unsent.reset_to(self.ready.len());
-        self.active = self.connections.io.recent();
+        self.active = self.connections.io.cached_now();
         if let Err(error) = result {
             self.end_with(End::Send(error));
             self.ready = Frame::default();

@@ -25,7 +25,13 @@ fn embedded(partitions: Option<&[i32]>) -> Bytes {
 
 fn classic_request(member_id: StrBytes, fresh: u128) -> Join {
     let protocols = vec![(text("range"), embedded(None))];
-    Join { member_id, protocols, session_timeout_ms: 45_000, fresh: Uuid::from_u128(fresh), ..join_request() }
+    Join {
+        member_id,
+        protocols,
+        session_timeout_ms: 45_000,
+        random_id: Uuid::from_u128(fresh),
+        ..join_request()
+    }
 }
 
 impl Rig {

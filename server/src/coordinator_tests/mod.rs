@@ -134,7 +134,7 @@ impl Rig {
         let metadata = Arc::new(Metadata::new(MetadataImage::new(broker, Arc::clone(&config))));
         let (metrics, meters) = (Arc::default(), Arc::default());
         let connector = Arc::new(Connector::plain("PLAINTEXT"));
-        let shard = Shard::attached(context, MeshEnd::wire(1).remove(0));
+        let shard = Shard::attached(context, MeshEnd::for_shards(1).remove(0));
         let plane = thalweg_standalone::testing::plane(&shard, &config, &metadata);
         let shared = Shared {
             config,
@@ -270,7 +270,7 @@ fn a_read_that_fails_once_does_not_make_groups_unavailable() {
     rig.runner.run_for(Duration::from_secs(1)).unwrap();
     assert_eq!(rig.fetch("g"), Err(GroupError::Loading));
     assert_eq!(rig.run(async |shard| list(&shard.groups).await.unwrap().1), Some(GroupError::Loading));
-    world.lift(fault);
+    world.remove_fault(fault);
     rig.runner.run_for(LOAD_BACKOFF_MAX).unwrap();
     assert_eq!(rig.fetch("g").unwrap().len(), 60);
     assert_eq!(rig.run(async |shard| list(&shard.groups).await.unwrap().1), None);
@@ -315,7 +315,7 @@ fn join_request() -> Join {
         protocols: vec![(text("range"), Bytes::new())],
         requires_member_id: false,
         can_skip_assignment: false,
-        fresh: Uuid::from_u128(1),
+        random_id: Uuid::from_u128(1),
     }
 }
 
@@ -342,7 +342,7 @@ fn groups_are_unloaded_with_the_offsets_topic_and_waiting_requests_get_a_respons
         None
     );
     let shard = Rc::clone(&rig.shard);
-    let second = Join { fresh: Uuid::from_u128(2), ..join_request() };
+    let second = Join { random_id: Uuid::from_u128(2), ..join_request() };
     let waits = rig
         .runner
         .io(0)

@@ -201,7 +201,7 @@ fn a_deletion_waits_for_an_initialization_in_flight() {
         rig.shard.metadata.image().topic(SHARE_STATE_TOPIC).is_none()
             || rig.state_log().high_watermark() == 0
     );
-    world.lift(stall);
+    world.remove_fault(stall);
     assert_eq!(rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await), [Ok(())]);
     rig.wait(Duration::from_secs(20));
     assert_eq!(rig.share_batches(0), Err(ResponseError::InvalidRequest));

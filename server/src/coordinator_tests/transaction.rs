@@ -11,7 +11,7 @@ use thalweg_coordinator::transaction::{
 };
 use thalweg_engine::error::AppendError;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{Appended, Log, Origin, TransactionPass};
+use thalweg_engine::log::{Appended, Log, Origin, VerificationGuard};
 use thalweg_metadata::{TopicRef, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 
@@ -33,7 +33,7 @@ async fn write(
 ) -> Result<Appended, AppendError> {
     let batch = BatchBuilder::new().producer(producer.id, producer.epoch, sequence).transactional();
     let batch = batch.record(1, None, Some(value)).build();
-    log(shard).append_for(Origin::Producer(Some(TransactionPass::BY_EPOCH)), batch.into()).await
+    log(shard).append_for(Origin::Producer(Some(VerificationGuard::BY_EPOCH)), batch.into()).await
 }
 
 /// A transaction with one record, in a topic of that durability.
@@ -194,7 +194,7 @@ fn a_transaction_ends_on_a_full_disk() {
         filling.set_disk_bytes(1 << 20);
         end(&shard.transactions, ID, producer, true, false).await.unwrap();
         shard.io.sleep(Duration::from_secs(1)).await;
-        assert_eq!(log(&shard).transaction_of(producer.id), None);
+        assert_eq!(log(&shard).open_transaction_offset(producer.id), None);
         assert!(write(&shard, producer, sequence, b"next").await.is_err(), "there is room again");
     });
 }
@@ -211,7 +211,7 @@ fn a_marker_lost_in_a_power_loss_is_written_again() {
             shard.io.sleep(Duration::from_secs(120)).await;
             end(&shard.transactions, ID, producer, true, false).await.unwrap();
             shard.io.sleep(Duration::from_millis(200)).await;
-            assert_eq!(log(&shard).transaction_of(producer.id), None);
+            assert_eq!(log(&shard).open_transaction_offset(producer.id), None);
             producer
         });
         let world = world.power_loss();
@@ -219,10 +219,10 @@ fn a_marker_lost_in_a_power_loss_is_written_again() {
         let rig = Rig::start(&world);
         let (before, after) = rig.run(async move |shard| {
             let log = log(&shard);
-            let before = log.transaction_of(producer.id);
+            let before = log.open_transaction_offset(producer.id);
             shard.transactions.start();
             shard.io.sleep(Duration::from_secs(5)).await;
-            (before, log.transaction_of(producer.id))
+            (before, log.open_transaction_offset(producer.id))
         });
         lost += usize::from(before.is_some());
         assert_eq!(after, None, "seed {seed}");

@@ -166,7 +166,7 @@ pub(crate) fn start(
         let (key, version) = (api.key, peek.api_version);
         return Err(DispatchError::Api { key, version, client_id: client_id_of(&frame) });
     }
-    if !client.session.admits(api.key, dispatcher.io.recent()) {
+    if !client.session.admits(api.key, dispatcher.io.cached_now()) {
         return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
     }
     let header = RequestHeader::parse(&frame)?;
@@ -181,7 +181,7 @@ pub(crate) fn start(
         body_at: header.body_at,
         frame,
         client: Rc::clone(client),
-        received: dispatcher.io.recent(),
+        received: dispatcher.io.cached_now(),
     };
     if dispatcher.authorizer.is_enabled() && cluster_authorization::concerns(&request) {
         return Ok(Box::pin(cluster_authorization::handle(Rc::clone(dispatcher), request)));

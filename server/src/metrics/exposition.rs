@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-use thalweg_engine::meter::{BUCKET_BOUNDS, Durations};
+use thalweg_engine::meter::{BUCKET_BOUNDS, HistogramSnapshot};
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -60,7 +60,7 @@ impl Family<'_> {
         self.line("", labels, None, value);
     }
 
-    pub(super) fn histogram(&mut self, labels: Labels<'_>, durations: &Durations) {
+    pub(super) fn histogram(&mut self, labels: Labels<'_>, durations: &HistogramSnapshot) {
         let mut below = 0;
         for (bound, count) in BUCKET_BOUNDS.iter().zip(durations.buckets) {
             below += count;
@@ -117,7 +117,8 @@ mod tests {
     fn labels_are_escaped_and_buckets_add_up() {
         let mut out = Exposition::default();
         out.family(Kind::Gauge, "lag", "Text.").sample(&[("group", "a\\b\"c\nd}"), ("topic", "\u{e9}")], 3);
-        let durations = Durations { buckets: [1; BUCKET_BOUNDS.len() + 1], sum: Duration::from_millis(1500) };
+        let durations =
+            HistogramSnapshot { buckets: [1; BUCKET_BOUNDS.len() + 1], sum: Duration::from_millis(1500) };
         out.family(Kind::Histogram, "took_seconds", "Text.").histogram(&[], &durations);
         let text = out.finish();
         assert!(text.contains("\nlag{group=\"a\\\\b\\\"c\\nd}\",topic=\"\u{e9}\"} 3\n"), "{text}");

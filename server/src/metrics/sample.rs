@@ -12,7 +12,7 @@ use thalweg_coordinator::group::{self, Positions};
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::io::ZeroCopyStats;
 use thalweg_engine::log::{ColdTotals, Log, Traffic};
-use thalweg_engine::meter::Durations;
+use thalweg_engine::meter::HistogramSnapshot;
 use thalweg_engine::reactor::Stalls;
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::Metadata;
@@ -66,7 +66,7 @@ pub(super) struct Directory {
     pub path: PathBuf,
     /// Why the directory accepts no more records, if it has failed.
     pub failure: Option<String>,
-    pub awaited_writes: Durations,
+    pub awaited_writes: HistogramSnapshot,
     /// Free and total bytes at the last measurement.
     pub space: Option<(u64, u64)>,
 }
@@ -168,8 +168,8 @@ fn directories(sampler: &Sampler) -> Vec<Directory> {
     let directory = |volume: &Rc<Volume>| Directory {
         path: volume.dir().to_path_buf(),
         failure: volume.failure().map(|failure| failure.to_string()),
-        awaited_writes: volume.room.awaited_writes.read(),
-        space: volume.room.space(),
+        awaited_writes: volume.disk_space().write_latency().read(),
+        space: volume.disk_space().space(),
     };
     sampler.shard.storage.volumes().iter().map(directory).collect()
 }

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_config::Protocol;
 use thalweg_coordinator::group::{CommittedOffset, Identity, commit};
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::meter::Durations;
+use thalweg_engine::meter::HistogramSnapshot;
 use thalweg_metadata::{AdvertisedListener, Metadata, MetadataImage, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_zookeeper::testing::readiness;
@@ -210,7 +210,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
     let directory = |path: &str, failure: Option<&str>| sample::Directory {
         path: path.into(),
         failure: failure.map(str::to_owned),
-        awaited_writes: Durations::default(),
+        awaited_writes: HistogramSnapshot::default(),
         space: None,
     };
     let directories = vec![directory("/good", None), directory("/bad", Some("sync: EIO"))];

@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime};
 
 use thalweg_engine::io::SelectedDriver;
 use thalweg_engine::log::Traffic;
-use thalweg_engine::meter::Durations;
+use thalweg_engine::meter::HistogramSnapshot;
 use thalweg_metadata::{Metadata, MetadataImage};
 use uuid::Uuid;
 
@@ -41,7 +41,7 @@ pub(super) struct View<'a> {
 /// The requests of one API, summed over all shards.
 pub(super) struct ApiRequests {
     pub name: &'static str,
-    pub latency: Durations,
+    pub latency: HistogramSnapshot,
     /// The requests that closed their connection.
     pub closed: u64,
 }
@@ -50,7 +50,7 @@ pub(super) struct ApiRequests {
 #[derive(Default)]
 pub(super) struct Directory<'a> {
     pub failure: Option<&'a str>,
-    pub awaited_writes: Durations,
+    pub awaited_writes: HistogramSnapshot,
     /// Free and total bytes, as a shard last measured them.
     pub space: Option<(u64, u64)>,
 }
@@ -112,7 +112,7 @@ impl View<'_> {
     /// The request counts of every API that has been used.
     pub(super) fn requests(&self) -> Vec<ApiRequests> {
         let of_api = |api: &&'static Api| {
-            let mut found = ApiRequests { name: api.name, latency: Durations::default(), closed: 0 };
+            let mut found = ApiRequests { name: api.name, latency: HistogramSnapshot::default(), closed: 0 };
             for requests in self.source.shards.iter().filter_map(|shard| shard.counters.requests(api.key)) {
                 found.latency += requests.latency.read();
                 found.closed += requests.closed.get();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use thalweg_cli::groups::plan::{File, from_csv, offsets, to_csv};
 use thalweg_cli::text_file;
 
-fn plans(file: &File) -> BTreeMap<String, BTreeMap<thalweg_cli::admin::Place, i64>> {
+fn plans(file: &File) -> BTreeMap<String, BTreeMap<thalweg_cli::admin::TopicPartition, i64>> {
     file.iter().map(|(group, places)| (group.clone(), offsets(places))).collect()
 }
 

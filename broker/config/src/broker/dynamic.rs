@@ -134,7 +134,7 @@ impl BrokerConfig {
         mut skipped: impl FnMut(&str, &InvalidDynamicConfig),
     ) -> BrokerConfig {
         let bare = BrokerConfig { dynamic: DynamicConfig::default(), unusable: stored, ..self.clone() };
-        let (config, faults) = bare.taking_up_unusable();
+        let (config, faults) = bare.retry_unusable();
         faults.iter().for_each(|(name, error)| skipped(name, error));
         config.with_substitute_durability()
     }
@@ -154,7 +154,7 @@ impl BrokerConfig {
     ///
     /// Tries all of them together first, since one may depend on another. If that fails, applies them one by
     /// one until no more can be applied.
-    pub fn taking_up_unusable(self) -> (BrokerConfig, Vec<(String, InvalidDynamicConfig)>) {
+    pub fn retry_unusable(self) -> (BrokerConfig, Vec<(String, InvalidDynamicConfig)>) {
         let mut config = self;
         if config.unusable.len() == 0 {
             return (config, Vec::new());

@@ -146,7 +146,7 @@ pub struct BrokerConfig {
     pub replica_lag_max: Duration,
     pub follower: FollowerConfig,
     /// Whether `replica.selector.class` sends consumers to a replica in their rack.
-    pub reads_nearest: bool,
+    pub has_rack_aware_selector: bool,
     /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`.
     pub replication_rates: ReplicationRates,
     /// `log.cleaner.*`

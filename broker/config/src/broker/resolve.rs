@@ -167,7 +167,7 @@ fn broker_config(
         retention_check_interval: Duration::from_millis(reader.unsigned("log.retention.check.interval.ms")?),
         replica_lag_max: Duration::from_millis(reader.unsigned("replica.lag.time.max.ms")?),
         follower: follower::resolve(&reader)?,
-        reads_nearest: reader.text("replica.selector.class")?.as_deref() == Some(RACK_AWARE),
+        has_rack_aware_selector: reader.text("replica.selector.class")?.as_deref() == Some(RACK_AWARE),
         replication_rates: throttle::resolve(&reader)?,
         cleaner: cleaner(&reader, shards)?,
         metadata_snapshot_bytes: reader.unsigned("metadata.log.max.record.bytes.between.snapshots")?,

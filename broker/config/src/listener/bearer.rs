@@ -5,7 +5,7 @@ use std::time::Duration;
 use thalweg_security::Mechanism;
 use thalweg_security::jaas::{self, LoginOptions};
 use thalweg_security::keystore::Store;
-use thalweg_security::place::Place;
+use thalweg_security::location::Location;
 
 use crate::error::ConfigError;
 use crate::keys::value::{Value, items};
@@ -54,7 +54,7 @@ pub struct SignedRules {
 /// The location of the JSON Web Key Set, and how often it is reloaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeySource {
-    pub place: Place,
+    pub location: Location,
     /// The truststore for an HTTPS endpoint; None for the system's certificate authorities.
     pub truststore: Option<Store>,
     pub refresh: Duration,
@@ -120,15 +120,15 @@ impl OfListener<'_> {
                 "listener {listener}: {URL} is not set; set it to the URL of the keys that sign the tokens"
             ))
         })?;
-        let place =
-            Place::parse(&url).map_err(|why| conflict(format!("listener {listener}: {URL}: {why}")))?;
+        let location =
+            Location::parse(&url).map_err(|why| conflict(format!("listener {listener}: {URL}: {why}")))?;
         let truststore = thalweg_security::client::truststore(options)
             .map_err(|why| conflict(format!("listener {listener}, sasl.jaas.config: {why}")))?;
         let millis = |name| Ok::<_, ConfigError>(Duration::from_millis(self.number_of_mechanism(ME, name)?));
         let claim = |name: &str| Ok::<_, ConfigError>(self.of_mechanism(ME, name)?.unwrap_or_default());
         Ok(SignedRules {
             keys: KeySource {
-                place,
+                location,
                 truststore,
                 refresh: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms")?,
                 retry_backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,

@@ -204,10 +204,10 @@ fn require_advertisable(
         ));
     }
     match advertised.iter().find(|address| bound.iter().all(|other| other.name != address.name)) {
-        Some(stranger) => Err(format!(
+        Some(unknown) => Err(format!(
             "advertised.listeners listener names must be equal to or a subset of the ones defined in listeners: {} is \
              not in {}",
-            stranger.name, settings.listeners
+            unknown.name, settings.listeners
         )),
         None => Ok(()),
     }

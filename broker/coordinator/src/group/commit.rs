@@ -161,7 +161,7 @@ pub(super) fn check_memory(
     let is_new = offsets.is_empty() && slot.group.borrow().member_count() == 0;
     let claimant = if is_new { Claimant::New } else { Claimant::Established };
     let fits =
-        groups.budget.offsets.admits(claimant, offsets.growth(commits), &slot.name, groups.io.recent());
+        groups.budget.offsets.admits(claimant, offsets.growth(commits), &slot.name, groups.io.cached_now());
     if fits { Ok(()) } else { Err(GroupError::NotAvailable) }
 }
 

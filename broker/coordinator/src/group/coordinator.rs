@@ -201,7 +201,7 @@ impl GroupCoordinator {
         if let Some(slot) = partition.slot(name) {
             return Ok(slot);
         }
-        let now = self.io.recent();
+        let now = self.io.cached_now();
         let cause = if self.state.count.get() >= GROUPS_PER_SHARD_MAX {
             format!("the shard has reached its limit of {GROUPS_PER_SHARD_MAX} groups. Delete unused groups.")
         } else if !occupancy::fits(self.state.long_name_bytes.get(), name.len()) {

@@ -235,7 +235,7 @@ impl GroupCoordinator {
     /// only when it has no [room](Context::room) to grow.
     pub(super) fn log_if_out_of_memory(&self, name: &str, error: GroupError) {
         if error == GroupError::NotAvailable {
-            self.budget.members.log_refusal(name, self.io.recent());
+            self.budget.members.log_refusal(name, self.io.cached_now());
         }
     }
 

@@ -123,7 +123,7 @@ fn join_classic(
 ) -> Result<(), GroupError> {
     groups.apply(partition, slot, |group, clock, out| {
         let claimant = if group.member_count() > 0 { Claimant::Established } else { Claimant::New };
-        if !groups.budget.members.admits(claimant, group.growth(&join), &slot.name, groups.io.recent()) {
+        if !groups.budget.members.admits(claimant, group.growth(&join), &slot.name, groups.io.cached_now()) {
             // Return a retriable error and keep the member, because GROUP_MAX_SIZE_REACHED is fatal for a
             // running consumer.
             return Err(GroupError::NotAvailable);
@@ -180,7 +180,7 @@ fn sync_local(
     let room = groups.budget.members.room(Claimant::Established);
     groups.apply(&partition, &slot, |state, clock, out| {
         if bytes > room && bytes > room + state.assigned_bytes() {
-            groups.budget.members.log_refusal(group, groups.io.recent());
+            groups.budget.members.log_refusal(group, groups.io.cached_now());
             return Err(GroupError::NotAvailable);
         }
         state.sync(clock, ticket, sync, out);

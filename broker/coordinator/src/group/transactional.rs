@@ -197,7 +197,7 @@ fn submit(
     let records = encode(partition, group, &offsets)?;
     check_memory(groups, &slot, &offsets)?;
     let bytes = offsets.iter().map(|(topic, _, committed)| pending_bytes(topic, committed)).sum();
-    if !groups.budget.open_transactions.admits(Claimant::Established, bytes, group, groups.io.recent()) {
+    if !groups.budget.open_transactions.admits(Claimant::Established, bytes, group, groups.io.cached_now()) {
         return Err(GroupError::NotAvailable);
     }
     let pending = &partition.state.pending;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use thalweg_engine::error::ReadError;
-use thalweg_engine::log::{Isolation, Log, ReadRequest, first_batch, unpack};
+use thalweg_engine::log::{Isolation, Log, ReadRequest, decompress, first_batch};
 use thalweg_engine::reactor::Io;
 use thalweg_protocol::batch::{BatchView, Codec};
 
@@ -116,7 +116,7 @@ async fn replay_first<S: StateMachine>(
     view.check_range().and_then(|()| view.check_crc()).map_err(|error| error.to_string())?;
     let body = match view.codec() {
         Some(Codec::None) => None,
-        Some(codec) => Some(unpack(io, codec, view.body()).await?),
+        Some(codec) => Some(decompress(io, codec, view.body()).await?),
         None => return Err("unknown compression codec".to_owned()),
     };
     S::replay(replay, &view, body.as_deref())?;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine::error::{AppendError, ProduceError, Rejection};
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{AppendOptions, Log, Origin, TransactionPass};
+use thalweg_engine::log::{AppendOptions, Log, Origin, VerificationGuard};
 use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
@@ -54,7 +54,7 @@ impl From<&AppendError> for StoreError {
 pub(crate) struct TransactionalWriter {
     pub producer: Producer,
     /// The verification guard.
-    pub guard: Option<TransactionPass>,
+    pub guard: Option<VerificationGuard>,
 }
 
 /// One partition of an internal topic: its slots and its write queue.

@@ -123,7 +123,7 @@ impl ShareCoordinator {
     ) -> Result<Outcome> {
         // Validate on the sending side too, so that an invalid write cannot fail the others in its request.
         operation.validate(key.partition)?;
-        let (started, mut backoff) = (self.io.recent(), STATE_BACKOFF_MIN);
+        let (started, mut backoff) = (self.io.cached_now(), STATE_BACKOFF_MIN);
         loop {
             let error = match self.attempt(key, operation.clone()).await {
                 Err(error) if retry == Retry::AfterResponse && error == StateError::NO_RESPONSE => {

@@ -219,7 +219,7 @@ impl ShareCoordinator {
         self.state.topic_names.note(&self.metadata.image(), key.topic);
         let claimant = Claimant::Established.with_name(&key.group);
         let fits = partition.state.states.borrow().contains(key)
-            || self.budget.offsets.admits(claimant, empty_state_bytes(key), &key.group, self.io.recent());
+            || self.budget.offsets.admits(claimant, empty_state_bytes(key), &key.group, self.io.cached_now());
         if fits { Ok(()) } else { Err(Unavailable::NotAvailable) }
     }
 

@@ -118,7 +118,7 @@ impl ShareCoordinator {
         while let Some(Batch { operations, replies }) = self.state.outbox.next_batch(&destination) {
             let results =
                 message::exchange(&self, *broker, group, &operations).await.unwrap_or_else(|error| {
-                    if let Some(suppressed) = FAILURES.due(broker.to_string(), self.io.recent()) {
+                    if let Some(suppressed) = FAILURES.due(broker.to_string(), self.io.cached_now()) {
                         tracing::warn!(
                             suppressed,
                             "Failed to reach the share coordinator on broker {broker}: {error}"

@@ -89,7 +89,7 @@ impl Slot {
         let held = self.partitions_charge.get();
         let claimant = if held == 0 { Claimant::New } else { Claimant::Established };
         let growth = partition_bytes(next).saturating_sub(held);
-        transactions.budget.open_transactions.admits(claimant, growth, &self.id, transactions.io.recent())
+        transactions.budget.open_transactions.admits(claimant, growth, &self.id, transactions.io.cached_now())
     }
 
     /// Waits for earlier requests, and for the markers of the previous transaction.
@@ -257,7 +257,7 @@ impl TransactionCoordinator {
     /// # Errors
     /// [`TransactionError::NotAvailable`] if the shard has reached a limit.
     pub(super) fn check_room(&self, id: &str) -> Result<(), TransactionError> {
-        let now = self.io.recent();
+        let now = self.io.cached_now();
         let cause = if self.state.count.get() >= TRANSACTIONAL_IDS_PER_SHARD_MAX {
             format!(
                 "the shard has reached its limit of {TRANSACTIONAL_IDS_PER_SHARD_MAX} ids. Lower transactional.id.expiration.ms."

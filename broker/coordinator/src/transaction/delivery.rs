@@ -116,7 +116,7 @@ fn is_final(written: &Result<(), MarkerError>) -> bool {
         Err(MarkerError::Append(AppendError::Removed)) => true,
         // The transaction has been ended with a newer epoch.
         Err(MarkerError::Append(AppendError::Rejected(Rejection::InvalidProducerEpoch { .. }))) => true,
-        Err(MarkerError::NoLog | MarkerError::NotLed(_) | MarkerError::Append(_)) => false,
+        Err(MarkerError::NoLog | MarkerError::NotLeader(_) | MarkerError::Append(_)) => false,
     }
 }
 

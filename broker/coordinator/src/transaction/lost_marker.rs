@@ -67,7 +67,7 @@ impl Decisions {
 async fn rewrite(transactions: &TransactionCoordinator, partition: PartitionId, marker: TransactionMarker) {
     let Ok(log) = transactions.replicas.leader_log(partition) else { return };
     let producer_id = marker.producer_id;
-    if log.options().is_durable() || log.transaction_of(producer_id).is_none() {
+    if log.options().is_durable() || log.open_transaction_offset(producer_id).is_none() {
         return;
     }
     let (partition, kind) = (log.name(), if marker.commits { "commit" } else { "abort" });

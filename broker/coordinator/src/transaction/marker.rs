@@ -24,7 +24,7 @@ pub enum MarkerError {
     NoLog,
     /// This broker does not lead the partition, its ISR is too small, or the marker was not replicated.
     #[error("{0}")]
-    NotLed(ResponseError),
+    NotLeader(ResponseError),
     #[error(transparent)]
     Append(#[from] AppendError),
 }
@@ -83,14 +83,14 @@ async fn write_local(
 
 async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Result<(), MarkerError> {
     let Write { partition, marker, raises_epoch, is_offsets_topic } = write;
-    let log = transactions.replicas.leader_log(partition).map_err(MarkerError::NotLed)?;
+    let log = transactions.replicas.leader_log(partition).map_err(MarkerError::NotLeader)?;
     // Fail early if the ISR is too small: the response would wait for a high watermark that cannot advance,
     // and each retry would append the marker again.
     if transactions.replicas.check_min_isr(partition).is_err() {
-        return Err(MarkerError::NotLed(ResponseError::NotEnoughReplicas));
+        return Err(MarkerError::NotLeader(ResponseError::NotEnoughReplicas));
     }
     let appended = match raises_epoch {
-        true => log.end_transaction_raising_epoch(marker).await,
+        true => log.end_transaction_with_epoch_bump(marker).await,
         false => log.end_transaction(marker).await,
     };
     let appended = appended.inspect_err(|error| {
@@ -101,7 +101,7 @@ async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Re
         .replicas
         .wait_for_followers(partition, appended.last_offset)
         .await
-        .map_err(MarkerError::NotLed)?;
+        .map_err(MarkerError::NotLeader)?;
     if is_offsets_topic {
         group::end_transaction(&transactions.state.groups, partition, marker.producer_id, marker.commits);
     }

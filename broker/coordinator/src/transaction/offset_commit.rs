@@ -43,12 +43,14 @@ pub async fn commit_offsets(
     let groups = &transactions.state.groups;
     let partition = groups.locate_group(&group)?;
     let before = transactions.metadata.snapshot();
-    let guard =
-        match verification_guards(transactions, id, producer, &[(partition, 0)], bumps_epoch).await.pop() {
-            Some(Ok(guard)) => guard,
-            Some(Err(VerificationError::Transaction(error))) => return Err(error.into()),
-            Some(Err(VerificationError::NotLed(_))) | None => return Err(GroupError::NotCoordinator.into()),
-        };
+    let guard = match verification_guards(transactions, id, producer, &[(partition, 0)], bumps_epoch)
+        .await
+        .pop()
+    {
+        Some(Ok(guard)) => guard,
+        Some(Err(VerificationError::Transaction(error))) => return Err(error.into()),
+        Some(Err(VerificationError::NotLeader(_))) | None => return Err(GroupError::NotCoordinator.into()),
+    };
     // The verification may take seconds. Drop the offsets of topics that were deleted in the meantime, whose
     // tombstones have already been written.
     offsets.retain(|(topic, ..)| {

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::TransactionPass;
-use thalweg_engine::log::producer::ProducerClaim;
+use thalweg_engine::log::VerificationGuard;
+use thalweg_engine::log::producer::ProducerSequence;
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_runtime::scatter;
 
@@ -25,13 +25,13 @@ use crate::producer::Producer;
 pub enum VerificationError {
     /// This broker does not lead the partition.
     #[error("{0}")]
-    NotLed(ResponseError),
+    NotLeader(ResponseError),
     #[error(transparent)]
     Transaction(#[from] TransactionError),
 }
 
 /// The verification guard that a batch needs to start the transaction in its partition; None if it is open there.
-pub type Verified = Result<Option<TransactionPass>, VerificationError>;
+pub type Verified = Result<Option<VerificationGuard>, VerificationError>;
 
 /// The verifications of one shard's connections.
 #[derive(Default)]
@@ -85,7 +85,7 @@ pub async fn verification_guards(
         if matches!(result, Ok(Some(_))) {
             match name(transactions, *partition) {
                 Some(name) => starting.push((name, result)),
-                None => *result = Err(VerificationError::NotLed(ResponseError::UnknownTopicOrPartition)),
+                None => *result = Err(VerificationError::NotLeader(ResponseError::UnknownTopicOrPartition)),
             }
         }
     }
@@ -117,19 +117,19 @@ async fn begin(
     bumps_epoch: bool,
 ) -> Vec<Verified> {
     let request = |&(partition, base_sequence): &(PartitionId, i32)| {
-        let claim = ProducerClaim { producer_id, epoch, base_sequence, last_sequence: base_sequence };
+        let claim = ProducerSequence { producer_id, epoch, base_sequence, last_sequence: base_sequence };
         (transactions.owning_shard(partition), (partition, claim, bumps_epoch))
     };
     let results =
         scatter(transactions, batches.iter().map(request).collect(), |owner, requests| async move {
-            let begin = |(partition, claim, bumps_epoch): (PartitionId, ProducerClaim, bool)| -> Verified {
-                let log = owner.replicas.leader_log(partition).map_err(VerificationError::NotLed)?;
+            let begin = |(partition, claim, bumps_epoch): (PartitionId, ProducerSequence, bool)| -> Verified {
+                let log = owner.replicas.leader_log(partition).map_err(VerificationError::NotLeader)?;
                 log.begin_verification(&claim, bumps_epoch)
                     .map_err(|_stale_epoch| TransactionError::Fenced.into())
             };
             requests.into_iter().map(begin).collect()
         });
-    let shut_down = Err(VerificationError::NotLed(ResponseError::NotLeaderOrFollower));
+    let shut_down = Err(VerificationError::NotLeader(ResponseError::NotLeaderOrFollower));
     results.await.into_iter().map(|result| result.unwrap_or(shut_down)).collect()
 }
 

@@ -45,7 +45,7 @@ pub(super) fn may_ignore_elr(image: &MetadataImage) -> bool {
 
 /// Whether the partition has no leader, and only other brokers are electable.
 fn awaits_other_replica(image: &MetadataImage, id: PartitionId) -> bool {
-    let topic = image.topic_by_id(id.topic).filter(|topic| !topic.config.may_lose);
+    let topic = image.topic_by_id(id.topic).filter(|topic| !topic.config.allows_unclean_election);
     topic.and_then(|topic| topic.state(id.index)).is_some_and(|state| {
         let elr = &state.placement.elr;
         !state.has_leader() && !elr.is_empty() && !elr.contains(&image.broker.id)

@@ -18,7 +18,8 @@ use thalweg_engine::format::offset_checkpoint::{self, LOG_START_FILE_NAME};
 pub(super) fn find_log(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<PathBuf> {
     let setting = config.properties.get("remote.log.storage.system.enable");
     let is_enabled = setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-    let may_be_tiered = |dir: &&PathBuf| marker_in(dir).map_or(is_enabled, |marker| marker.is_kafkas);
+    let may_be_tiered =
+        |dir: &&PathBuf| marker_in(dir).map_or(is_enabled, |marker| marker.is_written_by_kafka());
     dirs.iter().filter(may_be_tiered).find_map(|dir| find_in(dir))
 }
 

@@ -13,7 +13,7 @@ use thalweg_engine::reactor::{Io, Socket};
 use thalweg_protocol::control::{Message, Request};
 use thalweg_protocol::wire::Reader;
 use thalweg_runtime::run_blocking;
-use thalweg_security::client::{Refusal, Step};
+use thalweg_security::client::{AuthenticationFailure, Step};
 
 use self::receiver::Receiver;
 use crate::LogLimiter;
@@ -87,7 +87,7 @@ impl Peer {
             let response = self.receive(LOGIN_BYTES_MAX).await?;
             // The other broker chooses the SCRAM iteration count, so this step can take long.
             let compute = move || {
-                let step = login.answer(&response);
+                let step = login.handle_response(&response);
                 (login, step)
             };
             let step;
@@ -190,7 +190,7 @@ async fn connect_socket(io: &Io, at: &Endpoint) -> io::Result<Socket> {
 
 /// Explains a TLS or SASL failure in terms of broker settings, and logs it. Callers retry, so the line is rate-limited.
 fn explained(io: &Io, target: Target, at: &Endpoint, error: io::Error) -> io::Error {
-    let refusal = match Refusal::within(Refusal::explained(error)) {
+    let refusal = match AuthenticationFailure::within(AuthenticationFailure::explained(error)) {
         Ok(refusal) => refusal,
         Err(other) => return other,
     };

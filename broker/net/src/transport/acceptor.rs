@@ -39,7 +39,7 @@ impl Acceptor {
     /// The error of the first listener whose settings cannot be used, with its name.
     pub fn all(config: &BrokerConfig) -> Result<Vec<Option<Acceptor>>, TlsError> {
         let is_used = config.kernel_tls && config.listeners.iter().any(|listener| listener.tls.is_some());
-        let kernel = Arc::new(if is_used { KernelTls::ask() } else { KernelTls::default() });
+        let kernel = Arc::new(if is_used { KernelTls::probe() } else { KernelTls::default() });
         if is_used && kernel.is_absent() {
             tracing::warn!(
                 "tls.kernel.enable: kernel TLS is not available, so the broker encrypts in user space. Run `modprobe tls` and \

@@ -8,7 +8,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use thalweg_config::TlsSettings;
 use thalweg_engine::reactor::Socket;
-use thalweg_security::client::{Cause, Refusal, TlsOptions};
+use thalweg_security::client::{AuthenticationFailure, Cause, TlsOptions};
 
 use super::handshake::{self, HandshakeError};
 use super::{TlsError, TlsStream, Transport};
@@ -31,16 +31,19 @@ pub(crate) fn client_config(options: &TlsOptions) -> Result<ClientConfig, TlsErr
 /// Performs the TLS handshake with `host`, whose certificate must match that name.
 ///
 /// # Errors
-/// A socket error, or a [`Refusal`].
+/// A socket error, or a [`AuthenticationFailure`].
 pub async fn connect_tls(socket: Socket, config: Arc<ClientConfig>, host: &str) -> io::Result<Transport> {
-    let refused = |why: String| io::Error::from(Refusal { cause: Cause::Tls, message: why });
+    let refused = |why: String| io::Error::from(AuthenticationFailure { cause: Cause::Tls, message: why });
     let name = ServerName::try_from(host.to_owned())
         .map_err(|error| refused(format!("{host} is not a valid TLS server name: {error}")))?;
-    let session = ClientConnection::new(config, name).map_err(|error| Refusal::of_tls(&error))?;
+    let session =
+        ClientConnection::new(config, name).map_err(|error| AuthenticationFailure::of_tls(&error))?;
     // Do not use the low-priority worker, because replication waits for this handshake.
     match handshake::complete(socket, session.into(), BytesMut::new(), None).await {
         Ok(established) => Ok(Transport::Tls(Box::new(TlsStream::new(established, None)))),
-        Err(HandshakeError::Io(error) | HandshakeError::Refused(error)) => Err(Refusal::explained(error)),
+        Err(HandshakeError::Io(error) | HandshakeError::Refused(error)) => {
+            Err(AuthenticationFailure::explained(error))
+        }
         Err(why @ (HandshakeError::Closed | HandshakeError::TooLong)) => Err(io::Error::other(why)),
     }
 }

@@ -57,7 +57,7 @@ pub(super) async fn complete(
     let (mut kept, mut received, mut is_closed) = (BytesMut::new(), input.len(), false);
     let mut progress = Progress::default();
     loop {
-        progress.pass(&input);
+        progress.advance(&input);
         let compute = move || {
             let fed = feed(&mut session, &input, |some| kept.extend_from_slice(some));
             let output = pending(&mut session);
@@ -146,7 +146,7 @@ mod tests {
         let io = Io::new(DriverChoice::Auto.open().unwrap());
         let options = ListenOptions { backlog: 8, ..ListenOptions::default() };
         let (listener, address) = io.driver().listen("127.0.0.1:0".parse().unwrap(), options).unwrap();
-        let kernel = KernelTls::ask();
+        let kernel = KernelTls::probe();
         for suite in suites() {
             for at_once in [0, 3, 5, 40, 500, usize::MAX] {
                 let (client, server) = sides(suite);

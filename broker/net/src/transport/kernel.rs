@@ -31,8 +31,9 @@ pub struct KernelStream {
 /// The cipher suite, if the kernel can take over the connection. This attaches the TLS upper layer protocol but sets no keys.
 pub(super) fn suite(established: &Established, kernel: &KernelTls) -> Option<Suite> {
     let suite = Suite::of(&established.session).filter(|suite| kernel.has(suite.version, suite.cipher))?;
-    let is_fit =
-        established.is_between_records && !established.is_closed && established.socket.offer_tls().is_ok();
+    let is_fit = established.is_between_records
+        && !established.is_closed
+        && established.socket.prepare_kernel_tls().is_ok();
     is_fit.then_some(suite)
 }
 
@@ -48,7 +49,7 @@ impl KernelStream {
     ) -> io::Result<KernelStream> {
         let Established { mut socket, session, kept, .. } = established;
         let (sends, receives) = suite.keys(session).map_err(io::Error::other)?;
-        socket.encrypt(&sends, &receives)?;
+        socket.enable_kernel_tls(&sends, &receives)?;
         Ok(KernelStream {
             socket,
             kept: RefCell::new(kept),
@@ -79,8 +80,10 @@ impl KernelStream {
             (received, buf) = self.socket.recv(buf, max).await;
             match received {
                 Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => {
-                    let handled =
-                        self.socket.take_record().and_then(|(kind, body)| handle_control_record(kind, &body));
+                    let handled = self
+                        .socket
+                        .read_tls_control_record()
+                        .and_then(|(kind, body)| handle_control_record(kind, &body));
                     match handled {
                         Ok(continues) => self.is_closed.set(!continues),
                         Err(error) => return (Err(error), buf),

@@ -102,7 +102,7 @@ impl Context {
     /// independently, so a new follower often applies a leader change just before its leader does, and
     /// `acks=all` requests wait during the backoff.
     fn next_backoff(&self, replica: &Replica) -> Duration {
-        let backoff = self.config.follower.pause;
+        let backoff = self.config.follower.backoff;
         if !self.follows_metadata_log() {
             return backoff;
         }
@@ -112,13 +112,14 @@ impl Context {
 
     /// Whether `follower.replication.throttled.rate` keeps this replica from fetching now.
     fn is_throttled(&self, replica: &Replica) -> bool {
-        self.throttle_of(replica).is_some_and(|(throttle, rate)| throttle.is_exceeded(rate, self.io.recent()))
+        self.throttle_of(replica)
+            .is_some_and(|(throttle, rate)| throttle.is_exceeded(rate, self.io.cached_now()))
     }
 
     fn record_fetched_bytes(&self, replica: &Replica, bytes: usize) {
         self.totals.borrow_mut().fetched_bytes += bytes as u64;
         if let Some((throttle, rate)) = self.throttle_of(replica) {
-            throttle.record(bytes, rate, self.io.recent());
+            throttle.record(bytes, rate, self.io.cached_now());
         }
     }
 

@@ -28,13 +28,13 @@ pub(super) async fn reset_offset(
         return Ok(Next::Continue);
     }
     let outcome = if end < log.end() {
-        log.cut(end).await.map(drop)
+        log.truncate_to(end).await.map(drop)
     } else {
         if start <= log.end() {
             replica.unverified_from.set(replica.unverified_from.get().map(|from| from.max(start)));
             return Ok(Next::Continue);
         }
-        log.begin_at(start).await
+        log.truncate_fully_and_start_at(start).await
     };
     Ok(match outcome {
         Ok(()) => Next::Continue,

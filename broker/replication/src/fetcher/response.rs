@@ -48,10 +48,10 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
     let outcome = if diverges {
         let leader = EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset };
-        let local = log.epoch_reach(leader.epoch);
+        let local = log.end_offset_for_epoch(leader.epoch);
         let local = EpochEnd { epoch: local.epoch, end_offset: local.end_offset };
         // Rare steps are boxed: this future is moved for every partition of every response.
-        Box::pin(log.cut(truncation_offset(leader, local, log.end()))).await.map(drop)
+        Box::pin(log.truncate_to(truncation_offset(leader, local, log.end()))).await.map(drop)
     } else {
         append(replica, data.records.unwrap_or_default(), data.log_start_offset).await
     };
@@ -66,7 +66,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         return Next::Continue;
     }
     let verified_end = replica.unverified_from.get().unwrap_or(i64::MAX);
-    log.tell_high_watermark(data.high_watermark.min(verified_end));
+    log.advance_high_watermark(data.high_watermark.min(verified_end));
     if data.log_start_offset > log.log_start() {
         // The log start offset follows the leader's, but never passes the high watermark.
         let _ = Box::pin(log.delete_records(data.log_start_offset.min(log.high_watermark()))).await;
@@ -97,16 +97,16 @@ async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<
         && log.log_start() < leader_start
         && replica.unverified_from.get().is_none()
     {
-        Box::pin(log.begin_at(base_offset)).await?;
+        Box::pin(log.truncate_fully_and_start_at(base_offset)).await?;
     }
     if let Some(from) = replica.unverified_from.get() {
-        let unverified_from = Box::pin(log.compare_copies(from, &batches)).await?;
+        let unverified_from = Box::pin(log.truncate_at_divergence(from, &batches)).await?;
         replica.unverified_from.set(unverified_from);
         if unverified_from.is_some() {
             return Ok(());
         }
     }
-    log.append_copies(batches).await.map(drop)
+    log.append_as_follower(batches).await.map(drop)
 }
 
 /// Checkpoints the log start offset in the background. The leader acknowledges DeleteRecords based on the log

@@ -26,7 +26,7 @@ use crate::replica::Replica;
 type Delayed = HashMap<PartitionId, Monotonic>;
 
 pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
-    let (io, backoff) = (&context.io, context.config.follower.pause);
+    let (io, backoff) = (&context.io, context.config.follower.backoff);
     // Under KRaft controllers a broker takes its roles before it opens its listeners, whose settings the connector needs.
     while context.connector.is_pending() {
         io.sleep(CONNECTOR_CHECK_INTERVAL).await;
@@ -83,7 +83,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
 
 /// How long a connection with no partitions to fetch sleeps before it checks again.
 fn idle_pause(context: &Context, delayed: &Delayed) -> Duration {
-    let pause = context.config.follower.pause.min(THROTTLED_BACKOFF);
+    let pause = context.config.follower.backoff.min(THROTTLED_BACKOFF);
     let first_due = delayed.values().min().filter(|_| context.follows_metadata_log());
     first_due.map_or(pause, |due| pause.min(due.since(context.io.now())))
 }
@@ -167,7 +167,7 @@ async fn fetch(
 async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {
     let endpoint = fetcher.endpoint.borrow().clone();
     let client_id = format!("broker-{}-fetcher-{}", context.broker_id(), context.shard_id);
-    let timeout = context.config.follower.patience;
+    let timeout = context.config.follower.request_timeout;
     let connected = Peer::connect(&context.io, &context.connector, &endpoint, &client_id, timeout).await;
     // Look up the leader's address again: if its listener is reconfigured at runtime, no LeaderAndIsr announces that.
     if connected.is_err()

@@ -19,16 +19,16 @@ use crate::replica::{Replica, Role};
 
 /// One partition's wait for its followers.
 #[derive(Debug, Clone, Copy)]
-pub struct Awaited {
+pub struct ReplicationWait {
     pub partition: PartitionId,
     /// The epoch in which the leader appended or deleted the records.
     pub leader_epoch: i32,
-    pub until: Until,
+    pub until: WaitCondition,
 }
 
 /// The condition that ends a wait.
 #[derive(Debug, Clone, Copy)]
-pub enum Until {
+pub enum WaitCondition {
     /// The high watermark is past `last_offset`. `in_sync_min` is `min.insync.replicas`.
     Replicated { last_offset: i64, in_sync_min: usize },
     /// Followers' logs start at this offset or later.
@@ -46,7 +46,7 @@ impl ReplicaManager {
     /// Waits for partitions of any shards concurrently, up to `timeout`. Returns one outcome for each, in their order.
     pub async fn wait_for_all(
         self: &Rc<Self>,
-        awaited: Vec<Awaited>,
+        awaited: Vec<ReplicationWait>,
         timeout: Duration,
     ) -> Vec<Result<(), ResponseError>> {
         let mut outcomes = vec![Ok(()); awaited.len()];
@@ -80,8 +80,8 @@ impl ReplicaManager {
             return Ok(());
         }
         let replica = self.table.get(partition).ok_or(ResponseError::NotLeaderOrFollower)?;
-        let until = Until::Replicated { last_offset, in_sync_min: self.min_isr(partition) };
-        let awaited = Awaited { partition, leader_epoch: replica.leader_epoch(), until };
+        let until = WaitCondition::Replicated { last_offset, in_sync_min: self.min_isr(partition) };
+        let awaited = ReplicationWait { partition, leader_epoch: replica.leader_epoch(), until };
         self.wait(&replica, awaited, self.io.now().after(INTERNAL_APPEND_TIMEOUT)).await
     }
 
@@ -106,7 +106,7 @@ impl ReplicaManager {
 
     async fn wait_here(
         self: Rc<Self>,
-        awaited: Vec<Awaited>,
+        awaited: Vec<ReplicationWait>,
         deadline: Monotonic,
     ) -> Vec<Result<(), ResponseError>> {
         let replicas = &*self;
@@ -122,7 +122,7 @@ impl ReplicaManager {
     async fn wait(
         &self,
         replica: &Replica,
-        awaited: Awaited,
+        awaited: ReplicationWait,
         deadline: Monotonic,
     ) -> Result<(), ResponseError> {
         loop {
@@ -135,7 +135,7 @@ impl ReplicaManager {
                 return Err(ResponseError::RequestTimedOut);
             }
             match awaited.until {
-                Until::Replicated { last_offset, .. } => {
+                WaitCondition::Replicated { last_offset, .. } => {
                     let mut is_closed = false;
                     let replicated = async {
                         replica.log.wait_past(last_offset, Isolation::Uncommitted).await;
@@ -149,7 +149,7 @@ impl ReplicaManager {
                     }
                 }
                 // Poll, because the replica is not notified when a follower outside its ISR fails.
-                Until::DeletedBelow(_) => {
+                WaitCondition::DeletedBelow(_) => {
                     first_of(changed, self.io.sleep_until(deadline.min(now.after(DISK_CHECK_INTERVAL)))).await
                 }
             }
@@ -157,20 +157,20 @@ impl ReplicaManager {
     }
 
     /// The result of the wait, or None if it continues.
-    fn outcome(&self, replica: &Replica, awaited: Awaited) -> Option<Result<(), ResponseError>> {
+    fn outcome(&self, replica: &Replica, awaited: ReplicationWait) -> Option<Result<(), ResponseError>> {
         let mut role = replica.role.borrow_mut();
         let leadership = match &mut *role {
             Role::Leader(leadership) if leadership.has_led_since(awaited.leader_epoch) => leadership,
             _ => return Some(Err(ResponseError::NotLeaderOrFollower)),
         };
         match awaited.until {
-            Until::Replicated { last_offset, in_sync_min } => {
+            WaitCondition::Replicated { last_offset, in_sync_min } => {
                 let is_enough = leadership.assignment().isr.len() >= in_sync_min;
                 let outcome =
                     if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
                 (replica.log.high_watermark() > last_offset).then_some(outcome)
             }
-            Until::DeletedBelow(offset) => {
+            WaitCondition::DeletedBelow(offset) => {
                 leadership.require_start(offset);
                 let image = self.metadata.image();
                 let state =

@@ -120,7 +120,7 @@ pub(super) fn offline_reason(
         return Some(OfflineReason::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
     let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
-    if is_truncating && !log.has_room() {
+    if is_truncating && !log.has_disk_space() {
         return Some(OfflineReason::DiskFull);
     }
     // The last member of the ISR keeps serving the readable part of a corrupt log.
@@ -130,7 +130,7 @@ pub(super) fn offline_reason(
     {
         return Some(OfflineReason::Damaged(damage));
     }
-    (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active())
+    (can_hand_over && !log.has_disk_space() && !Canary::FullDiskLeads.is_active())
         .then_some(OfflineReason::DiskFull)
 }
 
@@ -229,7 +229,7 @@ pub(super) fn latest_assignment(
 
 /// The leaders on this shard that should give up leadership because their disks are full or their logs are corrupt.
 pub(super) fn leaders_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
-    let has_room = |volume: &Rc<Volume>| volume.has_room_everywhere();
+    let has_room = |volume: &Rc<Volume>| volume.all_disks_have_space();
     // This avoids checking thousands of healthy leaders every second.
     if replicas.damage.borrow().is_empty() && replicas.storage.volumes().iter().all(has_room) {
         return Vec::new();
@@ -245,7 +245,7 @@ pub(super) fn leaders_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
 /// Whether a replica's response to LeaderAndIsr would now differ from the one that the controller may have received.
 pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
     let broker_id = replicas.metadata.image().broker.id;
-    let has_room = |volume: &Rc<Volume>| volume.room.check().is_ok();
+    let has_room = |volume: &Rc<Volume>| volume.disk_space().check().is_ok();
     let can_create =
         replicas.storage.volumes().iter().any(|volume| volume.takes_new_logs() && has_room(volume));
     let is_different = |(id, offline): (&PartitionId, &Offline)| {

@@ -38,14 +38,14 @@ impl ReplicaManager {
             if self.follows_metadata_log() && !leadership.identify(follower, broker_epoch, registration()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
-            if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.recent()) {
+            if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.cached_now()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
             if leadership.record_log_start(follower, held.start) {
                 replica.changed.notify_all();
             }
         }
-        replica.update_high_watermark(self.io.recent());
+        replica.update_high_watermark(self.io.cached_now());
         isr::maybe_expand(self, &replica);
         Ok(())
     }
@@ -63,13 +63,13 @@ impl ReplicaManager {
     /// Whether the replication throttle keeps `follower` from getting records of this partition now.
     pub fn is_follower_throttled(&self, id: PartitionId, follower: i32) -> bool {
         let throttle = self.leader_throttle(id, follower);
-        throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(rate, self.io.recent()))
+        throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(rate, self.io.cached_now()))
     }
 
     /// Counts `bytes` that are sent to `follower` against the replication throttle.
     pub fn record_sent_bytes(&self, id: PartitionId, follower: i32, bytes: usize) {
         if let Some((throttle, rate)) = self.leader_throttle(id, follower) {
-            throttle.record(bytes, rate, self.io.recent());
+            throttle.record(bytes, rate, self.io.cached_now());
         }
     }
 

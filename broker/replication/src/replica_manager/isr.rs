@@ -22,7 +22,7 @@ pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>)
     let expansion = replica.as_leader(|leadership| leadership.isr_expansion(replica.log.high_watermark()));
     // A leader with a full disk does not expand the ISR: two brokers with full disks would hand leadership
     // back and forth.
-    if let Some(proposal) = expansion.flatten().filter(|_| replica.log.has_room()) {
+    if let Some(proposal) = expansion.flatten().filter(|_| replica.log.has_disk_space()) {
         propose(replicas, replica, proposal);
     }
 }
@@ -69,7 +69,7 @@ pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, prop
         leadership.begin_proposal(&proposal);
     }
     replica.early.note_proposal(&proposal);
-    replica.update_high_watermark(replicas.io.recent());
+    replica.update_high_watermark(replicas.io.cached_now());
     let task = complete_proposal(Rc::clone(replicas), Rc::clone(replica), proposal);
     replicas.io.spawn("ISR proposal", task).detach();
 }
@@ -127,7 +127,7 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
 /// to expand the ISR if possible.
 pub(super) fn on_leader_state_change(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
     replica.changed.notify_all();
-    replica.update_high_watermark(replicas.io.recent());
+    replica.update_high_watermark(replicas.io.cached_now());
     maybe_expand(replicas, replica);
 }
 

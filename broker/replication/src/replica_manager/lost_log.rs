@@ -159,7 +159,7 @@ fn all_ends(
 ) -> Result<Vec<(i32, LogEnd)>, i32> {
     let image = replicas.metadata.image();
     let may_lose = replicas.follows_metadata_log()
-        && image.topic_by_id(id.topic).is_some_and(|topic| topic.config.may_lose);
+        && image.topic_by_id(id.topic).is_some_and(|topic| topic.config.allows_unclean_election);
     let others = now.replicas.iter().filter(|broker| **broker != image.broker.id);
     let ends = others.map(|broker| end_of(*broker).map(|end| (*broker, end)).ok_or(*broker));
     let own = replicas.storage.log(id).map(|log| Ok((image.broker.id, (log.last_epoch(), log.end()))));

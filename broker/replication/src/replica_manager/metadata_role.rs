@@ -27,7 +27,7 @@ use crate::statistics::Reassigning;
 
 /// The reason why the broker applies a partition's state from the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Arrival {
+pub enum UpdateReason {
     /// This is the first image after the broker's registration, so an earlier process may have hosted and led
     /// the partition.
     AtStart,
@@ -134,7 +134,7 @@ fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
 pub(super) async fn update(
     replicas: &Rc<ReplicaManager>,
     id: PartitionId,
-    arrival: Arrival,
+    arrival: UpdateReason,
 ) -> Result<(), ResponseError> {
     let _role_lock = replicas.role_locks.lock(id).await;
     let Some(role) = current_role(replicas, id, arrival) else { return Ok(()) };
@@ -142,7 +142,7 @@ pub(super) async fn update(
     // A Kafka 3.9 controller may keep the leader across a re-registration (KAFKA-18106). Followers may have
     // batches of that epoch that this log has lost in the crash: they fetch before the commit, and
     // `durability=os` commits only to the page cache.
-    if arrival == Arrival::AtStart
+    if arrival == UpdateReason::AtStart
         && leader == replicas.broker_id()
         && !Canary::RestartedLeaderKeepsEpoch.is_active()
     {
@@ -152,7 +152,7 @@ pub(super) async fn update(
     replicas.take_role(role).await
 }
 
-fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) -> Option<RoleAssignment> {
+fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: UpdateReason) -> Option<RoleAssignment> {
     let image = replicas.metadata.image();
     let topic = image.topic_by_id(id.topic)?;
     let state = topic.state(id.index).filter(|state| state.placement.replicas.contains(&image.broker.id))?;
@@ -169,7 +169,7 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) ->
             replicas: state.placement.replicas.clone(),
         },
         reassigning: Reassigning::of(&state.placement.adding, &state.placement.removing),
-        is_new: arrival == Arrival::Added || is_still_new,
+        is_new: arrival == UpdateReason::Added || is_still_new,
         is_unclean: state.is_recovering,
         leader_endpoint: endpoint(replicas, &image, state.leader),
         log_options: Arc::clone(&topic.config.log),
@@ -178,7 +178,7 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) ->
 
 /// Tracks whether the replica is rebuilding its log. An eligible leader replica stays marked as lost across a
 /// restart, which identifies an interrupted rebuild.
-fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: Arrival) {
+fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: UpdateReason) {
     let (id, electability) = (role.id, Electability::of(&replicas.metadata.image(), role.id));
     let is_in_isr = role.assignment.isr.contains(&replicas.broker_id());
     // A replica that is marked lost gets into the ISR only by catching up.
@@ -189,7 +189,7 @@ fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: A
         || role.assignment.replicas.len() == 1
         || !is_in_isr && !electability.is_fallback_leader
         || eligibility::recovery_action(replicas, id) == RecoveryAction::Create;
-    let may_be_partial = arrival == Arrival::AtStart
+    let may_be_partial = arrival == UpdateReason::AtStart
         || replicas.storage.log(id).is_none() && !role.is_new
         || replicas.storage.is_rewound(id);
     let begins = may_be_partial && electability.is_marked_lost && electability.is_fallback_leader;
@@ -240,7 +240,7 @@ pub(super) async fn retry(replicas: &Rc<ReplicaManager>) -> bool {
     let undeleted: BTreeSet<PartitionId> = replicas.undeleted.borrow().iter().copied().collect();
     for id in undeleted {
         let _role_lock = replicas.role_locks.lock(id).await;
-        if current_role(replicas, id, Arrival::Changed).is_some() || replicas.delete(id).await.is_ok() {
+        if current_role(replicas, id, UpdateReason::Changed).is_some() || replicas.delete(id).await.is_ok() {
             replicas.undeleted.borrow_mut().remove(&id);
         }
     }
@@ -249,7 +249,8 @@ pub(super) async fn retry(replicas: &Rc<ReplicaManager>) -> bool {
         replicas.offline.borrow().iter().filter(|(_, offline)| now >= offline.retry_at).map(|(id, _)| *id),
     );
     due.sort_unstable();
-    join_in_batches(due.into_iter().map(|id| update(replicas, id, Arrival::Changed)), ROLE_CHANGES_MAX).await;
+    join_in_batches(due.into_iter().map(|id| update(replicas, id, UpdateReason::Changed)), ROLE_CHANGES_MAX)
+        .await;
     replicas.has_eligibility_changed.take()
 }
 

@@ -33,9 +33,9 @@ use crate::membership::Membership;
 use crate::replica::ReplicaTable;
 use crate::statistics::ReplicationTotals;
 
-pub use acknowledgement::{Awaited, Until};
+pub use acknowledgement::{ReplicationWait, WaitCondition};
 pub use lookup::check_leader_epoch;
-pub use metadata_role::Arrival;
+pub use metadata_role::UpdateReason;
 pub use role::{RoleAssignment, RoleChange};
 
 /// The replica id with which ListOffsets queries the local log of any replica, leader or not.

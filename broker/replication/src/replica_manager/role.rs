@@ -16,7 +16,7 @@ use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards, scatter};
 
 use super::eligibility::{self, OfflineReason};
-use super::{Arrival, ReplicaManager, isr, lost_log, metadata_role};
+use super::{ReplicaManager, UpdateReason, isr, lost_log, metadata_role};
 use crate::bounds::ROLE_CHANGES_MAX;
 use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
 use crate::leadership::{Assignment, Leadership};
@@ -35,7 +35,7 @@ pub enum RoleChange {
     /// Stop the replica, and delete its log if `deletes`. A negative `leader_epoch` is not checked.
     Stop { id: PartitionId, leader_epoch: i32, deletes: bool },
     /// Take the role and the state that the current image has for this broker.
-    Update { id: PartitionId, arrival: Arrival },
+    Update { id: PartitionId, arrival: UpdateReason },
     /// Stop leading if the current image has another leader in a later epoch. A controller sends no LeaderAndIsr to a broker that it
     /// has removed from the replicas, and StopReplica only while that broker is registered.
     Resign { id: PartitionId },
@@ -108,7 +108,7 @@ impl ReplicaManager {
             async move {
                 let (offline, logs) = (there.offline.borrow(), there.storage.logs());
                 let offline = offline.iter().map(|(id, offline)| (&offline.name, *id, false));
-                let unremoved = there.storage.unremoved();
+                let unremoved = there.storage.failed_removals();
                 let closed = unremoved.iter().map(|(name, id)| (name, *id, true));
                 let unreachable = there.unreachable.borrow();
                 let offline = offline.chain(unreachable.iter().map(|(id, name)| (name, *id, false)));

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::log::{first_batch, is_old};
+use thalweg_engine::log::{first_batch, is_legacy_format};
 use thalweg_engine::reactor::Io;
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, ATTRIBUTES_AT, BASE_OFFSET_AT,
@@ -37,7 +37,9 @@ impl Batches {
         let mut cursor = Cursor { pieces: &pieces, at: 0 };
         while let Some(header) = cursor.peek_header() {
             let length = u32::from_be_bytes(field(&header, BATCH_LENGTH_AT)) as usize + LOG_OVERHEAD_BYTES;
-            if is_old(&header) && i16::from(header[message_set::ATTRIBUTES_AT]) & ATTRIBUTE_CODEC_MASK != 0 {
+            if is_legacy_format(&header)
+                && i16::from(header[message_set::ATTRIBUTES_AT]) & ATTRIBUTE_CODEC_MASK != 0
+            {
                 self.compressed.push(self.batches.len());
             }
             self.batches.push(describe(&header, aborted));
@@ -122,7 +124,7 @@ fn field<const N: usize>(header: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
 
 fn describe(header: &[u8; HEADER_BYTES], aborted: &[AbortedTransaction]) -> LogBatch {
     let first = i64::from_be_bytes(field(header, BASE_OFFSET_AT));
-    if is_old(header) {
+    if is_legacy_format(header) {
         return LogBatch { span: Span { first, last: first }, is_aborted: false };
     }
     let last = first + i64::from(i32::from_be_bytes(field(header, LAST_OFFSET_DELTA_AT)));

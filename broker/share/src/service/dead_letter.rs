@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine::error::ReadError;
-use thalweg_engine::log::{ReadRequest, first_batch, unpack};
+use thalweg_engine::log::{ReadRequest, decompress, first_batch};
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, HEADER_BYTES, Header, LOG_OVERHEAD_BYTES, Records,
 };
@@ -158,7 +158,7 @@ impl SharePartitions {
         contents: &mut BTreeMap<i64, Content>,
     ) -> usize {
         let Some(codec) = batch.codec().filter(|_| !batch.is_control()) else { return 0 };
-        let body = unpack(&self.io, codec, batch.body()).await.unwrap_or_else(|error| {
+        let body = decompress(&self.io, codec, batch.body()).await.unwrap_or_else(|error| {
             let problem = format_args!(
                 "Dead letters get no copy of the batch at offset {}: {error}",
                 batch.base_offset()

@@ -93,7 +93,7 @@ impl ShareFetch {
     }
 
     /// Whether there is nothing to wait for: every partition has an error, or the session has ended.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.session.has_ended()
             || self.partitions.iter().all(|(_, status)| matches!(status, Status::Done(_)))
     }

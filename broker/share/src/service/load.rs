@@ -41,7 +41,7 @@ impl SharePartitions {
             }
             _ => {}
         }
-        known.last_fetched.set(self.io.recent());
+        known.last_fetched.set(self.io.cached_now());
         Ok(known)
     }
 
@@ -53,7 +53,7 @@ impl SharePartitions {
     ) -> Result<Rc<SharePartition>, Failure> {
         let log = self.leader_log(id)?;
         let partition =
-            Rc::new(SharePartition::new(&session.group, log, session.generation, self.io.recent()));
+            Rc::new(SharePartition::new(&session.group, log, session.generation, self.io.cached_now()));
         if previous.is_none() && self.partitions.borrow().len() >= SHARD_PARTITIONS_MAX {
             let problem = format_args!(
                 "Refused a share fetch: the shard has {SHARD_PARTITIONS_MAX} share partitions. Add shards or brokers."

@@ -33,7 +33,7 @@ pub(super) async fn log_in(socket: &Transport, frames: &mut Frames, login: &Logi
     }
     let exchange =
         Exchange::of_challenge(login, URI, &challenge).map_err(|reason| refused(reason.to_string()))?;
-    let proof = exchange_token(socket, frames, &exchange.answer()).await?.ok_or_else(unknown)?;
+    let proof = exchange_token(socket, frames, &exchange.response()).await?.ok_or_else(unknown)?;
     if !exchange.is_proved_by(&proof) {
         return Err(refused("the server failed to prove that it knows the password. Check that zookeeper.connect names the right server".to_owned()));
     }

@@ -166,11 +166,11 @@ fn a_session_and_its_watches_outlive_connections() {
             server.tree.borrow_mut().multi(9, &[Op::create("/later", "")]).unwrap();
             wait_for(&zk, |event| matches!(event, Event::Connected { is_new: false, .. })).await;
             assert_eq!(zk.credentials(), before);
-            let told = Event::Changed { path: "/later".to_owned(), change: Change::Created };
-            wait_for(&zk, |event| *event == told).await;
+            let expected_event = Event::Changed { path: "/later".to_owned(), change: Change::Created };
+            wait_for(&zk, |event| *event == expected_event).await;
             zk.set("/e", b"x", 0).await.unwrap();
-            let told = Event::Changed { path: "/e".to_owned(), change: Change::Data };
-            wait_for(&zk, |event| *event == told).await;
+            let expected_event = Event::Changed { path: "/e".to_owned(), change: Change::Data };
+            wait_for(&zk, |event| *event == expected_event).await;
         });
     }
 }
@@ -265,8 +265,8 @@ fn each_connection_authenticates_before_any_other_request() {
                 zk.set("/e", b"x", connection).await.unwrap();
             }
             server.change(&[Op::create("/later", "")]);
-            let told = Event::Changed { path: "/later".to_owned(), change: Change::Created };
-            wait_for(&zk, |event| *event == told).await;
+            let expected_event = Event::Changed { path: "/later".to_owned(), change: Change::Created };
+            wait_for(&zk, |event| *event == expected_event).await;
         });
     }
 }
@@ -281,8 +281,8 @@ fn a_rejected_login_is_reported_and_retried() {
             [(None, "ZooKeeper has no SASL users"), (login("right"), "rejected the user name or password")];
         for (known, reason) in refusals {
             server.login.replace(known);
-            let told = |event: &Event| matches!(event, Event::Refused(why) if why.contains(reason));
-            let Event::Refused(why) = wait_for(&zk, told).await else { unreachable!() };
+            let expected_event = |event: &Event| matches!(event, Event::Refused(why) if why.contains(reason));
+            let Event::Refused(why) = wait_for(&zk, expected_event).await else { unreachable!() };
             assert!(why.contains("kafka") && !why.contains("hidden"), "{why}");
         }
         assert_eq!(nobody.create(Op::create("/n", "")).await, Err(ZkError::NoAuth));

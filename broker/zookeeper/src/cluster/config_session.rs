@@ -70,7 +70,7 @@ impl ConfigSession {
         config: &ClusterConfig,
     ) -> Result<Self, ConfigSessionError> {
         let login = zookeeper_login().map_err(ClusterError::Login)?;
-        let config = ClusterConfig { protects_nodes: has_identity(config, login.as_ref()), ..config.clone() };
+        let config = ClusterConfig { sets_acls: has_identity(config, login.as_ref()), ..config.clone() };
         let zk = ZooKeeper::start(io, session_options(servers, &config, login)?);
         Ok(ConfigSession { io: io.clone(), zk })
     }

@@ -79,7 +79,7 @@ impl JoinOptions {
         config: &ClusterConfig,
         left_behind: Option<Credentials>,
     ) -> Result<(ZooKeeper, Credentials), ClusterError> {
-        if config.protects_nodes && !has_identity(config, self.login.as_ref()) {
+        if config.sets_acls && !has_identity(config, self.login.as_ref()) {
             return Err(ClusterError::Unknown);
         }
         let options =
@@ -143,7 +143,7 @@ pub(super) fn session_options(
         session_timeout: config.session_timeout,
         tls: config.zookeeper_tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new),
         login,
-        access: if config.protects_nodes { access::protected } else { access::open },
+        access: if config.sets_acls { access::protected } else { access::open },
         in_flight_max: config.in_flight_max,
         resume: None,
     })

@@ -15,7 +15,7 @@ use thalweg_net::Connector;
 
 use super::acls::AclNotifications;
 use super::configs::ConfigNotifications;
-use super::contact::{Contact, Epochs};
+use super::connection_state::{ConnectionState, Epochs};
 use super::features::FeatureWatch;
 use super::joining::{JoinOptions, await_no_conflict};
 use super::session_store::SessionStore;
@@ -49,8 +49,8 @@ pub struct Cluster {
     registration: Stale,
     registrations: Notify,
     controller: Cell<Option<i32>>,
-    /// The contact state, except for the broker epoch, which is in `registered`.
-    contact: Cell<Contact>,
+    /// The connection state, except for the broker epoch, which is in `registered`.
+    connection_state: Cell<ConnectionState>,
     contact_changes: Notify,
     election: Stale,
     pub(super) candidate: Candidate,
@@ -97,7 +97,7 @@ impl Cluster {
             registration: Stale::default(),
             registrations: Notify::new(),
             controller: Cell::default(),
-            contact: Cell::default(),
+            connection_state: Cell::default(),
             contact_changes: Notify::new(),
             election: Stale::default(),
             candidate: Candidate::new(config.controller),
@@ -110,7 +110,7 @@ impl Cluster {
         io.spawn("registration", Rc::clone(&cluster).keep_registered()).detach();
         io.spawn("controller watch", Rc::clone(&cluster).follow_controller()).detach();
         io.spawn("configurations", Rc::clone(&cluster).follow_configs()).detach();
-        if config.may_control {
+        if config.is_controller_eligible {
             io.spawn("controller", Rc::clone(&cluster).run_for_controller(member.connector)).detach();
         }
         cluster.invalidate_watched_state();
@@ -136,23 +136,27 @@ impl Cluster {
     }
 
     /// The latest state that this broker has received from ZooKeeper and from controllers.
-    pub fn contact(&self) -> Contact {
-        Contact { broker_epoch: self.broker_epoch(), ..self.contact.get() }
+    pub fn connection_state(&self) -> ConnectionState {
+        ConnectionState { broker_epoch: self.broker_epoch(), ..self.connection_state.get() }
     }
 
-    /// Resolves when [`contact`](Self::contact) or the metadata may have changed since this call.
+    /// Resolves when [`connection_state`](Self::connection_state) or the metadata may have changed since this call.
     pub fn contact_changed(&self) -> Notified {
         self.contact_changes.notified()
     }
 
     /// Notes that an UpdateMetadata has been applied.
     pub fn note_metadata(&self, epochs: Epochs) {
-        self.change_contact(|contact| contact.metadata = Some(self.completed(epochs)));
+        self.update_connection_state(|connection_state| {
+            connection_state.metadata = Some(self.completed(epochs))
+        });
     }
 
     /// Notes that a LeaderAndIsr has been applied.
     pub fn note_roles(&self, epochs: Epochs) {
-        self.change_contact(|contact| contact.roles = Some(self.completed(epochs)));
+        self.update_connection_state(|connection_state| {
+            connection_state.roles = Some(self.completed(epochs))
+        });
     }
 
     /// Fills in the current broker epoch if the request had none.
@@ -163,10 +167,10 @@ impl Cluster {
         }
     }
 
-    fn change_contact(&self, change: impl FnOnce(&mut Contact)) {
-        let mut contact = self.contact.get();
-        change(&mut contact);
-        self.contact.set(contact);
+    fn update_connection_state(&self, change: impl FnOnce(&mut ConnectionState)) {
+        let mut connection_state = self.connection_state.get();
+        change(&mut connection_state);
+        self.connection_state.set(connection_state);
         self.contact_changes.notify_all();
     }
 
@@ -297,22 +301,26 @@ impl Cluster {
                     let session = credentials.id;
                     self.store.store_or_give_up(&self.io, credentials).await;
                     self.session.set(session);
-                    self.change_contact(|contact| contact.expires = None);
+                    self.update_connection_state(|connection_state| connection_state.expires = None);
                     self.notifications.has_missed.set(true);
                     self.invalidate_watched_state();
                 }
-                Event::Connected { .. } => self.change_contact(|contact| contact.expires = None),
+                Event::Connected { .. } => {
+                    self.update_connection_state(|connection_state| connection_state.expires = None)
+                }
                 // Track the session's expiry locally: a client learns of it only from a server, and may not reach one.
                 Event::Disconnected => {
                     let expires = self.io.now().after(self.zk.session_timeout());
-                    self.change_contact(|contact| contact.expires = contact.expires.or(Some(expires)));
+                    self.update_connection_state(|connection_state| {
+                        connection_state.expires = connection_state.expires.or(Some(expires))
+                    });
                 }
                 Event::Refused(_) => {}
                 Event::Expired => {
                     self.session.set(0);
                     self.registered.set(None);
                     self.controller.set(None);
-                    self.change_contact(|contact| contact.controller_epoch = None);
+                    self.update_connection_state(|connection_state| connection_state.controller_epoch = None);
                     self.candidate.active().inspect(|active| active.end());
                 }
                 Event::Changed { path, .. } if self.acls.changed(&path) || self.tokens.changed(&path) => {}
@@ -449,7 +457,7 @@ impl Cluster {
             }
         };
         let epoch = epoch.and_then(|(data, _)| std::str::from_utf8(&data).ok()?.trim().parse().ok());
-        self.change_contact(|contact| contact.controller_epoch = epoch);
+        self.update_connection_state(|connection_state| connection_state.controller_epoch = epoch);
         Ok(())
     }
 

@@ -234,13 +234,13 @@ fn a_killed_broker_registers_again_at_once_but_another_broker_with_its_id_waits(
         killed.create(Op::ephemeral(path::broker(5), "")).await.unwrap();
         let left = killed.credentials();
         drop(killed);
-        let stranger = Cluster::join(&io, &config(), member(Some(5), None, None)).await.unwrap();
-        assert!(io.timeout(Duration::from_secs(20), stranger.register(broker())).await.is_err());
+        let duplicate = Cluster::join(&io, &config(), member(Some(5), None, None)).await.unwrap();
+        assert!(io.timeout(Duration::from_secs(20), duplicate.register(broker())).await.is_err());
         let started = io.now();
         let heir = Cluster::join(&io, &config(), member(Some(3), None, Some(left))).await.unwrap();
         heir.register(broker()).await;
         assert!(io.now().since(started) < Duration::from_secs(20));
-        stranger.register(broker()).await;
+        duplicate.register(broker()).await;
         heir.leave().await;
         assert!(server.tree.borrow().get("/k/brokers/ids/3").is_none());
         assert!(server.tree.borrow().get("/k/brokers/ids/5").is_some());
@@ -336,7 +336,7 @@ fn the_controller_resigns_when_its_node_is_replaced_or_names_another_broker() {
             io.sleep(Duration::from_secs(5)).await;
             // If `/controller` ends up vacant, the broker is elected again in a new epoch.
             let expected = if change.len() == 2 { (false, Some(1)) } else { (true, Some(2)) };
-            assert_eq!((cluster.active().is_some(), cluster.contact().controller_epoch), expected);
+            assert_eq!((cluster.active().is_some(), cluster.connection_state().controller_epoch), expected);
         });
     }
 }
@@ -442,7 +442,7 @@ fn zookeeper_set_acl_requires_authentication_and_protects_the_nodes() {
     rig.run(async move {
         let login =
             |password: &str| Some(Login { user: "kafka".to_owned(), password: Secret(password.to_owned()) });
-        let protecting = ClusterConfig { protects_nodes: true, ..config() };
+        let protecting = ClusterConfig { sets_acls: true, ..config() };
         server.login.replace(login("right"));
         for (login, reason) in
             [(None, "zookeeper.set.acl=true"), (login("wrong"), "refuses this broker's login")]

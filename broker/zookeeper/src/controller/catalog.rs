@@ -5,7 +5,7 @@ use thalweg_config::BrokerConfig;
 use thalweg_metadata::{Catalog, ReplicaLayout, TopicSummary};
 use uuid::Uuid;
 
-use super::placement::{Origin, Place, place};
+use super::placement::{BrokerRack, Origin, place};
 use super::state::State;
 
 /// The brokers and topics against which the controller validates admin requests.
@@ -61,7 +61,8 @@ impl ClusterCatalog<'_> {
             ReplicaLayout::Spread { partitions, replicas } => (partitions, replicas),
         };
         let usable = self.state.brokers().iter().filter(|(id, _)| !self.is_cordoned(**id));
-        let brokers: Vec<Place<'_>> = usable.map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
+        let brokers: Vec<BrokerRack<'_>> =
+            usable.map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
         let random = || usize::try_from(random() % brokers.len().max(1) as u64).unwrap_or(0);
         let origin = match self.state.topic(topic) {
             None => Origin { broker: random(), shift: random(), partition: 0 },

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A live broker and its rack.
-pub type Place<'a> = (i32, Option<&'a str>);
+pub type BrokerRack<'a> = (i32, Option<&'a str>);
 
 /// Where the round-robin begins. It is random for a new topic.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,7 @@ pub struct Origin {
 
 /// The replicas of `partitions` new partitions. None if `replicas` is zero or exceeds the number of brokers.
 pub fn place(
-    brokers: &[Place<'_>],
+    brokers: &[BrokerRack<'_>],
     partitions: usize,
     replicas: usize,
     origin: Origin,
@@ -72,7 +72,7 @@ mod tests {
     /// This is the example in the comments of Kafka's `AdminUtils`.
     #[test]
     fn partitions_are_spread_as_kafka_does() {
-        let brokers: Vec<Place<'_>> = (0..5).map(|id| (id, None)).collect();
+        let brokers: Vec<BrokerRack<'_>> = (0..5).map(|id| (id, None)).collect();
         let placed = place(&brokers, 10, 3, START).unwrap();
         let expected = [
             [0, 1, 2],
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn replicas_are_in_different_racks() {
         let racks = ["a", "a", "b", "b", "c", "c"];
-        let brokers: Vec<Place<'_>> = (0..).zip(racks).map(|(id, rack)| (id, Some(rack))).collect();
+        let brokers: Vec<BrokerRack<'_>> = (0..).zip(racks).map(|(id, rack)| (id, Some(rack))).collect();
         for origin in 0..6 {
             let start = Origin { broker: origin, shift: origin, partition: 0 };
             for replicas in place(&brokers, 12, 3, start).unwrap() {

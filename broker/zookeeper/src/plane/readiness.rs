@@ -14,7 +14,7 @@ use thalweg_runtime::first_of;
 use super::member::ClusterMember;
 use crate::bounds::{METADATA_IDLE_TIMEOUT, NOT_READY_WARNING_AFTER};
 use crate::client::ZkError;
-use crate::cluster::{Cluster, Contact};
+use crate::cluster::{Cluster, ConnectionState};
 
 pub const NO_SESSION: NotReady =
     NotReady("ZooKeeper has been unreachable for longer than zookeeper.session.timeout.ms");
@@ -47,7 +47,7 @@ pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, hos
 async fn admit_clients(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Host>, admitted: Latch) {
     loop {
         let changed = cluster.contact_changed();
-        if cluster.contact().metadata.is_some() {
+        if cluster.connection_state().metadata.is_some() {
             break;
         }
         changed.await;
@@ -102,10 +102,11 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
     let (mut reported, mut warn_at, mut has_warned) = (None, None, false);
     loop {
         let changed = cluster.contact_changed();
-        let (contact, now) = (cluster.contact(), member.io.now());
+        let (connection_state, now) = (cluster.connection_state(), member.io.now());
         let is_holding = !admitted.is_set();
-        let needs_roles = || was_ready_in != contact.broker_epoch && has_replicas(&member.metadata.image());
-        let not_ready = not_ready_reason(&contact, now, is_holding, needs_roles);
+        let needs_roles =
+            || was_ready_in != connection_state.broker_epoch && has_replicas(&member.metadata.image());
+        let not_ready = not_ready_reason(&connection_state, now, is_holding, needs_roles);
         host.set_not_ready(not_ready);
         if std::mem::replace(&mut reported, not_ready) != not_ready {
             warn_at = not_ready.map(|_| now.after(NOT_READY_WARNING_AFTER));
@@ -117,7 +118,7 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
             }
             Some(_) => {}
             None => {
-                was_ready_in = contact.broker_epoch;
+                was_ready_in = connection_state.broker_epoch;
                 if std::mem::take(&mut has_warned) {
                     tracing::info!("This broker is ready");
                 }
@@ -129,7 +130,7 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
                 false => changed.await,
             }
         };
-        match warn_at.into_iter().chain(contact.expires.filter(|at| *at > now)).min() {
+        match warn_at.into_iter().chain(connection_state.expires.filter(|at| *at > now)).min() {
             Some(at) => first_of(woken, member.io.sleep_until(at)).await,
             None => woken.await,
         }
@@ -143,21 +144,25 @@ fn has_replicas(image: &MetadataImage) -> bool {
 
 /// The first reason why the broker is not ready, if any.
 fn not_ready_reason(
-    contact: &Contact,
+    connection_state: &ConnectionState,
     now: Monotonic,
     is_holding: bool,
     needs_roles: impl FnOnce() -> bool,
 ) -> Option<NotReady> {
-    if contact.expires.is_some_and(|at| at <= now) {
+    if connection_state.expires.is_some_and(|at| at <= now) {
         return Some(NO_SESSION);
     }
-    let Some(broker_epoch) = contact.broker_epoch else { return Some(UNREGISTERED) };
-    let Some(controller_epoch) = contact.controller_epoch else { return Some(NO_CONTROLLER) };
-    if contact.metadata.is_none_or(|sent| sent.broker < broker_epoch || sent.controller < controller_epoch) {
+    let Some(broker_epoch) = connection_state.broker_epoch else { return Some(UNREGISTERED) };
+    let Some(controller_epoch) = connection_state.controller_epoch else { return Some(NO_CONTROLLER) };
+    if connection_state
+        .metadata
+        .is_none_or(|sent| sent.broker < broker_epoch || sent.controller < controller_epoch)
+    {
         return Some(UNREACHED);
     }
     if is_holding {
         return Some(PARTIAL_METADATA);
     }
-    (contact.roles.is_none_or(|sent| sent.broker < broker_epoch) && needs_roles()).then_some(NO_ROLES)
+    (connection_state.roles.is_none_or(|sent| sent.broker < broker_epoch) && needs_roles())
+        .then_some(NO_ROLES)
 }

@@ -124,7 +124,8 @@ async fn try_reload(member: &Rc<ClusterMember>, entity: &str) -> Result<(), Clus
         Some(Entity::User(_) | Entity::Group(_)) | None => return applied,
     };
     if let Some(cluster) = member.cluster.get() {
-        cluster.settings_changed(topic, member.metadata.image().config.topic_defaults.may_lose);
+        cluster
+            .settings_changed(topic, member.metadata.image().config.topic_defaults.allows_unclean_election);
     }
     applied
 }

@@ -108,7 +108,7 @@ fn rating(placement: &Placement, swap: &Swap, copies_max: i64) -> Option<(bool, 
     }
     let copies =
         placement.cost(large, heavy, light) + small.map_or(0, |item| placement.cost(item, light, heavy));
-    let crowding = placement.crowding(large, heavy, light)
-        + small.map_or(0, |item| placement.crowding(item, light, heavy));
-    (copies <= copies_max).then_some((copies > 0, Reverse(gained / copies.max(1).unsigned_abs()), crowding))
+    let topic_skew = placement.topic_skew(large, heavy, light)
+        + small.map_or(0, |item| placement.topic_skew(item, light, heavy));
+    (copies <= copies_max).then_some((copies > 0, Reverse(gained / copies.max(1).unsigned_abs()), topic_skew))
 }

@@ -36,6 +36,6 @@ fn choose(placement: &Placement, rule: Rule, from: usize, to: usize, tolerance_b
     placement.nearest(rule, from, to, ideal, SAMPLE).into_iter().min_by_key(|item| {
         let error = placement.items[*item].bytes.abs_diff(ideal);
         let notable_error = error / (tolerance_bytes / 4);
-        (placement.cost(*item, from, to), notable_error, placement.crowding(*item, from, to), error)
+        (placement.cost(*item, from, to), notable_error, placement.topic_skew(*item, from, to), error)
     })
 }

@@ -18,7 +18,7 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::Place;
+use crate::admin::TopicPartition;
 use crate::bounds::BALANCE_TOLERANCE_BYTES_MIN;
 use placement::{Item, Placement, Rule};
 
@@ -33,7 +33,7 @@ pub struct Broker {
 
 #[derive(Debug, Clone)]
 pub struct Partition {
-    pub topic_partition: Place,
+    pub topic_partition: TopicPartition,
     /// The replicas, with the preferred leader first.
     pub replicas: Vec<i32>,
     /// The size of one replica.
@@ -53,7 +53,7 @@ pub struct Cluster {
 /// A new replica list for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    pub topic_partition: Place,
+    pub topic_partition: TopicPartition,
     pub from: Vec<i32>,
     pub to: Vec<i32>,
     /// The size of one replica.

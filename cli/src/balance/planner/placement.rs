@@ -102,7 +102,7 @@ impl<'a> Placement<'a> {
     }
 
     /// A score for how a shift affects the spread of the item's topic. Lower is better.
-    pub fn crowding(&self, item: usize, from: usize, to: usize) -> i64 {
+    pub fn topic_skew(&self, item: usize, from: usize, to: usize) -> i64 {
         self.siblings(item, to) - self.siblings(item, from)
     }
 

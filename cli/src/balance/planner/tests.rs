@@ -26,7 +26,7 @@ fn brokers(racks: &str) -> Vec<Broker> {
 
 fn partition(topic: usize, index: usize, replicas: Vec<i32>, bytes: u64) -> Partition {
     Partition {
-        topic_partition: Place::new(&format!("t{topic}"), index as i32),
+        topic_partition: TopicPartition::new(&format!("t{topic}"), index as i32),
         replicas,
         bytes,
         pinned: false,
@@ -62,7 +62,7 @@ fn random_cluster(random: &mut Random, brokers_max: usize, partitions_max: usize
 }
 
 fn executed(cluster: &Cluster, moves: &[Move]) -> Cluster {
-    let targets: BTreeMap<&Place, &Vec<i32>> =
+    let targets: BTreeMap<&TopicPartition, &Vec<i32>> =
         moves.iter().map(|one| (&one.topic_partition, &one.to)).collect();
     let mut after = cluster.clone();
     for partition in &mut after.partitions {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BytesMut};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustls::ClientConnection;
-use thalweg_security::client::{Credentials, Login, Refusal, Step, Stream};
+use thalweg_security::client::{AuthenticationFailure, Credentials, Login, Step, Stream};
 use thalweg_security::records;
 
 use super::Route;
@@ -208,7 +208,7 @@ impl Carrier {
     }
 
     fn continue_login(&mut self, mut login: Login, answer: &[u8]) -> io::Result<()> {
-        match login.answer(answer)? {
+        match login.handle_response(answer)? {
             Step::Send(frame) => {
                 self.login = Some(login);
                 self.send(&frame)
@@ -238,7 +238,8 @@ impl Carrier {
             return Ok(false);
         };
         let held = &mut self.responses.held;
-        records::decrypt(session, raw, |some| held.extend_from_slice(some)).map_err(Refusal::explained)
+        records::decrypt(session, raw, |some| held.extend_from_slice(some))
+            .map_err(AuthenticationFailure::explained)
     }
 
     /// Handles a close by the broker. librdkafka still gets the data that arrived before it.

@@ -22,7 +22,7 @@ use std::time::Duration;
 use nix::libc::sockaddr;
 use rdkafka::bindings;
 use rdkafka::client::{Client, ClientContext};
-use thalweg_security::client::{Refusal, Security};
+use thalweg_security::client::{AuthenticationFailure, Security};
 
 use super::exception::Exception;
 use super::log::{self, Level};
@@ -47,7 +47,7 @@ pub struct Route {
 struct State {
     /// The relay's end of each socket pair that librdkafka has not connected yet, keyed by librdkafka's end.
     begun: HashMap<RawFd, UnixStream>,
-    refusal: Option<Refusal>,
+    refusal: Option<AuthenticationFailure>,
 }
 
 impl Route {

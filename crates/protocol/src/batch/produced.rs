@@ -90,7 +90,7 @@ pub fn validate_produced<'a>(bytes: &'a [u8], limits: &ProduceLimits) -> Result<
     if view.codec() == Some(Codec::Zstd) && !limits.zstd {
         return Err(Reject::ZstdTooEarly);
     }
-    check_alone(&view, bytes)?;
+    check_single_batch(&view, bytes)?;
     if view.base_offset() != 0 {
         return Err(Reject::BaseOffset { base_offset: view.base_offset() });
     }
@@ -130,7 +130,7 @@ fn unparsed(error: BatchError) -> Reject {
     }
 }
 
-fn check_alone(view: &BatchView<'_>, bytes: &[u8]) -> Result<(), Reject> {
+fn check_single_batch(view: &BatchView<'_>, bytes: &[u8]) -> Result<(), Reject> {
     let behind = &bytes[view.total_bytes()..];
     if behind.is_empty() {
         return Ok(());

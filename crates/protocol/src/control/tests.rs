@@ -241,36 +241,39 @@ fn captured<M: Message>(hex: &str) -> M {
 /// partitions, and then the topic is deleted.
 #[test]
 fn requests_captured_from_kafkas_controller_are_decoded() {
-    let told: LeaderAndIsrRequest = captured(
+    let decoded_request: LeaderAndIsrRequest = captured(
         "0004000600000001000130000000000000000001000000000000001f00020963617074757265648e93a3f5b3a94df49fff87
         dbe97caf28030000000000000001000000000000000003000000000000000700000000030000000000000007010101000000
         0000010000000100000007000000000300000007000000000000000003000000070000000001010100000003000000000a31
         32372e302e302e310000526c00000000070a3132372e302e302e31000052760000",
     );
-    let [topic] = &told.topics[..] else { panic!("{told:?}") };
+    let [topic] = &decoded_request.topics[..] else { panic!("{decoded_request:?}") };
     assert_eq!((topic.name.as_str(), topic.id.is_nil()), ("captured", false));
     let leaders =
         topic.partitions.iter().map(|partition| (partition.index, partition.leader, partition.is_new));
     assert!(leaders.eq([(0, 0, true), (1, 7, true)]));
-    assert_eq!((told.broker_epoch, told.kind, told.live_leaders.len()), (31, 0, 2));
+    assert_eq!(
+        (decoded_request.broker_epoch, decoded_request.kind, decoded_request.live_leaders.len()),
+        (31, 0, 2)
+    );
 
-    let told: UpdateMetadataRequest = captured(
+    let decoded_request: UpdateMetadataRequest = captured(
         "0006000700000002000130000000000000000001000000000000001f020963617074757265648e93a3f5b3a94df49fff87db
         e97caf2803000000000000000100000000000000000300000000000000070000000003000000000000000701000000000100
         0000010000000700000000030000000700000000000000000300000007000000000100000300000000020000526c0a313237
         2e302e302e310a504c41494e5445585400000000000000000702000052760a3132372e302e302e310a504c41494e54455854
         0000000763656c6c61720000",
     );
-    assert_eq!(told.topics[0].partitions[1].replicas, [7, 0]);
-    assert_eq!(told.live_brokers[1].rack.as_deref(), Some("cellar"));
-    assert_eq!(told.live_brokers[1].endpoints[0].port, 21110);
+    assert_eq!(decoded_request.topics[0].partitions[1].replicas, [7, 0]);
+    assert_eq!(decoded_request.live_brokers[1].rack.as_deref(), Some("cellar"));
+    assert_eq!(decoded_request.live_brokers[1].endpoints[0].port, 21110);
 
-    let told: StopReplicaRequest = captured(
+    let decoded_request: StopReplicaRequest = captured(
         "0005000300000005000130000000000000000001000000000000001f020963617074757265640300000000fffffffe010000
         000001fffffffe01000000",
     );
     let deleted = |index| StopReplicaPartition { index, leader_epoch: -2, delete: true };
-    assert_eq!(told.topics[0].partitions, [deleted(0), deleted(1)]);
+    assert_eq!(decoded_request.topics[0].partitions, [deleted(0), deleted(1)]);
 }
 
 #[test]

@@ -10,11 +10,11 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::{Map, Value, json};
 
 use super::settings::{Given, SettingError, invalid};
-use super::{Refusal, authorities, truststore};
+use super::{AuthenticationFailure, authorities, truststore};
 use crate::Secret;
 use crate::jaas::LoginOptions;
 use crate::keystore::Store;
-use crate::place::{Patience, Place};
+use crate::location::{HttpTimeouts, Location};
 use crate::trust::TrustStore;
 
 /// The key that selects Kafka's handler for `sasl.oauthbearer.token.endpoint.url`. Without that handler,
@@ -47,13 +47,13 @@ enum Source {
         claims: Secret,
         lifetime: Duration,
     },
-    File(Place),
+    File(Location),
     Server {
-        place: Place,
+        location: Location,
         authorization: Secret,
         form: String,
         truststore: Option<Store>,
-        patience: Patience,
+        timeouts: HttpTimeouts,
     },
 }
 
@@ -105,9 +105,10 @@ impl TokenSource {
     }
 
     /// The initial client response of a login, with a new token. Blocks like [`token`](Self::token).
-    pub(super) fn message(&self) -> Result<Vec<u8>, Refusal> {
-        let token =
-            self.token().map_err(|why| Refusal::sasl(format!("failed to obtain an OAuth token: {why}")))?;
+    pub(super) fn message(&self) -> Result<Vec<u8>, AuthenticationFailure> {
+        let token = self
+            .token()
+            .map_err(|why| AuthenticationFailure::sasl(format!("failed to obtain an OAuth token: {why}")))?;
         let extensions: String =
             self.extensions.iter().map(|(name, value)| format!("\x01{name}={value}")).collect();
         Ok(format!("n,,\x01auth=Bearer {}{extensions}\x01\x01", token.0).into_bytes())
@@ -118,9 +119,9 @@ impl Source {
     fn elsewhere(given: &Given<'_>, options: &LoginOptions) -> Result<Source, SettingError> {
         let url =
             given.text(URL).ok_or_else(|| invalid(format!("{URL} is not set, but {HANDLER} requires it")))?;
-        let place = Place::parse(url).map_err(|why| invalid(format!("{URL}: {why}")))?;
-        if matches!(place, Place::File(_)) {
-            return Ok(Source::File(place));
+        let location = Location::parse(url).map_err(|why| invalid(format!("{URL}: {why}")))?;
+        if matches!(location, Location::File(_)) {
+            return Ok(Source::File(location));
         }
         let option = |key: &str, name: &str| {
             given.text(key).or(options.get(name).map(|value| value.trim()).filter(|value| !value.is_empty()))
@@ -138,18 +139,18 @@ impl Source {
         };
         let scope =
             option(SCOPE, "scope").map(|scope| format!("&scope={}", encoded(scope))).unwrap_or_default();
-        let usual = Patience::default();
+        let usual = HttpTimeouts::default();
         let millis = |key: &str, usual: Duration| match given.text(key).map(str::parse::<u64>) {
             None => Ok(usual),
             Some(Ok(millis)) => Ok(Duration::from_millis(millis)),
             Some(Err(error)) => Err(invalid(format!("{key}: {error}"))),
         };
         Ok(Source::Server {
-            place,
+            location,
             authorization: Secret(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")))),
             form: format!("grant_type=client_credentials{scope}"),
             truststore: truststore(options)?,
-            patience: Patience {
+            timeouts: HttpTimeouts {
                 connect: millis("sasl.login.connect.timeout.ms", usual.connect)?,
                 answer: millis("sasl.login.read.timeout.ms", usual.answer)?,
             },
@@ -214,15 +215,18 @@ impl Source {
                     [json!({"alg": "none"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
                 Ok(format!("{header}.{claims}."))
             }
-            Source::File(place) => {
-                place.read(&TrustStore::default(), Patience::default()).map_err(|why| format!("{URL}: {why}"))
-            }
-            Source::Server { place, authorization, form, truststore, patience } => {
+            Source::File(location) => location
+                .read(&TrustStore::default(), HttpTimeouts::default())
+                .map_err(|why| format!("{URL}: {why}")),
+            Source::Server { location, authorization, form, truststore, timeouts } => {
                 let trusted = authorities(truststore.clone()).map_err(|error| error.to_string());
-                let trusted = if place.has_tls() { trusted? } else { TrustStore::default() };
-                let answer = place.ask(&authorization.0, form, &trusted, *patience).map_err(|why| {
-                    format!("{URL}: {why}. Check the URL, and clientId and clientSecret in sasl.jaas.config")
-                })?;
+                let trusted = if location.has_tls() { trusted? } else { TrustStore::default() };
+                let answer =
+                    location.post_form(&authorization.0, form, &trusted, *timeouts).map_err(|why| {
+                        format!(
+                            "{URL}: {why}. Check the URL, and clientId and clientSecret in sasl.jaas.config"
+                        )
+                    })?;
                 let answer: Value =
                     serde_json::from_str(&answer).map_err(|error| format!("{URL}: {error}"))?;
                 let token = answer.get("access_token").and_then(Value::as_str);

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{Credentials, Refusal, scram};
+use super::{AuthenticationFailure, Credentials, scram};
 use crate::{Mechanism, Secret};
 
 const HANDSHAKE: i16 = 17;
@@ -84,10 +84,10 @@ impl Login {
     /// Processes the response to the last frame, without its length prefix.
     ///
     /// # Errors
-    /// [`Refusal`], with the broker's message if it sent one.
-    pub fn answer(&mut self, frame: &[u8]) -> Result<Step, Refusal> {
+    /// [`AuthenticationFailure`], with the broker's message if it sent one.
+    pub fn handle_response(&mut self, frame: &[u8]) -> Result<Step, AuthenticationFailure> {
         let malformed = || {
-            Refusal::sasl(
+            AuthenticationFailure::sasl(
                 "the broker's response is not valid Kafka protocol; set security.protocol to match its listener",
             )
         };
@@ -106,19 +106,19 @@ impl Login {
                 State::Token | State::Refused(_) => "see the broker's log for why the token was rejected",
                 _ => "check username and password in sasl.jaas.config",
             };
-            return Err(Refusal::sasl(format!("{why} ({see})")));
+            return Err(AuthenticationFailure::sasl(format!("{why} ({see})")));
         }
         let token = from.bytes().ok_or_else(malformed)?;
         let lifetime = from.i64().and_then(|millis| u64::try_from(millis).ok()).filter(|millis| *millis > 0);
         let next = match &mut self.state {
-            State::Scram(exchange) => exchange.answer(token)?,
+            State::Scram(exchange) => exchange.respond(token)?,
             // Acknowledge the broker's error with a 0x01 byte, as Kafka's clients do (RFC 7628).
             State::Token if !token.is_empty() => {
                 self.state = State::Refused(String::from_utf8_lossy(token).into_owned());
                 Some(b"\x01".to_vec())
             }
             State::Refused(why) => {
-                return Err(Refusal::sasl(format!("the broker rejected the token: {why}")));
+                return Err(AuthenticationFailure::sasl(format!("the broker rejected the token: {why}")));
             }
             State::Handshake | State::Plain | State::Token => None,
         };
@@ -129,27 +129,31 @@ impl Login {
     }
 
     /// Handles the SaslHandshake response, which accepts or rejects the mechanism.
-    fn chosen(&mut self, code: i16, enabled: &[String]) -> Result<Step, Refusal> {
+    fn chosen(&mut self, code: i16, enabled: &[String]) -> Result<Step, AuthenticationFailure> {
         let Credentials { mechanism, user, password, tokens, .. } = &self.credentials;
         match code {
             0 => {}
             UNSUPPORTED_MECHANISM => {
-                return Err(Refusal::sasl(format!(
+                return Err(AuthenticationFailure::sasl(format!(
                     "Client SASL mechanism '{}' not enabled in the server, enabled mechanisms are [{}] (see sasl.mechanism)",
                     mechanism.name(),
                     enabled.join(", ")
                 )));
             }
             ILLEGAL_STATE => {
-                return Err(Refusal::sasl(
+                return Err(AuthenticationFailure::sasl(
                     "the broker's listener does not use SASL; set security.protocol to PLAINTEXT or SSL",
                 ));
             }
-            other => return Err(Refusal::sasl(format!("SaslHandshake failed with error {other}"))),
+            other => {
+                return Err(AuthenticationFailure::sasl(format!("SaslHandshake failed with error {other}")));
+            }
         }
         let (state, message) = match mechanism {
             Mechanism::OAuthBearer => {
-                let tokens = tokens.as_ref().ok_or_else(|| Refusal::sasl("no OAuth token is configured"))?;
+                let tokens = tokens
+                    .as_ref()
+                    .ok_or_else(|| AuthenticationFailure::sasl("no OAuth token is configured"))?;
                 (State::Token, tokens.message()?)
             }
             Mechanism::Plain => (State::Plain, format!("\0{user}\0{}", password.0).into_bytes()),
@@ -220,9 +224,9 @@ pub(super) fn parse(bytes: &[u8]) {
     };
     let (mut login, _) = Login::begin(&credentials, "");
     let answer = [&login.correlation.to_be_bytes(), bytes].concat();
-    if let Ok(Step::Send(_)) = login.answer(&answer) {
+    if let Ok(Step::Send(_)) = login.handle_response(&answer) {
         let answer = [&login.correlation.to_be_bytes(), bytes].concat();
-        let _done = login.answer(&answer);
+        let _done = login.handle_response(&answer);
     }
 }
 
@@ -248,11 +252,13 @@ mod tests {
         let (mut login, first) = begin(Mechanism::Plain);
         let expected = b"\0\0\0\x13\0\x11\0\x01\x7f\xff\xff\xf9\0\x02me\0\x05PLAIN";
         assert_eq!(first.escape_ascii().to_string(), expected.escape_ascii().to_string());
-        let Step::Send(second) = login.answer(&answer(&login, b"\0\0\0\0\0\x01\0\x05PLAIN")).unwrap() else {
+        let Step::Send(second) =
+            login.handle_response(&answer(&login, b"\0\0\0\0\0\x01\0\x05PLAIN")).unwrap()
+        else {
             panic!("it is not authenticated yet")
         };
         assert!(second.ends_with(b"\0\0\0\x08\0al\0pass"));
-        let done = login.answer(&answer(&login, b"\0\0\xff\xff\0\0\0\0\0\0\0\0\0\0\x03\xe8"));
+        let done = login.handle_response(&answer(&login, b"\0\0\xff\xff\0\0\0\0\0\0\0\0\0\0\x03\xe8"));
         assert_eq!(done, Ok(Step::Done(Some(Duration::from_secs(1)))));
     }
 
@@ -260,7 +266,7 @@ mod tests {
     fn an_authentication_error_names_the_setting_to_change() {
         let refused = |body: &[u8]| {
             let (mut login, _) = begin(Mechanism::ScramSha256);
-            login.answer(&answer(&login, body)).unwrap_err().message
+            login.handle_response(&answer(&login, body)).unwrap_err().message
         };
         let other = refused(b"\0\x21\0\0\0\x01\0\x05PLAIN");
         assert!(
@@ -270,8 +276,8 @@ mod tests {
         assert!(refused(b"\0\x22\0\0\0\0").contains("security.protocol"));
         assert!(refused(b"").contains("security.protocol"));
         let (mut login, _) = begin(Mechanism::Plain);
-        login.answer(&answer(&login, b"\0\0\0\0\0\0")).unwrap();
-        let wrong = login.answer(&answer(&login, b"\0\x3a\0\x04Nope\0\0\0\0")).unwrap_err().message;
+        login.handle_response(&answer(&login, b"\0\0\0\0\0\0")).unwrap();
+        let wrong = login.handle_response(&answer(&login, b"\0\x3a\0\x04Nope\0\0\0\0")).unwrap_err().message;
         assert!(wrong.contains("Nope") && wrong.contains("sasl.jaas.config"), "{wrong}");
     }
 }

@@ -7,8 +7,8 @@
 //! [`Stream`] is blocking. Callers with another I/O model use [`Security::tls`] and [`Login`], which do no I/O.
 
 mod bearer;
+mod failure;
 mod login;
-mod refusal;
 mod scram;
 mod settings;
 mod stream;
@@ -16,8 +16,8 @@ mod tls;
 mod zookeeper;
 
 pub use bearer::TokenSource;
+pub use failure::{AuthenticationFailure, Cause};
 pub use login::{Login, Step};
-pub use refusal::{Cause, Refusal};
 pub use settings::{Credentials, Security, SettingError, is_key};
 pub use stream::Stream;
 pub(crate) use tls::client_config;

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::{Credentials, Refusal};
+use super::{AuthenticationFailure, Credentials};
 use crate::scram::{Credential, client_key, salted_password, sign};
 use crate::{Mechanism, Secret, is_same};
 
@@ -29,10 +29,12 @@ impl Exchange {
     ///
     /// # Errors
     /// If the system's random number generator fails.
-    pub fn begin(credentials: &Credentials) -> Result<(Exchange, Vec<u8>), Refusal> {
+    pub fn begin(credentials: &Credentials) -> Result<(Exchange, Vec<u8>), AuthenticationFailure> {
         let mut random = [0; 18];
         let filled = SystemRandom::new().fill(&mut random);
-        filled.map_err(|_unspecified| Refusal::sasl("the system's random number generator failed"))?;
+        filled.map_err(|_unspecified| {
+            AuthenticationFailure::sasl("the system's random number generator failed")
+        })?;
         Ok(Exchange::begin_with(credentials, BASE64.encode(random)))
     }
 
@@ -51,10 +53,10 @@ impl Exchange {
     /// Returns the reply to a broker's message; None after the final message, which authenticates the broker.
     ///
     /// # Errors
-    /// [`Refusal`].
-    pub fn answer(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    /// [`AuthenticationFailure`].
+    pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthenticationFailure> {
         let malformed = || {
-            Refusal::sasl(
+            AuthenticationFailure::sasl(
                 "the broker sent an invalid SCRAM message; check that sasl.mechanism matches its listener",
             )
         };
@@ -64,7 +66,7 @@ impl Exchange {
             let proof = proof.and_then(|proof| BASE64.decode(proof).ok()).ok_or_else(malformed)?;
             return match is_same(&proof, &expected) {
                 true => Ok(None),
-                false => Err(Refusal::sasl(
+                false => Err(AuthenticationFailure::sasl(
                     "invalid SCRAM server signature: the broker does not know the password and may be an impostor",
                 )),
             };
@@ -76,7 +78,7 @@ impl Exchange {
             BASE64.decode(salt).ok().filter(|_| nonce.starts_with(&self.nonce)).ok_or_else(malformed)?;
         let iterations: NonZeroU32 = iterations.parse().ok().ok_or_else(malformed)?;
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations.get()) {
-            return Err(Refusal::sasl(format!(
+            return Err(AuthenticationFailure::sasl(format!(
                 "the broker requests {iterations} SCRAM iterations; the allowed range is {ITERATIONS_MIN} \
                  to {ITERATIONS_MAX}"
             )));
@@ -106,10 +108,10 @@ pub(super) fn parse(bytes: &[u8]) {
     let (mut exchange, _) = Exchange::begin_with(&credentials, String::new());
     // Skip inputs with a huge iteration count, which could take a minute.
     if !bytes.windows(7).any(|digits| digits.iter().all(u8::is_ascii_digit)) {
-        let _answer = exchange.answer(bytes);
+        let _answer = exchange.respond(bytes);
     }
     exchange.expected = Some(vec![0; 32]);
-    assert!(exchange.answer(bytes).is_err(), "nobody knows the password");
+    assert!(exchange.respond(bytes).is_err(), "nobody knows the password");
 }
 
 #[cfg(test)]
@@ -140,18 +142,18 @@ mod tests {
     #[test]
     fn the_rfc_7677_example_is_reproduced() {
         let mut exchange = example();
-        let last = exchange.answer(ASKED.as_bytes()).unwrap().unwrap();
+        let last = exchange.respond(ASKED.as_bytes()).unwrap().unwrap();
         let expected = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
         assert_eq!(String::from_utf8(last).unwrap(), expected);
-        assert_eq!(exchange.answer(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="), Ok(None));
+        assert_eq!(exchange.respond(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="), Ok(None));
     }
 
     #[test]
     fn a_broker_without_the_credential_is_detected() {
         let mut exchange = example();
-        exchange.answer(ASKED.as_bytes()).unwrap();
-        let other = exchange.answer(b"v=AAriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=").unwrap_err();
+        exchange.respond(ASKED.as_bytes()).unwrap();
+        let other = exchange.respond(b"v=AAriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=").unwrap_err();
         assert!(other.message.contains("does not know the password"), "{other}");
     }
 
@@ -159,10 +161,10 @@ mod tests {
     fn too_few_or_too_many_iterations_are_rejected() {
         for iterations in ["1", "4095", "4294967295"] {
             let asked = ASKED.replace("i=4096", &format!("i={iterations}"));
-            assert!(example().answer(asked.as_bytes()).unwrap_err().message.contains("iterations"));
+            assert!(example().respond(asked.as_bytes()).unwrap_err().message.contains("iterations"));
         }
         for asked in ["", "r=other,s=AAAA,i=4096", "r=rOprNGfwEbeRWgbNEkqO,s=%,i=4096", "e=other-error"] {
-            assert!(example().answer(asked.as_bytes()).is_err(), "{asked}");
+            assert!(example().respond(asked.as_bytes()).is_err(), "{asked}");
         }
     }
 
@@ -183,9 +185,9 @@ mod tests {
             let (mut client, first) = Exchange::begin(&user("a=b,c", "pass", mechanism)).unwrap();
             let find = |name: &str| Some(kept.clone()).filter(|_| name == "a=b,c");
             let (server, asked) = crate::scram::Exchange::begin(mechanism, &first, find).unwrap();
-            let last = client.answer(&asked).unwrap().unwrap();
+            let last = client.respond(&asked).unwrap().unwrap();
             let (name, proof) = server.end(&last).unwrap();
-            assert_eq!((name.as_str(), client.answer(&proof)), ("a=b,c", Ok(None)));
+            assert_eq!((name.as_str(), client.respond(&proof)), ("a=b,c", Ok(None)));
         }
     }
 }

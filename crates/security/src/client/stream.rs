@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
-use super::{Login, Refusal, Security, Step};
+use super::{AuthenticationFailure, Login, Security, Step};
 
 /// SASL responses are short. A larger length prefix means that the peer is not a broker, or uses TLS.
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
@@ -23,7 +23,7 @@ impl Stream {
     /// certificate must match `host`. Also returns the session lifetime, if it is limited.
     ///
     /// # Errors
-    /// A socket error, or a [`Refusal`].
+    /// A socket error, or a [`AuthenticationFailure`].
     pub fn open(
         socket: TcpStream,
         host: &str,
@@ -34,10 +34,10 @@ impl Stream {
             None => Stream::Plain(socket),
             Some(config) => {
                 let name = ServerName::try_from(host.to_owned()).map_err(|error| {
-                    Refusal::tls(format!("{host} is not a valid TLS server name: {error}"))
+                    AuthenticationFailure::tls(format!("{host} is not a valid TLS server name: {error}"))
                 })?;
-                let session =
-                    ClientConnection::new(config.clone(), name).map_err(|error| Refusal::of_tls(&error))?;
+                let session = ClientConnection::new(config.clone(), name)
+                    .map_err(|error| AuthenticationFailure::of_tls(&error))?;
                 Stream::handshake(StreamOwned::new(session, socket))?
             }
         };
@@ -56,7 +56,7 @@ impl Stream {
                     "the broker closed the connection during the TLS handshake; if its listener does not \
                      use TLS, set security.protocol to match it",
                 ),
-                _ => Refusal::explained(error),
+                _ => AuthenticationFailure::explained(error),
             })?;
         }
         Ok(Stream::Tls(Box::new(stream)))
@@ -66,7 +66,7 @@ impl Stream {
         loop {
             self.write_all(&frame)?;
             self.flush()?;
-            match login.answer(&self.read_response()?)? {
+            match login.handle_response(&self.read_response()?)? {
                 Step::Send(next) => frame = next,
                 Step::Done(lifetime) => return Ok(lifetime),
             }
@@ -87,7 +87,7 @@ impl Stream {
         let length = u32::from_be_bytes(length);
         if length > RESPONSE_BYTES_MAX {
             let advice = "the broker's listener appears to use TLS; set security.protocol to match it";
-            return Err(Refusal::sasl(advice).into());
+            return Err(AuthenticationFailure::sasl(advice).into());
         }
         let mut frame = vec![0; length as usize];
         self.read_exact(&mut frame).map_err(closed)?;
@@ -108,7 +108,7 @@ impl Read for Stream {
         match self {
             Stream::Plain(socket) => socket.read(buffer),
             // The broker may reject the client's certificate after the handshake, so a read can fail with a TLS alert.
-            Stream::Tls(stream) => stream.read(buffer).map_err(Refusal::explained),
+            Stream::Tls(stream) => stream.read(buffer).map_err(AuthenticationFailure::explained),
         }
     }
 }
@@ -117,14 +117,14 @@ impl Write for Stream {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.write(buffer),
-            Stream::Tls(stream) => stream.write(buffer).map_err(Refusal::explained),
+            Stream::Tls(stream) => stream.write(buffer).map_err(AuthenticationFailure::explained),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Stream::Plain(socket) => socket.flush(),
-            Stream::Tls(stream) => stream.flush().map_err(Refusal::explained),
+            Stream::Tls(stream) => stream.flush().map_err(AuthenticationFailure::explained),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey};
 use rustls::{AlertDescription, Error, PeerMisbehaved, SignatureAlgorithm, SignatureScheme};
-use thalweg_security::client::Refusal;
+use thalweg_security::client::AuthenticationFailure;
 use thalweg_security::keystore::Keys;
 
 use crate::connection::{TLS12, TLS13, client, connect, server, shake_hands};
@@ -106,7 +106,7 @@ fn an_rsa_key_of_an_unusual_size_signs_with_every_scheme_that_fits_it() {
 
 #[test]
 fn a_client_error_names_what_cannot_be_negotiated() {
-    let message = |error: Error| Refusal::of_tls(&error).message;
+    let message = |error: Error| AuthenticationFailure::of_tls(&error).message;
     assert!(message(Error::AlertReceived(AlertDescription::HandshakeFailure)).contains("replace a DSA key"));
     assert!(message(PeerMisbehaved::SignedKxWithWrongAlgorithm.into()).contains("needs TLSv1.3"));
 }

@@ -236,30 +236,30 @@ fn intermediates(s: &mut Shapes) {
 }
 
 fn order(s: &mut Shapes) {
-    let (root, stranger) = (s.root.clone(), ca("stranger").self_signed());
+    let (root, unrelated) = (s.root.clone(), ca("stranger").self_signed());
     let upper = ca("upper").by(&root);
     let lower = ca("lower").by(&upper);
     let leaf = draft("alice").by(&lower);
     s.add("root comes along", &[&leaf, &lower, &upper, &root], &[&root]);
     s.add("out of order", &[&leaf, &root, &upper, &lower], &[&root]);
-    s.add("with an unrelated certificate", &[&leaf, &stranger, &lower, &upper], &[&root]);
+    s.add("with an unrelated certificate", &[&leaf, &unrelated, &lower, &upper], &[&root]);
     s.add("with duplicates", &[&leaf, &leaf, &lower, &lower, &upper], &[&root]);
     s.add("intermediate is missing", &[&leaf, &upper], &[&root]).refused(UNKNOWN);
     s.add("only the intermediate is trusted", &[&leaf, &lower, &upper, &root], &[&lower]);
     s.add("intermediates are in the trust store", &[&leaf], &[&root, &upper, &lower]);
     let expired = upper.draft.clone().years(10, 11).by(&root);
     s.add("expired twin comes first", &[&leaf, &lower, &expired, &upper], &[&root]);
-    let crossed = root.draft.clone().by(&stranger);
+    let crossed = root.draft.clone().by(&unrelated);
     s.add("root is cross-signed", &[&leaf, &lower, &upper, &crossed], &[&root]);
-    s.add("cross-signer is trusted", &[&leaf, &lower, &upper, &crossed], &[&stranger]);
+    s.add("cross-signer is trusted", &[&leaf, &lower, &upper, &crossed], &[&unrelated]);
     let bob = not_ca("bob").by(&root);
-    s.add("non-CA out of order", &[&draft("admin").by(&bob), &stranger, &bob], &[&root]).refused(NOT_CA);
+    s.add("non-CA out of order", &[&draft("admin").by(&bob), &unrelated, &bob], &[&root]).refused(NOT_CA);
     for (name, anchor) in
         [("version 1", draft("ca").version(1)), ("path length 0", ca_with_path_length("ca", 0))]
     {
         let anchor = anchor.self_signed();
         let middle = ca("middle").by(&anchor);
-        let chain = [&draft("alice").by(&middle), &stranger, &middle];
+        let chain = [&draft("alice").by(&middle), &unrelated, &middle];
         s.add(&format!("out of order below an anchor with {name}"), &chain, &[&anchor]);
     }
     let twins: Vec<Issued> = (0..7).map(|_| ca("twin").self_signed()).collect();

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, Error, ServerConnection, StreamOwned};
-use thalweg_security::client::Refusal;
-use thalweg_security::place::{Patience, Place};
+use thalweg_security::client::AuthenticationFailure;
+use thalweg_security::location::{HttpTimeouts, Location};
 use thalweg_security::trust::{TrustStore, Untrusted};
 
 use crate::connection::{TLS12, TLS13, client, server, shake_hands};
@@ -117,7 +117,7 @@ fn a_client_error_names_the_issuer_and_the_setting() {
     let keys = key_store(&[draft("broker\nline").by(&ca("issuer").self_signed())]);
     let trust = inline(pem_of(&[ca("other").self_signed()]));
     let error = shake_hands(client(None, &trust, TLS13, false), server(&keys, None), "a").unwrap_err();
-    let message = Refusal::of_tls(&error).message;
+    let message = AuthenticationFailure::of_tls(&error).message;
     assert!(message.contains("CN=issuer") && message.contains("ssl.truststore.location"), "{message}");
     assert!(!message.contains('\n'), "{message}");
 }
@@ -126,7 +126,7 @@ fn a_client_error_names_the_issuer_and_the_setting() {
 fn fetch(own: Issued, trusted: Issued) -> Result<String, String> {
     let config = Arc::new(server(&key_store(&[own]), None));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let place = Place::parse(&format!("https://{}/keys", listener.local_addr().unwrap())).unwrap();
+    let location = Location::parse(&format!("https://{}/keys", listener.local_addr().unwrap())).unwrap();
     let serving = std::thread::spawn(move || {
         let mut stream =
             StreamOwned::new(ServerConnection::new(config).unwrap(), listener.accept().unwrap().0);
@@ -134,7 +134,8 @@ fn fetch(own: Issued, trusted: Issued) -> Result<String, String> {
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi").unwrap();
         }
     });
-    let answer = place.read(&TrustStore::load(&inline(pem_of(&[trusted]))).unwrap(), Patience::default());
+    let answer =
+        location.read(&TrustStore::load(&inline(pem_of(&[trusted]))).unwrap(), HttpTimeouts::default());
     serving.join().unwrap();
     answer
 }

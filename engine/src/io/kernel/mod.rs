@@ -74,7 +74,7 @@ impl<B: Backend> KernelDriver<B> {
     }
 
     /// Makes the driver busy-poll for up to `window_max` before its thread sleeps, as long as that pays off.
-    pub fn lingering(self, window_max: Duration) -> Self {
+    pub fn with_busy_poll(self, window_max: Duration) -> Self {
         self.event_loop.borrow_mut().busy_poll = BusyPoll::new(window_max);
         self
     }

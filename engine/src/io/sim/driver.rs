@@ -116,7 +116,7 @@ impl Driver for SimDriver {
     }
 
     fn is_crowded(&self) -> bool {
-        self.world.borrow().options.is_crowded
+        self.world.borrow().options.is_cpu_contended()
     }
 
     /// Does nothing, because simulated shards do not compete for a CPU.

@@ -137,4 +137,9 @@ impl SimOptions {
             ..SimOptions::new(seed)
         }
     }
+
+    /// Returns [`is_crowded`](Self::is_crowded), a field that keeps its released name.
+    pub fn is_cpu_contended(&self) -> bool {
+        self.is_crowded
+    }
 }

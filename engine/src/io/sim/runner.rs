@@ -139,7 +139,7 @@ impl SimRunner {
     ///
     /// # Errors
     /// If the simulated machine crashes.
-    pub fn run_to_rest(&self, limit: Duration) -> Result<bool, RunError> {
+    pub fn run_until_idle(&self, limit: Duration) -> Result<bool, RunError> {
         match self.run_until(limit, || false) {
             Ok(()) | Err(RunError::Deadlock { .. }) => Ok(true),
             Err(RunError::TimeLimit { .. }) => Ok(false),
@@ -153,7 +153,7 @@ impl SimRunner {
     /// If the simulated machine crashes.
     pub fn run_for(&self, time: Duration) -> Result<(), RunError> {
         let end = self.world.now().after(time);
-        self.run_to_rest(time)?;
+        self.run_until_idle(time)?;
         while self.world.now() < end {
             self.world.advance_until(end);
             self.settle()?;
@@ -224,7 +224,7 @@ mod tests {
             for (shard, path) in ["/a", "/b", "/c"].into_iter().enumerate() {
                 runner.io(shard).spawn("writer", write_file(runner.io(shard).clone(), path, 3)).detach();
             }
-            assert!(runner.run_to_rest(LIMIT).unwrap());
+            assert!(runner.run_until_idle(LIMIT).unwrap());
             assert_eq!(world.dump_image().len(), 3);
             world.trace_hash()
         };

@@ -293,7 +293,7 @@ fn injected_faults_affect_only_matching_operations() {
     caller.write(a, 0, 1, false).unwrap();
     assert_eq!(errno(caller.write(b, 0, 1, false).unwrap_err()), Errno::EIO);
     assert_eq!(errno(caller.done(Op::Sync { file: b }).unwrap_err()), Errno::EIO);
-    world.lift(fault);
+    world.remove_fault(fault);
     world.inject(Fault::stall(Duration::from_secs(5)).on(OpKind::Read).nth(1));
     let before = world.now();
     caller.read(a, 0).unwrap();

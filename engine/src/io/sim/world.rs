@@ -285,12 +285,12 @@ impl SimWorld {
     }
 
     /// Removes one injected fault.
-    pub fn lift(&self, fault: FaultId) {
+    pub fn remove_fault(&self, fault: FaultId) {
         self.world.borrow_mut().faults.lift(fault);
     }
 
     /// Removes all injected faults.
-    pub fn lift_all(&self) {
+    pub fn clear_faults(&self) {
         self.world.borrow_mut().faults.lift_all();
     }
 

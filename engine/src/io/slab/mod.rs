@@ -22,7 +22,7 @@ use prefault::PrefaultThread;
 
 use super::PAGE_BYTES;
 use crate::bounds::{
-    SLABS_AFTER_BYTES, SLABS_AHEAD, SLABS_AHEAD_FROM, SLABS_KEPT, SLABS_LOOKS, SLABS_RELEASED_AT_ONCE,
+    SLAB_IDLE_TRIMS, SLABS_AFTER_BYTES, SLABS_AHEAD, SLABS_AHEAD_FROM, SLABS_KEPT, SLABS_RELEASED_AT_ONCE,
 };
 
 /// Bytes of a slab, and its alignment: one huge page of x86-64 and aarch64.
@@ -77,7 +77,7 @@ impl Demand {
         self.trims += 1;
         if is_shard_idle {
             self.surplus = idle;
-        } else if self.trims >= SLABS_LOOKS {
+        } else if self.trims >= SLAB_IDLE_TRIMS {
             self.surplus = self.idle_min.saturating_sub(SLABS_KEPT);
             (self.trims, self.idle_min) = (0, idle);
         }
@@ -345,11 +345,11 @@ mod tests {
         let idle = |pool: &Pool| pool.state().idle.len();
         for _ in 0..5 {
             drop(wave(&pool));
-            (1..SLABS_LOOKS).for_each(|_| pool.trim(false));
+            (1..SLAB_IDLE_TRIMS).for_each(|_| pool.trim(false));
             assert_eq!(idle(&pool), WAVE, "each is taken again before it is given up");
         }
         // The loop covers two windows, because the last burst may fall into the first.
-        for _ in 0..2 * SLABS_LOOKS + 3 {
+        for _ in 0..2 * SLAB_IDLE_TRIMS + 3 {
             let before = idle(&pool);
             pool.trim(false);
             assert!(before - idle(&pool) <= SLABS_RELEASED_AT_ONCE);

@@ -47,7 +47,7 @@ impl Semaphore {
     }
 
     /// Whether any task is waiting for permits.
-    pub fn is_awaited(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         !self.state.borrow().waiting.is_empty()
     }
 

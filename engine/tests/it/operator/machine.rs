@@ -116,7 +116,11 @@ impl Machine {
         let mut stopped = None;
         if stop == Stop::Clean {
             server.shutdown().unwrap();
-            stopped = server.storages.iter().map(|storage| storage.clean_stop()).collect::<Option<Vec<_>>>();
+            stopped = server
+                .storages
+                .iter()
+                .map(|storage| storage.clean_shutdown_state())
+                .collect::<Option<Vec<_>>>();
         }
         drop(server);
         if let Some(shards) = stopped {
@@ -215,7 +219,7 @@ async fn transaction(log: Rc<Log>, mut prng: Prng) {
     let producer_id = (prng.bits() >> 20) as i64;
     let batch = BatchBuilder::new().producer(producer_id, 0, 0).transactional();
     let batch = batch.record(1_700_000_000_000, None, Some(&prng.bits().to_le_bytes())).build();
-    let origin = Origin::Producer(log.transaction_pass(producer_id));
+    let origin = Origin::Producer(log.verification_guard(producer_id));
     log.append_for(origin, batch.into()).await.unwrap();
     let marker = TransactionMarker { producer_id, epoch: 0, coordinator_epoch: 0, commits: prng.chance(0.3) };
     log.end_transaction(marker).await.unwrap();

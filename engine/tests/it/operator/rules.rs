@@ -286,7 +286,7 @@ fn a_topic_that_a_kafka_without_topic_ids_has_recreated_gets_another_id() {
     put_segment(&machine, &[11, 12]);
     let server = Server::start(&machine.world, &machine.options);
     assert!(server.log(id()).is_none());
-    assert_eq!(ids(&server, PartitionId { topic: topic_id::of_name("orders"), index: 0 }), [11, 12]);
+    assert_eq!(ids(&server, PartitionId { topic: topic_id::from_name("orders"), index: 0 }), [11, 12]);
 }
 
 #[test]

@@ -87,7 +87,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     let (found, resolutions, _reserved) = find(&services, &request, &fetch, &context.entries).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
     request.client.affinity.carried(bytes);
-    let is_throttled = replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.recent());
+    let is_throttled = replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.cached_now());
     if let Some(statistics) = statistics {
         let sent = |found: &Found| {
             found.error().map_or(Ok(if is_throttled { 0 } else { found.record_bytes() }), Err)
@@ -209,7 +209,7 @@ fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> R
 
 /// The live brokers in a consumer's rack, if rack-aware replica selection is enabled.
 fn same_rack(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
-    if rack.is_empty() || !services.config.reads_nearest {
+    if rack.is_empty() || !services.config.has_rack_aware_selector {
         return None;
     }
     let image = services.metadata.image();

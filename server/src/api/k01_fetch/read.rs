@@ -195,7 +195,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
     }
     log.note_fetch(probe.fetch_offset);
     let readable_bytes = if readable { log.readable_bytes(probe.fetch_offset, *isolation) } else { Some(0) };
-    let last_stable = log.last_stable();
+    let last_stable = log.last_stable_offset();
     let batch_bytes_max = log.options().message_bytes_max as usize;
     Ok(Bounds {
         high_watermark,

@@ -191,7 +191,7 @@ impl Handling<'_> {
     ) -> bool {
         fetch.probe(defers).await;
         let is_last = !defers && self.services.partitions.io.now() >= self.deadline;
-        if fetch.is_over() || self.request.client.gone.is_set() {
+        if fetch.is_finished() || self.request.client.gone.is_set() {
             return true;
         }
         if !is_last && !fetch.has_enough() {
@@ -226,7 +226,7 @@ impl Handling<'_> {
             (&self.services.partitions, &self.request.client, self.fetch.share_session_epoch);
         client.affinity.carried(bytes);
         let listed = match epoch {
-            _ if !client.quota_state.fetch(bytes, service.io.recent()) => Err(None),
+            _ if !client.quota_state.fetch(bytes, service.io.cached_now()) => Err(None),
             OPENING_EPOCH | CLOSING_EPOCH => return Ok(fetched),
             _ => {
                 let has_records = |delivery: &Delivery| !delivery.records.is_empty();

@@ -26,7 +26,7 @@ fn topics_without_an_id_get_one_that_they_keep() {
     let ids = || ["a", "b", "stored"].map(|name| rig.node::<TopicNode>(&path::topic(name)).id().unwrap());
     let [a, b, stored] = ids();
     assert!(a != b && [a, b].iter().all(|id| id.get_version_num() == 4));
-    assert_eq!(stored, topic_id::of_name("stored"), "brokers know its logs by this id");
+    assert_eq!(stored, topic_id::from_name("stored"), "brokers know its logs by this id");
     // An old tool adds a partition.
     rig.write(&[Op::set(path::topic("a"), r#"{"version":1,"partitions":{"0":[1],"1":[1]}}"#, -1)]);
     rig.fail_over();

@@ -55,7 +55,7 @@ fn run(test: impl AsyncFnOnce(Rc<Rig>) + 'static) {
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
         let context = open_shard(&io, &broker).await;
-        let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
+        let shard = broker.shard(&Shard::attached(context, MeshEnd::for_shards(1).remove(0)));
         let on = Rc::clone(&shard);
         io.spawn("broker", async move { broker.run(on).await }).detach();
         let rig = Rc::new(Rig { io, shard, quorum });

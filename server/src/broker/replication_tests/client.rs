@@ -179,7 +179,7 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
     pub(super) async fn begin_transaction(&self, producer_id: i64) {
         let batch =
             BatchBuilder::new().producer(producer_id, 0, 0).transactional().record(TIMESTAMP, None, None);
-        let origin = Origin::Producer(self.log().transaction_pass(producer_id));
+        let origin = Origin::Producer(self.log().verification_guard(producer_id));
         self.log().append_for(origin, batch.build().into()).await.unwrap();
     }
 

@@ -22,7 +22,7 @@ async fn stalled_write(broker: &Rc<Fixture>, seconds: u64) -> Waiting<Outcome<i6
     let stall = Fault::stall(Duration::from_secs(seconds)).on(OpKind::Write).path("thalweg-journal");
     let fault = broker.world.inject(stall);
     let write = broker.start_waiting(async |broker| broker.produce(-1).await).await;
-    broker.world.lift(fault);
+    broker.world.remove_fault(fault);
     write
 }
 
@@ -121,7 +121,7 @@ fn a_failed_commit_is_not_acknowledged_and_its_offset_is_not_assigned_again() {
         lead(&broker, &[1, 2]).await;
         let fault = broker.world.inject(Fault::error(Errno::EIO).on(OpKind::Write).path("thalweg-journal"));
         assert_eq!(broker.produce(-1).await, Err(KafkaStorageError));
-        broker.world.lift(fault);
+        broker.world.remove_fault(fault);
         broker.replicate(2, 2).await;
         assert_eq!(broker.produce(1).await, Err(KafkaStorageError));
         assert_eq!((broker.log().end(), broker.log().high_watermark()), (2, 1));

@@ -112,7 +112,7 @@ fn a_follower_reports_only_a_stored_log_start_offset_after_a_truncation_has_lowe
         broker.leader.log(0).start = 2;
         broker.pause(2).await;
         assert_eq!((broker.log().log_start(), reported()), (2, 1));
-        broker.world.lift(fault);
+        broker.world.remove_fault(fault);
         broker.pause(10).await;
         assert_eq!(reported(), 2);
     });
@@ -200,7 +200,7 @@ fn a_former_leader_drops_a_batch_that_its_slow_disk_commits_after_the_failover()
         let stall =
             broker.world.inject(Fault::stall(Duration::from_secs(5)).on(OpKind::Write).path("journal"));
         let _write = broker.start_waiting(async |broker| broker.produce(-1).await).await;
-        broker.world.lift(stall);
+        broker.world.remove_fault(stall);
         broker.assign(follower(11)).await;
         lead_with(&broker, &[10, 11, 11]).await;
         assert_eq!(broker.log().committed(), 1);

@@ -21,7 +21,7 @@ fn a_replica_whose_log_cannot_be_created_is_offline_until_it_can() {
             broker.assign(LeaderAndIsrPartition { index: 1, ..state.clone() }).await;
             broker.pause(3).await;
             let events = broker.log_dir_events();
-            broker.world.lift(fault);
+            broker.world.remove_fault(fault);
             broker.pause(LOG_CREATION_BACKOFF.as_secs()).await;
             assert!(broker.log_dir_events() > events, "the controller is asked for the role again");
             assert_eq!(broker.try_assign(state).await, Ok(()), "the same epoch applies");
@@ -90,7 +90,7 @@ fn a_truncation_that_waits_for_disk_space_does_not_block_a_role_change() {
         broker.world.set_disk_bytes(1 << 20);
         broker.pause(10).await;
         assert_eq!(change.response().await, Err(KafkaStorageError));
-        broker.world.lift(fault);
+        broker.world.remove_fault(fault);
         broker.world.set_disk_bytes(1 << 40);
         broker.pause(10).await;
         broker.assign(follower(7)).await;

@@ -3,7 +3,7 @@
 
 use kafka_protocol::error::ResponseError::{MessageTooLarge, RecordListTooLarge};
 use thalweg_coordinator::transaction::{TransactionError, initialize};
-use thalweg_engine::log::{LogOptions, packed_batch};
+use thalweg_engine::log::{LogOptions, compress_batch};
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 use thalweg_protocol::batch::{BatchBuilder, Codec};
 use thalweg_runtime::join_all;
@@ -66,7 +66,7 @@ fn a_batch_that_would_be_stored_with_more_than_segment_bytes_is_refused() {
         assert_eq!(produce(&broker, batch(1000)).await, Ok(()));
         assert_eq!(produce(&broker, batch(1001)).await, Err(RecordListTooLarge));
         assert_eq!(produce(&broker, batch(2001)).await, Err(MessageTooLarge));
-        let compressed = packed_batch(&broker.shard.io, &batch(1001), Codec::Gzip).await.unwrap();
+        let compressed = compress_batch(&broker.shard.io, &batch(1001), Codec::Gzip).await.unwrap();
         assert_eq!((produce(&broker, compressed).await, broker.log().end()), (Err(RecordListTooLarge), 1));
     });
 }

@@ -123,7 +123,7 @@ fn a_delayed_role_does_not_create_a_deleted_replica_that_was_offline() {
     run(async |broker| {
         let fault = broker.world.inject(Fault::error(Errno::EACCES).on(OpKind::MakeDir).path("orders-0"));
         assert_eq!(broker.try_assign(follower(5)).await, Err(KafkaStorageError));
-        broker.world.lift(fault);
+        broker.world.remove_fault(fault);
         broker.stop(TOPIC_DELETED, true).await.unwrap();
         assert_eq!(broker.try_assign(follower(5)).await, Err(StaleControllerEpoch));
         assert!(!has_directory(&broker));

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError::{InvalidRecord, InvalidTimestamp};
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
-use thalweg_engine::log::{Isolation, ReadRequest, packed_batch, unpack};
+use thalweg_engine::log::{Isolation, ReadRequest, compress_batch, decompress};
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, Codec, HEADER_BYTES, LOG_OVERHEAD_BYTES,
     MAX_TIMESTAMP_AT, NO_TIMESTAMP, TimestampType,
@@ -134,7 +134,7 @@ fn the_records_of_a_compressed_batch_are_checked() {
     lead(AFTER_AN_HOUR, async |broker, now_ms| {
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let batch =
-                packed_batch(&broker.shard.io, &batch_at([now_ms, now_ms + 2 * HOUR_MS, now_ms]), codec)
+                compress_batch(&broker.shard.io, &batch_at([now_ms, now_ms + 2 * HOUR_MS, now_ms]), codec)
                     .await
                     .unwrap();
             assert_eq!(refused(&broker.produce_batch(1, batch).await), [1], "{codec:?}");
@@ -217,7 +217,7 @@ fn stored_bytes(topic: String) -> usize {
         let stored = stored(&broker, 0).await;
         let view = BatchView::parse(&stored).unwrap();
         assert!(
-            unpack(&broker.shard.io, view.codec().unwrap(), view.body()).await.unwrap()
+            decompress(&broker.shard.io, view.codec().unwrap(), view.body()).await.unwrap()
                 == batch[HEADER_BYTES..]
         );
         bytes.set(stored.len());
@@ -239,12 +239,12 @@ fn a_batch_in_the_topics_codec_keeps_its_level_unless_the_broker_has_converted_i
     lead(r#""compression.type":"gzip","compression.gzip.level":"1""#, async |broker, now_ms| {
         let io = &broker.shard.io;
         let plain = BatchBuilder::new().record(now_ms, None, Some(&text())).build();
-        let compressed = packed_batch(io, &plain, Codec::Gzip).await.unwrap();
+        let compressed = compress_batch(io, &plain, Codec::Gzip).await.unwrap();
         broker.produce_batch(1, plain.clone()).await;
         broker.produce_batch(1, compressed.clone()).await;
         // A batch's body is compressed without being parsed, so any header will do for a message set.
         let inner = [&plain[..HEADER_BYTES], &old_message(1, now_ms, Codec::None, &text())].concat();
-        let inner = packed_batch(io, &with_own_length(inner), Codec::Gzip).await.unwrap();
+        let inner = compress_batch(io, &with_own_length(inner), Codec::Gzip).await.unwrap();
         produce_old(&broker, &old_message(1, now_ms, Codec::Gzip, &inner[HEADER_BYTES..])).await;
         let at_level_1 = stored(&broker, 0).await.len();
         assert!(at_level_1 > compressed.len());

@@ -97,9 +97,9 @@ fn each_waiting_fetch_is_woken_while_records_are_left() {
 #[test]
 fn a_fetch_waits_for_min_bytes_without_holding_up_one_that_wants_less() {
     run(async |rig| {
-        let (mut patient, mut eager) = (rig.member("a").await, rig.member("b").await);
-        let patient = rig.io.spawn("member", async move {
-            got(&patient.fetch_with(|fetch| (fetch.min_bytes, fetch.max_wait_ms) = (5000, 5000)).await)
+        let (mut waiting, mut eager) = (rig.member("a").await, rig.member("b").await);
+        let waiting = rig.io.spawn("member", async move {
+            got(&waiting.fetch_with(|fetch| (fetch.min_bytes, fetch.max_wait_ms) = (5000, 5000)).await)
         });
         rig.pause(1).await;
         let eager = rig.io.spawn("member", async move { (eager.fetch(10).await, eager) });
@@ -107,7 +107,7 @@ fn a_fetch_waits_for_min_bytes_without_holding_up_one_that_wants_less() {
         let ((delivered, _connected), ms) = rig.time(eager).await;
         assert_eq!((delivered, ms / 50), (vec![(0, 9, 1)], 0));
         rig.produce(1).await;
-        let (delivered, ms) = rig.time(patient).await;
+        let (delivered, ms) = rig.time(waiting).await;
         assert!(delivered == [(10, 19, 1)] && ms > 3000, "{delivered:?} after {ms} ms");
     });
 }
@@ -156,7 +156,7 @@ fn read_committed_stops_at_an_open_transaction_and_skips_an_aborted_one() {
         rig.set_group("share.isolation.level", "read_committed").await;
         let transactional = batch(0, 3, b"v").producer(7, 0, 0).transactional().build();
         rig.with_log(("work", 0), async |log| {
-            let origin = thalweg_engine::log::Origin::Producer(log.transaction_pass(7));
+            let origin = thalweg_engine::log::Origin::Producer(log.verification_guard(7));
             log.append_for(origin, transactional.into()).await.unwrap()
         })
         .await;

@@ -37,7 +37,7 @@ fn messages() -> [Vec<u8>; 4] {
 async fn store(rig: &Rig) {
     rig.with_log(("work", 0), async |log| {
         log.begin_epoch(0, false);
-        log.append_copies(messages().concat().into()).await.unwrap();
+        log.append_as_follower(messages().concat().into()).await.unwrap();
         log.begin_epoch(0, true);
     })
     .await;

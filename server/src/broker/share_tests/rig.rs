@@ -101,7 +101,9 @@ fn start(runner: &SimRunner, settings: &[(&str, &str)]) -> Vec<Rc<ShardServices>
     };
     let recovered = runner.run(0, LIMIT, async move { recover(&io, &recovery).await.unwrap() }).unwrap();
     let shards = Rc::new(RefCell::new(Vec::new()));
-    for (index, (seed, end)) in seeds(&options, &recovered).into_iter().zip(MeshEnd::wire(2)).enumerate() {
+    for (index, (seed, end)) in
+        seeds(&options, &recovered).into_iter().zip(MeshEnd::for_shards(2)).enumerate()
+    {
         let (io, broker, shards) = (runner.io(index).clone(), Rc::clone(&broker), Rc::clone(&shards));
         let build = async move {
             let (id, storage) = (seed.shard, Storage::open(&io, seed).await.unwrap());

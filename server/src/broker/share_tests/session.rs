@@ -39,8 +39,8 @@ fn a_session_survives_the_move_of_its_connection_and_ends_with_it_there() {
     run(async |rig| {
         let mut member = rig.member("a").await;
         rig.pause(1).await;
-        let home = || rig.shards.iter().position(|shard| shard.connections.open() == 1).unwrap();
-        let (before, topic) = (home(), member.topic);
+        let connection_shard = || rig.shards.iter().position(|shard| shard.connections.open() == 1).unwrap();
+        let (before, topic) = (connection_shard(), member.topic);
         let owner = |index| rig.shards[0].owning_shard(thalweg_engine::id::PartitionId { topic, index });
         member.partitions = vec![i32::from(usize::from(owner(0).0) == before)];
         rig.append(member.partitions[0], batch(0, 10, b"v").build()).await;
@@ -48,7 +48,7 @@ fn a_session_survives_the_move_of_its_connection_and_ends_with_it_there() {
         for _ in 0..=AFFINITY_REQUESTS_MIN {
             assert_eq!(member.fetch_with(|fetch| fetch.max_wait_ms = 0).await.error_code, 0);
         }
-        assert_ne!(home(), before);
+        assert_ne!(connection_shard(), before);
         assert_eq!(member.acknowledge(0, 4, ACCEPT).await, None);
         let mut other = rig.member("b").await;
         other.partitions = std::mem::take(&mut member.partitions);

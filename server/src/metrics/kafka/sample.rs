@@ -61,7 +61,7 @@ impl ReplicaSample {
             segments: log.segment_count(),
             start_offset: log.log_start(),
             end_offset: log.end(),
-            unstable: log.high_watermark() - log.last_stable(),
+            unstable: log.high_watermark() - log.last_stable_offset(),
         }
     }
 }

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use thalweg_config::{KeySource, Listener, TokenRules};
 use thalweg_net::token::Token;
 use thalweg_security::client;
-use thalweg_security::place::Patience;
+use thalweg_security::location::HttpTimeouts;
 use thalweg_security::trust::TrustStore;
 
 use super::Refusal;
@@ -131,16 +131,16 @@ fn read_with_retries(source: &KeySource) -> Result<Vec<Key>, String> {
 }
 
 fn read(source: &KeySource) -> Result<Vec<Key>, String> {
-    let trusted = match source.place.has_tls() {
+    let trusted = match source.location.has_tls() {
         true => client::authorities(source.truststore.clone()).map_err(|error| error.to_string())?,
         false => TrustStore::default(),
     };
-    key::parse_set(&source.place.read(&trusted, Patience::default())?)
+    key::parse_set(&source.location.read(&trusted, HttpTimeouts::default())?)
 }
 
 #[cfg(test)]
 mod tests {
-    use thalweg_security::place::Place;
+    use thalweg_security::location::Location;
 
     use super::*;
 
@@ -153,7 +153,7 @@ mod tests {
         std::fs::write(&file, KEY.replace("ID", "old")).unwrap();
         let backoff = Duration::from_millis(1);
         let source = KeySource {
-            place: Place::File(file.clone()),
+            location: Location::File(file.clone()),
             truststore: None,
             refresh: Duration::from_secs(3600),
             retry_backoff: backoff,
@@ -182,9 +182,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), KEY).unwrap();
         let soon = Duration::from_millis(1);
-        let place = Place::File(file.path().to_owned());
+        let location = Location::File(file.path().to_owned());
         let source = KeySource {
-            place,
+            location,
             truststore: None,
             refresh: Duration::from_secs(3600),
             retry_backoff: soon,

@@ -81,7 +81,7 @@ mod tests {
     use std::time::Duration;
 
     use serde_json::{Value, json};
-    use thalweg_security::place::Place;
+    use thalweg_security::location::Location;
 
     use super::*;
     use thalweg_config::KeySource;
@@ -89,7 +89,7 @@ mod tests {
 
     fn rules(audiences: &[&str], issuer: Option<&str>) -> SignedRules {
         let keys = KeySource {
-            place: Place::File("/keys".into()),
+            location: Location::File("/keys".into()),
             truststore: None,
             refresh: Duration::ZERO,
             retry_backoff: Duration::ZERO,

@@ -214,7 +214,7 @@ impl Schedule {
                 let slow = disk
                     .inject(DiskFault::stall(Duration::from_millis(self.duration_ms() / 4)).probability(0.3));
                 self.wait().await;
-                return disk.lift(slow);
+                return disk.remove_fault(slow);
             }
             Fault::Pause => {
                 cluster.set_paused(victim, true);

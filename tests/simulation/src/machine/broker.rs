@@ -140,7 +140,7 @@ impl BrokerProcess {
     fn serve(&mut self, recovered: &Recovered) {
         self.process.end_reactors();
         let options = self.broker.engine_options();
-        let shards = runtime::seeds(&options, recovered).into_iter().zip(MeshEnd::wire(options.shards));
+        let shards = runtime::seeds(&options, recovered).into_iter().zip(MeshEnd::for_shards(options.shards));
         let start = |(seed, end)| {
             let io = self.process.spawn_reactor();
             io.spawn(
@@ -189,7 +189,7 @@ async fn run_shard(
     let shard = broker.shard(&Shard::attached(context, end));
     shards.borrow_mut().push(Rc::clone(&shard));
     broker.run(shard).await;
-    Ok(storage.clean_stop())
+    Ok(storage.clean_shutdown_state())
 }
 
 fn output<T>(task: &mut Task<T>) -> Option<T> {

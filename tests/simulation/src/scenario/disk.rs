@@ -62,7 +62,7 @@ pub async fn a_topic_is_deleted_only_when_its_logs_are_gone(mut stage: Stage) {
     let _pending = client.delete_topic("t").await;
     cluster.sleep_ms(2_000).await;
     assert!(cluster.observer.deletions() == ["t"], "broker 1 still has the log");
-    cluster.disk(1).lift(fault);
+    cluster.disk(1).remove_fault(fault);
     crate::check::settle(cluster).await;
     eventually(client, "the creation of a topic", create).await;
 }

@@ -48,7 +48,7 @@ pub struct Join {
     /// From version 9, a static leader can be asked to skip the assignment (KIP-814).
     pub can_skip_assignment: bool,
     /// The random part of the id of a new member.
-    pub fresh: Uuid,
+    pub random_id: Uuid,
 }
 
 /// The response to a [`Join`].

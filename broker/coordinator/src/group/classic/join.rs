@@ -84,7 +84,7 @@ impl Group {
 
     fn join_as_new(&mut self, clock: Clock, ticket: Ticket, join: Join, out: &mut Vec<Action>) {
         let prefix = join.instance_id.as_ref().unwrap_or(&join.client_id);
-        let id = StrBytes::from_string(format!("{prefix}-{}", join.fresh.hyphenated()));
+        let id = StrBytes::from_string(format!("{prefix}-{}", join.random_id.hyphenated()));
         if let Some(instance) = &join.instance_id {
             return match self.statics.get(instance.as_bytes()).cloned() {
                 Some(old) => self.replace_static(clock, ticket, &old, id, &join, out),

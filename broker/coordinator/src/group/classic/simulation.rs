@@ -154,7 +154,7 @@ impl World {
             protocols,
             requires_member_id: self.prng.one_in(2) && who.instance_id.is_none(),
             can_skip_assignment: self.prng.one_in(2),
-            fresh: Uuid::from_u64_pair(self.prng.next(), self.prng.next()),
+            random_id: Uuid::from_u64_pair(self.prng.next(), self.prng.next()),
         };
         let fits = self.fits(&join);
         let mut out = Vec::new();

@@ -85,7 +85,7 @@ impl Fixture {
             protocols: vec![(text("range"), Bytes::from_static(b"\0\0\0\0\0\x01\0\x01t"))],
             requires_member_id: false,
             can_skip_assignment: false,
-            fresh: Uuid::from_u128(u128::from(self.next) + 1),
+            random_id: Uuid::from_u128(u128::from(self.next) + 1),
         }
     }
 
@@ -244,7 +244,7 @@ fn only_a_member_without_heartbeats_is_removed_after_the_session_timeout() {
     let members = fixture.stable(2);
     for _ in 0..3 {
         fixture.pass(4_000);
-        let _told = fixture.group.heartbeat(fixture.clock(), &identity(&members[0]));
+        let _response = fixture.group.heartbeat(fixture.clock(), &identity(&members[0]));
     }
     assert_eq!(fixture.group.phase(), Phase::PreparingRebalance);
     assert_eq!(
@@ -263,7 +263,7 @@ fn a_member_that_does_not_rejoin_within_the_rebalance_timeout_is_removed() {
     let again = fixture.join(fixture.request(&members[0].member_id));
     for _ in 0..6 {
         fixture.pass(9_999);
-        let _told = fixture.group.heartbeat(fixture.clock(), &identity(&members[1]));
+        let _response = fixture.group.heartbeat(fixture.clock(), &identity(&members[1]));
     }
     assert!(fixture.joined.is_empty());
     fixture.pass(6);
@@ -279,7 +279,7 @@ fn a_member_that_never_sends_sync_group_is_removed() {
     let leader = fixture.response(ticket);
     for _ in 0..7 {
         fixture.pass(9_000);
-        let _told = fixture.group.heartbeat(fixture.clock(), &identity(&leader));
+        let _response = fixture.group.heartbeat(fixture.clock(), &identity(&leader));
     }
     assert_eq!(fixture.group.phase(), Phase::Empty);
     assert_eq!(fixture.lost, [(leader.member_id, Timeout::Sync)]);
@@ -522,7 +522,7 @@ fn a_static_member_that_is_removed_while_it_rejoins_gets_an_error_response() {
     let back = fixture.join(fixture.static_request());
     for _ in 0..8 {
         fixture.pass(9_000);
-        let _told = fixture.group.heartbeat(fixture.clock(), &identity(leader));
+        let _response = fixture.group.heartbeat(fixture.clock(), &identity(leader));
     }
     assert_eq!(
         fixture.response(back).error,

@@ -167,9 +167,9 @@ impl ConsumerGroup {
         }
         // Members share equal topic lists, so a list's memory counts only if no other member uses it.
         let bytes = |id: &str, profile: &Profile, sharing: usize| {
-            let is_alone =
+            let is_only_subscriber =
                 self.subscriptions.members_with(&profile.topics) == sharing && old.topics != new.topics;
-            profile.bytes(id) + if is_alone { list_bytes(&profile.topics) } else { 0 }
+            profile.bytes(id) + if is_only_subscriber { list_bytes(&profile.topics) } else { 0 }
         };
         let freed = sender.known_as.as_ref().map_or(0, |id| bytes(id, old, 1));
         self.check_growth(bytes(&sender.id, new, 0).saturating_sub(freed), cx)

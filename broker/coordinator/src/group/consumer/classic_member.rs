@@ -22,7 +22,8 @@ use crate::group::machine::{Output, own};
 impl ConsumerGroup {
     /// Handles a JoinGroup request to a group that has members.
     pub(crate) fn classic_join(&mut self, join: &Join, cx: &Context, out: &mut Output) -> Joined {
-        let id = if join.member_id.is_empty() { fresh_member_id(join.fresh) } else { join.member_id.clone() };
+        let id =
+            if join.member_id.is_empty() { fresh_member_id(join.random_id) } else { join.member_id.clone() };
         match self.check_join(&id, join, cx).and_then(|()| self.join(&id, join, cx, out)) {
             Ok(generation) => Joined {
                 error: None,

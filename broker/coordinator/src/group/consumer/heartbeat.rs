@@ -62,8 +62,11 @@ impl ConsumerGroup {
 
     fn sender(&self, request: &Heartbeat, cx: &Context) -> Result<Sender, Refusal> {
         let instance_id = request.instance_id.as_ref();
-        let id =
-            if request.member_id.is_empty() { &fresh_member_id(request.fresh) } else { &request.member_id };
+        let id = if request.member_id.is_empty() {
+            &fresh_member_id(request.random_id)
+        } else {
+            &request.member_id
+        };
         self.check_size(id, instance_id, cx)?;
         if request.member_epoch == JOIN_EPOCH {
             self.check_instance_released(id, instance_id)?;

@@ -38,7 +38,7 @@ pub struct Heartbeat {
     /// The partitions that the member owns, by topic id.
     pub owned: Option<Vec<(Uuid, Vec<i32>)>>,
     /// A random id, used for a new member that has none.
-    pub fresh: Uuid,
+    pub random_id: Uuid,
 }
 
 /// The response to a [`Heartbeat`].

@@ -190,6 +190,6 @@ pub(super) fn classic_join(id: &str, subscription: Bytes) -> Join {
         protocols: vec![(own("sticky"), subscription)],
         requires_member_id: true,
         can_skip_assignment: false,
-        fresh: Uuid::from_u128(7),
+        random_id: Uuid::from_u128(7),
     }
 }

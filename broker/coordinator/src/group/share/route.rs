@@ -63,7 +63,7 @@ impl Locked {
     }
 
     pub(super) fn now(&self) -> Monotonic {
-        self.groups.io.recent()
+        self.groups.io.cached_now()
     }
 
     /// Applies an event and waits until its records are stored. The partition may have been loaded again since the last step.

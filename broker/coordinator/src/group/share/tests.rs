@@ -161,7 +161,7 @@ fn offsets(topic: Uuid, offsets: &[(i32, i64)]) -> StartOffsets {
 
 type Assigned = Vec<(Uuid, Vec<i32>)>;
 
-fn told(response: HeartbeatResponse) -> (i32, Option<Assigned>) {
+fn epoch_and_assignment(response: HeartbeatResponse) -> (i32, Option<Assigned>) {
     (response.member_epoch, response.assignment)
 }
 
@@ -173,14 +173,14 @@ fn error(result: Result<HeartbeatResponse, Refusal>) -> Option<GroupError> {
 fn partitions_are_assigned_only_once_their_state_exists() {
     let mut fixture = Fixture::new();
     let topic = fixture.topics.set("t", 2);
-    assert_eq!(told(fixture.join("a", &["t"])), (2, Some(Vec::new())));
+    assert_eq!(epoch_and_assignment(fixture.join("a", &["t"])), (2, Some(Vec::new())));
     let begun = fixture.begin();
     assert_eq!(begun, Initialization { state_epoch: 2, offsets: offsets(topic, &[(0, -1), (1, -1)]) });
     assert_eq!(fixture.written(), [10, 11, 13, 12, 14, 15]);
-    assert_eq!(told(fixture.beat("a")), (2, None));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (2, None));
 
     fixture.complete(&begun, &Failures::new());
-    assert_eq!(told(fixture.beat("a")), (3, Some(vec![(topic, vec![0, 1])])));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (3, Some(vec![(topic, vec![0, 1])])));
     assert_eq!(fixture.written(), [15, 11, 13, 12, 14]);
 }
 
@@ -188,11 +188,11 @@ fn partitions_are_assigned_only_once_their_state_exists() {
 fn a_heartbeat_that_changes_nothing_writes_nothing() {
     let (mut fixture, topic) = Fixture::stable(1);
     fixture.topics.set("unrelated", 1);
-    assert_eq!(told(fixture.beat("a")), (3, None));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (3, None));
     let full = fixture.send("a", 3, Some(&["t", "t"])).expect("a member");
-    assert_eq!(told(full), (3, Some(vec![(topic, vec![0])])));
+    assert_eq!(epoch_and_assignment(full), (3, Some(vec![(topic, vec![0])])));
     assert_eq!(
-        told(fixture.join("a", &["t"])),
+        epoch_and_assignment(fixture.join("a", &["t"])),
         (3, Some(vec![(topic, vec![0])])),
         "a rejoin keeps the partitions"
     );
@@ -253,8 +253,8 @@ fn a_subscription_that_does_not_fit_changes_nothing() {
 #[test]
 fn members_share_a_partition_without_waiting_for_each_other() {
     let (mut fixture, topic) = Fixture::stable(1);
-    assert_eq!(told(fixture.join("b", &["t"])), (4, Some(vec![(topic, vec![0])])));
-    assert_eq!(told(fixture.beat("a")), (4, None));
+    assert_eq!(epoch_and_assignment(fixture.join("b", &["t"])), (4, Some(vec![(topic, vec![0])])));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (4, None));
 }
 
 #[test]
@@ -262,9 +262,9 @@ fn a_target_is_computed_at_most_once_per_interval() {
     let (mut fixture, topic) = Fixture::stable(1);
     fixture.settings.assignment_interval = Duration::from_secs(1);
     fixture.advance(999);
-    assert_eq!(told(fixture.join("b", &["t"])), (3, Some(Vec::new())));
+    assert_eq!(epoch_and_assignment(fixture.join("b", &["t"])), (3, Some(Vec::new())));
     fixture.advance(1);
-    assert_eq!(told(fixture.beat("b")), (4, Some(vec![(topic, vec![0])])));
+    assert_eq!(epoch_and_assignment(fixture.beat("b")), (4, Some(vec![(topic, vec![0])])));
     fixture.clock.wall_ms -= 60_000;
     assert_eq!(fixture.join("c", &["t"]).member_epoch, 5, "a clock that is set back does not hold it up");
 }
@@ -273,13 +273,16 @@ fn a_target_is_computed_at_most_once_per_interval() {
 fn an_unsubscribed_topic_is_taken_away_before_the_next_target() {
     let (mut fixture, _) = Fixture::stable(1);
     fixture.settings.assignment_interval = Duration::from_secs(1);
-    assert_eq!(told(fixture.send("a", 3, Some(&[])).expect("a member")), (3, Some(Vec::new())));
+    assert_eq!(
+        epoch_and_assignment(fixture.send("a", 3, Some(&[])).expect("a member")),
+        (3, Some(Vec::new()))
+    );
 }
 
 #[test]
 fn the_last_member_leaves_an_empty_group_whose_target_is_current() {
     let (mut fixture, _) = Fixture::stable(1);
-    assert_eq!(told(fixture.send("a", -1, None).expect("left")), (-1, None));
+    assert_eq!(epoch_and_assignment(fixture.send("a", -1, None).expect("left")), (-1, None));
     assert_eq!(fixture.written(), [-14, -13, -10, 11, 12]);
     let described = fixture.apply(|group, context, _| group.describe(context));
     assert_eq!((described.state, described.group_epoch, described.assignment_epoch), ("Empty", 4, 4));
@@ -293,16 +296,16 @@ fn a_silent_member_is_removed_and_its_partitions_go_to_the_others() {
     fixture.beat("b");
     assert_eq!(fixture.group.member_count(), 2);
     fixture.advance(1);
-    assert_eq!(told(fixture.beat("b")), (5, Some(vec![(topic, vec![0, 1])])));
+    assert_eq!(epoch_and_assignment(fixture.beat("b")), (5, Some(vec![(topic, vec![0, 1])])));
 }
 
 #[test]
 fn added_partitions_start_at_zero_and_old_ones_are_not_initialized_again() {
     let (mut fixture, topic) = Fixture::stable(1);
     fixture.topics.set("t", 2);
-    assert_eq!(told(fixture.beat("a")), (4, None));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (4, None));
     assert_eq!(fixture.initialize().offsets, offsets(topic, &[(1, 0)]));
-    assert_eq!(told(fixture.beat("a")), (5, Some(vec![(topic, vec![0, 1])])));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (5, Some(vec![(topic, vec![0, 1])])));
 }
 
 #[test]
@@ -310,10 +313,10 @@ fn a_recreated_topic_is_initialized_even_if_the_old_one_is_still_recorded() {
     let (mut fixture, _) = Fixture::stable(1);
     fixture.topics.remove("t");
     let topic = fixture.topics.set("t", 1);
-    assert_eq!(told(fixture.beat("a")), (4, Some(Vec::new())));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (4, Some(Vec::new())));
     assert_eq!(fixture.initialize().offsets, offsets(topic, &[(0, -1)]));
-    assert_eq!(told(fixture.beat("a")), (5, Some(vec![(topic, vec![0])])));
-    assert_eq!(told(fixture.beat("a")), (5, None));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (5, Some(vec![(topic, vec![0])])));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (5, None));
 }
 
 #[test]
@@ -324,7 +327,7 @@ fn a_failed_initialization_is_retried_at_once_with_the_same_start_and_a_higher_e
     let begun = fixture.begin();
     assert!(!fixture.lacks_state());
     fixture.complete(&begun, &Failures::from([((topic, 1), ResponseError::NotCoordinator.into())]));
-    assert_eq!(told(fixture.beat("a")), (2, None));
+    assert_eq!(epoch_and_assignment(fixture.beat("a")), (2, None));
     assert_eq!(fixture.begin(), Initialization { state_epoch: begun.state_epoch + 1, ..begun });
 }
 
@@ -373,7 +376,7 @@ fn altered_offsets_create_the_group_and_survive_the_first_join() {
         fixture.apply(|group, context, out| group.begin_alteration(offsets(topic, &[(0, 7)]), context, out));
     fixture.complete(&begun.expect("empty"), &Failures::new());
     fixture.reload();
-    assert_eq!(told(fixture.join("a", &["t"])), (2, Some(vec![(topic, vec![0])])));
+    assert_eq!(epoch_and_assignment(fixture.join("a", &["t"])), (2, Some(vec![(topic, vec![0])])));
     assert!(!fixture.lacks_state());
 }
 
@@ -402,7 +405,7 @@ fn while_share_groups_are_disabled_members_expire_with_tombstones_only() {
     fixture.apply(ShareGroup::tick_disabled);
     let values = Vec::from_iter(fixture.log.iter().map(|(_, value)| value.clone()));
     assert_eq!((fixture.group.state_name(), values), ("Empty", vec![None; 3]));
-    assert_eq!(told(fixture.join("b", &["t"])), (4, Some(vec![(topic, vec![0])])));
+    assert_eq!(epoch_and_assignment(fixture.join("b", &["t"])), (4, Some(vec![(topic, vec![0])])));
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn binding(fields: &[&str]) -> Binding {
 
 #[test]
 fn authorization_matches_kafka() {
-    let (mut acls, mut questions) = (Acls::default(), 0);
+    let (mut acls, mut checks) = (Acls::default(), 0);
     for (line, id) in KAFKAS.lines().zip(1..).filter(|(line, _)| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split(' ').collect();
         let ["may", principal, host, operation, name, answers @ ..] = &fields[..] else {
@@ -43,9 +43,9 @@ fn authorization_matches_kafka() {
             },
         });
         assert_eq!(decided.map(|may| if may { "yes" } else { "no" }), answers, "line {id}: {line}");
-        questions += 1;
+        checks += 1;
     }
-    assert!(questions > 300, "{questions}");
+    assert!(checks > 300, "{checks}");
 }
 
 #[test]

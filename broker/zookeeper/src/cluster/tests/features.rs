@@ -18,7 +18,7 @@ struct Brokers {
 
 impl Brokers {
     async fn join(io: &Io, id: i32) -> Rc<Cluster> {
-        let config = ClusterConfig { may_control: false, ..config() };
+        let config = ClusterConfig { is_controller_eligible: false, ..config() };
         Cluster::join(io, &config, member(Some(id), None, None)).await.unwrap()
     }
 

@@ -119,7 +119,7 @@ impl ActiveController {
         // the topic's name, by which brokers identify logs without an id.
         let known = self.state.borrow().topic(name).map(|known| known.id);
         let id = match has_logs {
-            true => known.unwrap_or_else(|| topic_id::of_name(name)),
+            true => known.unwrap_or_else(|| topic_id::from_name(name)),
             false => self.new_topic_id(),
         };
         let topic = TopicNode { version: 3, topic_id: Some(topic_id::format(id)), ..topic };

@@ -138,7 +138,7 @@ fn a_connection_prepared_for_kernel_tls_stays_plaintext_until_it_has_keys<B: Bac
     io.block_on(async {
         let socket = io.connect(address).await.unwrap();
         // The result is ignored, because some kernels lack TLS.
-        let _taken = socket.offer_tls();
+        let _taken = socket.prepare_kernel_tls();
         for _ in 0..2 {
             assert_eq!(echoed(&socket, &["he", "llo"]).await, "hello");
         }

@@ -41,7 +41,7 @@ fn the_doorbell_wakes_a_parked_driver_and_stays_pending_for_a_running_one<B: Bac
 
 /// If the wake-up stayed pending, it would end every later poll too, and the shard would spin on its core.
 fn a_wake_up_during_busy_polling_ends_only_that_poll<B: Backend>() {
-    let driver = driver::<B>().lingering(Duration::from_millis(1));
+    let driver = driver::<B>().with_busy_poll(Duration::from_millis(1));
     let mut none = Vec::new();
     driver.turn(Park::Poll, &mut none).unwrap();
     driver.event_loop.borrow_mut().busy_poll.waited(Duration::from_micros(900));

@@ -81,7 +81,7 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
         let leader = MockLeader::start(&io);
         leader.log(0).epochs = setup.epochs_of_2;
         let context = open_shard(&io, &broker).await;
-        let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
+        let shard = broker.shard(&Shard::attached(context, MeshEnd::for_shards(1).remove(0)));
         let (running, on) = (Rc::clone(&broker), Rc::clone(&shard));
         io.spawn("broker", async move { running.run(on).await }).detach();
         let fixture = Rc::new(Fixture { rig: broker, shard, world, leader, controller });

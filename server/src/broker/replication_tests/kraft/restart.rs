@@ -28,8 +28,10 @@ fn first_run(shuts_down: bool) -> (SimWorld, i64) {
         broker.append(1).await;
         if shuts_down {
             stop.request("test");
-            broker.until(|| broker.shard.storage.clean_stop().is_some()).await;
-            write_clean_stop(&broker.shard.io, &[broker.shard.storage.clean_stop().unwrap()]).await.unwrap();
+            broker.until(|| broker.shard.storage.clean_shutdown_state().is_some()).await;
+            write_clean_stop(&broker.shard.io, &[broker.shard.storage.clean_shutdown_state().unwrap()])
+                .await
+                .unwrap();
         }
     });
     (world.power_loss(), epoch.get())

@@ -105,7 +105,7 @@ fn a_failed_deletion_is_retried_and_the_next_topic_of_that_name_gets_its_log() {
         let fault = broker.world.inject(Fault::error(Errno::EACCES).on(OpKind::Rename).path("orders-0"));
         broker.write(recreation()).await;
         broker.until(|| broker.is_marked_lost()).await;
-        broker.world.lift(fault);
+        broker.world.remove_fault(fault);
         broker.until(|| broker.shard.replicas.is_leader(SUCCESSOR)).await;
         assert_eq!(broker.produce(-1).await, Ok(0));
     });
@@ -117,7 +117,7 @@ fn a_log_gets_the_settings_that_have_changed_while_its_creation_was_retried() {
     run(async |broker| {
         let fault = broker.world.inject(Fault::error(Errno::EACCES).on(OpKind::MakeDir).path("orders-0"));
         broker.write(topic(partition(2, &[2]), &[("retention.ms", "1000")])).await;
-        broker.world.lift(fault);
+        broker.world.remove_fault(fault);
         broker.world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::MakeDir).path("orders-0"));
         broker.pause(LOG_CREATION_BACKOFF.as_secs() + 4).await;
         broker.write(vec![setting("retention.ms", "-1")]).await;

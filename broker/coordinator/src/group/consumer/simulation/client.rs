@@ -184,8 +184,12 @@ impl World {
                 let (instance_id, fresh) = (client.instance_id.clone(), self.prng.below(usize::MAX));
                 let requires_member_id = instance_id.is_none();
                 let join = classic_join(&client.id, metadata);
-                let join =
-                    Join { instance_id, requires_member_id, fresh: Uuid::from_u128(fresh as u128), ..join };
+                let join = Join {
+                    instance_id,
+                    requires_member_id,
+                    random_id: Uuid::from_u128(fresh as u128),
+                    ..join
+                };
                 client.next = Next::Wait(coordinator.join(join));
             }
         }

@@ -59,7 +59,7 @@ fn a_member_without_topics_does_not_raise_the_epoch() {
 
 #[test]
 fn in_version_0_the_coordinator_generates_the_member_id() {
-    let request = Heartbeat { version: 0, fresh: Uuid::max(), ..join("", &["t"]) };
+    let request = Heartbeat { version: 0, random_id: Uuid::max(), ..join("", &["t"]) };
     assert_eq!(Fixture::new().send(request).unwrap().member_id.as_str(), "_____________________w");
 }
 

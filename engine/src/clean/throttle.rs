@@ -11,7 +11,7 @@ use crate::reactor::sync::Latch;
 use crate::volume::Volume;
 
 /// The throttle of one background job.
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     io: Io,
     /// The volumes on the job's disks, whose appends slow it down.
     volumes: Vec<Rc<Volume>>,
@@ -25,9 +25,9 @@ pub(crate) struct Pace {
     over: Latch,
 }
 
-impl Pace {
-    pub fn new(io: &Io, volumes: Vec<Rc<Volume>>, bytes_per_second: Option<f64>, over: &Latch) -> Pace {
-        Pace {
+impl Throttle {
+    pub fn new(io: &Io, volumes: Vec<Rc<Volume>>, bytes_per_second: Option<f64>, over: &Latch) -> Throttle {
+        Throttle {
             io: io.clone(),
             bytes_per_second,
             slice_began: io.now(),
@@ -61,5 +61,5 @@ impl Pace {
 }
 
 fn appended(volumes: &[Rc<Volume>]) -> u64 {
-    volumes.iter().map(|volume| volume.room.appended_bytes()).sum()
+    volumes.iter().map(|volume| volume.disk_space().appended_bytes()).sum()
 }

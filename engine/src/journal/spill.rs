@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::commit::{self, CommitHeader, CommitId, Entry, EntryHeader, Follows};
-use super::scan::{OpenedCommit, in_words, read_padded};
+use super::commit::{self, CommitHeader, CommitId, CommitLink, Entry, EntryHeader};
+use super::scan::{OpenedCommit, describe_fault, read_padded};
 use crate::batch::StoredBatch;
-use crate::bounds::REST_COMMIT_BYTES_MAX;
+use crate::bounds::SPILL_COMMIT_BYTES_MAX;
 use crate::error::{Corruption, IoFailure, ReadError};
 use crate::id::PartitionId;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
@@ -22,7 +22,7 @@ use crate::reactor::{File, Io};
 
 /// Identifies a spill file. The files of a partition sort by the offsets that they hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd, Ord)]
-pub struct RestId {
+pub struct SpillFileId {
     /// The generation of the journal whose batches the file replaces. It is not valid for any other.
     pub generation: u64,
     pub partition: PartitionId,
@@ -32,28 +32,28 @@ pub struct RestId {
     pub end: i64,
 }
 
-impl RestId {
+impl SpillFileId {
     pub const PREFIX: &str = "thalweg-rest.";
 
     pub fn file_name(self) -> String {
-        let RestId { generation, partition: PartitionId { topic, index }, start, end } = self;
+        let SpillFileId { generation, partition: PartitionId { topic, index }, start, end } = self;
         format!("{}{generation}.{}.{index}.{start}.{end}", Self::PREFIX, topic.simple())
     }
 
     /// The inverse of `file_name`; None for any other name.
-    pub fn parse(name: &str) -> Option<RestId> {
+    pub fn parse(name: &str) -> Option<SpillFileId> {
         let mut parts = name.strip_prefix(Self::PREFIX)?.split('.');
         let generation = parts.next()?.parse().ok()?;
         let partition =
             PartitionId { topic: parts.next()?.parse().ok()?, index: parts.next()?.parse().ok()? };
         let (start, end) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        let id = RestId { generation, partition, start, end };
+        let id = SpillFileId { generation, partition, start, end };
         (id.file_name() == name).then_some(id)
     }
 }
 
 /// Writes a spill file sequentially.
-pub struct RestWriter {
+pub struct SpillWriter {
     file: File,
     path: PathBuf,
     journal: Uuid,
@@ -62,7 +62,7 @@ pub struct RestWriter {
     position: u64,
 }
 
-impl RestWriter {
+impl SpillWriter {
     /// # Errors
     /// When the file cannot be created.
     pub async fn create(
@@ -70,11 +70,11 @@ impl RestWriter {
         path: &Path,
         journal: Uuid,
         generation: u64,
-    ) -> Result<RestWriter, IoFailure> {
+    ) -> Result<SpillWriter, IoFailure> {
         let created = io.open(path, OpenMode::DirectCreate).await;
         let file = created.map_err(|error| IoFailure::new("create", path, error))?;
         let next = CommitId { generation, sequence: 1 };
-        Ok(RestWriter { file, path: path.to_path_buf(), journal, next, previous_crc: 0, position: 0 })
+        Ok(SpillWriter { file, path: path.to_path_buf(), journal, next, previous_crc: 0, position: 0 })
     }
 
     /// Appends one commit with these batches. An empty list marks the end of the file.
@@ -86,7 +86,7 @@ impl RestWriter {
         let padded = commit::used_bytes(batches.len(), payload_bytes).next_multiple_of(PAGE_BYTES);
         let mut target = AlignedBuf::recycled(padded);
         let follows =
-            Follows { id: self.next, previous_crc: self.previous_crc, attests: self.next.sequence - 1 };
+            CommitLink { id: self.next, previous_crc: self.previous_crc, attests: self.next.sequence - 1 };
         self.previous_crc = commit::encode(&mut target, self.journal, follows, batches).crc;
         self.add_pages(target.freeze().slice(..padded)).await?;
         self.next.sequence += 1;
@@ -113,13 +113,13 @@ impl RestWriter {
 }
 
 /// The batches of one commit in a spill file, fully verified.
-pub struct RestPart {
+pub struct SpillBatches {
     pub bytes: Bytes,
     /// Each batch's range in `bytes`, and the offset gap before it.
     pub batches: Vec<(Range<usize>, u32)>,
 }
 
-impl RestPart {
+impl SpillBatches {
     /// Each batch with the offset gap before it.
     pub(crate) fn stored_batches(&self) -> impl Iterator<Item = (StoredBatch<'_>, u32)> {
         self.batches.iter().map(|(range, gap)| match StoredBatch::first(&self.bytes[range.clone()]) {
@@ -130,7 +130,7 @@ impl RestPart {
 }
 
 /// Reads a spill file sequentially.
-pub struct RestReader {
+pub struct SpillReader {
     file: File,
     path: PathBuf,
     bytes: u64,
@@ -141,14 +141,19 @@ pub struct RestReader {
     position: u64,
 }
 
-impl RestReader {
+impl SpillReader {
     /// # Errors
     /// When the file cannot be opened.
-    pub async fn open(io: &Io, path: &Path, journal: Uuid, id: RestId) -> Result<RestReader, IoFailure> {
+    pub async fn open(
+        io: &Io,
+        path: &Path,
+        journal: Uuid,
+        id: SpillFileId,
+    ) -> Result<SpillReader, IoFailure> {
         let failed = |action, error| IoFailure::new(action, path, error);
         let file = io.open(path, OpenMode::Direct).await.map_err(|error| failed("open", error))?;
         let bytes = file.len().map_err(|error| failed("stat", error))?;
-        Ok(RestReader {
+        Ok(SpillReader {
             file,
             path: path.to_path_buf(),
             bytes,
@@ -161,23 +166,24 @@ impl RestReader {
     }
 
     /// Makes the reader start at `position`, for a file whose first commit is not at byte 0.
-    pub(super) fn starting_at(self, position: u64) -> RestReader {
-        RestReader { position, ..self }
+    pub(super) fn starting_at(self, position: u64) -> SpillReader {
+        SpillReader { position, ..self }
     }
 
     /// The next batches; None at the end.
     ///
     /// # Errors
     /// [`ReadError::Io`], and [`ReadError::Corrupt`] if the data differs from what was written.
-    pub async fn next(&mut self) -> Result<Option<RestPart>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<SpillBatches>, ReadError> {
         let page = self.read(PAGE_BYTES).await?;
         let left = self.bytes.saturating_sub(self.position);
-        let header =
-            commit::decode_header(&page, self.journal, left).map_err(|fault| self.damage(in_words(fault)))?;
+        let header = commit::decode_header(&page, self.journal, left)
+            .map_err(|fault| self.damage(describe_fault(fault)))?;
         self.check_place(&header).map_err(|what| self.damage(what))?;
         let bytes = self.read(usize::try_from(header.padded_bytes()).unwrap_or(usize::MAX)).await?;
-        let opened =
-            OpenedCommit::decode(&header, &bytes).map_err(|fault| self.damage(in_words(fault)))?.entries;
+        let opened = OpenedCommit::decode(&header, &bytes)
+            .map_err(|fault| self.damage(describe_fault(fault)))?
+            .entries;
         for (entry, range) in &opened {
             self.check_batch(entry, &bytes[range.clone()]).map_err(|what| self.damage(what))?;
         }
@@ -185,11 +191,11 @@ impl RestReader {
         self.next.sequence += 1;
         self.previous_crc = header.crc;
         let batches: Vec<_> = opened.into_iter().map(|(entry, range)| (range, entry.gap)).collect();
-        Ok((!batches.is_empty()).then_some(RestPart { bytes, batches }))
+        Ok((!batches.is_empty()).then_some(SpillBatches { bytes, batches }))
     }
 
     fn check_place(&self, header: &CommitHeader) -> Result<(), String> {
-        if header.used_bytes > REST_COMMIT_BYTES_MAX {
+        if header.used_bytes > SPILL_COMMIT_BYTES_MAX {
             return Err(format!(
                 "commit {} declares an invalid length of {} bytes",
                 header.id, header.used_bytes
@@ -228,7 +234,7 @@ mod tests {
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
 
     const JOURNAL: Uuid = Uuid::from_u128(7);
-    const ID: RestId = RestId {
+    const ID: SpillFileId = SpillFileId {
         generation: 3,
         partition: PartitionId { topic: Uuid::from_u128(9), index: 2 },
         start: 5,
@@ -247,7 +253,7 @@ mod tests {
         let runner = SimRunner::new(world, 1);
         let io = runner.io(0).clone();
         let reading = async move {
-            let mut reader = RestReader::open(&io, Path::new("/rest"), JOURNAL, ID).await?;
+            let mut reader = SpillReader::open(&io, Path::new("/rest"), JOURNAL, ID).await?;
             let mut batches = 0;
             while let Some(part) = reader.next().await? {
                 batches += part.batches.len();
@@ -263,7 +269,7 @@ mod tests {
         let runner = SimRunner::new(world, 1);
         let io = runner.io(0).clone();
         let writing = async move {
-            let mut writer = RestWriter::create(&io, Path::new("/new"), JOURNAL, ID.generation).await?;
+            let mut writer = SpillWriter::create(&io, Path::new("/new"), JOURNAL, ID.generation).await?;
             writer.add(&[batch(5), batch(6)]).await?;
             writer.add(&[batch(7)]).await?;
             writer.finish().await
@@ -275,9 +281,9 @@ mod tests {
 
     #[test]
     fn spill_file_names_round_trip() {
-        assert_eq!(RestId::parse(&ID.file_name()), Some(ID));
+        assert_eq!(SpillFileId::parse(&ID.file_name()), Some(ID));
         for other in ["tmp", "refused", "9"] {
-            assert_eq!(RestId::parse(&format!("{}.{other}", ID.file_name())), None);
+            assert_eq!(SpillFileId::parse(&format!("{}.{other}", ID.file_name())), None);
         }
     }
 

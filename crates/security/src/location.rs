@@ -19,20 +19,20 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// The location that a `sasl.oauthbearer.*.url` setting names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     File(PathBuf),
     /// `http://` or `https://`.
     Web(String),
 }
 
-impl Place {
+impl Location {
     /// # Errors
     /// If the URL is invalid. The message omits it, as it may contain a password.
-    pub fn parse(url: &str) -> Result<Place, String> {
-        Place::allowed(url, &JavaOptions::of_process())
+    pub fn parse(url: &str) -> Result<Location, String> {
+        Location::allowed(url, &JavaOptions::of_process())
     }
 
-    fn allowed(url: &str, java: &JavaOptions) -> Result<Place, String> {
+    fn allowed(url: &str, java: &JavaOptions) -> Result<Location, String> {
         if !java.allows(ALLOWED_URLS, url) {
             return Err(format!("the URL is not allowed by -D{ALLOWED_URLS} in {VARIABLE}"));
         }
@@ -43,28 +43,28 @@ impl Place {
                 let path =
                     rest.strip_prefix("//").map_or(Some(rest), |rest| rest.find('/').map(|at| &rest[at..]));
                 let path = path.filter(|path| path.starts_with('/'));
-                path.map(|path| Place::File(path.into()))
+                path.map(|path| Location::File(path.into()))
                     .ok_or_else(|| "a file URL must have the form file:///PATH".to_owned())
             }
-            "http" | "https" if rest.len() > 2 && rest.starts_with("//") => Ok(Place::Web(url.to_owned())),
+            "http" | "https" if rest.len() > 2 && rest.starts_with("//") => Ok(Location::Web(url.to_owned())),
             _ => Err("the URL must begin with https://, http:// or file://".to_owned()),
         }
     }
 
     pub fn has_tls(&self) -> bool {
-        matches!(self, Place::Web(url) if url.to_ascii_lowercase().starts_with("https:"))
+        matches!(self, Location::Web(url) if url.to_ascii_lowercase().starts_with("https:"))
     }
 
     /// Reads the file, or sends a GET request. An HTTPS server must have a certificate that `trusted` accepts.
     ///
     /// # Errors
     /// Why the content could not be read.
-    pub fn read(&self, trusted: &TrustStore, patience: Patience) -> Result<String, String> {
+    pub fn read(&self, trusted: &TrustStore, timeouts: HttpTimeouts) -> Result<String, String> {
         match self {
-            Place::File(path) => {
+            Location::File(path) => {
                 std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
             }
-            Place::Web(url) => text(agent(trusted, patience).get(url).call()),
+            Location::Web(url) => text(agent(trusted, timeouts).get(url).call()),
         }
     }
 
@@ -72,15 +72,15 @@ impl Place {
     ///
     /// # Errors
     /// As [`read`](Self::read), and if the location is a file.
-    pub fn ask(
+    pub fn post_form(
         &self,
         authorization: &str,
         form: &str,
         trusted: &TrustStore,
-        patience: Patience,
+        timeouts: HttpTimeouts,
     ) -> Result<String, String> {
-        let Place::Web(url) = self else { return Err("cannot send a request to a file URL".to_owned()) };
-        let request = agent(trusted, patience)
+        let Location::Web(url) = self else { return Err("cannot send a request to a file URL".to_owned()) };
+        let request = agent(trusted, timeouts)
             .post(url)
             .header("Authorization", authorization)
             .header("Accept", "application/json")
@@ -91,14 +91,14 @@ impl Place {
 
 /// The timeouts of an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct HttpTimeouts {
     pub connect: Duration,
     pub answer: Duration,
 }
 
-impl Default for Patience {
-    fn default() -> Patience {
-        Patience { connect: Duration::from_secs(10), answer: Duration::from_secs(20) }
+impl Default for HttpTimeouts {
+    fn default() -> HttpTimeouts {
+        HttpTimeouts { connect: Duration::from_secs(10), answer: Duration::from_secs(20) }
     }
 }
 
@@ -108,12 +108,12 @@ fn text(answer: Result<http::Response<Body>, ureq::Error>) -> Result<String, Str
     body.map_err(|error| error.to_string())
 }
 
-fn agent(trusted: &TrustStore, patience: Patience) -> Agent {
+fn agent(trusted: &TrustStore, timeouts: HttpTimeouts) -> Agent {
     // Use no proxy: a JVM ignores the proxy environment variables, and Kafka clients connect to their brokers directly.
     let config = Agent::config_builder()
         .proxy(None)
-        .timeout_connect(Some(patience.connect))
-        .timeout_global(Some(patience.connect + patience.answer));
+        .timeout_connect(Some(timeouts.connect))
+        .timeout_global(Some(timeouts.connect + timeouts.answer));
     let connector = ().chain(TcpConnector::default()).chain(TlsConnector(trusted.clone()));
     Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
@@ -127,18 +127,18 @@ mod tests {
 
     #[test]
     fn urls_are_read_as_java_reads_them() {
-        let file = |path: &str| Ok(Place::File(path.into()));
-        assert_eq!(Place::parse("file:///etc/keys.json"), file("/etc/keys.json"));
-        assert_eq!(Place::parse("file:/etc/keys.json"), file("/etc/keys.json"));
-        assert_eq!(Place::parse("FILE://localhost/etc/keys.json"), file("/etc/keys.json"));
+        let file = |path: &str| Ok(Location::File(path.into()));
+        assert_eq!(Location::parse("file:///etc/keys.json"), file("/etc/keys.json"));
+        assert_eq!(Location::parse("file:/etc/keys.json"), file("/etc/keys.json"));
+        assert_eq!(Location::parse("FILE://localhost/etc/keys.json"), file("/etc/keys.json"));
         assert_eq!(
-            Place::parse("https://a.example/keys"),
-            Ok(Place::Web("https://a.example/keys".to_owned()))
+            Location::parse("https://a.example/keys"),
+            Ok(Location::Web("https://a.example/keys".to_owned()))
         );
         for wrong in
             ["", "/etc/keys.json", "file://", "file://x", "file:keys", "https://", "ftp://a.example/keys"]
         {
-            let error = Place::parse(wrong).unwrap_err();
+            let error = Location::parse(wrong).unwrap_err();
             assert!(error.contains("file://"), "{wrong}: {error}");
         }
     }
@@ -146,12 +146,12 @@ mod tests {
     #[test]
     fn the_url_allowlist_is_enforced() {
         let java = JavaOptions(format!("-D{ALLOWED_URLS}=file:///a,file:///b"));
-        assert!(Place::allowed("file:///b", &java).is_ok());
-        assert!(Place::allowed("file:///c", &java).unwrap_err().contains(ALLOWED_URLS));
+        assert!(Location::allowed("file:///b", &java).is_ok());
+        assert!(Location::allowed("file:///c", &java).unwrap_err().contains(ALLOWED_URLS));
     }
 
     /// Starts a server that responds to one request. The thread returns the request that it received.
-    fn serve(answer: &'static str) -> (Place, std::thread::JoinHandle<String>) {
+    fn serve(answer: &'static str) -> (Location, std::thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/x", listener.local_addr().unwrap());
         let asked = std::thread::spawn(move || {
@@ -164,17 +164,18 @@ mod tests {
             client.write_all(answer.as_bytes()).unwrap();
             String::from_utf8_lossy(&request[..count]).into_owned()
         });
-        (Place::parse(&url).unwrap(), asked)
+        (Location::parse(&url).unwrap(), asked)
     }
 
     #[test]
     fn http_requests_are_sent_and_error_responses_are_reported() {
-        let (place, asked) = serve("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi");
-        assert_eq!(place.read(&TrustStore::default(), Patience::default()).unwrap(), "hi");
+        let (location, asked) = serve("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi");
+        assert_eq!(location.read(&TrustStore::default(), HttpTimeouts::default()).unwrap(), "hi");
         assert!(asked.join().unwrap().starts_with("GET /x HTTP/1.1\r\n"));
-        let (place, asked) = serve("HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n");
-        let refused =
-            place.ask("Basic secret", "a=b", &TrustStore::default(), Patience::default()).unwrap_err();
+        let (location, asked) = serve("HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n");
+        let refused = location
+            .post_form("Basic secret", "a=b", &TrustStore::default(), HttpTimeouts::default())
+            .unwrap_err();
         assert!(refused.contains("401") && !refused.contains("secret"), "{refused}");
         assert!(asked.join().unwrap().to_lowercase().contains("\r\nauthorization: basic secret\r\n"));
     }

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use thalweg_protocol::batch::Codec;
 
-use crate::bounds::{UNPACK_SLICE_BYTES, UNPACKED_BYTES_MAX};
+use crate::bounds::{DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
 use crate::reactor::Io;
 
 /// The magic bytes of the xerial framing, which the Java client uses for snappy.
@@ -17,7 +17,7 @@ const XERIAL_HEADER_BYTES: usize = 16;
 ///
 /// # Errors
 /// A description of why the bytes are invalid, or that they exceed the size limit.
-pub async fn unpack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
+pub async fn decompress(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
     match codec {
         Codec::None => Ok(body.to_vec()),
         Codec::Gzip => read_bounded(io, flate2::read::GzDecoder::new(body)).await,
@@ -33,15 +33,15 @@ pub async fn unpack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, Strin
 async fn read_bounded(io: &Io, mut reader: impl Read) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
     loop {
-        let mut slice = reader.by_ref().take(UNPACK_SLICE_BYTES);
+        let mut slice = reader.by_ref().take(DECOMPRESS_SLICE_BYTES);
         let read = slice
             .read_to_end(&mut out)
             .map_err(|error| format!("failed to decompress the records: {error}"))?;
         if read == 0 {
             return Ok(out);
         }
-        if out.len() > UNPACKED_BYTES_MAX {
-            return Err(format!("the decompressed records exceed {UNPACKED_BYTES_MAX} bytes"));
+        if out.len() > DECOMPRESSED_BYTES_MAX {
+            return Err(format!("the decompressed records exceed {DECOMPRESSED_BYTES_MAX} bytes"));
         }
         io.yield_now().await;
     }
@@ -68,13 +68,15 @@ fn decompress_snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), String
     let length = snap::raw::decompress_len(block).map_err(|error| format!("snappy: {error}"))?;
     // Snappy compresses at most about 22:1 (a copy of 64 bytes takes 3), so the block's size bounds the
     // length that it declares.
-    if length > block.len().saturating_mul(32).saturating_add(64) || out.len() + length > UNPACKED_BYTES_MAX {
+    if length > block.len().saturating_mul(32).saturating_add(64)
+        || out.len() + length > DECOMPRESSED_BYTES_MAX
+    {
         return Err(format!("snappy: invalid block length of {length} bytes"));
     }
     let start = out.len();
     out.resize(start + length, 0);
-    let unpacked = snap::raw::Decoder::new().decompress(block, &mut out[start..]);
-    unpacked.map(drop).map_err(|error| format!("snappy: {error}"))
+    let decompressed = snap::raw::Decoder::new().decompress(block, &mut out[start..]);
+    decompressed.map(drop).map_err(|error| format!("snappy: {error}"))
 }
 
 #[cfg(test)]
@@ -84,11 +86,11 @@ mod tests {
     use std::io::Write;
     use std::time::Duration;
 
-    fn unpack(codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
+    fn decompress(codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
         let (io, body) = (runner.io(0).clone(), body.to_vec());
-        let unpacking = async move { super::unpack(&io, codec, &body).await };
-        runner.run(0, Duration::from_secs(60), unpacking).unwrap()
+        let decompression = async move { super::decompress(&io, codec, &body).await };
+        runner.run(0, Duration::from_secs(60), decompression).unwrap()
     }
 
     fn text() -> Vec<u8> {
@@ -99,31 +101,31 @@ mod tests {
     fn every_codec_is_decompressed() {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         gzip.write_all(&text()).unwrap();
-        assert_eq!(unpack(Codec::Gzip, &gzip.finish().unwrap()).unwrap(), text());
+        assert_eq!(decompress(Codec::Gzip, &gzip.finish().unwrap()).unwrap(), text());
         let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
         lz4.write_all(&text()).unwrap();
-        assert_eq!(unpack(Codec::Lz4, &lz4.finish().unwrap()).unwrap(), text());
-        assert_eq!(unpack(Codec::Zstd, &zstd::encode_all(&text()[..], 1).unwrap()).unwrap(), text());
+        assert_eq!(decompress(Codec::Lz4, &lz4.finish().unwrap()).unwrap(), text());
+        assert_eq!(decompress(Codec::Zstd, &zstd::encode_all(&text()[..], 1).unwrap()).unwrap(), text());
         let raw = snap::raw::Encoder::new().compress_vec(&text()).unwrap();
-        assert_eq!(unpack(Codec::Snappy, &raw).unwrap(), text());
+        assert_eq!(decompress(Codec::Snappy, &raw).unwrap(), text());
         let mut framed = XERIAL_MAGIC.to_vec();
         framed.extend([0, 0, 0, 1, 0, 0, 0, 1]);
         framed.extend(u32::try_from(raw.len()).unwrap().to_be_bytes());
         framed.extend(&raw);
-        assert_eq!(unpack(Codec::Snappy, &framed).unwrap(), text());
+        assert_eq!(decompress(Codec::Snappy, &framed).unwrap(), text());
     }
 
     #[test]
     fn a_decompression_bomb_is_rejected() {
-        let bomb = zstd::encode_all(std::io::repeat(0).take(UNPACKED_BYTES_MAX as u64 + 1), 1).unwrap();
+        let bomb = zstd::encode_all(std::io::repeat(0).take(DECOMPRESSED_BYTES_MAX as u64 + 1), 1).unwrap();
         assert!(bomb.len() < 1 << 20);
-        assert!(unpack(Codec::Zstd, &bomb).unwrap_err().contains("records exceed"));
+        assert!(decompress(Codec::Zstd, &bomb).unwrap_err().contains("records exceed"));
     }
 
     #[test]
     fn garbage_is_an_error() {
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-            assert!(unpack(codec, &[0xFF; 40]).is_err(), "{codec:?}");
+            assert!(decompress(codec, &[0xFF; 40]).is_err(), "{codec:?}");
         }
     }
 }

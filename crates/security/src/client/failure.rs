@@ -10,7 +10,7 @@ use crate::trust::Untrusted;
 /// An authentication failure that a retry cannot fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct AuthenticationFailure {
     pub cause: Cause,
     pub message: String,
 }
@@ -24,13 +24,13 @@ pub enum Cause {
     Sasl,
 }
 
-impl Refusal {
-    pub(super) fn tls(message: impl std::fmt::Display) -> Refusal {
-        Refusal { cause: Cause::Tls, message: format!("SSL handshake failed: {message}") }
+impl AuthenticationFailure {
+    pub(super) fn tls(message: impl std::fmt::Display) -> AuthenticationFailure {
+        AuthenticationFailure { cause: Cause::Tls, message: format!("SSL handshake failed: {message}") }
     }
 
-    pub(super) fn sasl(message: impl Into<String>) -> Refusal {
-        Refusal { cause: Cause::Sasl, message: message.into() }
+    pub(super) fn sasl(message: impl Into<String>) -> AuthenticationFailure {
+        AuthenticationFailure { cause: Cause::Sasl, message: message.into() }
     }
 
     /// The class of the exception that Kafka's clients throw.
@@ -45,12 +45,12 @@ impl Refusal {
     ///
     /// # Errors
     /// Any other error, unchanged.
-    pub fn within(error: io::Error) -> Result<Refusal, io::Error> {
-        error.downcast::<Refusal>()
+    pub fn within(error: io::Error) -> Result<AuthenticationFailure, io::Error> {
+        error.downcast::<AuthenticationFailure>()
     }
 
     /// Explains an error of the TLS library in terms of the client's settings.
-    pub fn of_tls(error: &Error) -> Refusal {
+    pub fn of_tls(error: &Error) -> AuthenticationFailure {
         use AlertDescription as Alert;
         let advice = match error {
             Error::InvalidCertificate(other) => match Untrusted::within(error) {
@@ -96,20 +96,20 @@ impl Refusal {
             }
             other => other.to_string(),
         };
-        Refusal::tls(advice)
+        AuthenticationFailure::tls(advice)
     }
 
     /// Like [`of_tls`](Self::of_tls), for a TLS error that is wrapped in an `io::Error`.
     pub fn explained(error: io::Error) -> io::Error {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-            Some(of_tls) => Refusal::of_tls(of_tls).into(),
+            Some(of_tls) => AuthenticationFailure::of_tls(of_tls).into(),
             None => error,
         }
     }
 }
 
-impl From<Refusal> for io::Error {
-    fn from(refusal: Refusal) -> io::Error {
+impl From<AuthenticationFailure> for io::Error {
+    fn from(refusal: AuthenticationFailure) -> io::Error {
         io::Error::new(io::ErrorKind::PermissionDenied, refusal)
     }
 }

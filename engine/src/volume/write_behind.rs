@@ -37,7 +37,7 @@ pub(crate) struct WriteBehind {
 }
 
 /// A file that is open for buffered writes.
-pub(crate) struct OpenBehind {
+pub(crate) struct BufferedFile {
     pub file: File,
     invalidations: u64,
 }
@@ -163,7 +163,7 @@ impl WriteBehind {
 
     /// Waits until `bytes` more may be dirty, since a direct write would queue behind all pending writeback.
     /// None if `bytes` exceed the whole limit, or the file would exceed the limit on files.
-    pub async fn take_room(&self, path: &Path, bytes: usize) -> Option<OwnedPermit> {
+    pub async fn acquire(&self, path: &Path, bytes: usize) -> Option<OwnedPermit> {
         let has_place = self.open_files.get() < self.files_max || self.has(path);
         if has_place && bytes <= self.bytes_max { Some(self.room.acquire(bytes).await) } else { None }
     }
@@ -172,7 +172,7 @@ impl WriteBehind {
     ///
     /// # Errors
     /// As open(2), with the path.
-    pub async fn open(&self, io: &Io, path: &Path) -> Result<OpenBehind, IoFailure> {
+    pub async fn open(&self, io: &Io, path: &Path) -> Result<BufferedFile, IoFailure> {
         let invalidations = self.invalidations.get();
         let there = self.queue.borrow().files.get(path).and_then(|file| file.file.clone());
         let file = match there {
@@ -182,7 +182,7 @@ impl WriteBehind {
                 opened.map_err(|error| IoFailure::new("open", path, error))?
             }
         };
-        Ok(OpenBehind { file, invalidations })
+        Ok(BufferedFile { file, invalidations })
     }
 
     /// Stops reusing the descriptors of a file, or of all files below a directory, after a rename or removal.
@@ -198,7 +198,14 @@ impl WriteBehind {
     }
 
     /// Records that a range of a file was written to the page cache.
-    pub fn add(&self, open: OpenBehind, path: &Path, offset: u64, room: OwnedPermit, dirty_since: Monotonic) {
+    pub fn add(
+        &self,
+        open: BufferedFile,
+        path: &Path,
+        offset: u64,
+        room: OwnedPermit,
+        dirty_since: Monotonic,
+    ) {
         let is_current = open.invalidations == self.invalidations.get();
         let range =
             Range { file: open.file, offset, len: room.permits() as u64, dirty_since, room: vec![room] };
@@ -210,7 +217,7 @@ impl WriteBehind {
 
     /// Whether the file has so many dirty bytes that a sync, which submits all of them to the disk at once,
     /// would delay other I/O.
-    pub fn has_much(&self, path: &Path) -> bool {
+    pub fn has_many_dirty_bytes(&self, path: &Path) -> bool {
         let most = (self.bytes_max / WRITE_BEHIND_SYNC_SHARE) as u64;
         self.queue.borrow().files.get(path).is_some_and(|file| file.bytes > most)
     }
@@ -228,7 +235,7 @@ impl WriteBehind {
     pub async fn write_next(&self, io: &Io) -> Result<(), IoFailure> {
         let (path, range) = loop {
             let added = self.added.notified();
-            let is_queued = io.recent() < self.queued_until.get();
+            let is_queued = io.cached_now() < self.queued_until.get();
             let next = self.queue.borrow_mut().next(if is_queued {
                 WRITE_BACK_QUEUED_BYTES
             } else {

@@ -4,7 +4,7 @@ use thalweg_engine::io::Monotonic;
 
 /// The latest state that this broker has received from ZooKeeper and from controllers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Contact {
+pub struct ConnectionState {
     /// The epoch of this broker's registration, while it has one.
     pub broker_epoch: Option<i64>,
     /// While there is no connection to ZooKeeper: when the session must be assumed expired.
