@@ -6,5 +6,5 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let arguments: Vec<String> =
         std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
-    thalweg_cli::run(&arguments)
+    thalweg_cli::run(&arguments, thalweg_commit::commit!())
 }

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use crate::completion;
 use crate::failure::Failure;
@@ -112,8 +113,12 @@ pub fn commands(tool: &Tool) -> impl Iterator<Item = &'static str> {
     found.into_iter().flat_map(|(_, commands)| commands.commands).map(|command| command.name)
 }
 
+/// The commit that the program was built from. `main` passes it in, so that a new commit does not recompile this library.
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
 /// Runs the tool that the first argument names.
-pub fn run(arguments: &[String]) -> ExitCode {
+pub fn run(arguments: &[String], commit: &'static str) -> ExitCode {
+    COMMIT.get_or_init(|| commit);
     let Some((name, rest)) = arguments.split_first() else {
         tell!("{}", without_trailing_newline(&overview()));
         return ExitCode::from(1);
@@ -228,9 +233,10 @@ fn conclude(tool: &Tool, outcome: Result<(), Failure>) -> ExitCode {
     }
 }
 
-/// Thalweg's version, and the version of Kafka whose tools these reproduce.
+/// The release and commit, and the release of Kafka whose tools these are.
 pub fn version() -> String {
-    format!("{} (Thalweg; the tools of Kafka 3.2.0)", env!("CARGO_PKG_VERSION"))
+    let commit = COMMIT.get().unwrap_or(&"unknown");
+    format!("{} (Commit:{commit}) (Thalweg; the tools of Kafka 3.2.0)", env!("CARGO_PKG_VERSION"))
 }
 
 fn overview() -> String {

@@ -4,14 +4,18 @@
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use thalweg_loadgen::cli::{Cli, Command, FakeBrokerOptions};
 use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 use thalweg_loadgen::run::RunError;
 use thalweg_loadgen::{compare, page, report, run, sweep, verify};
 
 fn main() -> ExitCode {
-    let outcome = match Cli::parse().command {
+    let commit = report::COMMIT.get_or_init(|| thalweg_commit::commit!());
+    let version: &str = format!("{} (Commit:{commit})", env!("CARGO_PKG_VERSION")).leak();
+    let matches = Cli::command().version(version).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let outcome = match cli.command {
         Command::Run(options) => run::run(&options),
         Command::Sweep(options) => sweep::sweep(&options),
         Command::Compare(options) => compare::compare(&options),

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
@@ -17,6 +18,9 @@ use crate::consumer::share_group::ShareStats;
 use crate::host::Host;
 use crate::measured::Measured;
 use crate::stats::{Latency, median, range};
+
+/// The commit that the program was built from. `main` sets it, so that a new commit does not recompile this library.
+pub static COMMIT: OnceLock<&str> = OnceLock::new();
 
 pub const PERCENTILES: [(&str, f64); 6] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99_9", 99.9), ("p99_99", 99.99), ("max", 100.0)];
@@ -223,7 +227,7 @@ pub fn document(pooled: &Measured, repeats: &[Measured], config: Value) -> Value
     json!({
         "format": 2,
         "tool": concat!("thalweg-loadgen ", env!("CARGO_PKG_VERSION")),
-        "commit": env!("THALWEG_COMMIT"),
+        "commit": COMMIT.get().unwrap_or(&"unknown"),
         "command": std::env::args().collect::<Vec<_>>(),
         "started_unix_seconds": unix(pooled.started),
         "finished_unix_seconds": unix(pooled.finished),

@@ -11,5 +11,5 @@ use thalweg_control_planes::CONTROL_PLANES;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    thalweg_server::broker::main(std::env::args().skip(1), CONTROL_PLANES)
+    thalweg_server::broker::main(std::env::args().skip(1), CONTROL_PLANES, thalweg_commit::commit!())
 }

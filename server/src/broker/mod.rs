@@ -54,12 +54,16 @@ use thalweg_config::{ConfigError, PropertiesError, VariableError};
 
 use crate::backup::BackupRequests;
 
-/// Runs the broker with these arguments (without the program name), and returns its exit code.
-pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selector]) -> ExitCode {
+/// Runs the broker with these arguments (without the program name), and returns its exit code. `commit` is for `--version`.
+pub fn main(
+    arguments: impl IntoIterator<Item = String>,
+    control_planes: &[Selector],
+    commit: &str,
+) -> ExitCode {
     let sources = match Command::parse(arguments) {
         Ok(Command::Serve(sources)) => sources,
         Ok(Command::Version) => {
-            println!("{}", env!("CARGO_PKG_VERSION"));
+            println!("{} (Commit:{commit})", env!("CARGO_PKG_VERSION"));
             return ExitCode::SUCCESS;
         }
         Ok(Command::Help) => {

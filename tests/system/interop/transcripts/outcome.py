@@ -42,6 +42,7 @@ def normalised(text, places):
     text = re.sub(r"\b1[6-9]\d{11}\b", "<ms>", text)
     text = re.sub(r"\b20\d\d-\d\d-\d\d[ T]\d\d:\d\d:\d\d([.,:]\d{3})?", "<time>", text)
     text = re.sub(r"\b20\d\d-\d\d-\d\dT\d\d:\d\d\b", "<minute>", text)
+    text = re.sub(r"(?<=\(Commit:)(?:[0-9a-f]{16}(?:-dirty)?|unknown)(?=\) \(Thalweg;)", "<commit>", text)
     text = re.sub(r"(Cluster ID: )[\w-]{22}$", r"\1<cluster-id>", text, flags=re.MULTILINE)
     text = re.sub(r"\b(salt|stored_key|server_key)=[\w+/]+=*", r"\1=<base64>", text)
     return text
