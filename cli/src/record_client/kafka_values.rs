@@ -70,7 +70,7 @@ fn rows() -> Vec<Row> {
         rows.extend(clients.split(',').map(row));
     }
     if let Err(error) = thalweg_security::client::authorities(None) {
-        tell!("skipped the_client_keys_of_tls: {error}");
+        tell!("\nskipped the_client_keys_of_tls: {error}");
         rows.retain(|row| !row.key.starts_with("ssl.") && row.key != "security.protocol");
     }
     rows

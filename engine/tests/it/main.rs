@@ -67,3 +67,9 @@ mod zero_copy;
 /// The same allocator as the server's. Simulated disks allocate and free many pages.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Prints the line that `scripts/check` counts as a skipped test. The test harness would capture `eprintln!`.
+fn report_skipped(reason: &str) {
+    let line = format!("\nskipped {}: {reason}\n", std::thread::current().name().unwrap_or_default());
+    std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+}

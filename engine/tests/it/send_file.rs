@@ -352,9 +352,7 @@ fn a_segment_that_changes_while_it_is_sent_yields_the_bytes_that_were_fetched() 
 #[test]
 fn the_tests_detect_each_bug_when_its_fix_is_disabled() {
     if !Canary::ARE_BUILT_IN {
-        return println!(
-            "skipped the_tests_detect_each_bug_when_its_fix_is_disabled: canaries need debug assertions"
-        );
+        return crate::report_skipped("canaries need debug assertions");
     }
     assert!(finds(
         Canary::EvictedPagesTrusted,

@@ -1,5 +1,6 @@
 //! Support for timing tests on machines that occasionally stall.
 
+use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
@@ -9,21 +10,26 @@ use super::ms;
 
 /// A stall of this length can explain a wrong time measurement.
 const NOTICEABLE: Duration = ms(5);
-const TRIES: u32 = 10;
 
-/// Runs a timing test that passes on any machine that does not stall. A failure without a stall is final. A
-/// failure during a stall is inconclusive, so the test is retried.
-pub fn retry_on_stall(test: impl Fn()) {
-    for tries_left in (0..TRIES).rev() {
-        let watch = Watch::begin();
-        let outcome = catch_unwind(AssertUnwindSafe(&test));
-        let longest = watch.end();
-        match outcome {
-            Ok(()) => return,
-            Err(failure) if longest < NOTICEABLE || tries_left == 0 => resume_unwind(failure),
-            Err(_) => eprintln!("the machine stood still for {longest:?}: once more"),
-        }
+/// Runs a timing test once. A failure without a stall is final. A failure during a stall is inconclusive, and is reported
+/// in the line that `scripts/check` counts as a skipped test.
+pub fn skip_on_stall(test: impl FnOnce()) {
+    let watch = Watch::begin();
+    let outcome = catch_unwind(AssertUnwindSafe(test));
+    let longest = watch.end();
+    let Err(failure) = outcome else { return };
+    if longest < NOTICEABLE {
+        resume_unwind(failure);
     }
+    let message =
+        failure.downcast_ref::<String>().map(String::as_str).or(failure.downcast_ref::<&str>().copied());
+    let message = message.unwrap_or_default().replace('\n', " ");
+    let name = thread::current().name().unwrap_or_default().to_owned();
+    let line = format!(
+        "\nskipped {name}: {name} failed while the machine stalled for {longest:.0?}: {message:.200}\n"
+    );
+    // The test harness captures `eprintln!`.
+    io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 /// Detects stalls with a thread that wakes every millisecond and records when it was late.

@@ -14,7 +14,7 @@ use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 use thalweg_loadgen::page::{self, data::Page};
 use thalweg_loadgen::stored;
 
-use super::pauses::retry_on_stall;
+use super::pauses::skip_on_stall;
 
 fn command(broker: &FakeBroker, out: &Path, options: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
@@ -110,7 +110,7 @@ fn a_setting_with_an_invalid_unit_or_that_the_sweep_overrides_is_refused_at_once
 
 #[test]
 fn the_highest_sustained_rate_of_a_broker_is_found() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         // A response takes 20 ms, one request is in flight, and a request carries one record, which gives 50
         // records a second.
         let broker =

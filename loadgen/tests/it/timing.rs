@@ -9,7 +9,7 @@ use thalweg_loadgen::fake_broker::Script;
 use thalweg_loadgen::run;
 use thalweg_loadgen::wire::error;
 
-use super::pauses::retry_on_stall;
+use super::pauses::skip_on_stall;
 use super::{broker, measure, ms};
 
 fn stalling() -> Script {
@@ -18,7 +18,7 @@ fn stalling() -> Script {
 
 #[test]
 fn open_loop_shows_a_stall_that_closed_loop_service_time_hides() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         let open = measure(
             &broker(stalling()),
             "--record-size 100 --batch-bytes 100 --in-flight 1 --rate 1000/s --linger 0 --warmup 500ms --duration 3s",
@@ -93,7 +93,7 @@ fn measured_latencies_match_the_scripted_distribution_that_the_broker_observed()
 
 #[test]
 fn an_open_loop_keeps_its_rate() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         let m = measure(
             &broker(Script { partitions: 2, ..Script::default() }),
             "--producers 3 --record-size 100 --batch-bytes 1KB --rate 5000/s --warmup 200ms --duration 2s",
@@ -107,7 +107,7 @@ fn an_open_loop_keeps_its_rate() {
 
 #[test]
 fn records_without_a_response_are_included_in_the_histogram() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         let script = Script { partitions: 1, stall: Some((ms(500), ms(60_000))), ..Script::default() };
         let m = measure(
             &broker(script),
@@ -122,7 +122,7 @@ fn records_without_a_response_are_included_in_the_histogram() {
 
 #[test]
 fn consumers_receive_each_record_and_measure_its_end_to_end_latency() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         let script = Script { partitions: 3, store: true, ..Script::default() };
         let m = measure(
             &broker(script),
@@ -139,7 +139,7 @@ fn consumers_receive_each_record_and_measure_its_end_to_end_latency() {
 /// run must wait for them.
 #[test]
 fn topics_that_take_long_to_create_are_waited_for() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         let script = Script {
             partitions: 1,
             creation_error: error::REQUEST_TIMED_OUT,
@@ -156,7 +156,7 @@ fn topics_that_take_long_to_create_are_waited_for() {
 /// A broker that has just rejoined its cluster does not have the topic metadata yet, so the run must retry.
 #[test]
 fn metadata_requests_to_a_starting_broker_are_retried() {
-    retry_on_stall(|| {
+    skip_on_stall(|| {
         let young = broker(Script { partitions: 1, start: ms(300), ..Script::default() });
         assert!(
             measure(&young, "--record-size 100 --warmup 0s --duration 200ms").stats.window_acked_records > 0

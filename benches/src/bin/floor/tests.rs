@@ -63,7 +63,7 @@ fn serve(techniques: &[&str], client: fn(SocketAddr)) -> Option<Vec<Finished>> {
     std::fs::remove_dir_all(dir).unwrap();
     let floor = match floor {
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::PermissionDenied) => {
-            writeln!(io::stderr(), "\nskipped floor {techniques:?}: {error}").unwrap();
+            writeln!(io::stderr(), "\nskipped floor: {techniques:?}: {error}").unwrap();
             return None;
         }
         floor => Box::leak(Box::new(floor.unwrap())),

@@ -55,9 +55,7 @@ const CANARIES: &[(Canary, Action)] = &[
 #[test]
 fn the_search_detects_each_bug_when_its_fix_is_disabled() {
     if !Canary::ARE_BUILT_IN {
-        return println!(
-            "skipped the_search_detects_each_bug_when_its_fix_is_disabled: canaries need debug assertions"
-        );
+        return crate::report_skipped("canaries need debug assertions");
     }
     for (canary, action) in CANARIES.iter().copied() {
         // A canary is active only on the thread that activates it.
