@@ -65,6 +65,28 @@ pub const ZERO_COPY_BACKOFF_SENDS: u32 = 16;
 /// other readers wait for.
 pub const ZERO_COPY_RESPONSE_BYTES_MAX: usize = LARGE_BATCH_BYTES;
 
+/// The shards of an embedded engine.
+pub(crate) const EMBEDDED_SHARDS_MAX: u16 = 256;
+
+/// The partitions of a name in an embedded engine. A broker adopts a directory only if its partition number is below the
+/// limit for one CreateTopics request, or close to the number of its topic's directories.
+pub(crate) const EMBEDDED_PARTITIONS_MAX: u32 = 10_000;
+
+/// The logs that a shard of an embedded engine creates at a time.
+pub(crate) const EMBEDDED_CREATIONS_MAX: usize = 16;
+
+/// The memory that an append in flight takes besides its batch: its task, its queue entries and its result.
+pub(crate) const EMBEDDED_APPEND_OVERHEAD_BYTES: usize = 1 << 10;
+
+/// How often a wait for new records checks whether the log directory has failed.
+pub(crate) const EMBEDDED_FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An embedded engine divides a retention limit into at least this many segments.
+pub(crate) const RETAINED_SEGMENTS: u64 = 4;
+
+/// How long dropping a thread pool waits for its threads. A hung file system may block one forever.
+pub(crate) const POOL_JOIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 const _: () = assert!(ZERO_COPY_BYTES_MIN <= ZERO_COPY_BYTES_MAX);
 const _: () = assert!(ZERO_COPY_PINNED_BYTES_MAX.is_multiple_of(ZERO_COPY_BYTES_MAX));
 

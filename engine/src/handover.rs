@@ -31,6 +31,12 @@ pub const GUARD_NAMES: [&str; 2] = [GUARD_NAME, PLAIN_GUARD_NAME];
 /// A file that says that Thalweg's last run in this directory was as a broker of a KRaft cluster.
 pub const KRAFT_MARK_NAME: &str = "thalweg.kraft";
 
+/// An empty file that marks a backup as that of a cluster member.
+pub const MEMBER_BACKUP_MARK_NAME: &str = "thalweg.backup.member";
+
+/// A directory that exists while a backup or a restore writes to a log directory. It has no `-`, so Kafka refuses to start too.
+pub const INCOMPLETE_NAME: &str = "thalweg.incomplete";
+
 /// The directory of the metadata log, Kafka's or a standalone broker's.
 pub(crate) const METADATA_LOG_NAME: &str = "__cluster_metadata-0";
 

@@ -1,7 +1,131 @@
-//! Thread-per-core io_uring storage engine: ring, shard, journal, partition log, cache.
+//! Durable, append-only logs in a directory: the storage engine of the Thalweg broker, as a library.
 //!
-//! It knows RecordBatch and nothing of Kafka's APIs. Data flows one way: server ->
-//! shard -> journal -> segment.
+//! Many logs share one write-ahead log, so that a single sync acknowledges the appends to all of them. The engine runs on
+//! threads of its own, with io_uring or epoll, on Linux. Your program can use any async executor, or none.
+//!
+//! ```
+//! # let dir = tempfile::tempdir()?;
+//! # std::env::set_current_dir(&dir)?;
+//! use thalweg_engine::{Engine, Options, Record};
+//!
+//! let engine = Engine::open("data", Options::default())?;
+//! let log = engine.log("events", 0)?;
+//! let offset = log.append([Record::new("hello")]).wait()?; // or .await
+//! for record in log.read(offset, 1 << 20).wait()? {
+//!     println!("{}: {:?}", record.offset, record.value);
+//! }
+//! engine.close()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! - [`Engine::open`] creates and locks the directory, and recovers it after a crash.
+//! - [`Engine::log`] returns a [`LogHandle`] for a name and a partition number, and creates the log if it is new.
+//! - [`append`](LogHandle::append) stores [`Record`]s, and returns the *offset* of the first. Offsets count up from 0.
+//! - [`read`](LogHandle::read) returns about as many bytes of [`StoredRecord`]s as you ask for, and none at the end of the log.
+//!
+//! Operations on a log return a [`Pending`] result: `.await` it, or block with `.wait()`. They start when they are called, and
+//! dropping the result does not undo them. [`Engine`] and [`LogHandle`] are `Clone + Send + Sync`, and dropping the last of them
+//! closes the engine. `open`, `log` and `close` block.
+//!
+//! # What an acknowledgement promises
+//!
+//! When an append returns its offset, its records are on stable storage. They survive a crash of the process and a power loss,
+//! at the same offsets. The records of one append survive together or not at all, and readers see only what is durable.
+//! An append that was in flight during a crash, or failed with an I/O error, may or may not be there afterwards.
+//!
+//! Nothing is deleted until you call [`delete_before`](LogHandle::delete_before) or
+//! [`set_retention`](LogHandle::set_retention). Failures come back as an [`Error`]: after a failed sync the engine rejects
+//! writes, and after a panic of its own it stops, but it does not end your process. Messages go to [`tracing`].
+//!
+//! # Tutorial: a durable queue
+//!
+//! Producers append jobs. The consumer reads from the start of the log, does the work, and deletes what it has done. So the
+//! start offset is its position: after a crash it repeats at most the jobs of its last read, and loses none.
+//!
+//! ```
+//! use thalweg_engine::{Engine, Error, LogHandle, Options, Record};
+//!
+//! /// Waits for jobs, and runs those of one read.
+//! fn work(queue: &LogHandle, mut run: impl FnMut(&[u8])) -> Result<(), Error> {
+//!     let position = queue.offsets().wait()?.start;
+//!     queue.wait_for(position).wait()?;
+//!     let jobs = queue.read(position, 1 << 20).wait()?;
+//!     for job in &jobs {
+//!         run(job.value.as_deref().unwrap_or_default());
+//!     }
+//!     queue.delete_before(jobs.next_offset()).wait()
+//! }
+//!
+//! # let dir = tempfile::tempdir()?;
+//! let engine = Engine::open(&dir, Options::default())?;
+//! let queue = engine.log("jobs", 0)?;
+//!
+//! let producer = queue.clone();
+//! let producer = std::thread::spawn(move || producer.append([Record::new("resize"), Record::new("upload")]).wait());
+//! let mut done = Vec::new();
+//! work(&queue, |job| done.push(job.to_vec()))?;
+//! assert_eq!(done, [b"resize", b"upload"]);
+//! producer.join().expect("the producer does not panic")?;
+//!
+//! // After a restart, only the job that is not done is left.
+//! queue.append([Record::new("notify")]).wait()?;
+//! engine.close()?;
+//! let queue = Engine::open(&dir, Options::default())?.log("jobs", 0)?;
+//! work(&queue, |job| assert_eq!(job, b"notify"))?;
+//! assert_eq!(queue.offsets().wait()?, 3..3);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! [`Pending::wait_timeout`] bounds a wait, and closing the engine ends it with [`Error::Closed`]. `examples/queue.rs` is this
+//! queue as a program. Several independent readers instead append their positions to logs of their own.
+//!
+//! # Throughput and retention
+//!
+//! An append that is awaited before the next one takes a disk sync. Start many before you await any, or append from many threads
+//! or tasks, and they share their syncs. One thread's appends keep their order. Beyond
+//! [32 MiB in flight](Options::buffer_bytes), `append` blocks until the disk has caught up.
+//!
+//! ```
+//! use std::time::Duration;
+//! use thalweg_engine::{Error, LogHandle, Record, Retention};
+//!
+//! async fn store(log: &LogHandle, readings: &[f64]) -> Result<(), Error> {
+//!     // Retention is not stored, so set it after each `open`.
+//!     log.set_retention(Retention::default().max_bytes(1 << 30).max_age(Duration::from_secs(86_400))).await?;
+//!     let record = |reading: &f64| Record::new(reading.to_be_bytes()).key("sensor-7").header("unit", "celsius");
+//!     let appends: Vec<_> = readings.iter().map(|reading| log.append([record(reading)])).collect();
+//!     for append in appends {
+//!         append.await?;
+//!     }
+//!     Ok(())
+//! }
+//! # let dir = tempfile::tempdir()?;
+//! # let log = thalweg_engine::Engine::open(&dir, Default::default())?.log("readings", 0)?;
+//! # let mut stored = std::pin::pin!(store(&log, &[21.5, 21.7]));
+//! # while stored.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()))?.is_pending() {
+//! #     std::thread::sleep(Duration::from_millis(1));
+//! # }
+//! # assert_eq!(log.offsets().wait()?, 0..2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! With many busy logs, raise the open file limit (`ulimit -n`). The engine leaves it as it is, and reopens files to use only half.
+//!
+//! # The directory and the broker
+//!
+//! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves
+//! each name as a topic without retention. It adds empty logs for missing partition numbers. The directory's lock admits one
+//! engine or broker at a time.
+//!
+//! The engine also opens the directory of a stopped standalone broker, which must be its only one. It ignores the topics'
+//! settings, and neither deletes nor compacts; the broker applies them again when it runs, also to records from the engine.
+//! The directory of a cluster member or of Apache Kafka is refused and left as it is.
+//!
+//! # The modules
+//!
+//! The items above are all that a program needs. The modules are the broker's building blocks: they run on the engine's own
+//! single-threaded [`reactor`], and leave locking, startup and maintenance to their caller. `ARCHITECTURE.md` in the repository
+//! describes them.
 
 mod batch;
 pub mod bounds;
@@ -9,7 +133,10 @@ pub mod canary;
 pub mod checkpoint;
 pub mod clean;
 mod deprecated;
+pub mod dir_lock;
 pub mod disk;
+#[warn(missing_docs)]
+mod embedded;
 pub mod error;
 pub mod format;
 pub mod handover;
@@ -28,3 +155,7 @@ pub mod small_file;
 pub mod storage;
 pub mod verify;
 pub mod volume;
+
+pub use embedded::{
+    Engine, Error, Header, LogHandle, Options, Pending, Record, Records, Retention, StoredRecord,
+};

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::format::{epoch_checkpoint, topic_id};
+pub use thalweg_engine::handover::{INCOMPLETE_NAME, MEMBER_BACKUP_MARK_NAME as MEMBER_MARK_NAME};
 use thalweg_engine::log::{Log, LogCut};
 
 /// The Unix socket in a log directory at which a backup waits for the broker.
@@ -23,12 +24,6 @@ pub const SOCKET_NAME: &str = "thalweg.backup.socket";
 
 /// The file that lists the content of a backup.
 pub const MANIFEST_NAME: &str = "thalweg.backup";
-
-/// An empty file that marks a backup as that of a cluster member.
-pub const MEMBER_MARK_NAME: &str = "thalweg.backup.member";
-
-/// A directory that exists while a backup or a restore writes to a log directory. It has no `-`, so Kafka refuses to start too.
-pub const INCOMPLETE_NAME: &str = "thalweg.incomplete";
 
 /// A consistent cut: the state of all partitions of a broker at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

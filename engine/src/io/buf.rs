@@ -25,6 +25,11 @@ pub(super) fn enable_prefault() {
     POOL.with(|pool| pool.enable_prefault());
 }
 
+/// Reverts [`enable_prefault`], which a driver calls when it is created.
+pub(crate) fn disable_prefault() {
+    POOL.with(|pool| pool.disable_prefault());
+}
+
 /// Returns some of this thread's unused pooled memory to the kernel. With `is_shard_idle`, recently used memory is
 /// returned too. See [`Pool::trim`].
 pub fn trim_recycled(is_shard_idle: bool) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::kernel::KernelDriver;
 use super::kernel::backend::Backend;
-use super::probe::{self, RingSupport};
+use super::probe::{self, OpenFileLimit, RingSupport};
 use super::{Capabilities, Driver, EpollDriver, StartError, UringDriver};
 
 /// The I/O driver that the operator has configured.
@@ -98,7 +98,16 @@ impl SelectedDriver {
 
     /// Probes the machine, for an engine whose data lies in `dirs`, and raises the limit on open files.
     pub fn probe(&self, dirs: &[impl AsRef<Path>]) -> Capabilities {
-        probe::machine(if let Selected::Uring(support) = self.0 { Some(support) } else { None }, dirs)
+        probe::machine(self.ring(), dirs, OpenFileLimit::Raise)
+    }
+
+    /// Like [`probe`](Self::probe), but leaves the limit on open files as it is.
+    pub fn probe_within_limits(&self, dirs: &[impl AsRef<Path>]) -> Capabilities {
+        probe::machine(self.ring(), dirs, OpenFileLimit::Keep)
+    }
+
+    fn ring(&self) -> Option<RingSupport> {
+        if let Selected::Uring(support) = self.0 { Some(support) } else { None }
     }
 
     /// A driver for the calling thread, which alone may use it.

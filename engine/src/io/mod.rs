@@ -22,6 +22,7 @@ mod tls;
 mod uring;
 mod zero_copy;
 
+pub(crate) use buf::disable_prefault;
 pub use buf::{AlignedBuf, PAGE_BYTES, SharedRegion, trim_recycled};
 pub use choice::{DriverChoice, DriverOptions, SelectedDriver};
 pub use driver::{

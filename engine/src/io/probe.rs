@@ -97,14 +97,25 @@ impl Probe {
     /// If io_uring cannot be used here. A directory that cannot be written to is not an error, but is listed
     /// in the result.
     pub fn run(dirs: &[impl AsRef<Path>]) -> Result<Capabilities, StartError> {
-        Ok(machine(Some(ring()?), dirs))
+        Ok(machine(Some(ring()?), dirs, OpenFileLimit::Raise))
     }
 }
 
+/// What the probe does with the process's soft limit on open files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OpenFileLimit {
+    Raise,
+    Keep,
+}
+
 /// Probes the limits and the directories. `ring` is None if the engine does not run on io_uring.
-pub(super) fn machine(ring: Option<RingSupport>, dirs: &[impl AsRef<Path>]) -> Capabilities {
+pub(super) fn machine(
+    ring: Option<RingSupport>,
+    dirs: &[impl AsRef<Path>],
+    limit: OpenFileLimit,
+) -> Capabilities {
     let mut notes = ring.map(RingSupport::notes).unwrap_or_default();
-    let open_files_max = raise_open_files(&mut notes);
+    let open_files_max = open_files_max(limit, &mut notes);
     let (mut failed_dirs, mut buffered_dirs) = (Vec::new(), Vec::new());
     for dir in dirs.iter().map(AsRef::as_ref) {
         match DirectWrites::of(dir) {
@@ -231,7 +242,7 @@ fn release() -> String {
 /// Below this open file limit, segments and connections soon run out of descriptors.
 const OPEN_FILES_COMFORTABLE: u64 = 10_000;
 
-fn raise_open_files(notes: &mut Vec<String>) -> u64 {
+fn open_files_max(limit: OpenFileLimit, notes: &mut Vec<String>) -> u64 {
     let (soft, hard) = match getrlimit(Resource::RLIMIT_NOFILE) {
         Ok(limits) => limits,
         Err(error) => {
@@ -239,6 +250,9 @@ fn raise_open_files(notes: &mut Vec<String>) -> u64 {
             return 1024;
         }
     };
+    if limit == OpenFileLimit::Keep {
+        return soft;
+    }
     let limit = match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
         Ok(()) => hard,
         Err(error) => {

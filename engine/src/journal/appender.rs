@@ -290,8 +290,19 @@ impl Journal {
     }
 
     async fn write_commits(self: Rc<Self>) {
+        let _clear = ClearQueue(&self);
         CommitWriter::new(Rc::clone(&self)).run().await;
         self.closing.set(false);
         self.idle.notify_all();
+    }
+}
+
+/// Drops the queued commits when the writer task is cancelled. They hold their logs, which hold this journal, so that none of
+/// them would be freed.
+struct ClearQueue<'a>(&'a Journal);
+
+impl Drop for ClearQueue<'_> {
+    fn drop(&mut self) {
+        drop(self.0.queue.take());
     }
 }

@@ -53,7 +53,7 @@ where
         let attached = Rc::clone(there);
         let serve = async move {
             let Some(work) = self.work.take() else { unreachable!("a call starts once") };
-            self.output = Some(work(Rc::clone(&attached.context)).await);
+            self.output = Some(work(attached.context()).await);
             attached.mailbox.send(self.caller, Message::Reply(self.call, self));
         };
         there.io.spawn("mesh call", serve).detach();
@@ -100,7 +100,7 @@ impl<C: 'static> MeshEnd<C> {
         mailbox.open(io.gate());
         let attached = Rc::new(Attached {
             io: io.clone(),
-            context,
+            context: RefCell::new(Some(context)),
             mailbox,
             targets,
             calls_per_pair,
@@ -136,7 +136,8 @@ struct Credits {
 
 struct Attached<C> {
     io: Io,
-    context: Rc<C>,
+    /// None once the shard has stopped, if the mesh has released it.
+    context: RefCell<Option<Rc<C>>>,
     mailbox: Mailbox<Message<C>>,
     targets: Vec<Target>,
     calls_per_pair: usize,
@@ -161,6 +162,11 @@ impl<C: 'static> Mesh<C> {
     /// Which shard this is.
     pub fn me(&self) -> ShardId {
         self.0.mailbox.me()
+    }
+
+    /// Drops the context after the reactor's shutdown. A context that holds its mesh would otherwise never be freed.
+    pub(crate) fn release_context(&self) {
+        drop(self.0.context.take());
     }
 
     /// How many shards the mesh has.
@@ -188,7 +194,7 @@ impl<C: 'static> Mesh<C> {
     {
         let caller = self.me();
         if target == caller {
-            return Ok(f(Rc::clone(&self.0.context)).await);
+            return Ok(f(self.0.context()).await);
         }
         let credit = self.0.credits(target).calls.acquire(1).await;
         let call = self.0.begin_call(target, credit)?;
@@ -202,6 +208,13 @@ impl<C: 'static> Mesh<C> {
 }
 
 impl<C> Attached<C> {
+    fn context(&self) -> Rc<C> {
+        let Some(context) = self.context.borrow().clone() else {
+            unreachable!("a stopped shard runs no call")
+        };
+        context
+    }
+
     fn target(&self, shard: ShardId) -> &Target {
         &self.targets[usize::from(shard.0)]
     }
@@ -412,7 +425,7 @@ mod tests {
         assert_eq!(a.0.credits(ShardId(1)).calls.available(), 0);
         drop(abandoned);
         step([&io_a, &io_b]);
-        assert_eq!(b.0.context.served.get(), 1, "what was asked for is done");
+        assert_eq!(b.0.context().served.get(), 1, "what was asked for is done");
         assert_eq!(a.0.credits(ShardId(1)).calls.available(), 1);
         assert!(a.0.calls.borrow().is_empty());
         [&io_a, &io_b].iter().for_each(|io| io.shutdown());

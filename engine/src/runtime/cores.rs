@@ -14,6 +14,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use super::Hosting;
 use crate::reactor::allowed_cpus;
 
 /// The CPUs of a broker's shards. They stay claimed until this is dropped.
@@ -30,7 +31,7 @@ struct Claim {
 }
 
 impl Cores {
-    pub fn claim(shards: usize) -> Cores {
+    pub fn claim(shards: usize, hosting: Hosting) -> Cores {
         let allowed = allowed_cpus().unwrap_or_default();
         let usable = std::thread::available_parallelism().map_or(1, usize::from);
         // With more shards than CPUs, two shards that are pinned to one CPU would only block each other.
@@ -41,6 +42,9 @@ impl Cores {
                 "Shard threads are not pinned: a CPU quota applies, or there are too few CPUs"
             );
             return Cores { claimed: None, may_busy_poll: false };
+        }
+        if hosting == Hosting::Embedded {
+            return Cores { claimed: None, may_busy_poll: true };
         }
         let claimed = enough(shards, allowed.into_iter().filter_map(claim));
         if claimed.is_none() {

@@ -1,13 +1,16 @@
-//! Starts and stops the shards: it probes the machine, runs recovery, starts one pinned thread per shard, and
+//! Starts and stops the shards: it probes the machine, runs recovery, starts one thread per shard, and
 //! finally writes the clean shutdown markers.
 
 mod cores;
+mod hosting;
 mod marks;
 mod start_gate;
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
@@ -15,7 +18,9 @@ use crate::clean::CleanerOptions;
 use crate::error::{IoFailure, StartError};
 use crate::handover::Handover;
 use crate::id::{PartitionId, ShardId};
-use crate::io::{Capabilities, Driver, DriverChoice, DriverOptions, SelectedDriver, available_bytes};
+use crate::io::{
+    Capabilities, Driver, DriverChoice, DriverOptions, SelectedDriver, available_bytes, disable_prefault,
+};
 use crate::log::{LogOptions, LogSeed};
 use crate::reactor::{Io, Mesh, MeshEnd, spawn_shard};
 use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_with};
@@ -23,6 +28,8 @@ use crate::storage::{Storage, StorageSeed};
 use crate::volume::SharedSyncs;
 
 use cores::Cores;
+use hosting::Halt;
+pub use hosting::{Hosting, panic_message, spawn_embedded};
 pub use marks::{CleanPartition, CleanStop, write_clean_stop};
 use start_gate::StartGate;
 
@@ -109,14 +116,33 @@ pub fn run_with<C: 'static>(
     attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
     main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
 ) -> Result<(), StartError> {
-    let capabilities = driver.probe(&options.dirs);
+    run_as(Hosting::Dedicated, driver, options, handover, make, attach, main)
+}
+
+/// Like [`run_with`], in a process that may belong to another program.
+///
+/// # Errors
+/// As [`run`]. With [`Hosting::Embedded`], also if a shard panics.
+pub fn run_as<C: 'static>(
+    hosting: Hosting,
+    driver: &SelectedDriver,
+    options: EngineOptions,
+    handover: Handover,
+    make: impl Fn(ShardContext) -> C + Send + Sync + 'static,
+    attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
+    main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
+) -> Result<(), StartError> {
+    let capabilities = match hosting {
+        Hosting::Dedicated => driver.probe(&options.dirs),
+        Hosting::Embedded => driver.probe_within_limits(&options.dirs),
+    };
     capabilities.notes.iter().for_each(|note| tracing::warn!(event = "capability_missing", "{note}"));
-    let shared = Arc::new((make, attach, main));
-    let cores = Cores::claim(usize::from(options.shards));
+    let shared = Arc::new(ShardCode { make, attach, main, hosting, halt: Halt::for_shards(options.shards) });
+    let cores = Cores::claim(usize::from(options.shards), hosting);
     let linger = if cores.may_busy_poll { options.idle_poll } else { Duration::ZERO };
     // The threads start before recovery, so a start that fails to create them changes no file. They exit if
     // they get no seed.
-    let (mut threads, mut senders) = (Vec::new(), Vec::new());
+    let mut threads = ShardThreads::default();
     let gates = StartGate::for_shards(usize::from(options.shards));
     for ((shard, end), gate) in (0..options.shards).zip(MeshEnd::for_shards(options.shards)).zip(gates) {
         let (shared, driver, capabilities) = (Arc::clone(&shared), driver.clone(), capabilities.clone());
@@ -124,42 +150,58 @@ pub fn run_with<C: 'static>(
         let driver_options = DriverOptions { isolate, allow_cpus, lingering: linger, allow_workers: None };
         let driver = move || driver.open(&capabilities, &driver_options);
         let (sender, receiver) = mpsc::channel();
-        senders.push(sender);
+        threads.senders.push(sender);
         let body = move || {
-            let _guard = AbortOnUnwind { shard };
+            let _guard = (hosting == Hosting::Dedicated).then(|| AbortOnUnwind { shard });
             let Ok(seed) = receiver.recv() else { return Ok(None) };
-            run_shard(seed, end, gate, &driver, &shared.0, &shared.1, &shared.2)
+            run_shard(seed, end, gate, &driver, &shared)
         };
         let thread = spawn_shard(format!("shard-{shard}"), cores.of(usize::from(shard)), body);
-        threads.push((
-            shard,
-            thread.map_err(|error| IoFailure::new("start the thread", format!("shard-{shard}"), error))?,
-        ));
+        let thread =
+            thread.map_err(|error| IoFailure::new("start the thread", format!("shard-{shard}"), error))?;
+        threads.handles.push(thread);
     }
     let recovered = recover_all(driver, &options, handover, &capabilities)?;
     report(&recovered.report, recovered.leader_epoch);
-    for (sender, seed) in senders.into_iter().zip(seeds(&options, &recovered)) {
+    for (sender, seed) in threads.senders.iter().zip(seeds(&options, &recovered)) {
         // The send cannot fail, because a thread exits only after it has received its seed.
         let _ = sender.send(seed);
     }
-    let mut stopped = Vec::new();
-    for (shard, thread) in threads {
-        match thread.join() {
-            Ok(outcome) => stopped.push(outcome),
-            Err(_) => {
-                return Err(StartError::Shard {
-                    shard,
-                    what: "the thread panicked (see the message above)".into(),
-                });
-            }
-        }
-    }
-    let stopped = stopped.into_iter().collect::<Result<Vec<_>, StartError>>()?;
-    let clean: Option<Vec<_>> = stopped.into_iter().collect();
+    let clean: Option<Vec<_>> = threads.join()?.into_iter().collect();
     if let Some(shards) = clean {
         with_reactor(driver, &capabilities, 1, |io| async move { write_clean_stop(&io, &shards).await })??;
     }
     Ok(())
+}
+
+/// The threads of the shards. Dropping it ends those that have no seed, and waits for them.
+#[derive(Default)]
+struct ShardThreads {
+    senders: Vec<mpsc::Sender<StorageSeed>>,
+    handles: Vec<JoinHandle<Result<Option<CleanStop>, StartError>>>,
+}
+
+impl ShardThreads {
+    /// Waits for all threads, also if one has failed.
+    fn join(&mut self) -> Result<Vec<Option<CleanStop>>, StartError> {
+        self.senders.clear();
+        let outcomes: Vec<_> = self.handles.drain(..).map(JoinHandle::join).collect();
+        let outcomes = (0..).zip(outcomes);
+        outcomes
+            .map(|(shard, outcome)| outcome.unwrap_or_else(|panic| Err(panicked(shard, &*panic))))
+            .collect()
+    }
+}
+
+impl Drop for ShardThreads {
+    fn drop(&mut self) {
+        // Threads are left only if the start has failed, and that error is reported.
+        drop(self.join());
+    }
+}
+
+fn panicked(shard: u16, panic: &(dyn std::any::Any + Send)) -> StartError {
+    StartError::Shard { shard, what: format!("the thread panicked: {}", panic_message(panic)) }
 }
 
 fn recover_all(
@@ -278,28 +320,52 @@ impl Drop for AbortOnUnwind {
     }
 }
 
+/// What each shard's thread runs: see [`run`].
+struct ShardCode<Make, Attach, Main> {
+    make: Make,
+    attach: Attach,
+    main: Main,
+    hosting: Hosting,
+    halt: Halt,
+}
+
 /// Runs one shard from start to shutdown. Returns its partitions if it stopped cleanly.
 fn run_shard<C: 'static>(
     seed: StorageSeed,
     end: MeshEnd<C>,
     gate: StartGate,
     driver: &impl Fn() -> std::io::Result<Rc<dyn Driver>>,
-    make: &impl Fn(ShardContext) -> C,
-    attach: &impl Fn(&C, Mesh<C>),
-    main: &impl AsyncFn(Rc<C>),
+    code: &ShardCode<impl Fn(ShardContext) -> C, impl Fn(&C, Mesh<C>), impl AsyncFn(Rc<C>)>,
 ) -> Result<Option<CleanStop>, StartError> {
     let failed = |error| StartError::Io(IoFailure::new("run", "the I/O driver", error));
     let io = Io::new(driver().map_err(failed)?);
-    let (id, shards) = (seed.shard, seed.shards);
-    let storage = io.block_on(Storage::open(&io, seed)).map_err(failed)??;
-    if !gate.pass() {
-        io.shutdown();
-        return Ok(None);
+    let (id, shards, is_embedded) = (seed.shard, seed.shards, code.hosting == Hosting::Embedded);
+    if is_embedded {
+        // The prefault thread has the lowest priority, so a shutdown could not wait for it.
+        disable_prefault();
     }
-    let context = Rc::new(make(ShardContext { id, shards, io: io.clone(), storage: Rc::clone(&storage) }));
-    attach(&context, end.attach(&io, Rc::clone(&context)));
-    let outcome = io.block_on(main(context)).map_err(failed);
-    let partitions = storage.clean_shutdown_state();
+    let mut mesh = None;
+    let served = catch_unwind(AssertUnwindSafe(|| {
+        let storage = io.block_on(Storage::open(&io, seed)).map_err(failed)??;
+        if !gate.pass() {
+            return Ok(None);
+        }
+        let context =
+            Rc::new((code.make)(ShardContext { id, shards, io: io.clone(), storage: Rc::clone(&storage) }));
+        (code.attach)(&context, mesh.insert(end.attach(&io, Rc::clone(&context))).clone());
+        io.block_on(code.halt.unless_set(id.0, (code.main)(context))).map_err(failed)?;
+        Ok(storage.clean_shutdown_state())
+    }));
+    let served =
+        served.unwrap_or_else(
+            |panic| if is_embedded { Err(panicked(id.0, &*panic)) } else { resume_unwind(panic) },
+        );
+    if is_embedded && served.is_err() {
+        code.halt.set();
+    }
     io.shutdown();
-    outcome.map(|()| partitions)
+    if let Some(mesh) = mesh.filter(|_| is_embedded) {
+        mesh.release_context();
+    }
+    served
 }

@@ -20,7 +20,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use uuid::Uuid;
@@ -138,8 +138,8 @@ pub struct Volume {
     failure: RefCell<Option<IoFailure>>,
     /// New partitions that were placed here and have no directory yet.
     pub(crate) reserved_logs: Cell<usize>,
-    /// Logs with full chunks to write.
-    backlog: RefCell<VecDeque<Rc<Log>>>,
+    /// Logs with full chunks to write. They are held weakly, because each log holds its volume.
+    backlog: RefCell<VecDeque<Weak<Log>>>,
     pub(crate) backlog_changed: Notify,
     /// Notified to request a checkpoint before the next periodic one.
     pub(crate) checkpoint_wanted: Notify,
@@ -483,7 +483,7 @@ impl Volume {
 
     /// Queues a log for the flush of its full chunks.
     pub fn enqueue(&self, log: Rc<Log>) {
-        self.backlog.borrow_mut().push_back(log);
+        self.backlog.borrow_mut().push_back(Rc::downgrade(&log));
         self.backlog_changed.notify_one();
     }
 
@@ -491,7 +491,9 @@ impl Volume {
     pub async fn next_backlog(&self) -> Rc<Log> {
         loop {
             let changed = self.backlog_changed.notified();
-            if let Some(log) = self.backlog.borrow_mut().pop_front() {
+            if let Some(log) =
+                std::iter::from_fn(|| self.backlog.borrow_mut().pop_front()).find_map(|log| log.upgrade())
+            {
                 return log;
             }
             changed.await;

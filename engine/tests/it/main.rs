@@ -20,6 +20,7 @@ mod damaged_segment;
 mod derived_files;
 mod direct;
 mod durability;
+mod embedded;
 mod failing_disks;
 mod failing_file_systems;
 mod faults;

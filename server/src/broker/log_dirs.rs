@@ -1,16 +1,15 @@
 //! Creates the missing directories of `log.dirs`, and locks all of them for this process.
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine::dir_lock::{DirLock, LockError};
 use thalweg_engine::format::meta_properties;
 use thalweg_engine::handover::KRAFT_MARK_NAME;
 use thalweg_lifecycle::identity;
 use thalweg_metadata::METADATA_LOG;
 
 use super::BrokerError;
-use super::dir_lock::{self, DirLock, LockError};
 
 /// Creates and locks the log directories. One that fails is left out, as long as another one works.
 ///
@@ -70,30 +69,9 @@ fn check_links(dir: &Path) -> Result<(), BrokerError> {
 
 fn take_dir(dir: &Path) -> Result<DirLock, BrokerError> {
     check_links(dir)?;
-    let created = dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists());
-    let created = created.map(Path::to_path_buf).collect();
-    create_dir(dir)?;
-    let lock = dir_lock::lock(dir)?.with_created_dirs(created);
+    let lock = DirLock::acquire(dir)?;
     identity::check_readable(dir)?;
     Ok(lock)
-}
-
-/// Creates a missing log directory durably, so that it survives a power loss.
-fn create_dir(dir: &Path) -> Result<(), BrokerError> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    tracing::info!("Log directory {} not found, creating it.", dir.display());
-    let parents = dir
-        .ancestors()
-        .skip(1)
-        .map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent });
-    let existing = parents.clone().position(Path::is_dir).unwrap_or(0);
-    let durably = || {
-        std::fs::create_dir_all(dir)?;
-        parents.take(existing + 1).try_for_each(|parent| File::open(parent)?.sync_all())
-    };
-    durably().map_err(|source| BrokerError::Directory { dir: dir.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -136,17 +114,5 @@ mod tests {
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0);
         take_dirs(&dirs).unwrap().1.iter_mut().for_each(DirLock::keep_file);
         assert!(dirs.iter().all(|dir| dir.is_dir()));
-    }
-
-    #[test]
-    fn a_missing_directory_is_created_with_its_parents() {
-        let root = tempfile::tempdir().unwrap();
-        let dir = root.path().join("a/b/c");
-        create_dir(&dir).unwrap();
-        create_dir(&dir).unwrap();
-        assert!(dir.is_dir());
-        std::fs::write(root.path().join("file"), "").unwrap();
-        let refused = create_dir(&root.path().join("file/sub")).unwrap_err().to_string();
-        assert!(refused.contains("file/sub"), "{refused}");
     }
 }

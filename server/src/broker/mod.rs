@@ -7,7 +7,6 @@ mod arguments;
 mod configuration;
 #[cfg(test)]
 mod controller_tests;
-mod dir_lock;
 #[cfg(test)]
 mod forwarding_tests;
 pub(crate) mod host;
@@ -41,12 +40,12 @@ use std::process::ExitCode;
 
 use arguments::{Command, Sources, USAGE};
 use configuration::Configuration;
-use dir_lock::LockError;
 use host::ReadyLines;
 pub use serve::{Broker, ServeError};
 pub use services::ShardServices;
 #[cfg(test)]
 pub(crate) use services::Shared;
+use thalweg_engine::dir_lock::{DirLock, LockError};
 use thalweg_lifecycle::Selector;
 use thalweg_lifecycle::identity::{self, IdentityError};
 
@@ -103,8 +102,6 @@ pub(crate) enum BrokerError {
     Lock(#[from] LockError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    #[error("cannot create log directory {}: {source}. Create it, or change log.dirs", dir.display())]
-    Directory { dir: PathBuf, source: std::io::Error },
     #[error("Duplicate log directory found: {} and {} are the same directory. Remove one from log.dirs", one.display(), other.display())]
     DuplicateDirectory { one: PathBuf, other: PathBuf },
     #[error("the symbolic link {} leads to {}, which cannot be opened: {source}. Mount or restore the target", link.display(), target.display())]
@@ -145,10 +142,10 @@ fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError
         let checked = serve::check(config, identity, stop, control_planes, ready_lines);
         // This error tells the operator to copy a file into the empty directory, so the directory must stay.
         if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
-            locks.iter_mut().for_each(dir_lock::DirLock::keep_dirs);
+            locks.iter_mut().for_each(DirLock::keep_dirs);
         }
         let Some(broker) = checked? else { return Ok(()) };
-        locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
+        locks.iter_mut().for_each(DirLock::keep_file);
         dirs.iter().for_each(|dir| permissions::restrict(dir));
         backups.watch(&dirs);
         Ok(serve::run(broker, backups)?)

@@ -36,6 +36,7 @@ use self::backend::Backend;
 use self::busy_poll::BusyPoll;
 use self::contention::SchedulingMode;
 use self::event_loop::EventLoop;
+use self::free_space::FreeSpace;
 use self::mapped::MappedFiles;
 use self::page_cache::PageCache;
 use super::{
@@ -52,6 +53,7 @@ pub struct KernelDriver<B: Backend> {
     entropy: RefCell<blocking::Entropy>,
     mapped: RefCell<MappedFiles>,
     page_cache: PageCache,
+    free_space: FreeSpace,
     open_files_max: usize,
 }
 
@@ -69,6 +71,7 @@ impl<B: Backend> KernelDriver<B> {
             entropy: RefCell::new(blocking::Entropy::new()),
             mapped: RefCell::default(),
             page_cache: PageCache::probe(),
+            free_space: FreeSpace::default(),
             open_files_max: usize::try_from(capabilities.open_files_max).unwrap_or(usize::MAX),
         })
     }
@@ -275,7 +278,7 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
-        free_space::query(path)
+        self.free_space.query(path)
     }
 
     fn open_files_max(&self) -> usize {

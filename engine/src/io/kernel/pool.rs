@@ -9,13 +9,14 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
-use std::thread::{self, Thread};
+use std::thread::{self, JoinHandle, Thread};
 use std::time::Instant;
 
 use super::scheduling;
-use crate::bounds::{POOL_IDLE, POOL_STACK_BYTES};
+use crate::bounds::{POOL_IDLE, POOL_JOIN_TIMEOUT, POOL_STACK_BYTES};
 use crate::io::Query;
 
 /// A blocking call, and how its result is handed over.
@@ -42,6 +43,10 @@ struct State {
     /// A thread was woken or started, and has not checked the queue yet.
     is_waking: bool,
     is_closed: bool,
+    /// The threads that may not have exited yet.
+    handles: Vec<JoinHandle<()>>,
+    /// Dropped when the last thread of a closed pool leaves it.
+    emptied: Option<Sender<()>>,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -81,11 +86,18 @@ impl Pool {
 }
 
 impl Drop for Pool {
-    /// Does not join the threads, because a hung file system may block one forever.
+    /// Joins the threads, unless one is blocked for long.
     fn drop(&mut self) {
+        let (emptied, wait) = mpsc::channel();
         let mut state = lock(&self.shared);
         state.is_closed = true;
+        state.emptied = Some(emptied).filter(|_| state.threads > 0);
         state.idle.iter().for_each(Thread::unpark);
+        drop(state);
+        if wait.recv_timeout(POOL_JOIN_TIMEOUT) == Err(RecvTimeoutError::Disconnected) {
+            let handles = std::mem::take(&mut lock(&self.shared).handles);
+            handles.into_iter().for_each(|handle| drop(handle.join()));
+        }
     }
 }
 
@@ -106,9 +118,10 @@ fn wake_one(shared: &Arc<Mutex<State>>, mut state: MutexGuard<'_, State>) {
     let builder = thread::Builder::new().name("disk-io".into()).stack_size(state.stack_bytes);
     drop(state);
     let own = Arc::clone(shared);
-    if builder.spawn(move || work(&own)).is_err() {
-        do_without_thread(shared);
-    }
+    let Ok(handle) = builder.spawn(move || work(&own)) else { return do_without_thread(shared) };
+    let mut state = lock(shared);
+    state.handles.retain(|handle| !handle.is_finished());
+    state.handles.push(handle);
 }
 
 fn do_without_thread(shared: &Arc<Mutex<State>>) {
@@ -159,6 +172,9 @@ fn wait_until_called(shared: &Mutex<State>, me: &Thread) -> bool {
         if state.is_closed || left.is_zero() {
             state.idle.remove(place);
             state.threads -= 1;
+            if state.threads == 0 {
+                state.emptied = None;
+            }
             return false;
         }
         drop(state);

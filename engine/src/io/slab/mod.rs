@@ -112,6 +112,10 @@ impl Pool {
         self.state().may_prefault = true;
     }
 
+    pub(super) fn disable_prefault(&self) {
+        self.state().may_prefault = false;
+    }
+
     fn prefault_thread(&self) -> Option<&PrefaultThread> {
         self.prefault_thread.get()?.as_ref()
     }

@@ -1,8 +1,8 @@
-//! Allows one broker per log directory, by locking its `.lock` file for the life of the process.
+//! Allows one broker or engine per log directory, by locking its `.lock` file.
 //!
 //! It is a record lock over the whole file (`fcntl(F_OFD_SETLK)`, Linux 3.15), because that conflicts with
-//! Java's `FileLock`, so Kafka and Thalweg exclude each other too. The kernel releases the lock when the
-//! process dies.
+//! Java's `FileLock`, so Kafka and Thalweg exclude each other too. It belongs to the open file, so it also
+//! excludes other threads of this process. The kernel releases it when the process dies.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -16,8 +16,8 @@ const FILE_NAME: &str = ".lock";
 
 /// The lock of a log directory, which is released on drop.
 #[derive(Debug)]
-pub(super) struct DirLock {
-    _file: File,
+pub struct DirLock {
+    file: File,
     /// The lock file, if this start created it. It is removed again if the start is refused.
     provisional: Option<PathBuf>,
     /// The directories that this start created, innermost first. They are removed again if the start is refused.
@@ -25,19 +25,28 @@ pub(super) struct DirLock {
 }
 
 impl DirLock {
-    pub(super) fn with_created_dirs(mut self, dirs: Vec<PathBuf>) -> DirLock {
-        self.created_dirs = dirs;
-        self
+    /// Locks a directory, and creates it durably if it is missing. Unless [`keep_file`](Self::keep_file) is called, dropping
+    /// the lock removes what this call has created.
+    ///
+    /// # Errors
+    /// [`LockError`].
+    pub fn acquire(dir: &Path) -> Result<DirLock, LockError> {
+        let created = dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists());
+        let created = created.map(Path::to_path_buf).collect();
+        create_dir(dir)?;
+        let mut lock = lock(dir)?;
+        lock.created_dirs = created;
+        Ok(lock)
     }
 
     /// Leaves the file in the directory when the lock is dropped.
-    pub(super) fn keep_file(&mut self) {
+    pub fn keep_file(&mut self) {
         self.provisional = None;
         self.keep_dirs();
     }
 
     /// Leaves the directory in place when the lock is dropped.
-    pub(super) fn keep_dirs(&mut self) {
+    pub fn keep_dirs(&mut self) {
         self.created_dirs.clear();
     }
 }
@@ -50,25 +59,45 @@ impl Drop for DirLock {
         }
         // Only an empty directory can be removed.
         let _removed = self.created_dirs.iter().try_for_each(std::fs::remove_dir);
+        // Closing the file is not enough while a child process that another thread is starting shares it.
+        let _unlocked =
+            fcntl(&self.file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type: UNLOCK, ..whole_file() }));
     }
 }
 
 /// Why a log directory could not be locked.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LockError {
+#[non_exhaustive]
+pub enum LockError {
     #[error(
         "log directory {} is in use by another broker (Thalweg or Kafka). Stop that broker, or change log.dirs", dir.display()
     )]
     Taken { dir: PathBuf },
+    #[error("cannot create log directory {}: {source}. Create it, or change log.dirs", dir.display())]
+    Directory { dir: PathBuf, source: std::io::Error },
     #[error("failed to acquire a lock on file {}: {source}", path.display())]
     Io { path: PathBuf, source: std::io::Error },
 }
 
-/// Locks a directory.
-///
-/// # Errors
-/// [`LockError`].
-pub(super) fn lock(dir: &Path) -> Result<DirLock, LockError> {
+/// Creates a missing log directory durably, so that it survives a power loss.
+fn create_dir(dir: &Path) -> Result<(), LockError> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    tracing::info!("Log directory {} not found, creating it.", dir.display());
+    let parents = dir
+        .ancestors()
+        .skip(1)
+        .map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent });
+    let existing = parents.clone().position(Path::is_dir).unwrap_or(0);
+    let durably = || {
+        std::fs::create_dir_all(dir)?;
+        parents.take(existing + 1).try_for_each(|parent| File::open(parent)?.sync_all())
+    };
+    durably().map_err(|source| LockError::Directory { dir: dir.to_owned(), source })
+}
+
+fn lock(dir: &Path) -> Result<DirLock, LockError> {
     let path = dir.join(FILE_NAME);
     let failed = |source| LockError::Io { path: path.clone(), source };
     loop {
@@ -86,7 +115,7 @@ pub(super) fn lock(dir: &Path) -> Result<DirLock, LockError> {
             Ok(_) if file.metadata().map_err(failed)?.nlink() == 0 => {}
             Ok(_) => {
                 return Ok(DirLock {
-                    _file: file,
+                    file,
                     provisional: is_new.then(|| path.clone()),
                     created_dirs: Vec::new(),
                 });
@@ -103,6 +132,7 @@ fn whole_file() -> libc::flock {
 }
 
 const WRITE: libc::c_short = libc::F_WRLCK as libc::c_short;
+const UNLOCK: libc::c_short = libc::F_UNLCK as libc::c_short;
 const START: libc::c_short = libc::SEEK_SET as libc::c_short;
 
 #[cfg(test)]
@@ -131,5 +161,17 @@ mod tests {
         lock(root.path()).unwrap().keep_file();
         drop(lock(root.path()).unwrap());
         assert!(is_there());
+    }
+
+    #[test]
+    fn a_missing_directory_is_created_with_its_parents() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("a/b/c");
+        create_dir(&dir).unwrap();
+        create_dir(&dir).unwrap();
+        assert!(dir.is_dir());
+        std::fs::write(root.path().join("file"), "").unwrap();
+        let refused = create_dir(&root.path().join("file/sub")).unwrap_err().to_string();
+        assert!(refused.contains("file/sub"), "{refused}");
     }
 }

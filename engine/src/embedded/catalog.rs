@@ -1,0 +1,90 @@
+//! The names of an engine's logs, and their topic ids. All threads share it.
+//!
+//! Invariant: the partitions of a name get one topic id, because a broker serves them only then.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+
+use uuid::Uuid;
+
+use super::Error;
+use crate::bounds::EMBEDDED_PARTITIONS_MAX;
+use crate::error::Corruption;
+use crate::format::names::check_topic_name;
+use crate::format::topic_id;
+use crate::id::{PartitionId, TopicPartition};
+
+/// The logs in which a broker keeps its own state. It could not load them with other records.
+const RESERVED_NAMES: [&str; 4] =
+    ["__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"];
+
+#[derive(Default)]
+pub(super) struct Catalog {
+    logs: BTreeMap<TopicPartition, PartitionId>,
+    /// The id of each name, also while its first log is being created.
+    topics: HashMap<String, Uuid>,
+    /// A held file whose topic has no log, so that its name is unknown.
+    orphan: Option<PathBuf>,
+}
+
+impl Catalog {
+    /// Adds a log that exists on disk.
+    pub fn insert(&mut self, name: &TopicPartition, id: PartitionId) {
+        self.topics.entry(name.topic.clone()).or_insert(id.topic);
+        self.logs.insert(name.clone(), id);
+    }
+
+    /// Notes the files in which recovery keeps the records of logs whose directories are missing.
+    pub fn set_held(&mut self, mut held: impl Iterator<Item = (PartitionId, PathBuf)>) {
+        let is_known = |topic| self.logs.values().any(|id| id.topic == topic);
+        self.orphan = held.find(|(id, _)| !is_known(id.topic)).map(|(_, path)| path);
+    }
+
+    pub fn names(&self) -> Vec<(String, u32)> {
+        let names = self.logs.keys().filter(|name| !RESERVED_NAMES.contains(&&*name.topic));
+        names.map(|name| (name.topic.clone(), name.partition.cast_unsigned())).collect()
+    }
+
+    /// The identity of an existing log, or the one with which to create it.
+    pub fn resolve(&mut self, topic: &str, partition: u32) -> Result<(TopicPartition, PartitionId), Error> {
+        let invalid = |why: &dyn std::fmt::Display| {
+            Error::InvalidArgument(format!("{topic:?} is not a valid name for a log: {why}"))
+        };
+        check_topic_name(topic).map_err(|why| invalid(&why))?;
+        if RESERVED_NAMES.contains(&topic) {
+            return Err(invalid(&"it is reserved for the broker"));
+        }
+        let name = TopicPartition { topic: topic.to_owned(), partition: partition.cast_signed() };
+        if let Some(id) = self.logs.get(&name) {
+            return Ok((name, *id));
+        }
+        if partition >= EMBEDDED_PARTITIONS_MAX {
+            return Err(Error::InvalidArgument(format!(
+                "the partition of a new log must be below {EMBEDDED_PARTITIONS_MAX}, but is {partition}"
+            )));
+        }
+        let id = PartitionId { topic: self.topic_id(topic)?, index: name.partition };
+        Ok((name, id))
+    }
+
+    fn topic_id(&mut self, topic: &str) -> Result<Uuid, Error> {
+        if let Some(id) = self.topics.get(topic) {
+            return Ok(*id);
+        }
+        if let Some(path) = &self.orphan {
+            // If the file belongs to this name, a new log would hide its records and reuse their offsets.
+            let what = format!(
+                "this file has acknowledged records of a log whose directory is missing, which may be {topic}. Close the \
+                 engine, and put the directory back. If it is lost, run `thalweg recover` on the engine's directory"
+            );
+            return Err(Error::Corrupt(Corruption::of_file(path.clone(), what)));
+        }
+        // An id that is derived from the name could be that of a deleted topic, whose logs a broker removes at startup.
+        loop {
+            if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {
+                self.topics.insert(topic.to_owned(), id);
+                return Ok(id);
+            }
+        }
+    }
+}

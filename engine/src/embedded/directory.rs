@@ -1,0 +1,64 @@
+//! Looks at the directory with blocking calls, and changes nothing.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::Error;
+use crate::error::IoFailure;
+use crate::format::names::{DirectoryStage, PartitionDirectory};
+use crate::format::{meta_properties, partition_metadata};
+use crate::handover::{
+    GUARD_NAME, INCOMPLETE_NAME, KRAFT_MARK_NAME, MEMBER_BACKUP_MARK_NAME, METADATA_LOG_NAME,
+};
+use crate::id::PartitionId;
+use crate::sidecar::HeldId;
+
+/// Accepts a directory that no broker has used, and that of a standalone Thalweg broker. Appends to a cluster member's
+/// logs would make them diverge from their replicas.
+pub(super) fn check_is_standalone(dir: &Path) -> Result<(), Error> {
+    let (names, metadata) = (list(dir)?, list(&dir.join(METADATA_LOG_NAME))?);
+    let has = |name: &str| names.iter().any(|entry| entry == name);
+    let is_move = |name: &String| {
+        PartitionDirectory::parse(name)
+            .is_some_and(|parsed| matches!(parsed.stage, DirectoryStage::Future(_)))
+    };
+    let has_identity = has(meta_properties::FILE_NAME);
+    let has_metadata_log = metadata.iter().any(|name| name == partition_metadata::FILE_NAME);
+    let why = if has(INCOMPLETE_NAME) {
+        "a backup or a restore into it was interrupted"
+    } else if [KRAFT_MARK_NAME, GUARD_NAME, MEMBER_BACKUP_MARK_NAME].into_iter().any(has) {
+        "it belongs to a member of a cluster"
+    } else if metadata.iter().any(|name| name == "quorum-state") || has_identity && is_from_kafka(dir)? {
+        "Apache Kafka has used it"
+    } else if has_identity && !has_metadata_log || names.iter().any(is_move) {
+        "it belongs to a member of a cluster, or is one of several log directories of a broker"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Unusable(format!(
+        "the engine does not open {}, because {why}. Use it through its broker, or choose another directory",
+        dir.display()
+    )))
+}
+
+fn is_from_kafka(dir: &Path) -> Result<bool, IoFailure> {
+    let path = dir.join(meta_properties::FILE_NAME);
+    let bytes = std::fs::read(&path).map_err(|error| IoFailure::new("read", path, error))?;
+    Ok(meta_properties::has_date_comment(&bytes))
+}
+
+/// The files with records that recovery could not apply to their logs.
+pub(super) fn held_files(dir: &Path) -> Result<impl Iterator<Item = (PartitionId, PathBuf)>, IoFailure> {
+    let held =
+        |name: String| Some((HeldId::parse(&name).filter(|held| !held.is_aside)?.partition, dir.join(name)));
+    Ok(list(dir)?.into_iter().filter_map(held))
+}
+
+/// The names in a directory; none if it does not exist.
+fn list(dir: &Path) -> Result<Vec<String>, IoFailure> {
+    let name = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+    match std::fs::read_dir(dir).and_then(|entries| entries.map(|entry| entry.map(name)).collect()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(|error| IoFailure::new("list", dir, error)),
+    }
+}

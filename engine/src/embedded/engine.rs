@@ -1,0 +1,181 @@
+//! Opens and closes an engine. One thread locks the directory, runs recovery, and waits for the shards.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use super::shard::{Shard, Shared};
+use super::{Error, LogHandle, Options, Pending, directory, lock};
+use crate::dir_lock::DirLock;
+use crate::error::IoFailure;
+use crate::handover::Handover;
+use crate::runtime::{self, Hosting, ShardContext, panic_message, spawn_embedded};
+
+/// An open directory of logs. The [crate's first page](crate) is its tutorial.
+///
+/// Clones refer to the same engine, and any thread may use them. Dropping the last clone and the last [`LogHandle`] has the
+/// effect of [`close`](Self::close), but can only log an error.
+#[derive(Clone)]
+pub struct Engine(Arc<Inner>);
+
+struct Inner {
+    shared: Arc<Shared>,
+    state: Mutex<State>,
+}
+
+enum State {
+    Running(JoinHandle<Result<(), Error>>),
+    Closed(Result<(), Error>),
+}
+
+thread_local! {
+    /// Whether this is a thread of an engine. It may drop the last handle, and must not wait for itself then.
+    static IS_ENGINE_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Engine {
+    /// Opens the directory, or creates it with its parents. It blocks until the logs are recovered.
+    ///
+    /// # Errors
+    /// [`Error::Locked`] if it is open already, [`Error::InvalidArgument`] for an option out of range, and [`Error::Unusable`] for
+    /// the directory of a cluster member or of Apache Kafka. These leave the directory as it was. A damaged log is no error
+    /// here, but in [`log`](Self::log).
+    pub fn open(dir: impl AsRef<Path>, options: Options) -> Result<Engine, Error> {
+        options.validate()?;
+        // The program may change its working directory later.
+        let dir =
+            std::path::absolute(&dir).map_err(|error| IoFailure::new("resolve", dir.as_ref(), error))?;
+        let shared = Arc::new(Shared::new(options));
+        let (ready, ready_shards) = mpsc::channel();
+        let (own_dir, own_shared) = (dir.clone(), Arc::clone(&shared));
+        let thread = spawn_embedded("thalweg-engine", move || run(&own_dir, &own_shared, ready));
+        let thread = thread.map_err(|error| IoFailure::new("start a thread for", &dir, error))?;
+        let inner = Inner { shared, state: Mutex::new(State::Running(thread)) };
+        if inner.shared.queues.iter().any(|_| ready_shards.recv().is_err()) {
+            return Err(inner.close().err().unwrap_or_else(Error::abandoned));
+        }
+        let held = directory::held_files(&dir)?;
+        lock(&inner.shared.catalog).set_held(held);
+        Ok(Engine(Arc::new(inner)))
+    }
+
+    /// Returns the log with this name and partition, and creates it durably if it does not exist. It blocks meanwhile.
+    ///
+    /// A name has up to 249 of the characters `a-z`, `A-Z`, `0-9`, `.`, `_` and `-`. Partitions are independent logs, numbered from
+    /// 0 to 9,999. Use 0 if you need only one.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] for another name or partition, and [`Error::Corrupt`] if recovery has found the log damaged.
+    pub fn log(&self, name: &str, partition: u32) -> Result<LogHandle, Error> {
+        self.log_async(name, partition).wait()
+    }
+
+    /// Like [`log`](Self::log), without blocking. Many logs are created faster this way, because they share syncs.
+    pub fn log_async(&self, name: &str, partition: u32) -> Pending<LogHandle> {
+        let resolved = lock(&self.shared().catalog).resolve(name, partition);
+        let (name, id) = match resolved {
+            Ok(resolved) => resolved,
+            Err(error) => return Pending::failed(error),
+        };
+        let handle = LogHandle { engine: self.clone(), name, id };
+        self.shared().queue_of(id).submit(0, move |shard, reply| {
+            shard.spawn(async move |shard| {
+                let opened = shard.open(&handle.name, id).await;
+                reply.send(opened.map(|()| handle));
+            });
+        })
+    }
+
+    /// The name and partition of every log, sorted. A broker's internal topics are left out.
+    pub fn logs(&self) -> Vec<(String, u32)> {
+        lock(&self.shared().catalog).names()
+    }
+
+    /// Completes the operations that have started, writes all logs to their files, ends the engine's threads and releases the
+    /// directory. It blocks meanwhile. Waits for new records, and later operations of all handles, fail with [`Error::Closed`].
+    ///
+    /// Acknowledged records are safe without it, but the next `open` has to recover them.
+    ///
+    /// # Errors
+    /// If the engine has failed earlier, or cannot write its files now. The directory is released then too.
+    pub fn close(self) -> Result<(), Error> {
+        self.0.close()
+    }
+
+    pub(super) fn shared(&self) -> &Shared {
+        &self.0.shared
+    }
+
+    /// An engine whose shards the caller runs.
+    #[cfg(test)]
+    pub(super) fn without_threads(shared: Arc<Shared>) -> Engine {
+        Engine(Arc::new(Inner { shared, state: Mutex::new(State::Closed(Ok(()))) }))
+    }
+}
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Engine").field("options", &self.shared().options).finish_non_exhaustive()
+    }
+}
+
+impl Inner {
+    fn close(&self) -> Result<(), Error> {
+        self.shared.queues.iter().for_each(|queue| queue.close(Error::Closed));
+        if IS_ENGINE_THREAD.get() {
+            return Ok(());
+        }
+        // The lock is held while the thread is joined, so that a concurrent call waits too.
+        let mut state = lock(&self.state);
+        let outcome = match std::mem::replace(&mut *state, State::Closed(Ok(()))) {
+            State::Closed(outcome) => outcome,
+            State::Running(thread) => thread.join().unwrap_or_else(|panic| {
+                Err(Error::Crashed(format!("its thread panicked: {}", panic_message(&*panic))))
+            }),
+        };
+        *state = State::Closed(outcome.clone());
+        outcome
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        let is_running = matches!(*lock(&self.state), State::Running(_));
+        if is_running && let Err(error) = self.close() {
+            tracing::error!("Failed to close the engine cleanly. The next open recovers its logs: {error}");
+        }
+    }
+}
+
+/// Fails all operations that are left when the shards have stopped, for whatever reason.
+struct AbandonOnDrop<'a>(&'a Shared);
+
+impl Drop for AbandonOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.queues.iter().for_each(|queue| queue.abandon());
+    }
+}
+
+/// The life of an engine. Each shard sends one message to `ready` when it serves.
+fn run(dir: &Path, shared: &Arc<Shared>, ready: Sender<()>) -> Result<(), Error> {
+    IS_ENGINE_THREAD.set(true);
+    let _abandon = AbandonOnDrop(shared);
+    let mut dir_lock = DirLock::acquire(dir).map_err(Error::of_lock)?;
+    directory::check_is_standalone(dir)?;
+    let driver = shared.options.driver.select().map_err(|error| Error::Unusable(error.to_string()))?;
+    dir_lock.keep_file();
+    let (options, for_shards) = (shared.options.for_engine(dir), Arc::clone(shared));
+    let main = move |context: Rc<ShardContext>| {
+        IS_ENGINE_THREAD.set(true);
+        let shard = Shard::new(&context, Arc::clone(&for_shards));
+        // The receiver is gone only if another shard has failed.
+        let _sent = ready.send(());
+        shard.serve()
+    };
+    runtime::run_as(Hosting::Embedded, &driver, options, Handover::Plain, |context| context, |_, _| (), main)
+        .map_err(Error::of_start)?;
+    lock(&shared.shutdown_error).take().map_or(Ok(()), Err)
+}

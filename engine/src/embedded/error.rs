@@ -1,0 +1,117 @@
+//! The one error type of [`Engine`](super::Engine) and its handles.
+
+use std::path::PathBuf;
+
+use crate::dir_lock::LockError;
+use crate::error::{AppendError, Corruption, IoFailure, Rejection, StartError, StorageError};
+
+/// Why an operation of the engine has failed.
+///
+/// After [`Io`](Self::Io), [`Fenced`](Self::Fenced), [`Crashed`](Self::Crashed) and [`TimedOut`](Self::TimedOut), an append
+/// may still turn out to be stored, as a whole. After any other error it is not stored.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// Another engine, a Thalweg broker or Kafka has the directory open, in this process or another.
+    #[error("{} is in use by another engine or broker. Close that one first", .0.display())]
+    Locked(PathBuf),
+    /// The engine cannot use the directory or the machine. The text says why.
+    #[error("{0}")]
+    Unusable(String),
+    /// A name, an option or a record is not allowed. The text says what is.
+    #[error("{0}")]
+    InvalidArgument(String),
+    /// The records of one append are too large.
+    #[error(
+        "the append has at least {bytes} bytes, and the limit is {max}. Split it, or raise Options::batch_bytes_max"
+    )]
+    TooLarge {
+        /// The size of the records, as far as they were encoded.
+        bytes: usize,
+        /// The value of [`Options::batch_bytes_max`](super::Options::batch_bytes_max).
+        max: usize,
+    },
+    /// The record at the offset was deleted, or the offset is beyond the end of the log.
+    #[error("offset {offset} is out of range: the log starts at {start} and ends at {end}")]
+    OutOfRange {
+        /// The requested offset.
+        offset: u64,
+        /// The start offset of the log.
+        start: u64,
+        /// The end offset of the log.
+        end: u64,
+    },
+    /// A broker has left a transaction open at this offset, and only a broker can commit or abort it.
+    #[error(
+        "the log has an open transaction at offset {0}. Run a broker on the directory until the transaction ends or times out"
+    )]
+    OpenTransaction(u64),
+    /// The disk is full. Appends succeed again once there is space.
+    #[error("no space left in {}. Delete records or other files", .0.display())]
+    NoSpace(PathBuf),
+    /// A system call has failed. A retry may succeed.
+    #[error(transparent)]
+    Io(#[from] IoFailure),
+    /// A write or sync has failed, so the engine acknowledges nothing more. Reads still work.
+    #[error(
+        "the engine rejects writes after an I/O error: {0}. Repair the disk and open the directory again"
+    )]
+    Fenced(IoFailure),
+    /// A log is damaged. Its files are kept, and other logs are not affected.
+    #[error("{0}")]
+    Corrupt(Corruption),
+    /// [`Pending::wait_timeout`](super::Pending::wait_timeout) has stopped waiting.
+    #[error("the operation did not complete within the timeout")]
+    TimedOut,
+    /// The engine is closed.
+    #[error("the engine is closed")]
+    Closed,
+    /// A thread of the engine has panicked, or its I/O driver has failed. Acknowledged records are safe.
+    /// [`Engine::close`](super::Engine::close) returns the cause.
+    #[error("the engine has stopped: {0}. Close it and open the directory again")]
+    Crashed(String),
+}
+
+impl Error {
+    /// The error of an operation whose shard has stopped without a result.
+    pub(super) fn abandoned() -> Error {
+        Error::Crashed("one of its threads has failed".to_owned())
+    }
+
+    pub(super) fn of_lock(error: LockError) -> Error {
+        match error {
+            LockError::Taken { dir } => Error::Locked(dir),
+            LockError::Directory { dir, source } => IoFailure::new("create directory", dir, source).into(),
+            LockError::Io { path, source } => IoFailure::new("lock", path, source).into(),
+        }
+    }
+
+    pub(super) fn of_start(error: StartError) -> Error {
+        match error {
+            StartError::Io(failure) => Error::Io(failure),
+            StartError::Shard { .. } => Error::Crashed(error.to_string()),
+            StartError::Unsupported(_) | StartError::Format { .. } => Error::Unusable(error.to_string()),
+        }
+    }
+
+    pub(super) fn of_append(error: AppendError) -> Error {
+        match error {
+            AppendError::Rejected(Rejection::TooLarge { bytes, max }) => Error::TooLarge { bytes, max },
+            AppendError::NoSpace { dir, .. } => Error::NoSpace(dir),
+            AppendError::Io(failure) => Error::Io(failure),
+            AppendError::Fenced { cause, .. } => Error::Fenced(cause),
+            AppendError::Corrupt(corruption) => Error::Corrupt(corruption),
+            AppendError::Closing => Error::Closed,
+            other => Error::Unusable(other.to_string()),
+        }
+    }
+
+    pub(super) fn of_storage(error: StorageError) -> Error {
+        match error {
+            StorageError::Io(failure) => Error::Io(failure),
+            StorageError::Corrupt(corruption) => Error::Corrupt(corruption),
+            StorageError::Closing => Error::Closed,
+            other => Error::Unusable(other.to_string()),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The engine inside another program: [`Engine`] and its handles, which the crate's first page explains.
+//!
+//! ```text
+//! any thread:   LogHandle -> encodes the batch (record) -> the owning shard's queue (queue)
+//! shard thread: one task per operation (shard, read)    -> Storage, Log -> the caller's Pending (pending)
+//! ```
+//!
+//! Invariants: a shard starts operations in the order of its queue. Every operation gets a result, also if its shard stops.
+//! No log has retention unless the caller has set it in this run, and nothing is compacted.
+
+mod catalog;
+mod directory;
+mod engine;
+mod error;
+mod handle;
+mod options;
+mod pending;
+mod queue;
+mod read;
+mod record;
+mod shard;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use engine::Engine;
+pub use error::Error;
+pub use handle::LogHandle;
+pub use options::{Options, Retention};
+pub use pending::Pending;
+pub use record::{Header, Record, Records, StoredRecord};
+
+/// Ignores poisoning, because no critical section of this module can leave its state half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

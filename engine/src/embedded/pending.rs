@@ -1,0 +1,147 @@
+//! The result of an operation, which a shard sends to any thread. It needs no particular executor.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use super::{Error, lock};
+
+/// An operation that has started. Get its result with `.await`, on any executor, or block for it with [`wait`](Self::wait).
+///
+/// The operation runs whether or not this is polled. Dropping it discards the result and undoes nothing: an append is still
+/// written, but you do not learn whether it has succeeded. Only [`LogHandle::wait_for`](super::LogHandle::wait_for) is cancelled.
+#[must_use = "only the result says whether the operation has succeeded: use `.await` or `.wait()`"]
+pub struct Pending<T>(Arc<Mutex<Slot<T>>>);
+
+/// The sending side of a [`Pending`]. Dropping it without a result reports that the shard has stopped.
+pub(super) struct Reply<T>(Option<Arc<Mutex<Slot<T>>>>);
+
+struct Slot<T> {
+    result: Option<Result<T, Error>>,
+    /// Waits for the result.
+    receiver: Option<Waker>,
+    /// Waits for `is_dropped`.
+    sender: Option<Waker>,
+    is_dropped: bool,
+}
+
+pub(super) fn pending<T>() -> (Reply<T>, Pending<T>) {
+    let slot = Arc::new(Mutex::new(Slot { result: None, receiver: None, sender: None, is_dropped: false }));
+    (Reply(Some(Arc::clone(&slot))), Pending(slot))
+}
+
+impl<T> Pending<T> {
+    pub(super) fn failed(error: Error) -> Pending<T> {
+        let (reply, pending) = pending();
+        reply.send(Err(error));
+        pending
+    }
+
+    /// Blocks the calling thread until the operation has ended.
+    ///
+    /// # Errors
+    /// The operation's error.
+    pub fn wait(self) -> Result<T, Error> {
+        self.wait_until(None)
+    }
+
+    /// Like [`wait`](Self::wait), for at most `timeout`.
+    ///
+    /// # Errors
+    /// The operation's error, or [`Error::TimedOut`], which has the effect of dropping this value.
+    pub fn wait_timeout(self, timeout: Duration) -> Result<T, Error> {
+        self.wait_until(Instant::now().checked_add(timeout))
+    }
+
+    fn wait_until(mut self, deadline: Option<Instant>) -> Result<T, Error> {
+        if let Some(result) = lock(&self.0).result.take() {
+            return result;
+        }
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        loop {
+            if let Poll::Ready(result) = Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
+                return result;
+            }
+            match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
+                None => thread::park(),
+                Some(Duration::ZERO) => return Err(Error::TimedOut),
+                Some(left) => thread::park_timeout(left),
+            }
+        }
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+impl<T> Future for Pending<T> {
+    type Output = Result<T, Error>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<T, Error>> {
+        let mut slot = lock(&self.0);
+        if let Some(result) = slot.result.take() {
+            return Poll::Ready(result);
+        }
+        let replaced = slot.receiver.replace(context.waker().clone());
+        drop((slot, replaced));
+        Poll::Pending
+    }
+}
+
+impl<T> Drop for Pending<T> {
+    fn drop(&mut self) {
+        let mut slot = lock(&self.0);
+        slot.is_dropped = true;
+        let (sender, receiver) = (slot.sender.take(), slot.receiver.take());
+        drop((slot, receiver));
+        sender.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<T> std::fmt::Debug for Pending<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pending").finish_non_exhaustive()
+    }
+}
+
+impl<T> Reply<T> {
+    pub fn send(mut self, result: Result<T, Error>) {
+        self.finish(|| result);
+    }
+
+    fn finish(&mut self, result: impl FnOnce() -> Result<T, Error>) {
+        let Some(shared) = self.0.take() else { return };
+        let mut slot = lock(&shared);
+        slot.result = Some(result());
+        // The sender's waker goes too, because it keeps a descriptor of its shard open.
+        let (sender, receiver) = (slot.sender.take(), slot.receiver.take());
+        drop((slot, sender));
+        receiver.into_iter().for_each(Waker::wake);
+    }
+
+    /// Resolves when the caller has dropped its [`Pending`].
+    pub async fn dropped(&self) {
+        poll_fn(|context| match self.0.as_deref().map(lock) {
+            Some(mut slot) if !slot.is_dropped => {
+                slot.sender = Some(context.waker().clone());
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        })
+        .await;
+    }
+}
+
+impl<T> Drop for Reply<T> {
+    fn drop(&mut self) {
+        self.finish(|| Err(Error::abandoned()));
+    }
+}

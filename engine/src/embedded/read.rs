@@ -1,0 +1,140 @@
+//! Decodes a log's batches into records, with the result that a Kafka consumer with `read_committed` gets. It runs on the
+//! log's shard.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use thalweg_protocol::batch::{self, BatchView, Codec, TimestampType};
+
+use super::{Error, Header, Records, StoredRecord};
+use crate::error::{Corruption, ReadError};
+use crate::format::transaction_index::AbortedTransaction;
+use crate::log::{Isolation, Log, ReadRequest, decompress, first_batch};
+
+/// Reads from `offset` until it has records or reaches the end of the log.
+pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result<Records, Error> {
+    let mut reader = Reader { log, records: Vec::new(), next: signed(offset), bytes_left: max_bytes };
+    loop {
+        let from = reader.next;
+        let request = ReadRequest { offset: from, max_bytes, at_least_one: true, once: false };
+        let slice = log.read_isolated(request, Isolation::Committed).await;
+        let slice = slice.map_err(|error| error_at(offset, error))?;
+        if slice.total_bytes == 0 {
+            if from >= log.last_stable_offset() {
+                check_no_open_transaction(log)?;
+            }
+            break;
+        }
+        // Copy the batches, so that a record which the caller keeps does not hold a chunk of the cache.
+        let stored = Bytes::from(slice.bytes.concat());
+        let decoded = reader.decode(stored, &log.aborted_in(from..slice.next_offset)).await;
+        match decoded {
+            // Return the records before an invalid batch. The next read reports the error.
+            _ if !reader.records.is_empty() => break,
+            Err(what) => return Err(undecodable(log, reader.next, &what)),
+            Ok(()) => reader.next = reader.next.max(slice.next_offset),
+        }
+        log.io().yield_now().await;
+    }
+    Ok(Records { records: reader.records, next_offset: reader.next.cast_unsigned() })
+}
+
+/// Converts a caller's offset. One that is too large stays beyond the end of every log.
+pub(super) fn signed(offset: u64) -> i64 {
+    i64::try_from(offset).unwrap_or(i64::MAX)
+}
+
+/// Fails if a transaction is open. Nothing in this process can end it, so records after its start never become readable.
+pub(super) fn check_no_open_transaction(log: &Log) -> Result<(), Error> {
+    match log.last_stable_offset() {
+        stable if stable < log.high_watermark() => Err(Error::OpenTransaction(stable.cast_unsigned())),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn error_at(offset: u64, error: ReadError) -> Error {
+    match error {
+        ReadError::OutOfRange { log_start, high_watermark } => Error::OutOfRange {
+            offset,
+            start: log_start.cast_unsigned(),
+            end: high_watermark.cast_unsigned(),
+        },
+        ReadError::Io(failure) => Error::Io(failure),
+        ReadError::Corrupt(corruption) => Error::Corrupt(corruption),
+        other => Error::Unusable(other.to_string()),
+    }
+}
+
+fn undecodable(log: &Log, offset: i64, what: &str) -> Error {
+    let what = format!("the batch at offset {offset} cannot be decoded: {what}");
+    Error::Corrupt(Corruption::of_file(log.directory(), what))
+}
+
+struct Reader<'a> {
+    log: &'a Log,
+    records: Vec<StoredRecord>,
+    /// The first offset that has not been decoded.
+    next: i64,
+    /// The remaining budget. It counts decompressed bytes, because a small batch can expand enormously.
+    bytes_left: usize,
+}
+
+impl Reader<'_> {
+    async fn decode(&mut self, mut stored: Bytes, aborted: &[AbortedTransaction]) -> Result<(), String> {
+        while !stored.is_empty() && (self.bytes_left > 0 || self.records.is_empty()) {
+            let (batch, stored_bytes) = first_batch(self.log.io(), &stored).await?;
+            let batch = match batch {
+                Cow::Borrowed(batch) => stored.slice_ref(batch),
+                Cow::Owned(converted) => Bytes::from(converted),
+            };
+            stored = stored.slice(stored_bytes..);
+            let view = BatchView::parse(&batch).map_err(|error| error.to_string())?;
+            if !view.is_control() && !is_aborted(&view, aborted) {
+                let body = match view.codec().ok_or("unknown compression codec")? {
+                    Codec::None => batch.slice_ref(view.body()),
+                    codec => Bytes::from(decompress(self.log.io(), codec, view.body()).await?),
+                };
+                let before = self.records.len();
+                self.push_records(&view, &body).inspect_err(|_| self.records.truncate(before))?;
+                self.bytes_left = self.bytes_left.saturating_sub(body.len());
+            }
+            self.next = self.next.max(view.last_offset().saturating_add(1));
+        }
+        Ok(())
+    }
+
+    fn push_records(&mut self, view: &BatchView<'_>, body: &Bytes) -> Result<(), String> {
+        let shared = |field: Option<&[u8]>| field.map(|field| body.slice_ref(field));
+        for record in batch::Records::new(body, view.count()) {
+            let record = record.map_err(|error| error.to_string())?;
+            let offset = view.base_offset().saturating_add(record.offset_delta.into());
+            if offset < self.next {
+                continue;
+            }
+            let header = |header: batch::Header<'_>| Header {
+                name: String::from_utf8_lossy(header.key).into_owned(),
+                value: shared(header.value),
+            };
+            self.records.push(StoredRecord {
+                offset: offset.cast_unsigned(),
+                timestamp_ms: match view.timestamp_type() {
+                    TimestampType::CreateTime => view.base_timestamp().wrapping_add(record.timestamp_delta),
+                    TimestampType::LogAppendTime => view.max_timestamp(),
+                },
+                key: shared(record.key),
+                value: shared(record.value),
+                headers: record.headers.map(header).collect(),
+            });
+        }
+        Ok(())
+    }
+}
+
+fn is_aborted(view: &BatchView<'_>, aborted: &[AbortedTransaction]) -> bool {
+    let contains = |transaction: &AbortedTransaction| {
+        transaction.producer_id == view.producer_id()
+            && (transaction.first_offset..=transaction.last_offset).contains(&view.base_offset())
+    };
+    view.is_transactional() && aborted.iter().any(contains)
+}
