@@ -51,7 +51,7 @@ pub const LINE_BYTES_MAX: usize = 1_000_000_000;
 pub const READ_BYTES: usize = 64 << 10;
 
 /// The limit on the decompressed size of one batch in a dump.
-pub const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
+pub const DECOMPRESSED_BYTES_MAX: usize = 512 << 20;
 
 /// The size limit of a segment's index: `segment.index.bytes` is an i32.
 pub const INDEX_BYTES_MAX: u64 = i32::MAX as u64;

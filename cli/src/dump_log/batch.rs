@@ -110,7 +110,7 @@ impl Batch {
     pub fn last_offset(&self) -> Result<i64, DumpError> {
         Ok(match self.view()? {
             View::V2(batch) => batch.base_offset().wrapping_add(i64::from(batch.last_offset_delta())),
-            View::Legacy(message) => message.offset,
+            View::Legacy(message) => message.fields.offset,
         })
     }
 }

@@ -1,38 +1,18 @@
-//! Messages of formats 0 and 1, which brokers before Kafka 0.11 wrote.
-//!
-//! | bytes | field |
-//! |---|---|
-//! | 8 | offset; for a compressed message, that of its last inner message |
-//! | 4 | size of what follows |
-//! | 4 | CRC-32 of what follows |
-//! | 1 | magic |
-//! | 1 | attributes: codec in bits 0 to 2, log append time in bit 3 |
-//! | 8 | timestamp, format 1 only |
-//! | 4 + n | key, -1 for none |
-//! | 4 + n | value, -1 for none; for a compressed message, the inner messages |
+//! Messages of formats 0 and 1 as Kafka's tool shows them, which includes those with a wrong CRC.
 
-use flate2::Crc;
-use thalweg_protocol::batch::{BatchBuilder, Codec, stamp_log_append_time};
-use thalweg_protocol::wire::Reader;
-use twox_hash::XxHash32;
+use thalweg_engine::log::blocking;
+use thalweg_protocol::batch::{Codec, MAGIC_AT, TimestampType};
+use thalweg_protocol::message_set::{self, CRC_AT, Messages};
 
 use super::batch::codec_name;
-use super::unpack::unpack;
+use super::record::not_decompressed;
 use super::{DumpError, corrupt};
-
-const CRC_AT: usize = 12;
-const MAGIC_AT: usize = 16;
+use crate::bounds::DECOMPRESSED_BYTES_MAX;
 
 /// One message, with the bytes that it was read from.
 #[derive(Debug, Clone)]
 pub struct Message<'a> {
-    pub offset: i64,
-    pub magic: i8,
-    attributes: i8,
-    /// Milliseconds since the epoch; -1 in format 0.
-    pub timestamp: i64,
-    pub key: Option<&'a [u8]>,
-    pub value: Option<&'a [u8]>,
+    pub fields: message_set::Message<'a>,
     bytes: &'a [u8],
 }
 
@@ -40,17 +20,8 @@ impl<'a> Message<'a> {
     /// # Errors
     /// When the fields do not fit into the bytes.
     pub fn parse(bytes: &'a [u8]) -> Result<Message<'a>, DumpError> {
-        let malformed =
-            |error| corrupt(format!("org.apache.kafka.common.errors.CorruptRecordException: {error}"));
-        let read = || {
-            let mut reader = Reader::new(bytes, false);
-            let (offset, _size, _crc) = (reader.i64()?, reader.i32()?, reader.u32()?);
-            let (magic, attributes) = (reader.i8()?, reader.i8()?);
-            let timestamp = if magic >= 1 { reader.i64()? } else { -1 };
-            let (key, value) = (nullable(&mut reader)?, nullable(&mut reader)?);
-            Ok(Message { offset, magic, attributes, timestamp, key, value, bytes })
-        };
-        read().map_err(|error: thalweg_protocol::wire::WireError| malformed(error))
+        let fields = Messages::lenient(bytes).next().ok_or_else(|| corrupt_record("the message is empty"))?;
+        Ok(Message { fields: fields.map_err(corrupt_record)?, bytes })
     }
 
     pub fn crc(&self) -> u32 {
@@ -59,20 +30,14 @@ impl<'a> Message<'a> {
     }
 
     pub fn is_valid(&self) -> bool {
-        let mut crc = Crc::new();
-        crc.update(self.bytes.get(MAGIC_AT..).unwrap_or_default());
-        crc.sum() == self.crc()
-    }
-
-    pub fn codec(&self) -> Option<Codec> {
-        Codec::from_attributes(self.attributes.into())
+        crc32fast::hash(self.bytes.get(MAGIC_AT..).unwrap_or_default()) == self.crc()
     }
 
     pub fn timestamp_type(&self) -> &'static str {
-        match (self.magic, self.attributes & 0x08) {
+        match (self.fields.format, self.fields.timestamp_type) {
             (0, _) => "NoTimestampType",
-            (_, 0) => "CreateTime",
-            _ => "LogAppendTime",
+            (_, TimestampType::CreateTime) => "CreateTime",
+            (_, TimestampType::LogAppendTime) => "LogAppendTime",
         }
     }
 
@@ -80,33 +45,27 @@ impl<'a> Message<'a> {
     pub fn describe(&self, position: u64) -> String {
         format!(
             "offset: {} position: {position} {}: {} size: {} magic: {} compresscodec: {} crc: {} isvalid: {}",
-            self.offset,
+            self.fields.offset,
             self.timestamp_type(),
-            self.timestamp,
+            self.fields.timestamp,
             self.bytes.len(),
-            self.magic,
-            codec_name(self.codec()),
+            self.fields.format,
+            codec_name(self.fields.codec),
             self.crc(),
             self.is_valid()
         )
     }
 
-    /// The decompressed inner messages, if this message is compressed.
+    /// The bytes of the messages inside, if it is compressed.
     ///
     /// # Errors
-    /// If decompression fails.
+    /// When they cannot be decompressed.
     pub fn unpacked(&self) -> Result<Option<Vec<u8>>, DumpError> {
-        match self.codec() {
-            Some(Codec::None) => Ok(None),
-            Some(Codec::Lz4) if self.magic == 0 => {
-                let mut frame = self.value.unwrap_or_default().to_vec();
-                fix_lz4_header(&mut frame);
-                unpack(Codec::Lz4, &frame).map(Some)
-            }
-            Some(codec) => unpack(codec, self.value.unwrap_or_default()).map(Some),
-            None => Err(corrupt(
-                "org.apache.kafka.common.errors.CorruptRecordException: Unknown compression type id",
-            )),
+        match self.fields.codec.ok_or_else(|| corrupt_record("Unknown compression type id"))? {
+            Codec::None => Ok(None),
+            codec => blocking::decompress_message_set(codec, &self.fields, DECOMPRESSED_BYTES_MAX)
+                .map(Some)
+                .map_err(not_decompressed),
         }
     }
 
@@ -121,38 +80,14 @@ impl<'a> Message<'a> {
             messages.push(Message::parse(message)?);
             rest = behind;
         }
-        let last = messages.last().map_or(0, |message| message.offset);
-        if self.magic >= 1 {
+        let last = messages.last().map_or(0, |message| message.fields.offset);
+        if self.fields.format >= 1 {
             for message in &mut messages {
-                message.offset = self.offset.wrapping_sub(last).wrapping_add(message.offset);
+                message.fields.offset =
+                    self.fields.offset.wrapping_sub(last).wrapping_add(message.fields.offset);
             }
         }
         Ok(messages)
-    }
-
-    /// Converts the message to a batch of format 2.
-    ///
-    /// # Errors
-    /// When the messages inside are malformed.
-    fn to_batch(&self) -> Result<Vec<u8>, DumpError> {
-        let unpacked = self.unpacked()?;
-        let inside = match &unpacked {
-            Some(unpacked) => self.inside(unpacked)?,
-            None => vec![self.clone()],
-        };
-        let base_offset = inside.first().ok_or_else(|| corrupt("a compressed message is empty"))?.offset;
-        let (mut batch, mut previous) = (BatchBuilder::new().base_offset(base_offset), -1);
-        for message in inside {
-            let delta = i32::try_from(message.offset.wrapping_sub(base_offset)).ok();
-            let delta = delta.filter(|delta| *delta > previous && (0..i64::MAX).contains(&message.offset));
-            previous = delta.ok_or_else(|| corrupt(format!("invalid message offset {}", message.offset)))?;
-            batch.push_at(previous, message.timestamp, message.key, message.value, &[]);
-        }
-        let mut batch = batch.build();
-        if self.timestamp_type() == "LogAppendTime" {
-            stamp_log_append_time(&mut batch, self.timestamp);
-        }
-        Ok(batch)
     }
 }
 
@@ -169,29 +104,20 @@ pub fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 pub fn convert(stored: &[u8], checks_crc: bool) -> Result<Vec<u8>, String> {
     let message = Message::parse(stored).map_err(|error| error.to_string())?;
     if checks_crc && !message.is_valid() {
-        return Err(format!("the message at offset {} has a wrong CRC", message.offset));
+        return Err(format!("the message at offset {} has a wrong CRC", message.fields.offset));
     }
-    message.to_batch().map_err(|error| error.to_string())
+    blocking::up_convert(&message.fields, checks_crc, DECOMPRESSED_BYTES_MAX)
 }
 
-/// Clients of format 0 compute the checksum of an LZ4 frame's header over its magic number too (KAFKA-3160).
-fn fix_lz4_header(frame: &mut [u8]) {
-    const MAGIC_BYTES: usize = 4;
-    const HAS_CONTENT_SIZE: u8 = 0x08;
-    let Some(flags) = frame.get(MAGIC_BYTES) else { return };
-    let checksum_at = MAGIC_BYTES + if flags & HAS_CONTENT_SIZE == 0 { 2 } else { 10 };
-    if let Some((header, [checksum, ..])) = frame.split_at_mut_checked(checksum_at) {
-        *checksum = (XxHash32::oneshot(0, &header[MAGIC_BYTES..]) >> 8) as u8;
-    }
-}
-
-/// Reads nullable bytes with a 32-bit length, unlike the 16-bit length of protocol strings.
-fn nullable<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, thalweg_protocol::wire::WireError> {
-    reader.nullable_bytes()
+fn corrupt_record(reason: impl std::fmt::Display) -> DumpError {
+    corrupt(format!("org.apache.kafka.common.errors.CorruptRecordException: {reason}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use flate2::Crc;
+    use twox_hash::XxHash32;
+
     use super::*;
 
     fn message(offset: i64, codec: u8, value: &[u8]) -> Vec<u8> {
@@ -217,10 +143,11 @@ mod tests {
         frame[6] = (XxHash32::oneshot(0, &frame[..6]) >> 8) as u8;
         let bytes =
             [&[0, 3][..], &[0xff; 4], &u32::try_from(frame.len()).unwrap().to_be_bytes(), &frame].concat();
-        let bytes = [&9i64.to_be_bytes()[..], &[0; 8], &bytes].concat();
+        let size = u32::try_from(bytes.len() + 4).unwrap().to_be_bytes();
+        let bytes = [&9i64.to_be_bytes()[..], &size, &[0; 4], &bytes].concat();
         let outer = Message::parse(&bytes).unwrap();
         let unpacked = outer.unpacked().unwrap().unwrap();
-        assert_eq!(outer.inside(&unpacked).unwrap()[0].value, Some(&b"a"[..]));
+        assert_eq!(outer.inside(&unpacked).unwrap()[0].fields.value, Some(&b"a"[..]));
     }
 
     #[test]
@@ -233,7 +160,7 @@ mod tests {
         assert!(outer.is_valid());
         let unpacked = outer.unpacked().unwrap().unwrap();
         let offsets: Vec<i64> =
-            outer.inside(&unpacked).unwrap().iter().map(|message| message.offset).collect();
+            outer.inside(&unpacked).unwrap().iter().map(|message| message.fields.offset).collect();
         assert_eq!(offsets, [8, 9]);
         assert!(outer.describe(0).starts_with("offset: 9 position: 0 CreateTime: 77 size: "));
     }

@@ -20,9 +20,8 @@ mod snapshot;
 mod source;
 mod time_index;
 mod transaction_index;
-mod unpack;
 
-pub(crate) use unpack::unpack;
+pub(crate) use record::unpack;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

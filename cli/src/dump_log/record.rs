@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use thalweg_engine::log::blocking;
 use thalweg_messages::Schema;
 use thalweg_messages::metadata::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
@@ -11,8 +12,8 @@ use thalweg_protocol::wire::Reader;
 
 use super::batch::{Batch, View, sequence, timestamp_type};
 use super::legacy::Message;
-use super::unpack::unpack;
 use super::{DumpError, Settings, corrupt};
+use crate::bounds::DECOMPRESSED_BYTES_MAX;
 
 const INDENT: &str = "|";
 
@@ -55,7 +56,7 @@ pub(super) fn show(
                 None => vec![message],
             };
             for message in &inside {
-                follow(message.offset);
+                follow(message.fields.offset);
                 show_message(message, settings, out)?;
             }
         }
@@ -72,6 +73,18 @@ pub fn body(view: &BatchView<'_>) -> Result<Vec<u8>, DumpError> {
         Some(codec) => unpack(codec, view.body()),
         None => Err(corrupt("java.lang.IllegalArgumentException: Unknown compression type id")),
     }
+}
+
+/// Decompresses the body of a batch.
+///
+/// # Errors
+/// When the bytes are invalid, or exceed the size limit.
+pub fn unpack(codec: Codec, body: &[u8]) -> Result<Vec<u8>, DumpError> {
+    blocking::decompress(codec, body, DECOMPRESSED_BYTES_MAX).map_err(not_decompressed)
+}
+
+pub fn not_decompressed(reason: String) -> DumpError {
+    corrupt(format!("org.apache.kafka.common.KafkaException: {reason}"))
 }
 
 /// A record's timestamp in ms since the epoch.
@@ -121,18 +134,25 @@ fn show_message(message: &Message<'_>, settings: &Settings, out: &mut dyn Write)
         write!(
             out,
             "{prefix}offset: {} {}: {} keySize: {} valueSize: {} isValid: {} crc: {}}}",
-            message.offset,
+            message.fields.offset,
             message.timestamp_type(),
-            message.timestamp,
-            size(message.key),
-            size(message.value),
+            message.fields.timestamp,
+            size(message.fields.key),
+            size(message.fields.value),
             message.is_valid(),
             message.crc()
         )?;
         prefix = " ".to_owned();
     }
     if settings.contents {
-        show_contents(&prefix, message.offset, message.key, message.value, settings, out)?;
+        show_contents(
+            &prefix,
+            message.fields.offset,
+            message.fields.key,
+            message.fields.value,
+            settings,
+            out,
+        )?;
     }
     Ok(writeln!(out)?)
 }

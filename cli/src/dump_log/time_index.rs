@@ -5,15 +5,13 @@ use std::io::Write;
 use std::path::Path;
 
 use thalweg_engine::format::index::OffsetIndexView;
-use thalweg_engine::format::time_index::{ENTRY_BYTES, TimeIndexView, TimestampOffset};
+use thalweg_engine::format::time_index::{ENTRY_BYTES, NO_TIMESTAMP, TimeIndexView, TimestampOffset};
 
 use super::batch::{Batch, Segment, View};
 use super::index_file::IndexFile;
 use super::source::{File, Source};
 use super::{DumpError, Findings, Settings, corrupt, record, sibling};
 use crate::bounds::INDEX_BYTES_MAX;
-
-const NO_TIMESTAMP: i64 = -1;
 
 pub fn dump(
     path: &Path,
@@ -114,10 +112,11 @@ fn greatest_timestamp(batch: &Batch) -> Result<i64, DumpError> {
             }
         }
         View::Legacy(message) => {
-            greatest = message.timestamp;
+            greatest = message.fields.timestamp;
             if let Some(unpacked) = message.unpacked()? {
                 let inside = message.inside(&unpacked)?;
-                greatest = inside.iter().map(|message| message.timestamp).max().unwrap_or(NO_TIMESTAMP);
+                greatest =
+                    inside.iter().map(|message| message.fields.timestamp).max().unwrap_or(NO_TIMESTAMP);
             }
         }
     }
@@ -139,19 +138,11 @@ fn sanity(path: &Path, base: i64, bytes: &[u8]) -> Result<(), DumpError> {
             bytes.len()
         ));
     }
-    let entry = |n: usize| {
-        let at = n * ENTRY_BYTES;
-        let timestamp =
-            bytes.get(at..at + 8).and_then(|field| field.try_into().ok()).map_or(0, i64::from_be_bytes);
-        let relative =
-            bytes.get(at + 8..at + 12).and_then(|field| field.try_into().ok()).map_or(0, i32::from_be_bytes);
-        (timestamp, base.wrapping_add(relative.into()))
-    };
-    let entries = bytes.len() / ENTRY_BYTES;
-    if entries == 0 {
-        return Ok(());
-    }
-    let ((first_timestamp, _), (last_timestamp, last_offset)) = (entry(0), entry(entries - 1));
+    // A view of one slot shows it even if it is all zeros, as Kafka reads it.
+    let entry = |slot: Option<&[u8]>| TimeIndexView::new(base, slot?).entry(0);
+    let (first, last) = (entry(bytes.chunks(ENTRY_BYTES).next()), entry(bytes.rchunks(ENTRY_BYTES).next()));
+    let Some((first, last)) = first.zip(last) else { return Ok(()) };
+    let (first_timestamp, last_timestamp, last_offset) = (first.timestamp, last.timestamp, last.offset);
     if last_timestamp < first_timestamp {
         return broken(format!(
             "has non-zero size but the last timestamp is {last_timestamp} which is less than the first timestamp {first_timestamp}"

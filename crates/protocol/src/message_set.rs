@@ -65,11 +65,17 @@ pub struct Messages<'a> {
     set: &'a [u8],
     position: usize,
     ended: bool,
+    is_lenient: bool,
 }
 
 impl<'a> Messages<'a> {
     pub fn new(set: &'a [u8]) -> Messages<'a> {
-        Messages { set, position: 0, ended: false }
+        Messages { set, position: 0, ended: false, is_lenient: false }
+    }
+
+    /// Like [`new`](Self::new), but accepts a wrong CRC and unused bytes at the end of a message, to inspect damaged data.
+    pub fn lenient(set: &'a [u8]) -> Messages<'a> {
+        Messages { is_lenient: true, ..Messages::new(set) }
     }
 
     /// The byte position in the set after the last message that was returned.
@@ -84,17 +90,22 @@ impl<'a> Messages<'a> {
         let length = usize::try_from(size)
             .map_err(|_negative| WireError::Length { position: self.position, length: i64::from(size) })?;
         let message = Reader::new(reader.take(length)?, false);
-        let message = read_checked(message, self.position, offset)?;
+        let message = read_fields(message, self.position, offset, self.is_lenient)?;
         self.position = reader.position();
         Ok(message)
     }
 }
 
 /// Reads the fields after the size field. `position` is the message's position in its set, for errors.
-fn read_checked(mut fields: Reader<'_>, position: usize, offset: i64) -> Result<Message<'_>, MessageError> {
+fn read_fields(
+    mut fields: Reader<'_>,
+    position: usize,
+    offset: i64,
+    is_lenient: bool,
+) -> Result<Message<'_>, MessageError> {
     let stored = fields.u32()?;
     let computed = crc32fast::hash(fields.clone().take(fields.left())?);
-    if stored != computed {
+    if stored != computed && !is_lenient {
         return Err(MessageError::Crc { position, stored, computed });
     }
     let format = fields.i8()?;
@@ -118,8 +129,8 @@ fn read_checked(mut fields: Reader<'_>, position: usize, offset: i64) -> Result<
         value: fields.nullable_bytes()?,
     };
     match fields.left() {
-        0 => Ok(message),
-        unused => Err(MessageError::Unused { position, unused }),
+        unused @ 1.. if !is_lenient => Err(MessageError::Unused { position, unused }),
+        _ => Ok(message),
     }
 }
 
@@ -233,6 +244,8 @@ mod tests {
             matches!(damaged[..], [Ok(_), Err(MessageError::Crc { position, .. })] if position == one),
             "{damaged:?}"
         );
+        let values: Vec<_> = Messages::lenient(&set).map(|message| message.unwrap().value.unwrap()).collect();
+        assert_eq!(values, [b"value", b"valud"]);
     }
 
     proptest! {

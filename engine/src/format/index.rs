@@ -13,7 +13,9 @@
 //!
 //! Entries are hints: a reader verifies the batch header at the position that it gets.
 
-use super::{AppendError, Malformed, be_i32, partition_point, relative_offset};
+use super::{
+    AppendError, Malformed, be_i32, check_whole_entries, check_zero_tail, partition_point, relative_offset,
+};
 
 const FORMAT: &str = "offset index";
 
@@ -49,10 +51,7 @@ impl<'a> OffsetIndexView<'a> {
     /// zeros may follow, and the length must be a multiple of the entry size. Kafka's own sanity check is
     /// weaker (whole entries, last offset not below the base offset).
     pub fn check(base_offset: i64, bytes: &'a [u8]) -> Result<Self, Malformed> {
-        if !bytes.len().is_multiple_of(ENTRY_BYTES) {
-            let expected = format!("a multiple of {ENTRY_BYTES} bytes");
-            return Err(Malformed::byte(FORMAT, bytes.len(), expected, format!("{} bytes", bytes.len())));
-        }
+        check_whole_entries(FORMAT, bytes, ENTRY_BYTES)?;
         let view = Self::new(base_offset, bytes);
         let (mut last_relative, mut last_position) = (-1, 0);
         for n in 0..view.entries {
@@ -68,13 +67,7 @@ impl<'a> OffsetIndexView<'a> {
             }
             (last_relative, last_position) = (relative, position);
         }
-        match bytes.iter().skip(view.entries * ENTRY_BYTES).position(|byte| *byte != 0) {
-            None => Ok(view),
-            Some(at) => {
-                let at = view.entries * ENTRY_BYTES + at;
-                Err(Malformed::byte(FORMAT, at, "zeros after the last entry", "a non-zero byte"))
-            }
-        }
+        check_zero_tail(FORMAT, bytes, view.entries * ENTRY_BYTES).map(|()| view)
     }
 
     pub fn base_offset(&self) -> i64 {

@@ -110,6 +110,22 @@ fn relative_offset(base_offset: i64, offset: i64) -> Result<i32, AppendError> {
         .ok_or(AppendError::OffsetOutOfRange { base_offset, offset })
 }
 
+fn check_whole_entries(format: &'static str, index: &[u8], entry_bytes: usize) -> Result<(), Malformed> {
+    if index.len().is_multiple_of(entry_bytes) {
+        return Ok(());
+    }
+    let expected = format!("a multiple of {entry_bytes} bytes");
+    Err(Malformed::byte(format, index.len(), expected, format!("{} bytes", index.len())))
+}
+
+/// Checks that an index has only zeros from byte `end` on.
+fn check_zero_tail(format: &'static str, index: &[u8], end: usize) -> Result<(), Malformed> {
+    match index.iter().skip(end).position(|byte| *byte != 0) {
+        None => Ok(()),
+        Some(at) => Err(Malformed::byte(format, end + at, "zeros after the last entry", "a non-zero byte")),
+    }
+}
+
 fn be_i32(bytes: &[u8], at: usize) -> Option<i32> {
     bytes.get(at..)?.first_chunk().map(|chunk| i32::from_be_bytes(*chunk))
 }

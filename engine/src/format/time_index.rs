@@ -15,7 +15,10 @@
 //!
 //! While a segment is active the file is preallocated and zero-filled like the offset index.
 
-use super::{AppendError, Malformed, be_i32, be_i64, partition_point, relative_offset};
+use super::{
+    AppendError, Malformed, be_i32, be_i64, check_whole_entries, check_zero_tail, partition_point,
+    relative_offset,
+};
 
 const FORMAT: &str = "time index";
 
@@ -62,10 +65,7 @@ impl<'a> TimeIndexView<'a> {
     /// must neither decrease nor lie below the base offset, only zeros may follow, and the length must be a
     /// multiple of the entry size. That includes Kafka's own sanity check.
     pub fn check(base_offset: i64, bytes: &'a [u8]) -> Result<Self, Malformed> {
-        if !bytes.len().is_multiple_of(ENTRY_BYTES) {
-            let expected = format!("a multiple of {ENTRY_BYTES} bytes");
-            return Err(Malformed::byte(FORMAT, bytes.len(), expected, format!("{} bytes", bytes.len())));
-        }
+        check_whole_entries(FORMAT, bytes, ENTRY_BYTES)?;
         let view = Self::new(base_offset, bytes);
         let (mut last_timestamp, mut last_relative) = (NO_TIMESTAMP, 0);
         for n in 0..view.entries {
@@ -81,13 +81,7 @@ impl<'a> TimeIndexView<'a> {
             }
             (last_timestamp, last_relative) = (timestamp, relative);
         }
-        match bytes.iter().skip(view.entries * ENTRY_BYTES).position(|byte| *byte != 0) {
-            None => Ok(view),
-            Some(at) => {
-                let at = view.entries * ENTRY_BYTES + at;
-                Err(Malformed::byte(FORMAT, at, "zeros after the last entry", "a non-zero byte"))
-            }
-        }
+        check_zero_tail(FORMAT, bytes, view.entries * ENTRY_BYTES).map(|()| view)
     }
 
     pub fn base_offset(&self) -> i64 {

@@ -18,19 +18,48 @@ const XERIAL_HEADER_BYTES: usize = 16;
 /// # Errors
 /// A description of why the bytes are invalid, or that they exceed the size limit.
 pub async fn decompress(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
-    match codec {
-        Codec::None => Ok(body.to_vec()),
-        Codec::Gzip => read_bounded(io, flate2::read::GzDecoder::new(body)).await,
-        Codec::Snappy => decompress_snappy(io, body).await,
-        Codec::Lz4 => read_bounded(io, lz4_flex::frame::FrameDecoder::new(body)).await,
-        Codec::Zstd => {
-            let decoder = zstd::stream::read::Decoder::new(body).map_err(|error| format!("zstd: {error}"))?;
-            read_bounded(io, decoder).await
+    decompress_in(Context::on_shard(io), codec, body).await
+}
+
+/// Where records are decoded: on a shard, or on a tool's thread.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    /// The shard to yield to. Without one, no future of this context is ever pending.
+    pub io: Option<&'a Io>,
+    /// The limit on the decompressed size of one batch.
+    pub bytes_max: usize,
+}
+
+impl Context<'_> {
+    pub(super) fn on_shard(io: &Io) -> Context<'_> {
+        Context { io: Some(io), bytes_max: DECOMPRESSED_BYTES_MAX }
+    }
+
+    pub(super) async fn yield_now(self) {
+        if let Some(io) = self.io {
+            io.yield_now().await;
         }
     }
 }
 
-async fn read_bounded(io: &Io, mut reader: impl Read) -> Result<Vec<u8>, String> {
+pub(super) async fn decompress_in(
+    context: Context<'_>,
+    codec: Codec,
+    body: &[u8],
+) -> Result<Vec<u8>, String> {
+    match codec {
+        Codec::None => Ok(body.to_vec()),
+        Codec::Gzip => read_bounded(context, flate2::read::GzDecoder::new(body)).await,
+        Codec::Snappy => decompress_snappy(context, body).await,
+        Codec::Lz4 => read_bounded(context, lz4_flex::frame::FrameDecoder::new(body)).await,
+        Codec::Zstd => {
+            let decoder = zstd::stream::read::Decoder::new(body).map_err(|error| format!("zstd: {error}"))?;
+            read_bounded(context, decoder).await
+        }
+    }
+}
+
+async fn read_bounded(context: Context<'_>, mut reader: impl Read) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
     loop {
         let mut slice = reader.by_ref().take(DECOMPRESS_SLICE_BYTES);
@@ -40,37 +69,35 @@ async fn read_bounded(io: &Io, mut reader: impl Read) -> Result<Vec<u8>, String>
         if read == 0 {
             return Ok(out);
         }
-        if out.len() > DECOMPRESSED_BYTES_MAX {
-            return Err(format!("the decompressed records exceed {DECOMPRESSED_BYTES_MAX} bytes"));
+        if out.len() > context.bytes_max {
+            return Err(format!("the decompressed records exceed {} bytes", context.bytes_max));
         }
-        io.yield_now().await;
+        context.yield_now().await;
     }
 }
 
-async fn decompress_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
+async fn decompress_snappy(context: Context<'_>, body: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
     if !body.starts_with(&XERIAL_MAGIC) {
-        decompress_snappy_block(body, &mut out)?;
+        decompress_snappy_block(body, context.bytes_max, &mut out)?;
         return Ok(out);
     }
     let mut rest = body.get(XERIAL_HEADER_BYTES..).ok_or("snappy: truncated framing")?;
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length) as usize;
         let block = after.get(..length).ok_or("snappy: truncated block")?;
-        decompress_snappy_block(block, &mut out)?;
+        decompress_snappy_block(block, context.bytes_max, &mut out)?;
         rest = &after[length..];
-        io.yield_now().await;
+        context.yield_now().await;
     }
     Ok(out)
 }
 
-fn decompress_snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+fn decompress_snappy_block(block: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> Result<(), String> {
     let length = snap::raw::decompress_len(block).map_err(|error| format!("snappy: {error}"))?;
     // Snappy compresses at most about 22:1 (a copy of 64 bytes takes 3), so the block's size bounds the
     // length that it declares.
-    if length > block.len().saturating_mul(32).saturating_add(64)
-        || out.len() + length > DECOMPRESSED_BYTES_MAX
-    {
+    if length > block.len().saturating_mul(32).saturating_add(64) || out.len() + length > bytes_max {
         return Err(format!("snappy: invalid block length of {length} bytes"));
     }
     let start = out.len();

@@ -9,6 +9,8 @@
 mod allocation;
 mod append;
 mod backup;
+#[doc(hidden)]
+pub mod blocking;
 mod caching;
 mod closing;
 mod cold;

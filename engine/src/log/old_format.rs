@@ -13,7 +13,7 @@ use thalweg_protocol::batch::{
 use thalweg_protocol::message_set::{Message, Messages};
 use twox_hash::XxHash32;
 
-use super::decompress::decompress;
+use super::decompress::{Context, decompress_in};
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::reactor::Io;
 
@@ -29,7 +29,7 @@ pub async fn first_batch<'a>(io: &Io, stored: &'a [u8]) -> Result<(Cow<'a, [u8]>
     let mut messages = Messages::new(stored);
     let message =
         messages.next().ok_or("missing or truncated message")?.map_err(|error| error.to_string())?;
-    Ok((Cow::Owned(batch_of(io, &message).await?), messages.position()))
+    Ok((Cow::Owned(batch_of(Context::on_shard(io), &message, true).await?), messages.position()))
 }
 
 /// Whether `records` starts with a message of format 0 or 1.
@@ -42,14 +42,27 @@ pub fn is_legacy_format(records: &[u8]) -> bool {
 /// # Errors
 /// A description of why the message is invalid.
 pub async fn decompress_message_set(io: &Io, codec: Codec, message: &Message<'_>) -> Result<Vec<u8>, String> {
+    decompress_set(Context::on_shard(io), codec, message).await
+}
+
+pub(super) async fn decompress_set(
+    context: Context<'_>,
+    codec: Codec,
+    message: &Message<'_>,
+) -> Result<Vec<u8>, String> {
     let packed = message.value.ok_or("compressed message has no value")?;
     match (codec, message.format) {
-        (Codec::Lz4, 0) => decompress(io, codec, &with_right_lz4_header(packed)).await,
-        _ => decompress(io, codec, packed).await,
+        (Codec::Lz4, 0) => decompress_in(context, codec, &with_right_lz4_header(packed)).await,
+        _ => decompress_in(context, codec, packed).await,
     }
 }
 
-async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
+/// `checks_crc` applies to the messages inside a compressed one.
+pub(super) async fn batch_of(
+    context: Context<'_>,
+    message: &Message<'_>,
+    checks_crc: bool,
+) -> Result<Vec<u8>, String> {
     if !(0..i64::MAX).contains(&message.offset) {
         return Err(format!("invalid offset {}", message.offset));
     }
@@ -59,11 +72,12 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
             return Ok(stamped(message, batch.record(message.timestamp, message.key, message.value)));
         }
         Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => {
-            decompress_message_set(io, codec, message).await?
+            decompress_set(context, codec, message).await?
         }
         _ => return Err("unknown compression codec".to_owned()),
     };
-    let (first, last) = ends_of(io, &set).await?;
+    let messages = if checks_crc { Messages::new(&set) } else { Messages::lenient(&set) };
+    let (first, last) = ends_of(context, messages.clone()).await?;
     // In format 1 the inner offsets are relative, and the wrapper message has the absolute offset of the last one.
     let shift = if message.format == 0 { 0 } else { message.offset - last };
     let base_offset = first + shift;
@@ -74,7 +88,7 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
         ));
     }
     let mut batch = BatchBuilder::new().base_offset(base_offset);
-    for (index, inner) in Messages::new(&set).enumerate() {
+    for (index, inner) in messages.enumerate() {
         let inner = inner.map_err(|error| error.to_string())?;
         if inner.codec != Some(Codec::None) {
             return Err("nested compressed message".to_owned());
@@ -83,15 +97,15 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
             .map_err(|_far| "the offset range of a compressed message is too large".to_owned())?;
         let timestamp = if message.format == 0 { NO_TIMESTAMP } else { inner.timestamp };
         batch.push_at(delta, timestamp, inner.key, inner.value, &[]);
-        yield_periodically(io, index).await;
+        yield_periodically(context, index).await;
     }
     Ok(stamped(message, batch))
 }
 
 /// The first and last offset of a message set. Fails unless the offsets increase.
-async fn ends_of(io: &Io, set: &[u8]) -> Result<(i64, i64), String> {
+async fn ends_of(context: Context<'_>, messages: Messages<'_>) -> Result<(i64, i64), String> {
     let mut ends: Option<(i64, i64)> = None;
-    for (index, message) in Messages::new(set).enumerate() {
+    for (index, message) in messages.enumerate() {
         let offset = message.map_err(|error| error.to_string())?.offset;
         let first = match ends {
             Some((first, last)) if offset > last => first,
@@ -99,14 +113,14 @@ async fn ends_of(io: &Io, set: &[u8]) -> Result<(i64, i64), String> {
             _ => return Err(format!("offset {offset} is out of order in a compressed message")),
         };
         ends = Some((first, offset));
-        yield_periodically(io, index).await;
+        yield_periodically(context, index).await;
     }
     ends.ok_or_else(|| "compressed message is empty".to_owned())
 }
 
-async fn yield_periodically(io: &Io, index: usize) {
+async fn yield_periodically(context: Context<'_>, index: usize) {
     if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
-        io.yield_now().await;
+        context.yield_now().await;
     }
 }
 
