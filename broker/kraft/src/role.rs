@@ -85,6 +85,6 @@ fn hosted(topic: &Topic, broker_id: i32) -> impl Iterator<Item = PartitionId> + 
 }
 
 fn is_hosted(image: &MetadataImage, id: PartitionId, broker_id: i32) -> bool {
-    let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+    let state = image.partition_state(id);
     state.is_some_and(|state| state.placement.replicas.contains(&broker_id))
 }

@@ -145,6 +145,11 @@ impl MetadataImage {
         self.ids.get(&id)
     }
 
+    /// The state of a partition, if it exists.
+    pub fn partition_state(&self, id: PartitionId) -> Option<&Partition> {
+        self.topic_by_id(id.topic)?.state(id.index)
+    }
+
     /// The id of the partition with this topic name and index, if it exists.
     pub fn partition(&self, topic: &str, index: i32) -> Option<PartitionId> {
         self.topic(topic)?.partition(index)

@@ -20,7 +20,7 @@ pub(crate) struct Electability {
 
 impl Electability {
     pub(crate) fn of(image: &MetadataImage, id: PartitionId) -> Electability {
-        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        let state = image.partition_state(id);
         state.map(|state| Electability::in_partition(state, image.broker.id)).unwrap_or_default()
     }
 

@@ -53,7 +53,7 @@ async fn query_replicas(
 }
 
 fn in_image(image: &MetadataImage, id: PartitionId) -> Option<CurrentLeader> {
-    let state = image.topic_by_id(id.topic)?.state(id.index)?;
+    let state = image.partition_state(id)?;
     Some(CurrentLeader { leader_id: state.leader, leader_epoch: state.leader_epoch })
 }
 

@@ -117,7 +117,7 @@ fn replicas_without_logs(
     with_logs: &HashSet<PartitionId>,
 ) -> Vec<String> {
     let is_assigned = |image: &MetadataImage, id: PartitionId| {
-        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        let state = image.partition_state(id);
         state.is_some_and(|state| state.placement.replicas.contains(&image.broker.id))
     };
     let all = before.topics().flat_map(|topic| topic.partition_ids().map(move |id| (&topic.name, id)));

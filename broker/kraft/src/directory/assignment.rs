@@ -23,18 +23,18 @@ pub(super) struct Assignment {
 
 /// The directory that the controller has recorded for this broker's replica. None if there is no such replica.
 pub(super) fn recorded(image: &MetadataImage, id: PartitionId) -> Option<Uuid> {
-    image.topic_by_id(id.topic)?.state(id.index)?.placement.directory_of(image.broker.id)
+    image.partition_state(id)?.placement.directory_of(image.broker.id)
 }
 
 /// The partition's epoch, or None if the partition is not in the image.
 pub(crate) fn partition_epoch(image: &MetadataImage, id: PartitionId) -> Option<i32> {
-    Some(image.topic_by_id(id.topic)?.state(id.index)?.partition_epoch)
+    Some(image.partition_state(id)?.partition_epoch)
 }
 
 /// Whether the partition has eligible leader replicas in this partition epoch. If so, its high watermark
 /// cannot advance until the next epoch.
 pub(crate) fn has_elr_in(image: &MetadataImage, id: PartitionId, epoch: i32) -> bool {
-    let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+    let state = image.partition_state(id);
     state.is_some_and(|state| state.partition_epoch == epoch && !state.placement.elr.is_empty())
 }
 

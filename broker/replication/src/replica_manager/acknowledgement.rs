@@ -173,8 +173,7 @@ impl ReplicaManager {
             WaitCondition::DeletedBelow(offset) => {
                 leadership.require_start(offset);
                 let image = self.metadata.image();
-                let state =
-                    image.topic_by_id(replica.id.topic).and_then(|topic| topic.state(replica.id.index));
+                let state = image.partition_state(replica.id);
                 // Check the image for a new leader: it is published before its roles are applied, and the
                 // elected replica is no longer among its eligible leader replicas.
                 if state.is_some_and(|state| {

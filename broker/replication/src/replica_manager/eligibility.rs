@@ -214,7 +214,7 @@ pub(super) fn latest_assignment(
     assigned: &Assignment,
 ) -> Option<Assignment> {
     let image = replicas.metadata.image();
-    let state = image.topic_by_id(id.topic)?.state(id.index)?;
+    let state = image.partition_state(id)?;
     if (state.leader_epoch, state.partition_epoch) < (assigned.leader_epoch, assigned.partition_epoch) {
         return Some(assigned.clone());
     }

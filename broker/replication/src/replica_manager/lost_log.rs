@@ -144,7 +144,7 @@ async fn run_recovery_round(
 /// The replicas that the controller assumes to have all acknowledged records: the ISR and the eligible leader replicas.
 fn members(replicas: &ReplicaManager, id: PartitionId, now: &Assignment) -> Vec<i32> {
     let image = replicas.metadata.image();
-    let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+    let state = image.partition_state(id);
     let elr = state.iter().flat_map(|state| &state.placement.elr);
     now.isr.iter().chain(elr).copied().collect()
 }

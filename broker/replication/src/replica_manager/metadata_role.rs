@@ -284,5 +284,5 @@ pub(super) fn is_directory_online(image: &MetadataImage, id: PartitionId) -> boo
 }
 
 fn assigned_directory(image: &MetadataImage, id: PartitionId) -> Option<Uuid> {
-    image.topic_by_id(id.topic)?.state(id.index)?.placement.directory_of(image.broker.id)
+    image.partition_state(id)?.placement.directory_of(image.broker.id)
 }

@@ -225,7 +225,7 @@ impl ReplicaManager {
         let Some(replica) = self.table.get(id).filter(|replica| replica.is_leader()) else { return };
         let is_replaced = {
             let image = self.metadata.image();
-            let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+            let state = image.partition_state(id);
             state.is_some_and(|state| {
                 state.leader != image.broker.id && state.leader_epoch > replica.leader_epoch()
             })

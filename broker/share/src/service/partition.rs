@@ -121,7 +121,7 @@ impl SharePartitions {
     /// epoch that would reveal that.
     pub(super) fn leader_log(&self, id: PartitionId) -> Result<Rc<Log>, ResponseError> {
         let (log, image) = (self.replicas.leader_log(id)?, self.metadata.image());
-        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        let state = image.partition_state(id);
         let is_replaced = state
             .is_some_and(|state| state.leader != image.broker.id && state.leader_epoch > log.leader_epoch());
         if is_replaced { Err(ResponseError::NotLeaderOrFollower) } else { Ok(log) }

@@ -96,7 +96,7 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
 fn resignations(image: &MetadataImage, change: &MetadataDelta) -> Vec<RoleChange> {
     let elected = change.partitions.iter().filter(|(_, what)| what.has_leader).map(|(id, _)| *id);
     let is_elsewhere = |id: &PartitionId| {
-        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        let state = image.partition_state(*id);
         state.is_some_and(|state| state.leader != image.broker.id)
     };
     elected.filter(is_elsewhere).map(|id| RoleChange::Resign { id }).collect()

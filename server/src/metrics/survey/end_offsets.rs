@@ -76,7 +76,7 @@ pub(super) async fn measure(peers: &Peers<'_>, previous: &Measurements) -> Measu
         plan.by_leader.iter().map(|(leader, partitions)| query_leader(peers, &image, *leader, partitions));
     let ends: BTreeMap<i32, _> =
         plan.by_leader.keys().copied().zip(join_all(requests.collect()).await).collect();
-    let end_of = |id: PartitionId| ends.get(&image.topic_by_id(id.topic)?.state(id.index)?.leader)?.get(&id);
+    let end_of = |id: PartitionId| ends.get(&image.partition_state(id)?.leader)?.get(&id);
     let (mut measurements, mut turn) = (Measurements::new(), YieldCounter::default());
     for (group, commits) in plan.commits {
         let (before, mut now) = (previous.get(&group), HashMap::with_capacity(commits.len()));
