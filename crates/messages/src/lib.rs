@@ -18,6 +18,7 @@ mod message;
 pub mod metadata;
 mod output;
 pub mod record;
+pub mod shape;
 mod structure;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as peer;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
+use thalweg_protocol::coordinator::group::{GroupValue, OffsetValue};
 use thalweg_protocol::wire::WireError;
 use uuid::Uuid;
 
@@ -257,4 +258,32 @@ fn large_record_batches_are_not_copied() {
     let responses = vec![ShareFetchableTopicResponse { partitions, ..Default::default() }];
     let pieces = ShareFetchResponse { responses, ..Default::default() }.encode_pieces(2).unwrap();
     assert_eq!(pieces[1].as_ptr(), records.as_ptr());
+}
+
+/// `thalweg-protocol` has a codec for these two that borrows and allocates nothing per offset, for the path of OffsetCommit.
+#[test]
+fn the_borrowing_codec_of_offsets_and_groups_agrees_with_the_schemas() {
+    fn written<R: Record>(value: &R, version: i16) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        value.try_write_in(version, &mut bytes).unwrap();
+        bytes
+    }
+    for (version, seed) in (0..=4).flat_map(|version| seeds().map(move |seed| (version, seed))) {
+        let offset = OffsetCommitValue::arbitrary(&mut Random(seed), version);
+        let mut again = Vec::new();
+        OffsetValue::decode(&written(&offset, version)).unwrap().encode(&mut again);
+        assert_eq!(
+            again,
+            written(&offset, if version == 1 { 1 } else { 3 }),
+            "version {version}, seed {seed}"
+        );
+
+        let mut group = GroupMetadataValue::arbitrary(&mut Random(seed), version);
+        again.clear();
+        GroupValue::decode(&written(&group, version)).unwrap().encode(&mut again);
+        for member in group.members.iter_mut().filter(|_| version == 0) {
+            member.rebalance_timeout = member.session_timeout;
+        }
+        assert_eq!(again, written(&group, 3), "version {version}, seed {seed}");
+    }
 }

@@ -7,14 +7,10 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::{Reader, WireError};
 
 use super::RequestError;
-use super::shape::{Shape, fixed, string};
 use crate::authorizer::{
     Access, Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource,
     ResourceKind, any_or,
 };
-
-pub(crate) const ACL: &Shape =
-    &[fixed(1), string(), fixed(1).since(1), string(), string(), fixed(1), fixed(1)];
 
 /// First version with ACLs about users (KIP-373).
 const USERS_FROM: i16 = 3;

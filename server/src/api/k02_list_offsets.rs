@@ -24,7 +24,6 @@ use thalweg_replication::DEBUGGING_REPLICA;
 use thalweg_runtime::{join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
-use super::shape::{Shape, array, fixed, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
@@ -38,10 +37,6 @@ pub(crate) const API: Api = Api {
     overlaps: false,
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
-
-const PARTITION: &Shape = &[fixed(4), fixed(4).since(4), fixed(8), fixed(4).until(0)];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[fixed(4), fixed(1).since(2), array(TOPIC), fixed(4).since(10)];
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -74,11 +69,8 @@ struct QueryResult {
 const NOWHERE: QueryResult = QueryResult { offset: -1, timestamp: -1, leader_epoch: -1 };
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut body = if request.version < OLDEST {
-        read_old(&request.checked_body(SHAPE)?)?
-    } else {
-        request.decode(SHAPE)?
-    };
+    let mut body =
+        if request.version < OLDEST { read_old(&request.checked_body()?)? } else { request.decode()? };
     let repeated = remove_repeated(&mut body);
     let access = request.access(&services.authorizer);
     let (mut results, queries) = plan(&services, &access, &body, &repeated, request.version);

@@ -23,7 +23,6 @@ use thalweg_metadata::{
 };
 use uuid::Uuid;
 
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::bounds::AUTO_CREATIONS_MAX;
@@ -37,10 +36,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[fixed(16).since(10), string()];
-pub(crate) const SHAPE: &Shape =
-    &[array(TOPIC), fixed(1).since(4), fixed(1).since(8).until(10), fixed(1).since(8)];
-
 /// The value of an authorized operations field that the client did not request.
 pub(crate) const NO_OPERATIONS: i32 = i32::MIN;
 
@@ -51,7 +46,7 @@ const TOPIC_IDS_FROM: i16 = 12;
 const LISTENER_ERROR_FROM: i16 = 6;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: MetadataRequest = request.decode(SHAPE)?;
+    let mut requested: MetadataRequest = request.decode()?;
     clear_names_of_topics_with_ids(&mut requested, request.version);
     remove_duplicates(&mut requested);
     let access = request.access(&services.authorizer);

@@ -21,7 +21,6 @@ use thalweg_messages::{OffsetFetchRequest, OffsetFetchResponse};
 use thalweg_metadata::MetadataImage;
 use uuid::Uuid;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::errors;
@@ -34,11 +33,6 @@ pub const API: Api = Api {
     overlaps: false,
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
-
-const TOPIC: &Shape = &[string().until(9), fixed(16).since(10), plain_array(&fixed(4))];
-const GROUP: &Shape = &[string(), string().since(9), fixed(4).since(9), array(TOPIC)];
-pub const SHAPE: &Shape =
-    &[string().until(7), array(TOPIC).until(7), array(GROUP).since(8), fixed(1).since(7)];
 
 /// First version with several groups per request.
 const BATCHED_FROM: i16 = 8;
@@ -90,7 +84,7 @@ impl Visibility<'_> {
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(ENCODED_FROM);
-    let body: OffsetFetchRequest = request.decode_as(SHAPE, version)?;
+    let body: OffsetFetchRequest = request.decode_as(version)?;
     let access = request.access(&services.authorizer);
     let response = match version {
         BATCHED_FROM.. => several(&services, &access, body, version).await,

@@ -16,7 +16,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::share_state::ShareKey;
 use thalweg_metadata::MetadataImage;
 
-use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -30,8 +29,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[string().until(3), fixed(1).since(1), plain_array(&string()).since(4)];
-
 /// First version with several keys per request.
 const SEVERAL_FROM: i16 = 4;
 
@@ -43,7 +40,7 @@ const SHARE: i8 = 2;
 const SHARE_FROM: i16 = 6;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut body: FindCoordinatorRequest = request.decode(SHAPE)?;
+    let mut body: FindCoordinatorRequest = request.decode()?;
     remove_duplicates(&mut body);
     let (access, key_type) = (request.access(&services.authorizer), body.key_type);
     let allowed = |key: &str| match key_type {

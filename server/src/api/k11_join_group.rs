@@ -14,7 +14,6 @@ use thalweg_coordinator::group::{self, GroupError, Join, Joined, JoinedMember};
 use thalweg_engine::reactor::Io;
 use uuid::Uuid;
 
-use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::bounds::{CLIENT_TEXT_BYTES_MAX, LOGGED_BYTES_MAX};
@@ -29,20 +28,8 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const PROTOCOL: &Shape = &[string(), bytes()];
-pub const SHAPE: &Shape = &[
-    string(),
-    fixed(4),
-    fixed(4).since(1),
-    string(),
-    string().since(5),
-    string(),
-    array(PROTOCOL),
-    string().since(8),
-];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: JoinGroupRequest = request.decode(SHAPE)?;
+    let body: JoinGroupRequest = request.decode()?;
     if !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         return request.reply(&refused(ResponseError::GroupAuthorizationFailed, request.version));
     }

@@ -9,7 +9,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use thalweg_coordinator::group::{self, Identity};
 
-use super::shape::{Shape, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -23,10 +22,8 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string(), fixed(4), string(), string().since(3)];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: HeartbeatRequest = request.decode(SHAPE)?;
+    let body: HeartbeatRequest = request.decode()?;
     if !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
         return request.reply(&HeartbeatResponse::default().with_error_code(code));

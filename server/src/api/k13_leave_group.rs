@@ -9,7 +9,6 @@ use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIde
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 use thalweg_coordinator::group::{self, GroupError, Identity};
 
-use super::shape::{Shape, array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::bounds::LOGGED_BYTES_MAX;
@@ -24,14 +23,11 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const MEMBER: &Shape = &[string(), string(), string().since(5)];
-pub const SHAPE: &Shape = &[string(), string().until(2), array(MEMBER).since(3)];
-
 /// First version that names several members.
 const BATCHED_FROM: i16 = 3;
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: LeaveGroupRequest = request.decode(SHAPE)?;
+    let body: LeaveGroupRequest = request.decode()?;
     if !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
         return request.reply(&LeaveGroupResponse::default().with_error_code(code));

@@ -9,7 +9,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use thalweg_coordinator::group::{self, GroupError, Identity, Sync, Synced};
 
-use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -23,22 +22,11 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const ASSIGNMENT: &Shape = &[string(), bytes()];
-pub const SHAPE: &Shape = &[
-    string(),
-    fixed(4),
-    string(),
-    string().since(3),
-    string().since(5),
-    string().since(5),
-    array(ASSIGNMENT),
-];
-
 /// First version that must include the protocol type and name.
 const PROTOCOL_FROM: i16 = 5;
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: SyncGroupRequest = request.decode(SHAPE)?;
+    let body: SyncGroupRequest = request.decode()?;
     let nameless = body.protocol_type.is_none() || body.protocol_name.is_none();
     let nameless = request.version >= PROTOCOL_FROM && nameless;
     if !nameless && !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {

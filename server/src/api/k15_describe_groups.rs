@@ -15,7 +15,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::{self, Described, DescribedMember, GroupError, Phase, Refusal};
 
 use super::k03_metadata::NO_OPERATIONS;
-use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Operation, ResourceKind};
 use crate::errors;
@@ -29,13 +28,11 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[plain_array(&string()), fixed(1).since(3)];
-
 /// First version in which a group that does not exist is an error.
 const NOT_FOUND_FROM: i16 = 6;
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut body: DescribeGroupsRequest = request.decode(SHAPE)?;
+    let mut body: DescribeGroupsRequest = request.decode()?;
     let mut seen = HashSet::new();
     body.groups.retain(|group| seen.insert(group.clone()));
     let access = request.access(&services.authorizer);

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::{self, Kind, Listed};
 
-use super::shape::{Shape, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
@@ -25,14 +24,12 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[plain_array(&string()).since(4), plain_array(&string()).since(5)];
-
 /// The states in which groups of any kind are listed.
 const STATES: [&str; 6] =
     ["Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Stable"];
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: ListGroupsRequest = request.decode(SHAPE)?;
+    let mut requested: ListGroupsRequest = request.decode()?;
     shorten(&mut requested.states_filter, &STATES);
     shorten(&mut requested.types_filter, &Kind::ALL.map(Kind::name));
     let access = request.access(&services.authorizer);

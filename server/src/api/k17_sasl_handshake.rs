@@ -11,7 +11,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_config::Mechanism;
 
 use super::k36_sasl_authenticate::log_failure;
-use super::shape::{Shape, string};
 use super::{Api, AuthenticationServices, Handler, Reply, Request, RequestError};
 
 pub(crate) const API: Api = Api {
@@ -23,10 +22,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[string()];
-
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: SaslHandshakeRequest = request.decode(SHAPE)?;
+    let requested: SaslHandshakeRequest = request.decode()?;
     let result = |error: Option<ResponseError>, mechanisms: &[Mechanism]| {
         let names = mechanisms.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
         let response = SaslHandshakeResponse::default()

@@ -15,7 +15,6 @@ use thalweg_messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, S
 use thalweg_messages::{ApiVersionsRequest, ApiVersionsResponse};
 use thalweg_metadata::{Dialect, FeatureLevel, FeatureRange, Forwarding, MetadataImage};
 
-use super::shape::{Shape, fixed, string};
 use super::table::Quorum;
 use super::{
     APIS, Api, AuthenticationServices, Handler, HandlerFuture, Reply, Request, RequestError, encode_reply,
@@ -30,9 +29,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape =
-    &[string().since(3), string().since(3), string().since(5), fixed(4).since(5)];
-
 /// First version in which the client names its software.
 const SOFTWARE_FROM: i16 = 3;
 /// First version whose clients accept a supported feature range that begins at 0 (KAFKA-17011).
@@ -46,7 +42,7 @@ const TRANSACTION_VERSION: FeatureLevel =
     FeatureLevel { name: "transaction.version", supported_max: 2, finalized: 2 };
 
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: ApiVersionsRequest = request.decode(SHAPE)?;
+    let body: ApiVersionsRequest = request.decode()?;
     if request.version >= KAFKA4_DIALECT_FROM {
         request.client.dialect.set(Dialect::Kafka4);
     }

@@ -18,7 +18,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
 use thalweg_metadata::{Creation, CreationError, Dialect, TopicSpec};
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, config_warning, oldest};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::quota;
@@ -32,19 +31,14 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const ASSIGNMENT: &Shape = &[fixed(4), plain_array(&fixed(4))];
-const CONFIG: &Shape = &[string(), string()];
-const TOPIC: &Shape = &[string(), fixed(4), fixed(2), array(ASSIGNMENT), array(CONFIG)];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
-
 /// The trailing field that version 0 lacks: `validate_only` set to false.
 const NOT_ONLY_VALIDATE: &[u8] = &[0];
 
 pub(crate) fn decode(request: &Request) -> Result<CreateTopicsRequest, RequestError> {
     match request.version {
-        0 => request.decode_extended(SHAPE, OLDEST, NOT_ONLY_VALIDATE),
-        1 => request.decode_as(SHAPE, OLDEST),
-        _ => request.decode(SHAPE),
+        0 => request.decode_extended(OLDEST, NOT_ONLY_VALIDATE),
+        1 => request.decode_as(OLDEST),
+        _ => request.decode(),
     }
 }
 

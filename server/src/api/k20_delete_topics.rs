@@ -17,7 +17,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{ChangeError, DeletionError, TopicRef};
 use uuid::Uuid;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 
@@ -30,11 +29,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), fixed(16)];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC).since(6), plain_array(&string()).until(5), fixed(4)];
-
 pub(crate) fn decode(request: &Request) -> Result<DeleteTopicsRequest, RequestError> {
-    request.decode_as(SHAPE, request.version.max(OLDEST))
+    request.decode_as(request.version.max(OLDEST))
 }
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {

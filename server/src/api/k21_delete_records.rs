@@ -21,7 +21,6 @@ use thalweg_metadata::MetadataImage;
 use thalweg_replication::{ReplicationWait, WaitCondition};
 use thalweg_runtime::scatter;
 
-use super::shape::{Shape, array, fixed, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -35,10 +34,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4), fixed(8)];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4)];
-
 /// A partition and its requested log start offset.
 type Query = (PartitionId, i64);
 /// The log start offset after the deletion.
@@ -47,7 +42,7 @@ type QueryResult = Result<i64, ResponseError>;
 type Deleted = Result<(i64, i32), ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: DeleteRecordsRequest = request.decode(SHAPE)?;
+    let body: DeleteRecordsRequest = request.decode()?;
     let (mut responses, mut queries) = (Vec::new(), Vec::new());
     let access = request.access(&services.authorizer);
     for topic in &body.topics {

@@ -12,7 +12,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use thalweg_coordinator::transaction::{self, Producer};
 
-use super::shape::{Shape, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
@@ -26,13 +25,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).since(3)];
-
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: InitProducerIdRequest = request.decode(SHAPE)?;
+    let requested: InitProducerIdRequest = request.decode()?;
     let refused = |error: ResponseError| {
         InitProducerIdResponse::default()
             .with_error_code(error.code())

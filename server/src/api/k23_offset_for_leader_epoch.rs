@@ -20,7 +20,6 @@ use thalweg_engine::log::EpochEnd;
 use thalweg_protocol::wire::{Reader, WireError};
 use thalweg_runtime::scatter;
 
-use super::shape::{Shape, array, fixed, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 
@@ -33,10 +32,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4), fixed(4).since(2), fixed(4)];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[fixed(4).since(3), array(TOPIC)];
-
 struct Query {
     partition: PartitionId,
     current_leader_epoch: i32,
@@ -47,11 +42,8 @@ struct Query {
 type Planned = Option<Result<EpochEnd, ResponseError>>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = if request.version < OLDEST {
-        read_old(&request.checked_body(SHAPE)?)?
-    } else {
-        request.decode(SHAPE)?
-    };
+    let body =
+        if request.version < OLDEST { read_old(&request.checked_body()?)? } else { request.decode()? };
     let (mut results, queries) = plan(&services, &request.access(&services.authorizer), &body);
     let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {

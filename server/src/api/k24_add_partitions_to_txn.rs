@@ -19,7 +19,6 @@ use thalweg_coordinator::transaction::{self, Missing, Producer, TransactionError
 use thalweg_metadata::Topic;
 use thalweg_runtime::join_in_batches;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::bounds::ENTRIES_AT_ONCE;
@@ -34,23 +33,13 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-const TRANSACTION: &Shape = &[string(), fixed(8), fixed(2), fixed(1), array(TOPIC)];
-pub(crate) const SHAPE: &Shape = &[
-    array(TRANSACTION).since(4),
-    string().until(3),
-    fixed(8).until(3),
-    fixed(2).until(3),
-    array(TOPIC).until(3),
-];
-
 /// First version with several transactions.
 const BATCHED_FROM: i16 = 4;
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: AddPartitionsToTxnRequest = request.decode(SHAPE)?;
+    let body: AddPartitionsToTxnRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     if request.version >= BATCHED_FROM {
         if !access.allows_cluster(Operation::ClusterAction) {

@@ -6,7 +6,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use thalweg_coordinator::transaction::{self, Producer};
 
-use super::shape::{Shape, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -20,13 +19,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
-
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AddOffsetsToTxnRequest = request.decode(SHAPE)?;
+    let requested: AddOffsetsToTxnRequest = request.decode()?;
     let producer = Producer { id: requested.producer_id.0, epoch: requested.producer_epoch };
     let access = request.access(&services.authorizer);
     let refusal = if !access.allows_transaction(Operation::Write, &requested.transactional_id) {

@@ -9,7 +9,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use thalweg_coordinator::transaction::{self, Producer};
 
-use super::shape::{Shape, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -23,15 +22,13 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[string(), fixed(8), fixed(2), fixed(1)];
-
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 /// First version whose producers get a new epoch at the end of each transaction.
 const RAISES_EPOCH_FROM: i16 = 5;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: EndTxnRequest = request.decode(SHAPE)?;
+    let requested: EndTxnRequest = request.decode()?;
     if !request.access(&services.authorizer).allows_transaction(Operation::Write, &requested.transactional_id)
     {
         let code = ResponseError::TransactionalIdAuthorizationFailed.code();

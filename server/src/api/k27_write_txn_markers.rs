@@ -16,7 +16,6 @@ use thalweg_messages::write_txn_markers_response::{
 };
 use thalweg_messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
@@ -30,15 +29,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-const MARKER: &Shape = &[fixed(8), fixed(2), fixed(1), array(TOPIC), fixed(4), fixed(1).since(2)];
-pub(crate) const SHAPE: &Shape = &[array(MARKER)];
-
 /// First transaction version in which every marker raises the producer's epoch (KIP-890).
 const RAISES_EPOCH_FROM: i8 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: WriteTxnMarkersRequest = request.decode(SHAPE)?;
+    let requested: WriteTxnMarkersRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     // Administrators have Alter on the cluster, and brokers have ClusterAction.
     let is_allowed = access.would_allow(Operation::Alter, ResourceKind::Cluster, CLUSTER)

@@ -19,7 +19,6 @@ use thalweg_metadata::MetadataImage;
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
 use super::k08_offset_commit::{apply_outcome, reaches_coordinator, readable_topic};
-use super::shape::{Shape, array, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -33,19 +32,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4), fixed(8), fixed(4).since(2), string()];
-const TOPIC: &Shape = &[string().until(5), fixed(16).since(6), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[
-    string(),
-    string(),
-    fixed(8),
-    fixed(2),
-    fixed(4).since(3),
-    string().since(3),
-    string().since(3),
-    array(TOPIC),
-];
-
 /// First version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
 /// First version whose producers send no AddOffsetsToTxn beforehand.
@@ -56,7 +42,7 @@ const TOPIC_IDS_FROM: i16 = 6;
 const LOADING_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: TxnOffsetCommitRequest = request.decode(SHAPE)?;
+    let requested: TxnOffsetCommitRequest = request.decode()?;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
     let access = request.access(&services.authorizer);
     let of_all = if !access.allows_transaction(Operation::Write, &requested.transactional_id) {

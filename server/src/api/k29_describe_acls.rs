@@ -11,8 +11,7 @@ use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::Reader;
 
-use super::acl::{ACL, Fields, is_known};
-use super::shape::Shape;
+use super::acl::{Fields, is_known};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Binding, Operation};
 
@@ -25,10 +24,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = ACL;
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = request.checked_body(SHAPE)?;
+    let body = request.checked_body()?;
     let refused = |error: ResponseError, message| {
         DescribeAclsResponse::default().with_error_code(error.code()).with_error_message(Some(message))
     };

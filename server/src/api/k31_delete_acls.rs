@@ -12,8 +12,7 @@ use kafka_protocol::messages::delete_acls_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::Reader;
 
-use super::acl::{ACL, Fields, refusal};
-use super::shape::{Shape, array};
+use super::acl::{Fields, refusal};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Binding;
 use crate::bounds::ACL_MATCH_FILTERS_MAX;
@@ -27,10 +26,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[array(ACL)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = request.checked_body(SHAPE)?;
+    let body = request.checked_body()?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);
     let results = match refusal(&request.access(&services.authorizer)) {

@@ -20,7 +20,6 @@ use thalweg_config::{
 use thalweg_metadata::{Dialect, MetadataImage, check_topic_name, durability_key};
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
 use crate::loggers;
@@ -34,9 +33,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const RESOURCE: &Shape = &[fixed(1), string(), plain_array(&string())];
-pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1).since(1), fixed(1).since(3)];
-
 /// The trailing field that version 0 lacks: `include_synonyms` set to false.
 const NO_SYNONYMS: &[u8] = &[0];
 
@@ -48,8 +44,8 @@ const KINDS_FROM: i16 = 3;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: DescribeConfigsRequest = match request.version {
-        0 => request.decode_extended(SHAPE, OLDEST, NO_SYNONYMS)?,
-        _ => request.decode(SHAPE)?,
+        0 => request.decode_extended(OLDEST, NO_SYNONYMS)?,
+        _ => request.decode()?,
     };
     services.control_plane.refresh_settings().await;
     let documented = requested.include_documentation && request.version >= KINDS_FROM;

@@ -11,7 +11,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{ConfigEdit, EditKind};
 
 use super::config_resource::{Batch, Refusal, allowed, each_once};
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
@@ -24,12 +23,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const CONFIG: &Shape = &[string(), string()];
-const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
-pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AlterConfigsRequest = request.decode(SHAPE)?;
+    let requested: AlterConfigsRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)

@@ -18,7 +18,6 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_runtime::scatter;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -32,16 +31,12 @@ pub(crate) const API: Api = Api {
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-const DIR: &Shape = &[string(), array(TOPIC)];
-pub(crate) const SHAPE: &Shape = &[array(DIR)];
-
 /// A partition and its target log directory.
 type Query = (PartitionId, PathBuf);
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let requested: AlterReplicaLogDirsRequest = request.decode_as(SHAPE, version)?;
+    let requested: AlterReplicaLogDirsRequest = request.decode_as(version)?;
     let is_allowed = request.access(&services.authorizer).allows_cluster(Operation::Alter);
     let (mut places, mut queries) = (Vec::new(), Vec::new());
     for dir in requested.dirs {

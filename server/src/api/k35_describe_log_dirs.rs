@@ -18,7 +18,6 @@ use thalweg_messages::describe_log_dirs_response::{
 use thalweg_messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use thalweg_runtime::scatter;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 
 pub(crate) const API: Api = Api {
@@ -29,9 +28,6 @@ pub(crate) const API: Api = Api {
     overlaps: false,
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
-
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
 
 /// The requested partitions; None for all.
 type Wanted = Option<Arc<HashMap<String, HashSet<i32>>>>;
@@ -48,7 +44,7 @@ struct Found {
 }
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeLogDirsRequest = request.decode(SHAPE)?;
+    let requested: DescribeLogDirsRequest = request.decode()?;
     let wanted: Wanted = requested.topics.map(|topics| {
         let mut wanted: HashMap<String, HashSet<i32>> = HashMap::new();
         for topic in topics {

@@ -14,7 +14,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{Mechanism, SaslSettings};
 use thalweg_metadata::MetadataImage;
 
-use super::shape::{Shape, bytes};
 use super::{
     Api, AuthenticationServices, Client, Frame, Handler, HandlerFuture, Reply, Request, RequestError,
 };
@@ -31,10 +30,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[bytes()];
-
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: SaslAuthenticateRequest = request.decode(SHAPE)?;
+    let requested: SaslAuthenticateRequest = request.decode()?;
     let refused = |error: ResponseError, message: String| {
         let response = SaslAuthenticateResponse::default()
             .with_error_code(error.code())

@@ -17,7 +17,6 @@ use kafka_protocol::messages::create_partitions_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::Expansion;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::quota;
@@ -31,12 +30,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const ASSIGNMENT: &Shape = &[plain_array(&fixed(4))];
-const TOPIC: &Shape = &[string(), fixed(4), array(ASSIGNMENT)];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: CreatePartitionsRequest = request.decode(SHAPE)?;
+    let requested: CreatePartitionsRequest = request.decode()?;
     let mut named: HashMap<&str, usize> = HashMap::new();
     for topic in &requested.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;

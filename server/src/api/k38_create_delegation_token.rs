@@ -12,7 +12,6 @@ use thalweg_config::DelegationConfig;
 use thalweg_engine::format::metadata_record::DelegationTokenRecord;
 use thalweg_metadata::delegation::{self, TokenRequest};
 
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 
@@ -25,11 +24,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const RENEWER: &Shape = &[string(), string()];
-pub(crate) const SHAPE: &Shape = &[string().since(3), string().since(3), array(RENEWER), fixed(8)];
-
 pub(crate) fn decode(request: &Request) -> Result<CreateDelegationTokenRequest, RequestError> {
-    request.decode_as(SHAPE, request.version.max(1))
+    request.decode_as(request.version.max(1))
 }
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {

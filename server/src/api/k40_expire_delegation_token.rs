@@ -8,7 +8,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 use thalweg_metadata::delegation::ExpiryChange;
 
-use super::shape::{Shape, bytes, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 
 pub(crate) const API: Api = Api {
@@ -20,11 +19,9 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[bytes(), fixed(8)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let requested: ExpireDelegationTokenRequest = request.decode_as(SHAPE, version)?;
+    let requested: ExpireDelegationTokenRequest = request.decode_as(version)?;
     let turned = token::change(
         &services,
         &request,

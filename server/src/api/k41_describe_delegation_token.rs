@@ -16,7 +16,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_config::Secret;
 use thalweg_metadata::delegation::{DelegationToken, token_hmac};
 
-use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 
@@ -29,12 +28,9 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const OWNER: &Shape = &[string(), string()];
-pub(crate) const SHAPE: &Shape = &[array(OWNER)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let requested: DescribeDelegationTokenRequest = request.decode_as(SHAPE, version)?;
+    let requested: DescribeDelegationTokenRequest = request.decode_as(version)?;
     let response = match describe(&services, &request, &requested) {
         Ok(tokens) => DescribeDelegationTokenResponse::default().with_tokens(tokens),
         Err(error) => DescribeDelegationTokenResponse::default().with_error_code(error.code()),

@@ -10,7 +10,6 @@ use thalweg_coordinator::group;
 use thalweg_messages::delete_groups_response::DeletableGroupResult;
 use thalweg_messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
-use super::shape::{Shape, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -24,10 +23,8 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[plain_array(&string())];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: DeleteGroupsRequest = request.decode(SHAPE)?;
+    let mut requested: DeleteGroupsRequest = request.decode()?;
     let mut seen = std::collections::HashSet::new();
     requested.groups_names.retain(|group| seen.insert(group.clone()));
     let access = request.access(&services.authorizer);

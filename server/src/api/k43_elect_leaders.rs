@@ -15,7 +15,6 @@ use kafka_protocol::messages::elect_leaders_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{Dialect, Election, ElectionResult, MetadataImage, Partition};
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
@@ -27,9 +26,6 @@ pub(crate) const API: Api = Api {
     overlaps: false,
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
-
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub(crate) const SHAPE: &Shape = &[fixed(1).since(1), array(TOPIC), fixed(4)];
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -46,7 +42,7 @@ fn election(kind: i8) -> Option<Election> {
 const CODE_FROM: i16 = 1;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ElectLeadersRequest = request.decode(SHAPE)?;
+    let requested: ElectLeadersRequest = request.decode()?;
     if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
         return request.reply(&refused(
             &requested,

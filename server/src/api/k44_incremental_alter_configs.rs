@@ -18,7 +18,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{ConfigEdit, EditKind};
 
 use super::config_resource::{BROKER_LOGGER, Batch, Refusal, allowed, each_once, own_id};
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::loggers::{self, LoggerError};
@@ -32,12 +31,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const CONFIG: &Shape = &[string(), fixed(1), string()];
-const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
-pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: IncrementalAlterConfigsRequest = request.decode(SHAPE)?;
+    let requested: IncrementalAlterConfigsRequest = request.decode()?;
     let broker = services.metadata.image().broker.id;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {

@@ -19,7 +19,6 @@ use thalweg_metadata::{
     Dialect, MetadataImage, Reassignment, ReassignmentError, ReassignmentTarget, check_replicas,
 };
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 
@@ -32,15 +31,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4), plain_array(&fixed(4))];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[fixed(4), fixed(1).since(1), array(TOPIC)];
-
 /// Kafka's code and message for a partition that is not moved.
 type Refusal = (ResponseError, String);
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AlterPartitionReassignmentsRequest = request.decode(SHAPE)?;
+    let requested: AlterPartitionReassignmentsRequest = request.decode()?;
     let validated =
         if services.control_plane.is_controller() { validate(&services, &requested).await } else { None };
     let Some(validated) = validated else {

@@ -18,7 +18,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{MetadataImage, Reassignment, Topic};
 
 use super::k03_metadata::broker_ids;
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 
@@ -31,11 +30,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub(crate) const SHAPE: &Shape = &[fixed(4), array(TOPIC)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ListPartitionReassignmentsRequest = request.decode(SHAPE)?;
+    let requested: ListPartitionReassignmentsRequest = request.decode()?;
     if !services.control_plane.is_controller() {
         return request.reply(&not_controller());
     }

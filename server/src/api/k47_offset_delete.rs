@@ -12,7 +12,6 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 use thalweg_coordinator::group::{self, GroupError};
 
-use super::shape::{Shape, array, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -26,11 +25,8 @@ pub const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), array(&[fixed(4)])];
-pub const SHAPE: &Shape = &[string(), array(TOPIC)];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: OffsetDeleteRequest = request.decode(SHAPE)?;
+    let requested: OffsetDeleteRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     if !access.allows_group(Operation::Delete, &requested.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();

@@ -10,7 +10,6 @@ use kafka_protocol::messages::describe_client_quotas_request::{ComponentData, De
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::Entity;
 
@@ -23,9 +22,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const COMPONENT: &Shape = &[string(), fixed(1), string()];
-pub(crate) const SHAPE: &Shape = &[array(COMPONENT), fixed(1)];
-
 /// The entity names that a filter component matches.
 #[derive(Clone, Copy)]
 enum Wanted<'a> {
@@ -37,7 +33,7 @@ enum Wanted<'a> {
 type Filter<'a> = Vec<(&'static str, Wanted<'a>)>;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeClientQuotasRequest = request.decode(SHAPE)?;
+    let requested: DescribeClientQuotasRequest = request.decode()?;
     let response = DescribeClientQuotasResponse::default();
     let response = match filter(&requested.components) {
         Ok(filter) => {

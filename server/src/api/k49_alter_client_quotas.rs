@@ -18,7 +18,6 @@ use thalweg_metadata::quota::EntityError;
 use thalweg_metadata::{Dialect, QuotaChange};
 use thalweg_runtime::occupancy::Occupancy;
 
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::{Entity, InvalidQuota, check_address, value_of};
 
@@ -31,13 +30,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const ENTITY: &Shape = &[string(), string()];
-const OP: &Shape = &[string(), fixed(8), fixed(1)];
-const ENTRY: &Shape = &[array(ENTITY), array(OP)];
-pub(crate) const SHAPE: &Shape = &[array(ENTRY), fixed(1)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AlterClientQuotasRequest = request.decode(SHAPE)?;
+    let requested: AlterClientQuotasRequest = request.decode()?;
     let validated: Vec<Result<QuotaChange, String>> = {
         let image = services.metadata.image();
         let bytes = |entity: &Entity| entity.parts().iter().filter_map(|(_, name)| name.map(str::len)).sum();

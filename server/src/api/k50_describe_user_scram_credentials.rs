@@ -11,7 +11,6 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::MetadataImage;
 
-use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::security::scram::{Credential, mechanism_of, type_of};
 
@@ -24,11 +23,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const USER: &Shape = &[string()];
-pub(crate) const SHAPE: &Shape = &[array(USER)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;
+    let requested: DescribeUserScramCredentialsRequest = request.decode()?;
     services.control_plane.refresh_settings().await;
     let image = services.metadata.image();
     let names: Vec<String> =

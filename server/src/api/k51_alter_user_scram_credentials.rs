@@ -19,7 +19,6 @@ use thalweg_config::Mechanism;
 use thalweg_metadata::MetadataImage;
 use thalweg_runtime::occupancy::Occupancy;
 
-use super::shape::{Shape, array, bytes, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
@@ -35,10 +34,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const DELETION: &Shape = &[string(), fixed(1)];
-const UPSERTION: &Shape = &[string(), fixed(1), fixed(4), bytes(), bytes()];
-pub(crate) const SHAPE: &Shape = &[array(DELETION), array(UPSERTION)];
-
 /// The error that rejects all changes of a user.
 type Refusal = (ResponseError, &'static str);
 
@@ -51,7 +46,7 @@ type Validated = Result<Change, Refusal>;
 type Plan<'a> = Vec<(&'a StrBytes, Result<Vec<Change>, Refusal>)>;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AlterUserScramCredentialsRequest = request.decode(SHAPE)?;
+    let requested: AlterUserScramCredentialsRequest = request.decode()?;
     let plan = if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
         refuse_all(&requested, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
     } else if services.control_plane.is_controller() {

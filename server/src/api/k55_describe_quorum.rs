@@ -11,7 +11,6 @@ use kafka_protocol::messages::describe_quorum_response::{Node, PartitionData, Re
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use thalweg_metadata::METADATA_TOPIC;
 
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
 pub(crate) const API: Api = Api {
@@ -23,17 +22,13 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4)];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
-
 const NODES_FROM: i16 = 2;
 
 /// The epoch of Kafka's first election. A standalone broker never has another.
 const LEADER_EPOCH: i32 = 1;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeQuorumRequest = request.decode(SHAPE)?;
+    let requested: DescribeQuorumRequest = request.decode()?;
     if !names_only_the_metadata_log(&requested) {
         return request.reply(&response(requested, &refused(ResponseError::UnknownTopicOrPartition)));
     }

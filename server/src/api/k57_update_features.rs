@@ -12,7 +12,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::FeatureLevel;
 
 use super::k18_api_versions::feature_levels;
-use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::bounds::LOGGED_BYTES_MAX;
 
@@ -25,14 +24,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const UPDATE: &Shape = &[string(), fixed(2), fixed(1)];
-pub(crate) const SHAPE: &Shape = &[fixed(4), array(UPDATE), fixed(1).since(1)];
-
 /// First version without per-feature results.
 const ONE_RESULT_FROM: i16 = 2;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: UpdateFeaturesRequest = request.decode(SHAPE)?;
+    let requested: UpdateFeaturesRequest = request.decode()?;
     let features: Vec<_> = feature_levels(&services.metadata.image()).collect();
     request.reply(&respond(requested.feature_updates, &features, request.version))
 }

@@ -12,7 +12,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{Broker, Endpoint, MetadataImage};
 
 use super::k03_metadata::{NO_OPERATIONS, cluster_operations, controller_id};
-use super::shape::{Shape, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Access;
 
@@ -25,13 +24,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[fixed(1), fixed(1).since(1), fixed(1).since(2)];
-
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeClusterRequest = request.decode(SHAPE)?;
+    let requested: DescribeClusterRequest = request.decode()?;
     let image = services.metadata.image();
     let response = match requested.endpoint_type {
         BROKERS => {

@@ -17,7 +17,6 @@ use thalweg_engine::log::ProducerEntry;
 use thalweg_metadata::check_topic_name;
 use thalweg_runtime::scatter;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
@@ -30,14 +29,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
-
 /// Producers, each with the first offset of its open transaction.
 type QueryResult = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: DescribeProducersRequest = request.decode(SHAPE)?;
+    let mut requested: DescribeProducersRequest = request.decode()?;
     let mut seen = HashSet::new();
     for topic in &mut requested.topics {
         topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));

@@ -14,7 +14,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, Transaction};
 use thalweg_runtime::join_in_batches;
 
-use super::shape::{Shape, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
@@ -29,10 +28,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[plain_array(&string())];
-
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: DescribeTransactionsRequest = request.decode(SHAPE)?;
+    let mut requested: DescribeTransactionsRequest = request.decode()?;
     let mut seen = HashSet::new();
     requested.transactional_ids.retain(|id| seen.insert(id.clone()));
     let (access, services) = (&request.access(&services.authorizer), &services);

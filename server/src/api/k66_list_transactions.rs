@@ -12,7 +12,6 @@ use regex_lite::{Regex, RegexBuilder};
 use thalweg_coordinator::transaction::Listed;
 use thalweg_coordinator::transaction::{self, Filter, Phase, Scope};
 
-use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Operation, ResourceKind};
 use crate::bounds::{MATCHED_BYTES_PER_TURN, PATTERN_BYTES_MAX};
@@ -27,14 +26,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape =
-    &[plain_array(&string()), plain_array(&fixed(8)), fixed(8).since(1), string().since(2)];
-
 /// Kafka's transient transaction states, which clients never observe.
 const TRANSIENT_STATES: &[&str] = &["Dead", "PrepareEpochFence"];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ListTransactionsRequest = request.decode(SHAPE)?;
+    let requested: ListTransactionsRequest = request.decode()?;
     let pattern = requested.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
     let pattern = match pattern.map(compile).transpose() {
         Ok(pattern) => pattern,

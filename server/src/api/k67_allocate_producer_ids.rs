@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
 
-use super::shape::{Shape, fixed};
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError};
 
 pub(crate) const API: Api = Api {
@@ -16,10 +15,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[fixed(4), fixed(8)];
-
 async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: AllocateProducerIdsRequest = request.decode(SHAPE)?;
+    let body: AllocateProducerIdsRequest = request.decode()?;
     let response = match services
         .control_plane
         .handle_allocate_producer_ids(body.broker_id.0, body.broker_epoch)

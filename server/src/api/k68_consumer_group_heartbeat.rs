@@ -12,7 +12,6 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use thalweg_coordinator::group::{self, Heartbeat, HeartbeatResponse};
 
 use super::k11_join_group::{client_host, client_id, random_id};
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::errors;
@@ -26,22 +25,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const OWNED_TOPIC: &Shape = &[fixed(16), plain_array(&fixed(4))];
-pub(crate) const SHAPE: &Shape = &[
-    string(),
-    string(),
-    fixed(4),
-    string(),
-    string(),
-    fixed(4),
-    plain_array(&string()),
-    string().since(1),
-    string(),
-    array(OWNED_TOPIC),
-];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: ConsumerGroupHeartbeatRequest = request.decode(SHAPE)?;
+    let body: ConsumerGroupHeartbeatRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     let response = ConsumerGroupHeartbeatResponse::default();
     if let Some(error) = refusal(&services, &access, &body) {

@@ -19,7 +19,6 @@ use thalweg_coordinator::group::{
     self, DescribedConsumer, DescribedConsumerGroup, DescribedTopic, GroupError, Refusal,
 };
 
-use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::errors;
@@ -33,10 +32,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[plain_array(&string()), fixed(1)];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: ConsumerGroupDescribeRequest = request.decode(SHAPE)?;
+    let body: ConsumerGroupDescribeRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     let (mut groups, mut wanted, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
     for id in body.group_ids.into_iter().filter(|id| seen.insert(id.clone())) {

@@ -12,7 +12,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::MetadataImage;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use super::shape::{Shape, fixed, plain_array};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
 pub(crate) const API: Api = Api {
@@ -24,11 +23,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const TYPE: super::shape::Field = fixed(1);
-pub(crate) const SHAPE: &Shape = &[plain_array(&TYPE).since(1)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ListConfigResourcesRequest = request.decode(SHAPE)?;
+    let requested: ListConfigResourcesRequest = request.decode()?;
     let all = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     let wanted = match request.version {
         0 => vec![CLIENT_METRICS],

@@ -17,7 +17,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{MetadataImage, Partition, Topic, check_topic_name};
 
 use super::k03_metadata::{NO_OPERATIONS, broker_ids};
-use super::shape::{Shape, array, fixed, optional, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 
@@ -30,12 +29,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string()];
-const CURSOR: &Shape = &[string(), fixed(4)];
-pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), optional(CURSOR)];
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeTopicPartitionsRequest = request.decode(SHAPE)?;
+    let requested: DescribeTopicPartitionsRequest = request.decode()?;
     let image = services.metadata.image();
     let from = requested.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
     let first = from.map_or("", |(name, _)| name);

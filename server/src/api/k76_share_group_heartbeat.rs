@@ -12,7 +12,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::share::{self, Heartbeat, HeartbeatResponse};
 
 use super::k11_join_group::client_id;
-use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
@@ -26,13 +25,11 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[string(), string(), fixed(4), string(), plain_array(&string())];
-
 /// The longest member id in UTF-16 code units: the length of a UUID with hyphens.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: ShareGroupHeartbeatRequest = request.decode(SHAPE)?;
+    let body: ShareGroupHeartbeatRequest = request.decode()?;
     if let Err(error) = check(&services, &request, &body) {
         return request.reply(&ShareGroupHeartbeatResponse::default().with_error_code(error.code()));
     }

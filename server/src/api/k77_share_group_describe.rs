@@ -14,7 +14,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::share::{self, Described, DescribedMember};
 use thalweg_coordinator::group::{GroupError, Refusal};
 
-use super::shape::{Shape, fixed, plain_array, string};
 use super::share_state::refusal_fields;
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
@@ -28,10 +27,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-pub(crate) const SHAPE: &Shape = &[plain_array(&string()), fixed(1)];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut body: ShareGroupDescribeRequest = request.decode(SHAPE)?;
+    let mut body: ShareGroupDescribeRequest = request.decode()?;
     let mut seen = HashSet::new();
     body.group_ids.retain(|group| seen.insert(group.clone()));
     let access = request.access(&services.authorizer);

@@ -18,7 +18,6 @@ use thalweg_metadata::MetadataImage;
 use thalweg_share::{AcknowledgeType, Acknowledgement, CLOSING_EPOCH, Failure, Session};
 use uuid::Uuid;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, ShareServices, leader_hint};
 use crate::authorizer::{Access, Operation};
 
@@ -31,10 +30,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Share(|services, request| Box::pin(handle(services, request))),
 };
 
-const BATCH: &Shape = &[fixed(8), fixed(8), plain_array(&fixed(1))];
-pub(super) const TOPIC: &Shape = &[fixed(16), array(&[fixed(4), array(BATCH)])];
-pub(crate) const SHAPE: &Shape = &[string(), string(), fixed(4), fixed(1).since(2), array(TOPIC)];
-
 /// The longest member id, in UTF-16 code units.
 const MEMBER_ID_MAX: usize = 36;
 
@@ -45,7 +40,7 @@ pub(super) type Batch<'a> = (i64, i64, &'a [i8]);
 pub(super) type Acknowledged = (PartitionId, Result<(), Failure>);
 
 async fn handle(services: Rc<ShareServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ShareAcknowledgeRequest = request.decode(SHAPE)?;
+    let requested: ShareAcknowledgeRequest = request.decode()?;
     let (access, epoch) = (request.access(&services.authorizer), requested.share_session_epoch);
     let member = check_member(&services, &access, &requested.group_id, &requested.member_id);
     let session =
@@ -181,7 +176,7 @@ impl Leaders {
         if !error.is_some_and(leader_hint::accompanies) {
             return LeaderIdAndEpoch::default();
         }
-        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        let state = image.partition_state(id);
         let (leader_id, leader_epoch) = state.map_or((-1, -1), |state| (state.leader, state.leader_epoch));
         let node = image.nodes(&request.client.listener.name).find(|(broker, _)| broker.id == leader_id);
         if let Some((broker, at)) =

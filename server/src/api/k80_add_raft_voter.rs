@@ -2,7 +2,6 @@
 //!
 //! Only a broker under KRaft controllers has this API, and forwards it.
 
-use super::shape::{Shape, array, fixed, string};
 use super::{Api, Handler};
 
 pub(crate) const API: Api = Api {
@@ -13,7 +12,3 @@ pub(crate) const API: Api = Api {
     overlaps: false,
     handler: Handler::Controller,
 };
-
-const LISTENER: &Shape = &[string(), string(), fixed(2)];
-pub(crate) const SHAPE: &Shape =
-    &[string(), fixed(4), fixed(4), fixed(16), array(LISTENER), fixed(1).since(1)];

@@ -2,7 +2,6 @@
 //!
 //! Only a broker under KRaft controllers has this API, and forwards it.
 
-use super::shape::{Shape, fixed, string};
 use super::{Api, Handler};
 
 pub(crate) const API: Api = Api {
@@ -13,5 +12,3 @@ pub(crate) const API: Api = Api {
     overlaps: false,
     handler: Handler::Controller,
 };
-
-pub(crate) const SHAPE: &Shape = &[string(), fixed(4), fixed(16)];

@@ -9,7 +9,6 @@ use thalweg_messages::write_share_group_state_request::PartitionData;
 use thalweg_messages::write_share_group_state_response::{PartitionResult, WriteStateResult};
 use thalweg_messages::{WriteShareGroupStateRequest, WriteShareGroupStateResponse};
 
-use super::shape::{Shape, array, fixed, string};
 use super::share_state::{Served, serve};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 
@@ -22,13 +21,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-const BATCH: &Shape = &[fixed(8), fixed(8), fixed(1), fixed(2)];
-const PARTITION: &Shape = &[fixed(4), fixed(4), fixed(4), fixed(8), fixed(4).since(1), array(BATCH)];
-const TOPIC: &Shape = &[fixed(16), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[string(), array(TOPIC)];
-
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: WriteShareGroupStateRequest = request.decode(SHAPE)?;
+    let body: WriteShareGroupStateRequest = request.decode()?;
     let topics =
         body.topics.iter().map(|topic| (topic.topic_id, topic.partitions.iter().map(operation).collect()));
     let served =

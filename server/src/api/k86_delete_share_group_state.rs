@@ -7,7 +7,6 @@ use kafka_protocol::messages::delete_share_group_state_response::{DeleteStateRes
 use kafka_protocol::messages::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
 use thalweg_coordinator::share_state::Operation;
 
-use super::shape::{Shape, array, fixed, string};
 use super::share_state::{Served, serve};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 
@@ -20,12 +19,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4)];
-const TOPIC: &Shape = &[fixed(16), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[string(), array(TOPIC)];
-
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: DeleteShareGroupStateRequest = request.decode(SHAPE)?;
+    let body: DeleteShareGroupStateRequest = request.decode()?;
     let topics =
         body.topics.iter().map(|topic| (topic.topic_id, topic.partitions.iter().map(operation).collect()));
     let served =

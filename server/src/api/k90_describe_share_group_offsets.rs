@@ -23,7 +23,7 @@ use thalweg_messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffse
 use thalweg_runtime::join_in_batches;
 use uuid::Uuid;
 
-use super::shape::{Shape, array, check_repeated_names, fixed, plain_array, string};
+use super::shape::check_repeated_names;
 use super::share_state::{error_fields, refusal_fields, standard_error};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
@@ -38,12 +38,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-const GROUP: &Shape = &[string(), array(TOPIC)];
-pub(crate) const SHAPE: &Shape = &[array(GROUP)];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut body: DescribeShareGroupOffsetsRequest = request.decode(SHAPE)?;
+    let mut body: DescribeShareGroupOffsetsRequest = request.decode()?;
     check_repeated_names(body.groups.iter().map(key_bytes).sum())?;
     // A small request could otherwise ask for all partitions of a large group any number of times.
     let mut seen = HashSet::new();

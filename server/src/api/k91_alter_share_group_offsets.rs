@@ -14,7 +14,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::share::{self, Failures, StartOffsets};
 use uuid::Uuid;
 
-use super::shape::{Shape, array, fixed, string};
 use super::share_state::{error_fields, refusal_fields, standard_error};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
@@ -28,10 +27,6 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const PARTITION: &Shape = &[fixed(4), fixed(8)];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub(crate) const SHAPE: &Shape = &[string(), array(TOPIC)];
-
 /// A topic of the request, with what the metadata and the ACLs say about it.
 struct Checked {
     requested: RequestedTopic,
@@ -41,7 +36,7 @@ struct Checked {
 }
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: AlterShareGroupOffsetsRequest = request.decode(SHAPE)?;
+    let body: AlterShareGroupOffsetsRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     let response = if !services.metadata.image().features().share_groups {
         refuse(standard_error(ResponseError::UnsupportedVersion))

@@ -13,7 +13,6 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::share::{self, DeletedOffsets};
 use uuid::Uuid;
 
-use super::shape::{Shape, array, string};
 use super::share_state::{error_fields, refusal_fields, standard_error};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
@@ -27,11 +26,8 @@ pub(crate) const API: Api = Api {
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string()];
-pub(crate) const SHAPE: &Shape = &[string(), array(TOPIC)];
-
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: DeleteShareGroupOffsetsRequest = request.decode(SHAPE)?;
+    let body: DeleteShareGroupOffsetsRequest = request.decode()?;
     let access = request.access(&services.authorizer);
     let response = if !services.metadata.image().features().share_groups {
         refuse(standard_error(ResponseError::UnsupportedVersion))

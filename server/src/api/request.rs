@@ -6,14 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::protocol::{self, Decodable, Encodable};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::FileRange;
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_metadata::{Caller, Dialect};
 use thalweg_protocol::wire::WireError;
 
-use super::shape::Shape;
 use super::{Api, ShardAffinity, shape};
 use crate::authorizer::{Access, Authorizer};
 use crate::bounds;
@@ -161,12 +160,12 @@ impl Request {
     }
 
     /// Decodes the body with `kafka-protocol`. That crate allocates by the array counts that it reads, so
-    /// `shape` first checks every count against the bytes received.
+    /// The API's shape first checks every count against the bytes received.
     ///
     /// # Errors
     /// [`RequestError::Malformed`], which closes the connection.
-    pub(crate) fn decode<M: Decodable>(&self, shape: &Shape) -> Result<M, RequestError> {
-        self.decode_as(shape, self.version)
+    pub(crate) fn decode<M: Decodable + protocol::Request>(&self) -> Result<M, RequestError> {
+        self.decode_as(self.version)
     }
 
     /// Like [`decode`](Self::decode), but as another `version`. This is for old versions that
@@ -174,8 +173,11 @@ impl Request {
     ///
     /// # Errors
     /// The same as for `decode`.
-    pub(crate) fn decode_as<M: Decodable>(&self, shape: &Shape, version: i16) -> Result<M, RequestError> {
-        self.decode_extended(shape, version, &[])
+    pub(crate) fn decode_as<M: Decodable + protocol::Request>(
+        &self,
+        version: i16,
+    ) -> Result<M, RequestError> {
+        self.decode_extended(version, &[])
     }
 
     /// Like [`decode_as`](Self::decode_as), with `more` appended to the body: the trailing fields that the
@@ -183,17 +185,17 @@ impl Request {
     ///
     /// # Errors
     /// The same as for `decode`.
-    pub(crate) fn decode_extended<M: Decodable>(
+    pub(crate) fn decode_extended<M: Decodable + protocol::Request>(
         &self,
-        shape: &Shape,
         version: i16,
         more: &[u8],
     ) -> Result<M, RequestError> {
+        assert_eq!(M::KEY, self.api.key, "the shape that is checked must be the decoder's");
         let mut body = self.body()?;
         if !more.is_empty() {
             body = [&body, more].concat().into();
         }
-        shape::check(shape, &body, version, self.api.is_flexible(version))?;
+        shape::check(self.api, &body, version)?;
         M::decode(&mut body, version).map_err(|error| RequestError::Malformed(error.to_string()))
     }
 
@@ -201,9 +203,9 @@ impl Request {
     ///
     /// # Errors
     /// The same as for `decode`.
-    pub(crate) fn checked_body(&self, shape: &Shape) -> Result<Bytes, RequestError> {
+    pub(crate) fn checked_body(&self) -> Result<Bytes, RequestError> {
         let body = self.body()?;
-        shape::check(shape, &body, self.version, self.api.is_flexible(self.version))?;
+        shape::check(self.api, &body, self.version)?;
         Ok(body)
     }
 

@@ -2,80 +2,16 @@
 //!
 //! That crate allocates for as many elements as an array's count claims, but a count from the wire must never
 //! size an allocation. This check proves that every element is present, so the counts that the decoder reads
-//! are bounded by the bytes received. Shapes follow Kafka's message definitions
-//! (`clients/src/main/resources/common/message`). The total number of elements is bounded too, since a small
+//! are bounded by the bytes received. The shapes are generated from Kafka's schemas
+//! (`thalweg_messages::shape`). The total number of elements is bounded too, since a small
 //! element may take much memory when decoded, and more in its response. Values are not checked here: that is
 //! up to the decoder and the handler.
 
+use thalweg_messages::shape::{Field, Kind, Shape, of_request};
 use thalweg_protocol::wire::{Reader, WireError};
 
-use super::RequestError;
+use super::{Api, RequestError};
 use crate::bounds::{REPEATED_NAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
-
-/// The fields of a message or of an array's element, in wire order.
-pub type Shape = [Field];
-
-/// One field and the versions that have it.
-pub struct Field {
-    first: i16,
-    last: i16,
-    kind: Kind,
-}
-
-/// The wire type of a field.
-enum Kind {
-    Fixed(usize),
-    Str,
-    Bytes,
-    /// A struct that may be null.
-    Optional(&'static Shape),
-    Array(&'static Shape),
-    /// An array of a plain type: its elements have no tagged fields of their own.
-    Plain(&'static Field),
-}
-
-/// A field of `bytes` bytes: int8 1, bool 1, int16 2, int32 4, int64 8, uuid 16.
-pub(crate) const fn fixed(bytes: usize) -> Field {
-    Field { first: 0, last: i16::MAX, kind: Kind::Fixed(bytes) }
-}
-
-/// A string, nullable or not; compact in a flexible version.
-pub(crate) const fn string() -> Field {
-    Field { first: 0, last: i16::MAX, kind: Kind::Str }
-}
-
-/// Bytes, nullable or not; compact in a flexible version.
-pub(crate) const fn bytes() -> Field {
-    Field { first: 0, last: i16::MAX, kind: Kind::Bytes }
-}
-
-/// A nullable struct: a leading byte that is negative for null, then the fields.
-pub(crate) const fn optional(fields: &'static Shape) -> Field {
-    Field { first: 0, last: i16::MAX, kind: Kind::Optional(fields) }
-}
-
-/// An array of structs, nullable or not; compact in a flexible version, and each element
-/// then ends in tagged fields.
-pub(crate) const fn array(element: &'static Shape) -> Field {
-    Field { first: 0, last: i16::MAX, kind: Kind::Array(element) }
-}
-
-/// An array of int32, string or another plain type.
-pub(crate) const fn plain_array(element: &'static Field) -> Field {
-    Field { first: 0, last: i16::MAX, kind: Kind::Plain(element) }
-}
-
-impl Field {
-    /// Limits the field to versions from `first` on.
-    pub(crate) const fn since(self, first: i16) -> Field {
-        Field { first, last: self.last, kind: self.kind }
-    }
-
-    /// Limits the field to versions up to `last`.
-    pub(crate) const fn until(self, last: i16) -> Field {
-        Field { first: self.first, last, kind: self.kind }
-    }
-}
 
 /// Why a body is not decoded.
 #[derive(Debug, thiserror::Error)]
@@ -108,7 +44,13 @@ struct Walk<'a> {
 /// # Errors
 /// [`RequestError::Malformed`], naming the truncated field or the exceeded limit. Trailing bytes are ignored,
 /// as in Kafka.
-pub fn check(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
+pub fn check(api: &Api, body: &[u8], version: i16) -> Result<(), RequestError> {
+    let shape =
+        of_request(api.key).ok_or_else(|| RequestError::Malformed(format!("{} has no shape", api.name)))?;
+    walk(shape, body, version, api.is_flexible(version))
+}
+
+fn walk(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
     let mut walk = Walk {
         reader: Reader::new(body, flexible),
         version,
@@ -184,6 +126,9 @@ impl Walk<'_> {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_messages::shape::{array, fixed, plain_array, string};
+
+    use super::super::{APIS, Handler, k00_produce, k01_fetch, k02_list_offsets, k08_offset_commit};
     use super::*;
 
     const PARTITION: &Shape = &[fixed(4), fixed(4).since(4), fixed(8)];
@@ -192,23 +137,23 @@ mod tests {
     #[test]
     fn whole_requests_pass_in_both_encodings() {
         let old = [&[0, 0, 0, 1][..], &[0], &[0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 1], &[7; 12]].concat();
-        assert!(check(LIST_OFFSETS, &old, 2, false).is_ok());
+        assert!(walk(LIST_OFFSETS, &old, 2, false).is_ok());
         let flexible = [&[0, 0, 0, 1][..], &[0], &[2, 2, b'a', 2], &[7; 16], &[0, 0, 0]].concat();
-        assert!(check(LIST_OFFSETS, &flexible, 6, true).is_ok());
-        assert!(check(LIST_OFFSETS, &flexible[..flexible.len() - 1], 6, true).is_err());
+        assert!(walk(LIST_OFFSETS, &flexible, 6, true).is_ok());
+        assert!(walk(LIST_OFFSETS, &flexible[..flexible.len() - 1], 6, true).is_err());
     }
 
     #[test]
     fn an_array_count_without_elements_is_rejected_before_decoding() {
         let claims = [&[0, 0, 0, 1][..], &[0], &[0x7f, 0xff, 0xff, 0xff, 0, 0]].concat();
         assert!(matches!(
-            check(LIST_OFFSETS, &claims, 2, false),
+            walk(LIST_OFFSETS, &claims, 2, false),
             Err(RequestError::Malformed(what)) if what.contains("2147483647 elements")
         ));
         let varint = [&[0, 0, 0, 1][..], &[0], &[0xff, 0xff, 0xff, 0xff, 0x0f, 0]].concat();
-        assert!(check(LIST_OFFSETS, &varint, 6, true).is_err());
+        assert!(walk(LIST_OFFSETS, &varint, 6, true).is_err());
         let endless = [&[0, 0, 0, 1][..], &[0], &[0xff; 9]].concat();
-        assert!(check(LIST_OFFSETS, &endless, 6, true).is_err());
+        assert!(walk(LIST_OFFSETS, &endless, 6, true).is_err());
     }
 
     #[test]
@@ -218,9 +163,9 @@ mod tests {
         let list =
             |count: usize| [&i32::try_from(count).unwrap().to_be_bytes()[..], &vec![0; count]].concat();
         let lists = |counts: [usize; 2]| [&[0, 0, 0, 2][..], &list(counts[0]), &list(counts[1])].concat();
-        assert!(check(LISTS, &lists([half, half - 2]), 0, false).is_ok());
+        assert!(walk(LISTS, &lists([half, half - 2]), 0, false).is_ok());
         assert!(matches!(
-            check(LISTS, &lists([half, half - 1]), 0, false),
+            walk(LISTS, &lists([half, half - 1]), 0, false),
             Err(RequestError::Malformed(what)) if what.contains("elements")
         ));
     }
@@ -229,7 +174,7 @@ mod tests {
     fn every_prefix_of_a_request_is_refused_without_a_panic() {
         let flexible = [&[0, 0, 0, 1][..], &[0], &[2, 2, b'a', 2], &[7; 16], &[0, 0, 0]].concat();
         for end in 0..flexible.len() {
-            assert!(check(LIST_OFFSETS, &flexible[..end], 6, true).is_err(), "{end} bytes passed");
+            assert!(walk(LIST_OFFSETS, &flexible[..end], 6, true).is_err(), "{end} bytes passed");
         }
     }
 
@@ -245,7 +190,7 @@ mod tests {
                 count.to_be_bytes().to_vec(),
                 vec![0; count as usize],
             ];
-            check(TOPICS, &body.concat(), 0, false).is_ok()
+            walk(TOPICS, &body.concat(), 0, false).is_ok()
         };
         assert!(is_taken(32_767, 249, 99_999) && is_taken(1, 32_767, 1000));
         assert!(!is_taken(1, 32_767, 2000));
@@ -255,6 +200,23 @@ mod tests {
     fn tagged_fields_count_as_elements() {
         // The body has 2^17 empty tagged fields.
         let body = [&[0x80, 0x80, 0x08][..], &[0; 2 << 17]].concat();
-        assert!(check(&[], &body, 0, true).unwrap_err().to_string().contains("elements"));
+        assert!(walk(&[], &body, 0, true).unwrap_err().to_string().contains("elements"));
+    }
+
+    #[test]
+    fn every_api_that_is_not_parsed_by_hand_has_a_shape() {
+        let by_hand = [k00_produce::API.key, k01_fetch::API.key, k08_offset_commit::API.key];
+        for api in APIS.iter().filter(|api| !matches!(api.handler, Handler::InterBroker(_))) {
+            assert_eq!(of_request(api.key).is_none(), by_hand.contains(&api.key), "{}", api.name);
+        }
+        assert!(check(&k00_produce::API, &[0; 20], 3).is_err(), "a request without a shape is refused");
+    }
+
+    /// The schemas of Kafka 4 no longer have that field.
+    #[test]
+    fn version_0_of_list_offsets_has_the_number_of_offsets() {
+        let body = [&[0, 0, 0, 1, 0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 1][..], &[7; 16]].concat();
+        assert!(check(&k02_list_offsets::API, &body, 0).is_ok());
+        assert!(check(&k02_list_offsets::API, &body[..body.len() - 1], 0).is_err());
     }
 }

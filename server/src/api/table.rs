@@ -3,7 +3,6 @@
 use thalweg_config::BrokerConfig;
 use thalweg_metadata::Forwarding;
 
-use super::shape::Shape;
 use super::{
     Api, Handler, k19_create_topics, k20_delete_topics, k30_create_acls, k31_delete_acls,
     k37_create_partitions, k38_create_delegation_token, k39_renew_delegation_token,
@@ -15,26 +14,26 @@ use super::{
 
 /// The APIs that are forwarded to KRaft controllers in the client's version. The two that alter
 /// configurations are re-encoded.
-pub(crate) static FORWARDED: &[(&Api, &Shape)] = &[
-    (&k19_create_topics::API, k19_create_topics::SHAPE),
-    (&k20_delete_topics::API, k20_delete_topics::SHAPE),
-    (&k30_create_acls::API, k30_create_acls::SHAPE),
-    (&k31_delete_acls::API, k31_delete_acls::SHAPE),
-    (&k37_create_partitions::API, k37_create_partitions::SHAPE),
-    (&k38_create_delegation_token::API, k38_create_delegation_token::SHAPE),
-    (&k39_renew_delegation_token::API, k39_renew_delegation_token::SHAPE),
-    (&k40_expire_delegation_token::API, k40_expire_delegation_token::SHAPE),
-    (&k43_elect_leaders::API, k43_elect_leaders::SHAPE),
-    (&k45_alter_partition_reassignments::API, k45_alter_partition_reassignments::SHAPE),
-    (&k46_list_partition_reassignments::API, k46_list_partition_reassignments::SHAPE),
-    (&k49_alter_client_quotas::API, k49_alter_client_quotas::SHAPE),
-    (&k51_alter_user_scram_credentials::API, k51_alter_user_scram_credentials::SHAPE),
-    (&k55_describe_quorum::API, k55_describe_quorum::SHAPE),
-    (&k57_update_features::API, k57_update_features::SHAPE),
-    (&k64_unregister_broker::API, k64_unregister_broker::SHAPE),
-    (&k80_add_raft_voter::API, k80_add_raft_voter::SHAPE),
-    (&k81_remove_raft_voter::API, k81_remove_raft_voter::SHAPE),
-    (&k94_unregister_controller::API, k94_unregister_controller::SHAPE),
+pub(crate) static FORWARDED: &[&Api] = &[
+    &k19_create_topics::API,
+    &k20_delete_topics::API,
+    &k30_create_acls::API,
+    &k31_delete_acls::API,
+    &k37_create_partitions::API,
+    &k38_create_delegation_token::API,
+    &k39_renew_delegation_token::API,
+    &k40_expire_delegation_token::API,
+    &k43_elect_leaders::API,
+    &k45_alter_partition_reassignments::API,
+    &k46_list_partition_reassignments::API,
+    &k49_alter_client_quotas::API,
+    &k51_alter_user_scram_credentials::API,
+    &k55_describe_quorum::API,
+    &k57_update_features::API,
+    &k64_unregister_broker::API,
+    &k80_add_raft_voter::API,
+    &k81_remove_raft_voter::API,
+    &k94_unregister_controller::API,
 ];
 
 /// Where a broker's metadata quorum is.
@@ -70,14 +69,14 @@ impl Api {
         }
     }
 
-    /// The shape of this API's requests, if they are forwarded to KRaft controllers.
-    pub(crate) fn forwarded_shape(&self) -> Option<&'static Shape> {
-        FORWARDED.iter().find(|(api, _)| api.key == self.key).map(|(_, shape)| *shape)
+    /// Whether its requests are forwarded to KRaft controllers.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        FORWARDED.iter().any(|api| api.key == self.key)
     }
 
     /// The first and last version that clients may use, if the API is offered. For a forwarded API, the controller must support them too.
     pub(crate) fn offered_versions(&self, forwarding: Option<&dyn Forwarding>) -> Option<(i16, i16)> {
-        let (first, last) = match forwarding.filter(|_| self.forwarded_shape().is_some()) {
+        let (first, last) = match forwarding.filter(|_| self.is_forwarded()) {
             Some(forwarding) => forwarding.controller_versions(self.key)?,
             None => self.versions,
         };

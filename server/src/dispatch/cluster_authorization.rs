@@ -108,8 +108,7 @@ fn refuse(request: &Request) -> Result<Reply, RequestError> {
 }
 
 fn refuse_credentials(request: &Request) -> Result<Reply, RequestError> {
-    let requested: DescribeUserScramCredentialsRequest =
-        request.decode(k50_describe_user_scram_credentials::SHAPE)?;
+    let requested: DescribeUserScramCredentialsRequest = request.decode()?;
     let result = |_: UserName| {
         DescribeUserScramCredentialsResult::default()
             .with_error_code(CODE)

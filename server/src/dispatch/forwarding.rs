@@ -24,11 +24,10 @@ pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Res
         .api
         .offered_versions(forwarding)
         .is_some_and(|(first, last)| (first..=last).contains(&request.version));
-    let Some((forwarding, shape)) = forwarding.zip(request.api.forwarded_shape()).filter(|_| is_offered)
-    else {
+    let Some(forwarding) = forwarding.filter(|_| is_offered && request.api.is_forwarded()) else {
         return Err(RequestError::NotForwardable(request.version));
     };
-    request.checked_body(shape)?;
+    request.checked_body()?;
     if let Some(error) = token_error(&services, &request)? {
         return refusal::respond(&request, &Refusal { error, message: None });
     }

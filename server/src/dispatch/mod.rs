@@ -72,9 +72,7 @@ impl Dispatcher {
             Handler::Group(handle) => handle(Rc::clone(&handlers.group), request),
             Handler::Share(handle) => handle(Rc::clone(&handlers.share), request),
             Handler::Transaction(handle) => handle(Rc::clone(&handlers.transaction), request),
-            Handler::Admin(handle)
-                if self.quorum != Quorum::Remote || request.api.forwarded_shape().is_none() =>
-            {
+            Handler::Admin(handle) if self.quorum != Quorum::Remote || !request.api.is_forwarded() => {
                 handle(Rc::clone(&handlers.admin), request)
             }
             Handler::Admin(_) | Handler::Controller => {

@@ -18,9 +18,8 @@ use thalweg_messages::{AddRaftVoterResponse, UnregisterControllerResponse};
 use thalweg_protocol::wire::Reader;
 
 use crate::api::{
-    Reply, Request, RequestError, k19_create_topics, k20_delete_topics, k30_create_acls,
-    k37_create_partitions, k38_create_delegation_token, k43_elect_leaders, k45_alter_partition_reassignments,
-    k49_alter_client_quotas, k51_alter_user_scram_credentials, k94_unregister_controller,
+    Reply, Request, RequestError, k19_create_topics, k20_delete_topics, k38_create_delegation_token,
+    k43_elect_leaders, k94_unregister_controller,
 };
 
 /// Why a request fails.
@@ -61,7 +60,7 @@ pub(super) fn respond(request: &Request, refusal: &Refusal) -> Result<Reply, Req
             &ExpireDelegationTokenResponse::default().with_error_code(code).with_expiry_timestamp_ms(-1),
         ),
         Ok(ApiKey::ElectLeaders) => {
-            let requested = request.decode(k43_elect_leaders::SHAPE)?;
+            let requested = request.decode()?;
             request.reply(&k43_elect_leaders::refused(&requested, request.version, refusal.error))
         }
         Ok(ApiKey::AlterPartitionReassignments) => reassignments(request, refusal),
@@ -104,20 +103,19 @@ fn delete_topics(request: &Request, refusal: &Refusal) -> Result<Reply, RequestE
 
 /// The number of entries in a CreateAcls or DeleteAcls request, which have the same shape.
 fn acl_count(request: &Request) -> Result<usize, RequestError> {
-    let body = request.checked_body(k30_create_acls::SHAPE)?;
+    let body = request.checked_body()?;
     Ok(Reader::new(&body, request.api.is_flexible(request.version)).nullable_count()?.unwrap_or(0))
 }
 
 fn create_partitions(request: &Request, refusal: &Refusal) -> Result<Reply, RequestError> {
-    let requested: CreatePartitionsRequest = request.decode(k37_create_partitions::SHAPE)?;
+    let requested: CreatePartitionsRequest = request.decode()?;
     let names = each_once(requested.topics.into_iter().map(|topic| topic.name));
     let results = names.map(|name| refused!(CreatePartitionsTopicResult, refusal).with_name(name));
     request.reply(&CreatePartitionsResponse::default().with_results(results.collect()))
 }
 
 fn reassignments(request: &Request, refusal: &Refusal) -> Result<Reply, RequestError> {
-    let requested: AlterPartitionReassignmentsRequest =
-        request.decode(k45_alter_partition_reassignments::SHAPE)?;
+    let requested: AlterPartitionReassignmentsRequest = request.decode()?;
     let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             refused!(ReassignablePartitionResponse, refusal).with_partition_index(partition.partition_index)
@@ -129,7 +127,7 @@ fn reassignments(request: &Request, refusal: &Refusal) -> Result<Reply, RequestE
 }
 
 fn quotas(request: &Request, refusal: &Refusal) -> Result<Reply, RequestError> {
-    let requested: AlterClientQuotasRequest = request.decode(k49_alter_client_quotas::SHAPE)?;
+    let requested: AlterClientQuotasRequest = request.decode()?;
     let entries = requested.entries.into_iter().map(|entry| {
         let entity = entry.entity.into_iter().map(|entity| {
             EntityData::default().with_entity_type(entity.entity_type).with_entity_name(entity.entity_name)
@@ -140,8 +138,7 @@ fn quotas(request: &Request, refusal: &Refusal) -> Result<Reply, RequestError> {
 }
 
 fn credentials(request: &Request, refusal: &Refusal) -> Result<Reply, RequestError> {
-    let requested: AlterUserScramCredentialsRequest =
-        request.decode(k51_alter_user_scram_credentials::SHAPE)?;
+    let requested: AlterUserScramCredentialsRequest = request.decode()?;
     let deleted = requested.deletions.into_iter().map(|deletion| deletion.name);
     let users = each_once(deleted.chain(requested.upsertions.into_iter().map(|upsertion| upsertion.name)));
     let results = users.map(|user| refused!(AlterUserScramCredentialsResult, refusal).with_user(user));

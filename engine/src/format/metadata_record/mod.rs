@@ -8,9 +8,12 @@
 //!
 //! It only encodes and decodes. The meaning of records in a replay is defined elsewhere.
 
+#[macro_use]
+mod codec;
+
 mod access;
 mod cluster;
-mod flexible;
+mod generated;
 mod quota;
 mod token;
 mod topic;
@@ -25,8 +28,10 @@ pub use token::{DelegationTokenRecord, RemoveDelegationTokenRecord};
 pub use topic::{PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
 
 use super::Malformed;
-use flexible::{Reader, put_uvarint};
+use bytes::BytesMut;
+use codec::{Field, expected, malformed, put_varint};
 use std::ops::RangeInclusive;
+use thalweg_protocol::wire::Reader;
 
 const FORMAT: &str = "metadata record";
 const FRAME_VERSION: u32 = 1;
@@ -55,20 +60,10 @@ pub enum EncodeError {
 }
 
 /// The body of one record type.
-trait Body: Sized {
+trait Body: Field {
     const NAME: &'static str;
     const API_KEY: u32;
     const VERSIONS: RangeInclusive<u32>;
-
-    /// The lowest version that can encode all fields that are set.
-    fn version_needed(&self) -> u32 {
-        *Self::VERSIONS.start()
-    }
-
-    fn read(from: &mut Reader<'_>, version: u32) -> Result<Self, Malformed>;
-
-    /// Encodes the body. `version` must exist and support all fields that are set.
-    fn write(&self, version: u32, out: &mut Vec<u8>) -> Result<(), EncodeError>;
 }
 
 macro_rules! records {
@@ -82,7 +77,7 @@ macro_rules! records {
         impl MetadataRecord {
             /// Decodes a record value, which must have no trailing bytes.
             pub fn decode(value: &[u8]) -> Result<Self, DecodeError> {
-                let mut from = Reader::new(value);
+                let mut from = Reader::new(value, true);
                 let (api_key, version) = read_frame(&mut from)?;
                 let record = match api_key {
                     $(<$body>::API_KEY if <$body>::VERSIONS.contains(&version) => {
@@ -90,9 +85,9 @@ macro_rules! records {
                     })*
                     _ => return Err(DecodeError::Unknown { api_key, version }),
                 };
-                match from.remaining() {
+                match from.left() {
                     0 => Ok(record),
-                    more => Err(from.expected("the end of the record", format!("{more} trailing bytes")).into()),
+                    more => Err(expected(&from, "the end of the record", format!("{more} trailing bytes")).into()),
                 }
             }
 
@@ -143,13 +138,13 @@ records! {
 
 /// Reads the frame, and returns the api key and the version.
 fn read_frame(from: &mut Reader<'_>) -> Result<(u32, u32), Malformed> {
-    let start = from.at();
-    let frame_version = from.uvarint()?;
+    let start = from.position();
+    let frame_version = from.unsigned_varint().map_err(malformed)?;
     if frame_version != FRAME_VERSION {
         let found = frame_version.to_string();
         return Err(Malformed::byte(FORMAT, start, format!("frame version {FRAME_VERSION}"), found));
     }
-    Ok((from.uvarint()?, from.uvarint()?))
+    Ok((from.unsigned_varint().map_err(malformed)?, from.unsigned_varint().map_err(malformed)?))
 }
 
 fn write_framed<B: Body>(body: &B, version: u32, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -160,11 +155,13 @@ fn write_framed<B: Body>(body: &B, version: u32, out: &mut Vec<u8>) -> Result<()
     if version < needed {
         return Err(EncodeError::VersionTooLow { record, version, needed });
     }
-    let before = out.len();
+    let mut value = BytesMut::new();
     for number in [FRAME_VERSION, B::API_KEY, version] {
-        put_uvarint(number, out);
+        put_varint(number, &mut value);
     }
-    body.write(version, out).inspect_err(|_| out.truncate(before))
+    body.write(version, &mut value)?;
+    out.extend_from_slice(&value);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,10 +1,5 @@
 //! The client quota record.
 
-use super::flexible::{Reader, Tags, put_optional_string, put_string, put_vec};
-use super::{Body, EncodeError};
-use crate::format::Malformed;
-use std::ops::RangeInclusive;
-
 /// Sets or removes a client quota (api key 14).
 #[derive(Debug, Clone)]
 pub struct ClientQuotaRecord {
@@ -33,48 +28,4 @@ pub struct QuotaEntity {
     pub entity_type: String,
     /// The entity's name. `None` is the default for all entities without a quota of their own.
     pub entity_name: Option<String>,
-}
-
-impl QuotaEntity {
-    /// The smallest encoding: an empty string, a null and tags.
-    const BYTES_MIN: usize = 3;
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let entity = Self { entity_type: from.string()?, entity_name: from.optional_string()? };
-        from.no_tags()?;
-        Ok(entity)
-    }
-
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        put_string(&self.entity_type, out)?;
-        put_optional_string(self.entity_name.as_deref(), out)?;
-        Tags::default().finish(out);
-        Ok(())
-    }
-}
-
-impl Body for ClientQuotaRecord {
-    const NAME: &'static str = "ClientQuotaRecord";
-    const API_KEY: u32 = 14;
-    const VERSIONS: RangeInclusive<u32> = 0..=0;
-
-    fn read(from: &mut Reader<'_>, _: u32) -> Result<Self, Malformed> {
-        let record = Self {
-            entity: from.vec(QuotaEntity::BYTES_MIN, QuotaEntity::read)?,
-            key: from.string()?,
-            value: from.f64()?,
-            remove: from.bool()?,
-        };
-        from.no_tags()?;
-        Ok(record)
-    }
-
-    fn write(&self, _: u32, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        put_vec(&self.entity, out, QuotaEntity::write)?;
-        put_string(&self.key, out)?;
-        out.extend_from_slice(&self.value.to_be_bytes());
-        out.push(self.remove.into());
-        Tags::default().finish(out);
-        Ok(())
-    }
 }

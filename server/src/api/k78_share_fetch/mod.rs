@@ -26,8 +26,8 @@ use thalweg_share::{
     CLOSING_EPOCH, Delivery, Demand, FetchLimits, Fetched, OPENING_EPOCH, Session, ShareFetch,
 };
 
-use super::k79_share_acknowledge::{Acknowledged, Batch, TOPIC, acknowledge, check_member, check_partition};
-use super::shape::{Shape, array, check_repeated_names, fixed, plain_array, string};
+use super::k79_share_acknowledge::{Acknowledged, Batch, acknowledge, check_member, check_partition};
+use super::shape::check_repeated_names;
 use super::{Api, Handler, Reply, Request, RequestError, ShareServices};
 use crate::authorizer::Access;
 use crate::bounds::{FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES};
@@ -41,15 +41,6 @@ pub(crate) const API: Api = Api {
     overlaps: false,
     handler: Handler::Share(|services, request| Box::pin(handle(services, request))),
 };
-
-pub(crate) const SHAPE: &Shape = &[
-    string(),
-    string(),
-    fixed(6 * 4),
-    fixed(2).since(2),
-    array(TOPIC),
-    array(&[fixed(16), plain_array(&fixed(4))]),
-];
 
 /// The values of `share_acquire_mode`.
 const BATCH_OPTIMIZED: i8 = 0;
@@ -65,7 +56,7 @@ struct Handling<'a> {
 }
 
 async fn handle(services: Rc<ShareServices>, request: Request) -> Result<Reply, RequestError> {
-    let fetch: ShareFetchRequest = request.decode(SHAPE)?;
+    let fetch: ShareFetchRequest = request.decode()?;
     let deadline =
         request.received.after(Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0)));
     let access = request.access(&services.authorizer);

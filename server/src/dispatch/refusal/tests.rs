@@ -97,7 +97,7 @@ fn every_forwarded_request_can_fail_in_every_version() {
         has_the_error::<_, RemoveRaftVoterResponse>(81, |_| RemoveRaftVoterRequest::default()),
         has_the_error::<_, UnregisterControllerResponse>(94, |_| UnregisterControllerRequest::default()),
     ];
-    assert_eq!(checked.to_vec(), FORWARDED.iter().map(|(api, _)| api.key).collect::<Vec<_>>());
+    assert_eq!(checked.to_vec(), FORWARDED.iter().map(|api| api.key).collect::<Vec<_>>());
 }
 
 /// A Kafka 3.9 controller still supports these versions.
