@@ -63,6 +63,21 @@ mod tests {
 
     use super::*;
 
+    /// Not from `tempfile`: Cargo would compile it and its dependencies a second time for a macro's tests.
+    struct Directory(PathBuf);
+
+    impl Directory {
+        fn new(name: &str) -> Directory {
+            Directory(std::env::temp_dir().join(format!("thalweg-commit-{name}-{}", std::process::id())))
+        }
+    }
+
+    impl Drop for Directory {
+        fn drop(&mut self) {
+            let _gone = fs::remove_dir_all(&self.0);
+        }
+    }
+
     fn package(root: &Path, path: &str) -> PathBuf {
         fs::create_dir_all(root.join(path)).unwrap();
         fs::write(root.join(path).join("Cargo.toml"), "").unwrap();
@@ -80,28 +95,28 @@ mod tests {
 
     #[test]
     fn a_checkout_names_its_commit_and_the_next_commit_changes_the_watched_file() {
-        let root = tempfile::tempdir().unwrap();
-        let server = package(root.path(), "server");
-        let first = commit_all(root.path());
+        let root = Directory::new("checkout");
+        let server = package(&root.0, "server");
+        let first = commit_all(&root.0);
         // Cargo leaves this file in the checkout of a git dependency.
-        fs::write(root.path().join(".cargo-ok"), "").unwrap();
+        fs::write(root.0.join(".cargo-ok"), "").unwrap();
         assert_eq!(describe(&server), Some(first.clone()));
         let watched = head_log(&server).unwrap();
         let before = fs::read(&watched).unwrap();
         fs::write(server.join("Cargo.toml"), "changed").unwrap();
         assert_eq!(describe(&server), Some(format!("{first}-dirty")));
-        let second = commit_all(root.path());
+        let second = commit_all(&root.0);
         assert_eq!(describe(&server), Some(second));
         assert_ne!(fs::read(&watched).unwrap(), before);
     }
 
     #[test]
     fn sources_without_their_own_repository_name_no_commit() {
-        let root = tempfile::tempdir().unwrap();
-        let vendored = package(root.path(), "vendor/thalweg/server");
+        let root = Directory::new("copy");
+        let vendored = package(&root.0, "vendor/thalweg/server");
         assert_eq!(describe(&vendored), None, "a source archive");
-        commit_all(root.path());
+        commit_all(&root.0);
         assert_eq!(describe(&vendored), None, "a copy in another repository");
-        assert_eq!(describe(&package(root.path(), "server")), None, "an archive unpacked into one");
+        assert_eq!(describe(&package(&root.0, "server")), None, "an archive unpacked into one");
     }
 }
