@@ -68,8 +68,12 @@ impl Log {
         if self.state.borrow().lane == wanted {
             return Ok(());
         }
-        let _permit = self.append_lock.acquire(1).await;
-        match self.change_lane().await {
+        let change = async {
+            // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
+            let _permit = self.wait_unless_full(self.claim(), self.append_lock.acquire(1)).await?;
+            self.change_lane().await
+        };
+        match change.await {
             Err(error) if wanted == Lane::Cached => {
                 tracing::info!(
                     "Failed to lower the durability of {}: {error}. It keeps durability=disk for now",

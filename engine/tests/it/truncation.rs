@@ -1,10 +1,13 @@
 //! After a truncation, producer and transaction state is that of the batches that are left: in memory, and after a restart.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use thalweg_engine::error::Rejection;
 use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
 use thalweg_engine::io::sim::{CrashPoint, Prng, SimOptions, SimWorld};
+use thalweg_engine::log::{Durability, LogOptions};
 
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};
 use crate::seeds;
@@ -285,4 +288,25 @@ fn a_truncated_record_does_not_count_for_the_max_timestamp() {
     follower.commit();
     let greatest = follower.run(async |log| log.max_timestamp().await).unwrap().unwrap();
     assert_eq!((greatest.offset, greatest.timestamp_ms), (1, NOW_MS + 3));
+}
+
+/// Under KRaft controllers, a broker applies no further metadata while it applies a topic's settings.
+#[test]
+fn new_options_do_not_wait_for_a_truncation_that_a_full_disk_blocks() {
+    let follower = Replica::new(keeping());
+    follower.world.set_disk_bytes(1);
+    let (log, is_truncated) = (Rc::clone(&follower.log), Rc::new(Cell::new(false)));
+    let outcome = Rc::clone(&is_truncated);
+    let truncation = async move { outcome.set(log.truncate_fully_and_start_at(9).await.is_ok()) };
+    follower.server.runner.io(0).spawn("truncation", truncation).detach();
+    follower.wait(5);
+
+    follower.server.set_options(follower.log.id(), LogOptions { durability: Durability::Os, ..keeping() });
+    assert!(!is_truncated.get());
+
+    follower.world.set_disk_bytes(1 << 40);
+    follower.wait(5);
+    assert!(is_truncated.get());
+    follower.copy(&[Batch::Plain]);
+    assert_eq!(follower.log.end(), 10);
 }
