@@ -21,6 +21,9 @@ use crate::machine::Host;
 /// AlterPartition. Kafka's other requests between brokers have no such protection.
 const DUPLICATED_APIS: [i16; 5] = [1, 4, 5, 6, 56];
 
+/// How long a replica may take to rejoin the ISR, including the repair of the other fault.
+const REJOIN_TIME_MAX_MS: u64 = 120_000;
+
 /// The id that represents the controllers in the set of victims.
 const QUORUM: i32 = 0;
 
@@ -180,8 +183,11 @@ impl Schedule {
     /// Whether every partition has another replica in its ISR. Records on only one replica are lost with that
     /// replica's disk.
     fn may_destroy(&self, victim: i32) -> bool {
-        let has_copies = self.cluster.observer.states().values().all(|state| state.isr != [victim]);
-        has_copies && !self.has_destroyed_data.replace(true)
+        self.has_other_copies(victim) && !self.has_destroyed_data.replace(true)
+    }
+
+    fn has_other_copies(&self, victim: i32) -> bool {
+        self.cluster.observer.states().values().all(|state| state.isr != [victim])
     }
 
     /// A random fault duration: shorter than every timeout, close to the timeouts, or longer.
@@ -320,7 +326,10 @@ impl Schedule {
         if cluster.log(victim, &partition).is_some_and(|log| log.corruption().is_some()) {
             crate::check::hands_over(cluster, victim, &partition, "is damaged").await;
         }
-        cluster.replace_disk(victim);
+        // Since its restart, the victim may have become the only ISR member of another partition.
+        if cluster.within_ms(REJOIN_TIME_MAX_MS, || self.has_other_copies(victim)).await {
+            cluster.replace_disk(victim);
+        }
     }
 
     async fn fill_disk(&self, victim: i32) {
