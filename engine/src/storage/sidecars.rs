@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::Storage;
 use crate::canary::Canary;
 use crate::error::{Corruption, IoFailure, StorageError};
@@ -11,6 +13,7 @@ use crate::format::topic_id;
 use crate::handover::{sync, unlink};
 use crate::id::{PartitionId, TopicPartition};
 use crate::sidecar::{HeldId, Rewound};
+use crate::small_file::write_synced;
 use crate::volume::Volume;
 
 /// The files that recovery has left for one shard's partitions, each with its log directory.
@@ -46,6 +49,20 @@ impl Storage {
     /// Other replicas may have them, so being in the ISR does not qualify this one as leader.
     pub fn is_rewound(&self, id: PartitionId) -> bool {
         self.sidecars.borrow().rewound.contains_key(&id)
+    }
+
+    /// Durably sets [`is_rewound`](Self::is_rewound) for a log that the caller knows to be incomplete. It does nothing
+    /// if there is no such log.
+    ///
+    /// # Errors
+    /// If the file that records it cannot be written.
+    pub async fn mark_rewound(&self, id: PartitionId) -> Result<(), IoFailure> {
+        let Some(log) = self.log(id).filter(|_| !self.is_rewound(id)) else { return Ok(()) };
+        let dir = log.volume().dir().to_path_buf();
+        write_synced(&self.io, &dir.join(Rewound(id).file_name()), Bytes::new()).await?;
+        sync(&self.io, &dir).await?;
+        self.sidecars.borrow_mut().rewound.insert(id, vec![dir]);
+        Ok(())
     }
 
     /// Clears [`is_rewound`](Self::is_rewound), once the replica has left the ISR or no other replica has more records.

@@ -95,6 +95,9 @@ async fn run_recovery_round(
         {
             Ok(Choice::Lead) => RecoveryAction::Create,
             Ok(Choice::Wait) => RecoveryAction::Wait,
+            Ok(Choice::HandOverTo(_)) if !remember_incomplete(replicas, id, &name).await => {
+                RecoveryAction::Wait
+            }
             Ok(Choice::HandOverTo(best)) => {
                 if now.leader == broker_id {
                     tracing::warn!(
@@ -139,6 +142,15 @@ async fn run_recovery_round(
     let proposals =
         handovers.into_iter().map(|(name, proposal)| replicas.control_plane.alter_isr(name, proposal));
     join_all(proposals.collect()).await;
+}
+
+/// Records on disk that a partly rebuilt log is incomplete, and returns whether that succeeded.
+///
+/// To be elected for a handover, the replica gives up its directory "lost", which is all that would keep it from leading
+/// after a restart.
+async fn remember_incomplete(replicas: &ReplicaManager, id: PartitionId, name: &TopicPartition) -> bool {
+    let marked = replicas.storage.mark_rewound(id).await;
+    marked.inspect_err(|error| tracing::warn!("Partition {name} stays offline: {error}. Retrying.")).is_ok()
 }
 
 /// The replicas that the controller assumes to have all acknowledged records: the ISR and the eligible leader replicas.

@@ -178,7 +178,10 @@ impl ReplicaManager {
             return Err(ResponseError::StaleControllerEpoch);
         }
         let replica = match known {
-            Some(replica) => replica,
+            Some(replica) => {
+                self.storage.accept_rewound(role.id).await;
+                replica
+            }
             None => self.create(&role).await?,
         };
         if self.offline.borrow_mut().remove(&role.id).is_some() {

@@ -172,6 +172,25 @@ fn a_half_rebuilt_log_leads_after_a_restart_only_if_no_replica_has_more() {
     }
 }
 
+/// The replica is no longer marked as lost then, and broker 2 would truncate its log to the incomplete one.
+#[test]
+fn a_half_rebuilt_log_does_not_lead_after_a_crash_during_its_handover() {
+    let setup = |world, directory| {
+        let state = PartitionRecord { eligible_leader_replicas: Some(vec![1]), ..pair(-1, &[], directory) };
+        Setup { world, records: topic(state, MIN_ISR_2), epochs_of_2: vec![5, 5], ..Setup::default() }
+    };
+    let world = disk_after_a_crash();
+    run_with(setup(world.clone(), LOST), async |broker| {
+        broker.until(|| !broker.is_marked_lost()).await;
+        assert_eq!((broker.state().leader, broker.log().end()), (1, 1));
+    });
+    run_with(setup(world.map(|world| world.power_loss()), DIRECTORY), async |broker| {
+        broker.pause(20).await;
+        assert_eq!((broker.state().leader, broker.log().end()), (2, 2));
+        assert!(!broker.shard.storage.is_rewound(broker.log().id()));
+    });
+}
+
 /// For example, the log could not be created, and the operator has restarted the broker after the repair.
 #[test]
 fn the_only_replica_leads_again_after_a_restart_while_it_was_marked_lost() {
