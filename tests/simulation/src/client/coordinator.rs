@@ -60,7 +60,8 @@ impl Client {
         check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
     }
 
-    pub async fn end_transaction(&mut self, producer: &Producer, commits: bool) -> Reply<()> {
+    /// Returns the broker that has confirmed the outcome.
+    pub async fn end_transaction(&mut self, producer: &Producer, commits: bool) -> Reply<i32> {
         let id = producer.transactional_id.as_deref().expect("a transactional producer");
         let request = EndTxnRequest::default()
             .with_transactional_id(TransactionalId(text(id)))
@@ -68,7 +69,7 @@ impl Client {
             .with_producer_epoch(producer.epoch)
             .with_committed(commits);
         let broker = self.coordinator(TRANSACTION, id).await?;
-        check(self.call(broker, 3, &request).await?.error_code)
+        check(self.call(broker, 3, &request).await?.error_code).map(|()| broker)
     }
 
     pub async fn commit_offset(&mut self, group: &str, partition: &Partition, offset: i64) -> Reply<()> {

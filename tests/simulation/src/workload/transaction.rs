@@ -2,10 +2,14 @@
 
 use std::rc::Rc;
 
+use thalweg_coordinator::partition_of;
+use thalweg_metadata::TRANSACTIONS_TOPIC;
+
 use super::Workload;
 use super::producer::{Sequences, new_records, write_in_sequence};
 use crate::client::{Client, Producer, Reply};
-use crate::history::{Fate, Outcome};
+use crate::cluster::Cluster;
+use crate::history::{Fate, Outcome, Partition};
 
 pub async fn run(workload: Rc<Workload>, transactional_id: &'static str) {
     let mut client = Client::new(&workload.cluster);
@@ -15,7 +19,12 @@ pub async fn run(workload: Rc<Workload>, transactional_id: &'static str) {
         // Within one producer epoch, a late request or marker can end the wrong transaction, as in Kafka
         // 3.2.0 (KIP-890).
         let reuses_epoch = !workload.cluster.plan.delays_requests();
-        while transact(&workload, &mut client, &producer, &mut sequences).await == Ok(true) && reuses_epoch {}
+        let mut is_first = true;
+        while transact(&workload, &mut client, &producer, &mut sequences, is_first).await == Ok(true)
+            && reuses_epoch
+        {
+            is_first = false;
+        }
     }
 }
 
@@ -25,6 +34,7 @@ async fn transact(
     client: &mut Client,
     producer: &Producer,
     sequences: &mut Sequences,
+    is_first_of_epoch: bool,
 ) -> Reply<bool> {
     let cluster = &workload.cluster;
     let number = cluster.history.borrow().transactions.len();
@@ -52,7 +62,21 @@ async fn transact(
     };
     note(Outcome::CommitRequested);
     tracing::debug!("Transaction {number} of {producer:?} ends; commit: {commits}");
-    client.end_transaction(producer, commits).await?;
+    let broker = client.end_transaction(producer, commits).await?;
+    // A deposed coordinator that has not seen this transaction takes the request for a retry of the previous one's, and
+    // confirms it without effect. Kafka's does so too, unless every transaction has its own epoch (KIP-890).
+    if !is_first_of_epoch && !is_coordinator(cluster, broker, producer) {
+        return Ok(false);
+    }
     note(Outcome::Committed);
     Ok(workload.continues_after_scaled(200).await)
+}
+
+/// Whether the control plane has `broker` as the leader of the producer's partition of `__transaction_state`.
+fn is_coordinator(cluster: &Cluster, broker: i32, producer: &Producer) -> bool {
+    let states = cluster.observer.states();
+    let count = states.keys().filter(|partition| partition.topic == TRANSACTIONS_TOPIC).count();
+    let id = producer.transactional_id.as_deref().expect("a transactional producer");
+    let partition = Partition { topic: TRANSACTIONS_TOPIC.to_owned(), partition: partition_of(id, count) };
+    states.get(&partition).is_some_and(|state| state.leader == broker)
 }
