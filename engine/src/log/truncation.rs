@@ -194,7 +194,11 @@ impl Log {
         let _lock = self.flushing.acquire(1).await;
         self.check_appendable()?;
         while let Err(failure) = self.truncate_files(at, &gone).await {
-            if failure.is_shortage() && self.check_appendable().is_ok() {
+            let appendable = self.check_appendable();
+            if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
+                return appendable;
+            }
+            if failure.is_shortage() && appendable.is_ok() {
                 tracing::warn!("Failed to truncate {}: {failure}. Retrying", self.name);
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
                 continue;

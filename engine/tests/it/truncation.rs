@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use thalweg_engine::error::Rejection;
+use nix::errno::Errno;
+use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine::io::sim::{CrashPoint, Prng, SimOptions, SimWorld};
+use thalweg_engine::io::sim::{CrashPoint, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine::log::{Durability, LogOptions};
 
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};
@@ -290,11 +291,29 @@ fn a_truncated_record_does_not_count_for_the_max_timestamp() {
     assert_eq!((greatest.offset, greatest.timestamp_ms), (1, NOW_MS + 3));
 }
 
+/// Deleting a topic is how an operator frees a full disk.
+#[test]
+fn removing_a_log_whose_truncation_waits_for_space_does_not_fence_its_directory() {
+    let follower = Replica::with(&[Batch::Plain; 3]);
+    follower.wait(5);
+    follower.world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Truncate).path(".log"));
+    let (log, outcome) = (Rc::clone(&follower.log), Rc::new(Cell::new(None)));
+    let result = Rc::clone(&outcome);
+    let truncation = async move { result.set(Some(log.truncate_to(1).await)) };
+    follower.server.runner.io(0).spawn("truncation", truncation).detach();
+    follower.wait(5);
+
+    let storage = Rc::clone(follower.server.storage_of(follower.log.id()));
+    follower.run(async move |log| storage.remove(log.id()).await).unwrap();
+    assert!(matches!(outcome.take(), Some(Err(AppendError::Removed))));
+    assert!(follower.log.volume().failure().is_none());
+}
+
 /// Under KRaft controllers, a broker applies no further metadata while it applies a topic's settings.
 #[test]
 fn new_options_do_not_wait_for_a_truncation_that_a_full_disk_blocks() {
     let follower = Replica::new(keeping());
-    follower.world.set_disk_bytes(1);
+    follower.world.set_disk_bytes(1 << 20);
     let (log, is_truncated) = (Rc::clone(&follower.log), Rc::new(Cell::new(false)));
     let outcome = Rc::clone(&is_truncated);
     let truncation = async move { outcome.set(log.truncate_fully_and_start_at(9).await.is_ok()) };
