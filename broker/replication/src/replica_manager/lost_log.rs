@@ -149,6 +149,11 @@ async fn run_recovery_round(
 /// To be elected for a handover, the replica gives up its directory "lost", which is all that would keep it from leading
 /// after a restart.
 async fn remember_incomplete(replicas: &ReplicaManager, id: PartitionId, name: &TopicPartition) -> bool {
+    // The replica may have taken a role while the other brokers were asked.
+    let _role_lock = replicas.role_locks.lock(id).await;
+    if !replicas.offline.borrow().contains_key(&id) {
+        return false;
+    }
     let marked = replicas.storage.mark_rewound(id).await;
     marked.inspect_err(|error| tracing::warn!("Partition {name} stays offline: {error}. Retrying.")).is_ok()
 }
