@@ -31,7 +31,7 @@ pub(crate) fn disable_prefault() {
 }
 
 /// Returns some of this thread's unused pooled memory to the kernel. With `is_shard_idle`, recently used memory is
-/// returned too. See [`Pool::trim`].
+/// returned too.
 pub fn trim_recycled(is_shard_idle: bool) {
     POOL.with(|pool| pool.trim(is_shard_idle));
 }

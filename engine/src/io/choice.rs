@@ -113,7 +113,7 @@ impl SelectedDriver {
     /// A driver for the calling thread, which alone may use it.
     ///
     /// # Errors
-    /// As [`UringDriver::new`].
+    /// As eventfd(2), and io_uring_setup(2) or epoll_create1(2).
     pub fn open(&self, capabilities: &Capabilities, options: &DriverOptions) -> io::Result<Rc<dyn Driver>> {
         Ok(match self.0 {
             Selected::Uring(_) => options.apply(UringDriver::new(capabilities)?),

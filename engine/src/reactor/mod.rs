@@ -1,4 +1,4 @@
-//! The shard's executor: tasks, timers and operations of one thread, over one [`Driver`].
+//! The shard's executor: tasks, timers and operations of one thread, over one [`Driver`](crate::io::Driver).
 //!
 //! One turn of the event loop runs a bounded number of ready tasks, lets the driver submit and wait, delivers
 //! completions, and fires timers. Tasks start in the order in which they were woken. Everything here belongs

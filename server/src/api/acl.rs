@@ -131,7 +131,7 @@ pub(crate) fn is_known(kind: ResourceKind, version: i16) -> bool {
 /// For the fuzz target: parses the body of a DescribeAcls, CreateAcls or DeleteAcls request.
 ///
 /// # Errors
-/// The same as for [`Fields::read`].
+/// The same as for `Fields::read`.
 pub fn parse(body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
     let fields = Fields::read(&mut Reader::new(body, flexible), version)?;
     let _filter = fields.filter(version);

@@ -2,7 +2,7 @@
 //!
 //! Each file defines a constant `API: Api` with its supported versions. The dispatch table, the ApiVersions response
 //! and the table in `docs/kafka.md` are derived from or tested against these constants, so they cannot drift apart. A
-//! handler runs on the shard that owns the connection and returns a [`Reply`]; it never touches the socket.
+//! handler runs on the shard that owns the connection and returns a `Reply`; it never touches the socket.
 //! `crate::errors` maps errors of the lower layers to Kafka's error codes.
 
 pub mod acl;

@@ -38,8 +38,8 @@ struct Walk<'a> {
 }
 
 /// Checks that `body` holds every element that its array counts announce, that it has at most
-/// [`REQUEST_ELEMENTS_MAX`] elements including tagged fields, and that its names stay within
-/// [`REPEATED_NAME_BYTES_MAX`].
+/// `REQUEST_ELEMENTS_MAX` elements including tagged fields, and that its names stay within
+/// `REPEATED_NAME_BYTES_MAX`.
 ///
 /// # Errors
 /// [`RequestError::Malformed`], naming the truncated field or the exceeded limit. Trailing bytes are ignored,

@@ -4,7 +4,7 @@
 //! connection -> TLS (handshake off the shards) -> session: SaslHandshake, SaslAuthenticate -> all other requests
 //! ```
 //! Invariants: on a SASL listener no other request starts before the client has authenticated. No secret appears in a
-//! log line, an error or a description. Authorization is the job of the [authorizer](crate::authorizer).
+//! log line, an error or a description. Authorization is the job of the `authorizer` module.
 
 mod bearer;
 mod failure;
