@@ -35,7 +35,8 @@
 //!
 //! Nothing is deleted until you call [`delete_before`](LogHandle::delete_before) or
 //! [`set_retention`](LogHandle::set_retention). Failures come back as an [`Error`]: after a failed sync the engine rejects
-//! writes, and after a panic of its own it stops, but it does not end your process. Messages go to [`tracing`].
+//! writes, and after a panic of its own it stops, but it does not end your process (unless that is built with
+//! `panic = "abort"`). Messages go to [`tracing`].
 //!
 //! # Tutorial: a durable queue
 //!
@@ -109,7 +110,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! With many busy logs, raise the open file limit (`ulimit -n`). The engine leaves it as it is, and reopens files to use only half.
+//! With many busy logs, raise the open file limit (`ulimit -n`). The engine leaves the limit as it is, and keeps
+//! at most half as many segment files open.
 //!
 //! # The directory and the broker
 //!

@@ -17,7 +17,7 @@ use crate::id::ShardId;
 use crate::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use crate::log::{Log, Origin, TransactionMarker, compress_batch};
 use crate::recovery::{RecoveryOptions, recover};
-use crate::runtime::{ShardContext, seeds};
+use crate::runtime::{Hosting, ShardContext, seeds};
 use crate::storage::Storage;
 
 const LIMIT: Duration = Duration::from_secs(600);
@@ -42,7 +42,7 @@ impl Machine {
                 memory_bytes_max: 1 << 20,
             };
             let seed = seeds(&settings, &recover(&io, &recovery).await.unwrap()).remove(0);
-            Storage::open(&io, seed).await.unwrap()
+            Storage::open_as(Hosting::Embedded, &io, seed).await.unwrap()
         };
         let (storage, io) = (runner.run(0, LIMIT, open).unwrap(), runner.io(0));
         let shared = Arc::new(Shared::new(options));

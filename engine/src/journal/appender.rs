@@ -47,6 +47,8 @@ impl JournalSettings {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FirstFile {
     Now,
+    /// Now, but without pre-writing it. That shortens the start, and slows the commits that first fill the file.
+    Unwritten,
     /// In [`Journal::prepare`], or else with the first commit.
     Deferred,
 }
@@ -103,8 +105,10 @@ impl Journal {
                 Lane::Cached => space.discard(*id).await,
             }
         }
-        if first_file == FirstFile::Now {
-            space.prepare().await?;
+        match first_file {
+            FirstFile::Now => space.prepare().await?,
+            FirstFile::Unwritten => space.prepare_unwritten().await?,
+            FirstFile::Deferred => (),
         }
         let journal = Rc::new(Journal {
             io: io.clone(),

@@ -141,6 +141,14 @@ impl Space {
         self.grow_first(self.next_file_bytes()).await
     }
 
+    /// Like [`prepare`](Self::prepare), but skips the pre-write, as if a commit were waiting for the file.
+    pub async fn prepare_unwritten(&self) -> Result<(), IoFailure> {
+        self.awaited.set(true);
+        let prepared = self.prepare().await;
+        self.awaited.set(false);
+        prepared
+    }
+
     /// Creates the first file. If `bytes` do not fit, it falls back to a small one: a broker on a full disk
     /// must start, so that topics can be deleted.
     async fn grow_first(&self, bytes: u64) -> Result<(), IoFailure> {

@@ -346,7 +346,7 @@ fn run_shard<C: 'static>(
     }
     let mut mesh = None;
     let served = catch_unwind(AssertUnwindSafe(|| {
-        let storage = io.block_on(Storage::open(&io, seed)).map_err(failed)??;
+        let storage = io.block_on(Storage::open_as(code.hosting, &io, seed)).map_err(failed)??;
         if !gate.pass() {
             return Ok(None);
         }

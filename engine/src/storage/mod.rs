@@ -35,7 +35,7 @@ use crate::log::{
 };
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
-use crate::runtime::{CleanPartition, CleanStop};
+use crate::runtime::{CleanPartition, CleanStop, Hosting};
 use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 
@@ -117,7 +117,17 @@ impl Storage {
     /// If no log directory's journal can be opened. A directory that fails, now or later, takes only its own
     /// partitions offline.
     pub async fn open(io: &Io, seed: StorageSeed) -> Result<Rc<Storage>, IoFailure> {
-        let volumes = open_volumes(io, &seed).await?;
+        Storage::open_as(Hosting::Dedicated, io, seed).await
+    }
+
+    /// Like [`open`](Self::open). An embedded engine does not wait until its first journal file is pre-written.
+    pub(crate) async fn open_as(
+        hosting: Hosting,
+        io: &Io,
+        seed: StorageSeed,
+    ) -> Result<Rc<Storage>, IoFailure> {
+        let first_file = if hosting == Hosting::Embedded { FirstFile::Unwritten } else { FirstFile::Now };
+        let volumes = open_volumes(io, &seed, first_file).await?;
         let cold =
             ColdCache::new(io, seed.cache_bytes / 2, crate::bounds::COLD_READS_MAX, seed.cold_read_rate);
         let storage = Rc::new(Storage {
@@ -617,7 +627,11 @@ impl Storage {
 }
 
 /// Opens the shard's volume in each log directory. A directory whose journal cannot be opened is skipped.
-async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, IoFailure> {
+async fn open_volumes(
+    io: &Io,
+    seed: &StorageSeed,
+    first_file: FirstFile,
+) -> Result<Vec<Rc<Volume>>, IoFailure> {
     let (mut volumes, mut last) = (Vec::new(), None);
     let limits = VolumeLimits {
         journal_bytes: seed.journal_bytes_max,
@@ -630,7 +644,7 @@ async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, Io
         // Shard 0 always creates its journal file at startup, to test that the directory is writable.
         let is_here = |log: &LogSeed| log.directory.parent() == Some(&volume.dir);
         let is_used = seed.shard.0 == 0 || seed.logs.iter().any(is_here);
-        let first_file = if is_used { FirstFile::Now } else { FirstFile::Deferred };
+        let first_file = if is_used { first_file } else { FirstFile::Deferred };
         let opened = Volume::open_with(io, volume.clone(), seed.shard, limits, first_file).await;
         match opened {
             Ok(volume) => volumes.push(volume),
