@@ -1,7 +1,9 @@
 //! A reactor for the checks that come before the engine's probe and recovery, which write to the log directories.
 
+use std::path::Path;
+
 use thalweg_engine::error::{IoFailure, StartError};
-use thalweg_engine::io::DriverChoice;
+use thalweg_engine::io::{DriverChoice, DriverOptions};
 use thalweg_engine::reactor::Io;
 
 use crate::error::FatalError;
@@ -15,7 +17,10 @@ pub fn with_reactor<T>(
     check: impl AsyncFnOnce(&Io) -> Result<T, FatalError>,
 ) -> Result<T, FatalError> {
     let failed = |error| StartError::Io(IoFailure::new("set up", "the I/O driver", error));
-    let io = Io::new(driver.open().map_err(failed)?);
+    let driver = driver.select().map_err(std::io::Error::other).map_err(failed)?;
+    // The open file limit stays as it is, because the process may belong to another program.
+    let capabilities = driver.probe_within_limits(&[] as &[&Path]);
+    let io = Io::new(driver.open(&capabilities, &DriverOptions::default()).map_err(failed)?);
     let checked = io.block_on(check(&io));
     io.shutdown();
     checked.map_err(failed)?

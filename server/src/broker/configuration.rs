@@ -20,16 +20,36 @@ pub(super) fn load(sources: &Sources, control_planes: &[Selector]) -> Result<Con
     let (properties, origins) = properties(sources, &environment)?;
     let cluster_id = if sources.from_env { environment.cluster_id()? } else { None };
     let file = sources.file.as_ref().map_or("--from-env".to_owned(), |file| file.display().to_string());
-    let place = |message: &str| origins.mentioned_in(message).unwrap_or_else(|| file.clone());
+    let (config, _) = resolve(properties, control_planes, |message| {
+        origins.mentioned_in(message).unwrap_or_else(|| file.clone())
+    })?;
+    Ok(Configuration { config, cluster_id, origins })
+}
+
+/// The configuration of an embedded broker, and its warnings. No environment variable is read.
+pub(super) fn of_properties(
+    properties: Properties,
+    control_planes: &[Selector],
+) -> Result<(Configuration, Vec<String>), BrokerError> {
+    let (config, warnings) = resolve(properties, control_planes, |_| "broker configuration".to_owned())?;
+    Ok((Configuration { config, cluster_id: None, origins: Origins::default() }, warnings))
+}
+
+/// Validates the properties, and logs the warnings. `place` names the source of the keys that a message mentions.
+fn resolve(
+    properties: Properties,
+    control_planes: &[Selector],
+    place: impl Fn(&str) -> String,
+) -> Result<(BrokerConfig, Vec<String>), BrokerError> {
     // The CPUs in the affinity mask, or the cgroup CPU quota rounded down. With more threads than that, all of them
     // stall whenever the quota is exhausted.
     let cores = std::thread::available_parallelism().map_err(BrokerError::Cores)?;
     let (config, warnings) = configure(control_planes, properties, cores.get())
         .map_err(|source| BrokerError::Config { place: place(&source.to_string()), source })?;
-    for warning in warnings {
-        tracing::warn!(event = "config_warning", "{}: {warning}", place(&warning));
+    for warning in &warnings {
+        tracing::warn!(event = "config_warning", "{}: {warning}", place(warning));
     }
-    Ok(Configuration { config, cluster_id, origins })
+    Ok((config, warnings))
 }
 
 fn properties(sources: &Sources, environment: &Environment) -> Result<(Properties, Origins), BrokerError> {

@@ -33,7 +33,7 @@ use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
 use uuid::Uuid;
 
 use super::services::ShardServices;
-use crate::broker::Broker;
+use crate::broker::BrokerInstance;
 use crate::security::Connector;
 
 /// The timeout of a test, in virtual time.
@@ -107,7 +107,7 @@ impl Rig {
         self.settle();
     }
 
-    fn new_broker(&self, id: usize, mode: Mode) -> Broker {
+    fn new_broker(&self, id: usize, mode: Mode) -> BrokerInstance {
         let (dir, listener) = (format!("/data{id}"), format!("PLAINTEXT://127.0.0.1:909{id}"));
         let (number, voters) = (id.to_string(), format!("3000@{CONTROLLER}"));
         let mut settings = vec![("log.dirs", &*dir), ("listeners", &listener)];
@@ -138,7 +138,7 @@ impl Rig {
             }
             Mode::KRaft => thalweg_kraft::testing::factory(&config, &identity),
         };
-        Broker::new(config, identity, control_plane, StopRequest::default())
+        BrokerInstance::new(config, identity, control_plane, StopRequest::default())
     }
 
     fn format(&self, dir: &str, id: usize) -> MetaProperties {

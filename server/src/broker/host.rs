@@ -2,7 +2,9 @@
 
 use std::cell::RefCell;
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::mpsc::Sender;
 
 use thalweg_config::DynamicConfig;
 use thalweg_coordinator::group;
@@ -15,12 +17,29 @@ use super::token_expiry;
 use crate::listener::{self, Started, Startup};
 
 /// The lines that the broker logs once it accepts clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ReadyLines {
     /// The `started` line.
+    #[default]
     Own,
     /// Also the key phrases of a KRaft broker, which Testcontainers and health checks wait for.
     WithKRafts,
+}
+
+/// How the broker announces that it accepts clients.
+#[derive(Default)]
+pub(crate) struct Readiness {
+    pub lines: ReadyLines,
+    /// Receives the addresses. It is dropped without them if the start fails.
+    pub started: Option<Sender<Addresses>>,
+    /// The address of the metrics endpoint, once that is open.
+    pub metrics: Option<SocketAddr>,
+}
+
+/// Where a started broker can be reached.
+pub(crate) struct Addresses {
+    pub listeners: Vec<AdvertisedListener>,
+    pub metrics: Option<SocketAddr>,
 }
 
 struct ServerHost {
@@ -28,16 +47,16 @@ struct ServerHost {
     /// The listener state that the preflight checks have loaded.
     startup: RefCell<Startup>,
     listeners: RefCell<Option<Started>>,
-    ready_lines: ReadyLines,
+    readiness: Readiness,
 }
 
 /// Builds the host. The control plane holds it weakly, so the caller must keep it alive while requests are served.
-pub(crate) fn new(services: &Rc<ShardServices>, startup: Startup, ready_lines: ReadyLines) -> Rc<dyn Host> {
+pub(crate) fn new(services: &Rc<ShardServices>, startup: Startup, readiness: Readiness) -> Rc<dyn Host> {
     Rc::new(ServerHost {
         services: Rc::clone(services),
         startup: RefCell::new(startup),
         listeners: RefCell::default(),
-        ready_lines,
+        readiness,
     })
 }
 
@@ -75,7 +94,7 @@ impl Host for ServerHost {
 
     fn started(&self, partitions: &str) {
         let (image, config) = (self.services.metadata.image(), &self.services.config);
-        self.listeners.take().inspect(Started::announce);
+        let listeners = self.listeners.take().inspect(Started::announce);
         self.services.metrics.set_serving(true);
         let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
         tracing::info!(
@@ -86,7 +105,12 @@ impl Host for ServerHost {
             dirs.join(","),
             config.topic_defaults.log.durability,
         );
-        if self.ready_lines == ReadyLines::WithKRafts {
+        if let Some(started) = &self.readiness.started {
+            let listeners = listeners.as_ref().map(Started::endpoints).unwrap_or_default();
+            // The receiver waits for the first message only.
+            let _sent = started.send(Addresses { listeners, metrics: self.readiness.metrics });
+        }
+        if self.readiness.lines == ReadyLines::WithKRafts {
             let id = image.broker.id;
             tracing::info!("[Broker id={id}] Transitioning from RECOVERY to RUNNING");
             tracing::info!("[Broker id={id}] Kafka Server started (Thalweg {})", env!("CARGO_PKG_VERSION"));

@@ -7,9 +7,12 @@ mod arguments;
 mod configuration;
 #[cfg(test)]
 mod controller_tests;
+#[warn(missing_docs)]
+pub(crate) mod embedded;
 #[cfg(test)]
 mod forwarding_tests;
 pub(crate) mod host;
+mod launch;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
@@ -39,15 +42,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use arguments::{Command, Sources, USAGE};
-use configuration::Configuration;
-use host::ReadyLines;
-pub use serve::{Broker, ServeError};
+use host::{Readiness, ReadyLines};
+use launch::Launch;
+pub use serve::{BrokerInstance, ServeError};
 pub use services::ShardServices;
 #[cfg(test)]
 pub(crate) use services::Shared;
-use thalweg_engine::dir_lock::{DirLock, LockError};
+use thalweg_engine::dir_lock::LockError;
+use thalweg_engine::runtime::Hosting;
 use thalweg_lifecycle::Selector;
-use thalweg_lifecycle::identity::{self, IdentityError};
+use thalweg_lifecycle::identity::IdentityError;
 
 use thalweg_config::{ConfigError, PropertiesError, VariableError};
 
@@ -110,6 +114,18 @@ pub(crate) enum BrokerError {
     Signals(std::io::Error),
     #[error("cannot determine the number of available CPUs: {0}")]
     Cores(std::io::Error),
+    #[error("cannot create a temporary directory: {0}. Set TMPDIR to a writable directory")]
+    TemporaryDirectory(std::io::Error),
+    #[error(
+        "{0:?} cannot be a log directory. Choose a path in UTF-8, without a comma and without a space at its end"
+    )]
+    DirectoryName(PathBuf),
+    #[error("cannot start the broker's thread: {0}")]
+    Thread(std::io::Error),
+    #[error("the broker's thread panicked: {0}")]
+    Panic(String),
+    #[error("the broker stopped before it served clients")]
+    NotStarted,
     #[error(transparent)]
     Serve(#[from] ServeError),
 }
@@ -130,28 +146,8 @@ impl BrokerError {
 fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError> {
     let backups = BackupRequests::default();
     let stop = signal::listen(backups.clone()).map_err(BrokerError::Signals)?;
-    let Configuration { config, cluster_id, origins } = configuration::load(sources, control_planes)?;
-    let serve = || -> Result<(), BrokerError> {
-        // The locks are held until exit: the engine must close every file before another broker may start.
-        let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
-        let mut identity = identity::read(&config, &dirs)?;
-        if let Some(wanted) = cluster_id {
-            identity = identity.with_cluster_id(wanted)?;
-        }
-        let ready_lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
-        let checked = serve::check(config, identity, stop, control_planes, ready_lines);
-        // This error tells the operator to copy a file into the empty directory, so the directory must stay.
-        if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
-            locks.iter_mut().for_each(DirLock::keep_dirs);
-        }
-        let Some(broker) = checked? else { return Ok(()) };
-        locks.iter_mut().for_each(DirLock::keep_file);
-        dirs.iter().for_each(|dir| permissions::restrict(dir));
-        backups.watch(&dirs);
-        Ok(serve::run(broker, backups)?)
-    };
-    serve().map_err(|error| match origins.mentioned_in(&error.to_string()) {
-        Some(variables) => BrokerError::OfVariables { variables, source: Box::new(error) },
-        None => error,
-    })
+    let configuration = configuration::load(sources, control_planes)?;
+    let lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
+    let readiness = Readiness { lines, ..Readiness::default() };
+    Launch { control_planes, hosting: Hosting::Dedicated, stop, backups, readiness }.run(configuration)
 }

@@ -24,7 +24,7 @@ use thalweg_zookeeper::testing::node::{self, TopicNode, path};
 use thalweg_zookeeper::testing::{Op, SessionStore, SimulatedZooKeeper, cluster, factory};
 use uuid::Uuid;
 
-use super::Broker;
+use super::BrokerInstance;
 use super::services::ShardServices;
 
 /// The timeout of a test, in virtual time.
@@ -44,7 +44,7 @@ pub(crate) type Topic = (&'static str, u128, i32);
 
 /// One simulated cluster member, with its ZooKeeper.
 pub(crate) struct Rig {
-    pub broker: Rc<Broker>,
+    pub broker: Rc<BrokerInstance>,
     pub shard: Rc<ShardServices>,
     pub zookeeper: Rc<SimulatedZooKeeper>,
 }
@@ -71,7 +71,7 @@ pub(crate) fn run_on(
     let config = resolve(SETTINGS.iter().chain(settings).copied().collect(), 1).unwrap().0;
     let identity = identity::read_with(&config, &[PathBuf::from("/data")], |_| Ok(None)).unwrap();
     let control_plane = factory(&config, SessionStore::Memory(Arc::default()));
-    let broker = Rc::new(Broker::new(config, identity, control_plane, StopRequest::default()));
+    let broker = Rc::new(BrokerInstance::new(config, identity, control_plane, StopRequest::default()));
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
         let context = open_shard(&io, &broker).await;
@@ -87,7 +87,7 @@ pub(crate) fn run_on(
 }
 
 /// Recovers the log directories, and opens them for a broker with one shard.
-pub(crate) async fn open_shard(io: &Io, broker: &Broker) -> ShardContext {
+pub(crate) async fn open_shard(io: &Io, broker: &BrokerInstance) -> ShardContext {
     let options = broker.engine_options();
     let (dirs, defaults) = (options.dirs.clone(), Arc::new(options.default_log_options.clone()));
     let memory_bytes_max = options.cache_bytes;

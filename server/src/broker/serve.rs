@@ -18,7 +18,7 @@ use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::StartError;
 use thalweg_engine::handover::Handover;
 use thalweg_engine::io::SelectedDriver;
-use thalweg_engine::runtime::{self, EngineOptions};
+use thalweg_engine::runtime::{self, EngineOptions, Hosting};
 use thalweg_engine::volume::SharedSyncs;
 use thalweg_lifecycle::backup::{BackupError, check_startable};
 use thalweg_lifecycle::{
@@ -30,12 +30,12 @@ use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
 use thalweg_share::ShareSessions;
 
-use super::host::{self, ReadyLines};
+use super::host::{self, Readiness};
 use super::services::{ShardServices, Shared};
 use crate::backup::{self, BackupRequests};
 use crate::bounds::SHUTDOWN_MARKERS_TIMEOUT;
 use crate::listener::{self, Blocking, Setup, Startup, name_listeners};
-use crate::metrics::{self, ShardMetrics, Source};
+use crate::metrics::{self, MetricsListener, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::security::Connector;
 
@@ -73,22 +73,31 @@ pub(super) fn check(
     identity: Identity,
     stop: StopRequest,
     control_planes: &[Selector],
-    ready_lines: ReadyLines,
-) -> Result<Option<Arc<Broker>>, ServeError> {
+    hosting: Hosting,
+    mut readiness: Readiness,
+) -> Result<Option<Arc<BrokerInstance>>, ServeError> {
     name_listeners(&mut config.listeners);
     let driver = Some(select_driver(&config)?);
     let control_plane = select(control_planes, &config, &identity, &stop)?;
     identity.dirs.iter().try_for_each(|dir| check_startable(dir, control_plane.replicates()))?;
     let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
     let memory_limit = Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes()));
-    let broker = Arc::new(Broker {
+    let mut broker = BrokerInstance {
         memory_limit,
         driver,
-        ready_lines,
-        ..Broker::new(config, identity, control_plane, stop)
-    });
+        hosting,
+        ..BrokerInstance::new(config, identity, control_plane, stop)
+    };
+    let listener = metrics::listen(broker.context.config.metrics.listener.as_ref(), broker.metrics_source());
+    readiness.metrics = listener.as_ref().map(MetricsListener::address);
+    broker.readiness = Mutex::new(readiness);
+    match hosting {
+        // The server program answers health checks until it exits.
+        Hosting::Dedicated => listener.into_iter().for_each(MetricsListener::detach),
+        _ => broker.metrics_listener = listener,
+    }
+    let broker = Arc::new(broker);
     let context = &broker.context;
-    metrics::listen(context.config.metrics.listener.as_ref(), broker.metrics_source());
     let startup = broker.load_listeners()?;
     *broker.startup.lock().unwrap_or_else(PoisonError::into_inner) = startup;
     broker.control_plane.preflight(context)?;
@@ -118,28 +127,49 @@ fn select_driver(config: &BrokerConfig) -> Result<SelectedDriver, StartError> {
 }
 
 /// Recovers the directories and serves.
-pub(super) fn run(broker: Arc<Broker>, backups: BackupRequests) -> Result<(), ServeError> {
+pub(super) fn run(broker: Arc<BrokerInstance>, backups: BackupRequests) -> Result<(), ServeError> {
     let shared = Arc::clone(&broker);
     let Some(driver) = &broker.driver else { unreachable!("`check` has selected the driver") };
     let (options, handover) = (broker.engine_options(), broker.handover());
-    runtime::run_with(driver, options, handover, Shard::new, Shard::attach, move |shard: Rc<Shard>| {
-        // The services are registered before the reactor runs, and so before the first call from another shard.
-        let (broker, services) = (Arc::clone(&shared), shared.shard(&shard));
-        if shard.id == CONTROLLER_SHARD {
-            let is_member = broker.control_plane.replicates();
-            shard
-                .io
-                .spawn("backups", backup::serve(Rc::clone(&services.cuts), backups.clone(), is_member))
-                .detach();
-        }
-        async move { broker.run(services).await }
-    })?;
+    runtime::run_as(
+        broker.hosting,
+        driver,
+        options,
+        handover,
+        Shard::new,
+        Shard::attach,
+        move |shard: Rc<Shard>| {
+            // The services are registered before the reactor runs, and so before the first call from another shard.
+            let (broker, services) = (Arc::clone(&shared), shared.shard(&shard));
+            if shard.id == CONTROLLER_SHARD {
+                let is_member = broker.control_plane.replicates();
+                shard
+                    .io
+                    .spawn("backups", backup::serve(Rc::clone(&services.cuts), backups.clone(), is_member))
+                    .detach();
+            }
+            let listeners = CloseListeners(Rc::clone(&services));
+            async move {
+                broker.run(services).await;
+                drop(listeners);
+            }
+        },
+    )?;
     broker.outcome()
+}
+
+/// Closes the listening sockets if a shard ends without a shutdown, as an embedded broker's do after a panic.
+struct CloseListeners(Rc<ShardServices>);
+
+impl Drop for CloseListeners {
+    fn drop(&mut self) {
+        self.0.connections.close_listeners();
+    }
 }
 
 /// One run of a broker: what its shards share, and what each of them does. It starts no thread and reaches disk, network
 /// and clock only through its shards, so the cluster simulation runs it as the server does.
-pub struct Broker {
+pub struct BrokerInstance {
     context: Arc<BrokerContext>,
     control_plane: Box<dyn ControlPlaneFactory>,
     membership: Option<Arc<Membership>>,
@@ -151,20 +181,23 @@ pub struct Broker {
     share_sessions: Arc<ShareSessions>,
     /// The process's memory limit in bytes. None in a simulation, where the driver supplies it.
     memory_limit: Option<u64>,
-    ready_lines: ReadyLines,
+    hosting: Hosting,
+    readiness: Mutex<Readiness>,
+    /// The metrics endpoint of an embedded broker, which ends with it.
+    metrics_listener: Option<MetricsListener>,
     /// The selected I/O driver. None in a simulation.
     driver: Option<SelectedDriver>,
     failure: Mutex<Option<ServeError>>,
 }
 
-impl Broker {
+impl BrokerInstance {
     /// Creates the broker without loading certificates and credentials, which wait until the stored settings are known.
     pub fn new(
         config: BrokerConfig,
         identity: Identity,
         control_plane: Box<dyn ControlPlaneFactory>,
         stop: StopRequest,
-    ) -> Broker {
+    ) -> BrokerInstance {
         let inter_broker = &config.listeners[config.inter_broker_listener].name;
         let (membership, connector) = match control_plane.replicates() {
             true => {
@@ -181,14 +214,16 @@ impl Broker {
         };
         let config = Arc::new(config);
         let metadata = Arc::new(Metadata::new(MetadataImage::new(info, Arc::clone(&config))));
-        Broker {
+        BrokerInstance {
             startup: Mutex::default(),
             metrics: ShardMetrics::of_shards(config.shards),
             meters: Arc::default(),
             budget: OnceLock::new(),
             share_sessions: Arc::default(),
             memory_limit: None,
-            ready_lines: ReadyLines::Own,
+            hosting: Hosting::Dedicated,
+            readiness: Mutex::default(),
+            metrics_listener: None,
             driver: None,
             failure: Mutex::default(),
             context: Arc::new(BrokerContext {
@@ -270,8 +305,9 @@ impl Broker {
     /// The controller shard's main task. Whatever happens, every shard shuts its storage down and stops.
     async fn lead(&self, shard: &Rc<ShardServices>) -> Result<(), ServeError> {
         let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
+        let readiness = std::mem::take(&mut *self.readiness.lock().unwrap_or_else(PoisonError::into_inner));
         // Keep the host alive until the end, since requests that are being drained may still need it.
-        let host = host::new(shard, startup, self.ready_lines);
+        let host = host::new(shard, startup, readiness);
         let served = shard.lifecycle.run(Rc::clone(&host)).await;
         let ended = end(shard, self.control_plane.replicates()).await;
         served.map_err(ServeError::from).and(ended)

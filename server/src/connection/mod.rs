@@ -254,7 +254,7 @@ impl Connections {
     /// Stops accepting (on shard 0), waits at most [`DRAIN_TIMEOUT`] for running requests and unsent responses,
     /// and then closes this shard's connections.
     pub(crate) async fn shutdown(&self) {
-        self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));
+        self.close_listeners();
         self.closing.set();
         self.served.borrow().iter().for_each(|(_, served)| served.client.gone.set());
         if self.io.timeout(DRAIN_TIMEOUT, self.open.wait()).await.is_err() {
@@ -265,6 +265,10 @@ impl Connections {
         }
         let left = std::mem::take(&mut *self.served.borrow_mut());
         drop(left);
+    }
+
+    pub(crate) fn close_listeners(&self) {
+        self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));
     }
 }
 

@@ -147,7 +147,7 @@ impl Rig {
             share_sessions: Arc::default(),
         };
         let shard = ShardServices::new(&shard, Rc::<StandalonePlane>::clone(&plane), shared);
-        let host = crate::broker::host::new(&shard, Default::default(), crate::broker::host::ReadyLines::Own);
+        let host = crate::broker::host::new(&shard, Default::default(), Default::default());
         let rig = Rig { runner, shard, _host: Rc::clone(&host) };
         rig.run(async move |shard| {
             plane.load(&host).await.unwrap();

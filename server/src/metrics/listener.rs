@@ -6,9 +6,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
+use nix::sys::socket;
 use thalweg_engine::reactor::explain_thread_failure;
 
 use super::host::Hosts;
@@ -22,24 +24,60 @@ struct HttpConnection {
     thread: JoinHandle<()>,
 }
 
-/// Serves HTTP at `listener` (host and port) until the process exits. If that fails, the broker continues without it.
-pub(crate) fn listen(listener: Option<&(String, u16)>, source: Source) {
-    let Some((host, port)) = listener else { return };
+impl HttpConnection {
+    fn close(self) {
+        // The thread exits at once, or after its bounded wait for the shards.
+        let _ = self.stream.shutdown(Shutdown::Both);
+        let _ = self.thread.join();
+    }
+}
+
+/// The running endpoint. Dropping it closes its sockets, and waits for its threads.
+pub(crate) struct MetricsListener {
+    socket: Arc<TcpListener>,
+    address: SocketAddr,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl MetricsListener {
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Lets the endpoint run until the process exits.
+    pub(crate) fn detach(mut self) {
+        self.thread = None;
+    }
+}
+
+impl Drop for MetricsListener {
+    fn drop(&mut self) {
+        // The shutdown of a listening socket makes its accept(2) fail with EINVAL.
+        if let Some(thread) = self.thread.take()
+            && socket::shutdown(self.socket.as_raw_fd(), socket::Shutdown::Both).is_ok()
+        {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Serves HTTP at `listener` (host and port). If that fails, the broker continues without it.
+pub(crate) fn listen(listener: Option<&(String, u16)>, source: Source) -> Option<MetricsListener> {
+    let (host, port) = listener?;
     let started = bind(host, *port).and_then(|socket| {
-        let address = socket.local_addr()?;
-        let hosts = Hosts::of(host, address);
-        thread("metrics")
-            .spawn(move || accept(&socket, &Arc::new(source), &hosts))
-            .map_err(explain_thread_failure)?;
-        Ok(address)
+        let (address, socket) = (socket.local_addr()?, Arc::new(socket));
+        let (hosts, own) = (Hosts::of(host, address), Arc::clone(&socket));
+        let thread = thread("metrics").spawn(move || accept(&own, &Arc::new(source), &hosts));
+        Ok(MetricsListener { socket, address, thread: Some(thread.map_err(explain_thread_failure)?) })
     });
-    match started {
-        Ok(address) => tracing::info!("Metrics at http://{address}/metrics"),
+    match &started {
+        Ok(listener) => tracing::info!("Metrics at http://{}/metrics", listener.address),
         Err(error) => tracing::warn!(
             "Cannot listen on metrics.listener={host}:{port}: {error}. Continuing without metrics. Choose another \
              port, or disable the endpoint with an empty value"
         ),
     }
+    started.ok()
 }
 
 fn thread(name: &str) -> Builder {
@@ -63,6 +101,9 @@ fn accept(socket: &TcpListener, source: &Arc<Source>, hosts: &Hosts) {
                 make_room(&mut connections);
                 connections.extend(serve(stream, source, hosts.clone()));
             }
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                return connections.into_iter().for_each(HttpConnection::close);
+            }
             // The process is out of file descriptors, perhaps only briefly.
             Err(error) => {
                 tracing::debug!(%error, "Failed to accept a connection on metrics.listener; retrying");
@@ -77,9 +118,7 @@ fn make_room(connections: &mut VecDeque<HttpConnection>) {
     while connections.len() >= HTTP_CONNECTIONS_MAX
         && let Some(oldest) = connections.pop_front()
     {
-        // The connection's thread exits at once, or after its bounded wait for the shards.
-        let _ = oldest.stream.shutdown(Shutdown::Both);
-        let _ = oldest.thread.join();
+        oldest.close();
     }
 }
 

@@ -38,7 +38,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) use kafka::KafkaSampler;
-pub(crate) use listener::listen;
+pub(crate) use listener::{MetricsListener, listen};
 pub(crate) use sample::{Sampler, serve_samples};
 pub(crate) use survey::Surveyor;
 pub(crate) use view::Source;

@@ -23,7 +23,7 @@ use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_runtime::Shard;
 
-use super::Broker;
+use super::BrokerInstance;
 use super::rig::open_shard;
 use super::services::ShardServices;
 
@@ -67,7 +67,7 @@ fn run(test: impl AsyncFnOnce(Rc<Rig>) + 'static) {
     tested.unwrap();
 }
 
-fn formatted_broker(world: &SimWorld) -> Broker {
+fn formatted_broker(world: &SimWorld) -> BrokerInstance {
     let file =
         format!("version=1\nnode.id=1\ncluster.id={CLUSTER_ID}\ndirectory.id=Z0000000000000000000Aw\n");
     world.make_dirs("/data").unwrap();
@@ -76,7 +76,7 @@ fn formatted_broker(world: &SimWorld) -> Broker {
     let read = |_: &_| Ok(Some((meta_properties::decode(file.as_bytes()).unwrap(), None)));
     let identity = identity::read_with(&config, &[PathBuf::from("/data")], read).unwrap();
     let control_plane = thalweg_kraft::testing::factory(&config, &identity);
-    Broker::new(config, identity, control_plane, StopRequest::default())
+    BrokerInstance::new(config, identity, control_plane, StopRequest::default())
 }
 
 impl Rig {

@@ -27,7 +27,7 @@ use thalweg_standalone::StandaloneFactory;
 use uuid::Uuid;
 
 use super::member::{GROUP, Member};
-use crate::broker::{Broker, ShardServices};
+use crate::broker::{BrokerInstance, ShardServices};
 
 /// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(3600);
@@ -89,8 +89,12 @@ fn start(runner: &SimRunner, settings: &[(&str, &str)]) -> Vec<Rc<ShardServices>
     let config = resolve(SETTINGS.iter().chain(settings).copied().collect(), 2).unwrap().0;
     let mut identity = identity::read_with(&config, &[PathBuf::from("/data")], |_| Ok(None)).unwrap();
     identity.cluster_id = "AAAAAAAAAAAAAAAAAAAAAg".to_owned();
-    let broker =
-        Rc::new(Broker::new(config, identity, Box::<StandaloneFactory>::default(), StopRequest::default()));
+    let broker = Rc::new(BrokerInstance::new(
+        config,
+        identity,
+        Box::<StandaloneFactory>::default(),
+        StopRequest::default(),
+    ));
     let (options, io) = (broker.engine_options(), runner.io(0).clone());
     let recovery = RecoveryOptions {
         dirs: options.dirs.clone(),

@@ -21,7 +21,7 @@ use thalweg_engine::runtime::{self, CleanStop, ShardContext};
 use thalweg_engine::storage::{Storage, StorageSeed};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_runtime::Shard;
-use thalweg_server::broker::Broker;
+use thalweg_server::broker::BrokerInstance;
 use thalweg_server::broker::ShardServices;
 use thalweg_zookeeper::testing::SessionStore;
 use uuid::Uuid;
@@ -48,7 +48,7 @@ enum Phase {
 pub struct BrokerProcess {
     phase: Phase,
     shards: Shards,
-    broker: Rc<Broker>,
+    broker: Rc<BrokerInstance>,
     stop: StopRequest,
     pub process: Process,
 }
@@ -83,7 +83,7 @@ impl BrokerProcess {
             ControlPlane::Kraft => thalweg_kraft::testing::factory(&config, &identity),
         };
         let stop = StopRequest::default();
-        let broker = Broker::new(config, identity, control_plane, stop.clone());
+        let broker = BrokerInstance::new(config, identity, control_plane, stop.clone());
         let options = broker.engine_options();
         let recovery = RecoveryOptions {
             dirs: options.dirs,
@@ -178,7 +178,7 @@ fn format(disk: &SimWorld, dir: &Path, id: i32) {
 
 async fn run_shard(
     io: Io,
-    broker: Rc<Broker>,
+    broker: Rc<BrokerInstance>,
     shards: Shards,
     seed: StorageSeed,
     end: MeshEnd<Shard>,

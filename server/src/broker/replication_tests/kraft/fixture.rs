@@ -1,4 +1,4 @@
-//! Broker 1 under the model of a controller. Brokers 2 and 3 exist only as registrations; 2 is the [`MockLeader`].
+//! BrokerInstance 1 under the model of a controller. Brokers 2 and 3 exist only as registrations; 2 is the [`MockLeader`].
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use uuid::Uuid;
 use super::super::client::Fetch;
 use super::super::fixture::{self, Outcome, TOPIC, TOPIC_ID, outcome};
 use super::super::mock::{MockLeader, port};
-use crate::broker::Broker;
+use crate::broker::BrokerInstance;
 use crate::broker::rig::open_shard;
 
 /// The broker epoch of brokers 2 and 3.
@@ -44,7 +44,7 @@ const SETTINGS: [(&str, &str); 7] = [
     ("log.message.timestamp.after.max.ms", "9223372036854775807"),
 ];
 
-pub(super) type Fixture = fixture::Fixture<Rc<Broker>, SimulatedQuorum>;
+pub(super) type Fixture = fixture::Fixture<Rc<BrokerInstance>, SimulatedQuorum>;
 
 /// A test's overrides of the default setup.
 #[derive(Default)]
@@ -92,7 +92,7 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
     tested.unwrap();
 }
 
-fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)], stop: StopRequest) -> Broker {
+fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)], stop: StopRequest) -> BrokerInstance {
     let directory_id = thalweg_engine::format::topic_id::format(DIRECTORY);
     let file = format!("version=1\nnode.id=1\ncluster.id={CLUSTER_ID}\ndirectory.id={directory_id}\n");
     world.make_dirs("/data").unwrap();
@@ -103,7 +103,7 @@ fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)], stop: StopReque
         identity::read_with(&config, &[PathBuf::from("/data")], |_| Ok(Some((properties.clone(), None))))
             .unwrap();
     let control_plane = thalweg_kraft::testing::factory(&config, &identity);
-    Broker::new(config, identity, control_plane, stop)
+    BrokerInstance::new(config, identity, control_plane, stop)
 }
 
 /// An unfenced broker that listens at the address of broker `at`.

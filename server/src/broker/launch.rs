@@ -1,0 +1,50 @@
+//! Takes a broker from its configuration to its shutdown. The server program and [`Broker::start`](super::Broker::start) both
+//! run this, and differ only in what they pass to it.
+
+use thalweg_engine::dir_lock::DirLock;
+use thalweg_engine::runtime::Hosting;
+use thalweg_lifecycle::{Selector, StopRequest, identity};
+
+use super::configuration::Configuration;
+use super::host::Readiness;
+use super::{BrokerError, log_dirs, permissions, serve};
+use crate::backup::BackupRequests;
+
+/// How a broker is tied to its process.
+pub(super) struct Launch<'a> {
+    pub control_planes: &'a [Selector],
+    pub hosting: Hosting,
+    pub stop: StopRequest,
+    pub backups: BackupRequests,
+    pub readiness: Readiness,
+}
+
+impl Launch<'_> {
+    /// Runs the broker, and blocks until it has shut down.
+    pub(super) fn run(self, configuration: Configuration) -> Result<(), BrokerError> {
+        let Configuration { config, cluster_id, origins } = configuration;
+        let serve = || -> Result<(), BrokerError> {
+            // The locks are held to the end: the engine must close every file before another broker may start.
+            let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
+            let mut identity = identity::read(&config, &dirs)?;
+            if let Some(wanted) = cluster_id {
+                identity = identity.with_cluster_id(wanted)?;
+            }
+            let Launch { control_planes, hosting, stop, backups, readiness } = self;
+            let checked = serve::check(config, identity, stop, control_planes, hosting, readiness);
+            // This error tells the operator to copy a file into the empty directory, so the directory must stay.
+            if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
+                locks.iter_mut().for_each(DirLock::keep_dirs);
+            }
+            let Some(broker) = checked? else { return Ok(()) };
+            locks.iter_mut().for_each(DirLock::keep_file);
+            dirs.iter().for_each(|dir| permissions::restrict(dir));
+            backups.watch(&dirs);
+            Ok(serve::run(broker, backups)?)
+        };
+        serve().map_err(|error| match origins.mentioned_in(&error.to_string()) {
+            Some(variables) => BrokerError::OfVariables { variables, source: Box::new(error) },
+            None => error,
+        })
+    }
+}
