@@ -5,6 +5,7 @@
 //! excludes other threads of this process. The kernel releases it when the process dies.
 
 use std::fs::File;
+use std::os::fd::IntoRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -12,12 +13,17 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
+use crate::io::abandoned;
+
 const FILE_NAME: &str = ".lock";
 
-/// The lock of a log directory, which is released on drop.
+/// The lock of a log directory, which is released on drop. If a driver has given up on a stalled operation in the directory,
+/// the lock is held until the process exits.
 #[derive(Debug)]
 pub struct DirLock {
-    file: File,
+    dir: PathBuf,
+    /// None only during the drop.
+    file: Option<File>,
     /// The lock file, if this start created it. It is removed again if the start is refused.
     provisional: Option<PathBuf>,
     /// The directories that this start created, innermost first. They are removed again if the start is refused.
@@ -53,6 +59,15 @@ impl DirLock {
 
 impl Drop for DirLock {
     fn drop(&mut self) {
+        let Some(file) = self.file.take() else { return };
+        if abandoned::may_change(&self.dir) {
+            let _leaked = file.into_raw_fd();
+            tracing::error!(
+                "{} stays locked until this process exits, because I/O operations in it have not completed",
+                self.dir.display()
+            );
+            return;
+        }
         if let Some(path) = &self.provisional {
             // Ignore errors: a leftover empty lock file is harmless.
             let _removed = std::fs::remove_file(path);
@@ -60,8 +75,7 @@ impl Drop for DirLock {
         // Only an empty directory can be removed.
         let _removed = self.created_dirs.iter().try_for_each(std::fs::remove_dir);
         // Closing the file is not enough while a child process that another thread is starting shares it.
-        let _unlocked =
-            fcntl(&self.file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type: UNLOCK, ..whole_file() }));
+        let _unlocked = fcntl(&file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type: UNLOCK, ..whole_file() }));
     }
 }
 
@@ -115,7 +129,8 @@ fn lock(dir: &Path) -> Result<DirLock, LockError> {
             Ok(_) if file.metadata().map_err(failed)?.nlink() == 0 => {}
             Ok(_) => {
                 return Ok(DirLock {
-                    file,
+                    dir: dir.to_owned(),
+                    file: Some(file),
                     provisional: is_new.then(|| path.clone()),
                     created_dirs: Vec::new(),
                 });
@@ -150,6 +165,16 @@ mod tests {
         );
         drop(held);
         assert!(lock(root.path()).is_ok());
+    }
+
+    #[test]
+    fn only_a_directory_with_abandoned_operations_stays_locked() {
+        let [stalled, healthy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let locks = [&stalled, &healthy].map(|dir| lock(dir.path()).unwrap());
+        abandoned::note(Some(stalled.path()));
+        drop(locks);
+        assert!(matches!(lock(stalled.path()), Err(LockError::Taken { .. })));
+        assert!(lock(healthy.path()).is_ok());
     }
 
     #[test]

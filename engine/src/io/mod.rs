@@ -5,6 +5,7 @@
 //! module reaches clocks, random numbers, files and sockets only through the driver, so that one u64 seed
 //! replays a whole run. All `unsafe` code of engine and server is in this module.
 
+pub(crate) mod abandoned;
 mod buf;
 mod choice;
 mod driver;

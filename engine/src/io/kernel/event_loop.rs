@@ -19,7 +19,7 @@ use super::isolation::{Class, Isolation};
 use super::offload::Offload;
 use super::scheduling::Scheduling;
 use crate::bounds::{UNPOLLED_WRITE_BYTES, WRITE_YIELDS_MAX};
-use crate::io::{Capabilities, Completion, FileId, Op, OpId, Outcome, Park, SocketId};
+use crate::io::{Capabilities, Completion, FileId, Op, OpId, Outcome, Park, SocketId, abandoned};
 
 /// How long dropping a driver waits for the kernel; what is still in flight then is leaked, not freed.
 const DROP_WAIT: Duration = Duration::from_secs(30);
@@ -188,6 +188,7 @@ impl<B: Backend> Drop for EventLoop<B> {
                 ?drained,
                 "I/O operations did not complete before the driver was closed. Leaking their buffers"
             );
+            self.isolation.unfinished().for_each(abandoned::note);
             self.backend.leak();
         }
     }

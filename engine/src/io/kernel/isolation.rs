@@ -143,6 +143,12 @@ impl Isolation {
         holding.max_by_key(|(_, dir)| dir.path.as_os_str().len()).map_or(ELSEWHERE, |(index, _)| index)
     }
 
+    /// The log directory of each unfinished operation; None for other paths.
+    pub fn unfinished(&self) -> impl Iterator<Item = Option<&Path>> {
+        let directories = self.tickets.iter().flatten().map(|ticket| ticket.directory);
+        directories.map(|index| (index != ELSEWHERE).then(|| self.directories[index].path.as_path()))
+    }
+
     fn file(&mut self, file: FileId) -> &mut OpenFile {
         at(&mut self.files, usize::try_from(file.0).unwrap_or_default())
     }
