@@ -34,6 +34,13 @@ pub const KRAFT_MARK_NAME: &str = "thalweg.kraft";
 /// An empty file that marks a backup as that of a cluster member.
 pub const MEMBER_BACKUP_MARK_NAME: &str = "thalweg.backup.member";
 
+/// An empty file that says that an [`Engine`](crate::Engine) has opened this directory of a standalone broker. The broker's next
+/// start keeps the logs of deleted topics, because they may have new records, and then removes the file.
+pub const ENGINE_MARK_NAME: &str = "thalweg.embedded";
+
+/// An empty file that says that the directory's standalone broker has other log directories too.
+pub const MULTIPLE_DIRS_MARK_NAME: &str = "thalweg.multiple.log.dirs";
+
 /// A directory that exists while a backup or a restore writes to a log directory. It has no `-`, so Kafka refuses to start too.
 pub const INCOMPLETE_NAME: &str = "thalweg.incomplete";
 

@@ -25,7 +25,11 @@
 //!
 //! Operations on a log return a [`Pending`] result: `.await` it, or block with `.wait()`. They start when they are called, and
 //! dropping the result does not undo them. [`Engine`] and [`LogHandle`] are `Clone + Send + Sync`, and dropping the last of them
-//! closes the engine. `open`, `log` and `close` block.
+//! closes the engine. `open`, `log` and `close` block; [`log_async`](Engine::log_async) is `log` with a `Pending` result.
+//!
+//! A name has 1 to 249 of the characters `a-z`, `A-Z`, `0-9`, `.`, `_` and `-`, and is not `.`, `..` or an internal topic of
+//! Kafka. Partition numbers go up to 9,999. One append holds at most [8 MiB by default](Options::batch_bytes_max). Keys and values
+//! are [`bytes::Bytes`], which dereferences to `[u8]` and is cheap to clone.
 //!
 //! # What an acknowledgement promises
 //!
@@ -36,12 +40,21 @@
 //! Nothing is deleted until you call [`delete_before`](LogHandle::delete_before) or
 //! [`set_retention`](LogHandle::set_retention). Failures come back as an [`Error`]: after a failed sync the engine rejects
 //! writes, and after a panic of its own it stops, but it does not end your process (unless that is built with
-//! `panic = "abort"`). Messages go to [`tracing`].
+//! `panic = "abort"`). Messages go to [`tracing`]. Under a seccomp filter, as in most containers, the first `open` forks two
+//! short-lived children to test system calls, and reaps them. Your process gets SIGCHLD for them.
 //!
 //! # Tutorial: a durable queue
 //!
 //! Producers append jobs. The consumer reads from the start of the log, does the work, and deletes what it has done. So the
-//! start offset is its position: after a crash it repeats at most the jobs of its last read, and loses none.
+//! start offset is its position: after a crash it repeats at most the jobs of its last read, and loses none. This queue is for
+//! one consumer: two would run the same jobs.
+//!
+//! - [`offsets`](LogHandle::offsets) returns `start..end`: the first offset that is not deleted, and the one after the last
+//!   acknowledged record. They are equal if the log is empty.
+//! - [`wait_for(offset)`](LogHandle::wait_for) returns `end` as soon as it is above `offset`, which may be at once.
+//! - [`next_offset`](Records::next_offset) is where the next read continues: after the records of this one.
+//! - [`delete_before`](LogHandle::delete_before) costs several syncs, so call it per read and not per record. It frees disk space
+//!   only once all records of a file ([128 MiB by default](Options::segment_bytes)) are deleted.
 //!
 //! ```
 //! use thalweg_engine::{Engine, Error, LogHandle, Options, Record};
@@ -78,7 +91,10 @@
 //! ```
 //!
 //! [`Pending::wait_timeout`] bounds a wait, and closing the engine ends it with [`Error::Closed`]. `examples/queue.rs` is this
-//! queue as a program. Several independent readers instead append their positions to logs of their own.
+//! queue as a program.
+//!
+//! The engine stores no read positions. Independent readers each append their `next_offset` to a log of their own, and after a
+//! restart read its last record, at `end - 1`. Delete only before the lowest of their positions.
 //!
 //! # Throughput and retention
 //!
@@ -116,12 +132,14 @@
 //! # The directory and the broker
 //!
 //! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves
-//! each name as a topic without retention. It adds empty logs for missing partition numbers. The directory's lock admits one
-//! engine or broker at a time.
+//! each name as a topic without retention or compaction. It adds empty logs for missing partition numbers. The directory's lock
+//! admits one engine or broker at a time.
 //!
 //! The engine also opens the directory of a stopped standalone broker, which must be its only one. It ignores the topics'
 //! settings, and neither deletes nor compacts; the broker applies them again when it runs, also to records from the engine.
-//! The directory of a cluster member or of Apache Kafka is refused and left as it is.
+//! If a crash has interrupted the deletion of a topic, its remaining logs are kept, and the broker serves them again.
+//! The directory of a cluster member or of Apache Kafka is refused and left as it is. So is one of several `log.dirs`, but the one
+//! with the metadata log is recognized only once a broker of this release has started on it.
 //!
 //! # The modules
 //!

@@ -48,7 +48,10 @@
 //!
 //! - It runs on threads of its own, and needs no async runtime. `start` and `stop` block.
 //! - It leaves signal handlers, the panic hook, the allocator, CPU affinity and resource limits as they are. Its threads block
-//!   signals. It does not read `KAFKA_*` settings from the environment.
+//!   signals. It does not read `KAFKA_*` settings from the environment, except for the Java system properties in `KAFKA_OPTS`,
+//!   such as the JAAS file.
+//! - Under a seccomp filter, as in most containers, the first start forks two short-lived children to test system calls, and
+//!   reaps them. Your process gets SIGCHLD for them.
 //! - It does not exit the process. If one of its shards panics, it stops as in a crash, and [`Broker::stop`] returns the cause.
 //!   That needs the default `panic = "unwind"`.
 //! - It logs through [`tracing`], and installs no subscriber. So the log levels that a Kafka client sets have no effect.

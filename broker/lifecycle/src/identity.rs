@@ -16,6 +16,7 @@ use thalweg_engine::small_file::replace_file;
 use uuid::Uuid;
 
 use crate::error::FatalError;
+use crate::marks::DirectoryMarks;
 
 /// The broker's identity, combined from the log directories and the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +36,8 @@ pub struct Identity {
     pub dirs: Vec<PathBuf>,
     /// When Kafka last started on one of the directories, in wall-clock ms. None if it never did.
     pub foreign_start_ms: Option<i64>,
+    /// The marks that an embedded engine leaves or reads.
+    pub marks: DirectoryMarks,
 }
 
 /// The ids that this start has generated.
@@ -119,10 +122,11 @@ pub enum IdentityError {
 /// # Errors
 /// [`IdentityError`]; nothing has been changed.
 pub fn read(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<Identity, IdentityError> {
-    read_with(config, dirs, read_file)
+    let identity = read_with(config, dirs, read_file)?;
+    Ok(Identity { marks: DirectoryMarks::read(dirs, config.log_dirs.len() > 1), ..identity })
 }
 
-/// Like [`read`], with a custom file reader. `read_file` returns the file at a path if it exists, and its
+/// Like [`read`], without marks and with a custom file reader. `read_file` returns the file at a path if it exists, and its
 /// modification time if Kafka wrote it.
 ///
 /// # Errors
@@ -174,6 +178,7 @@ pub fn read_with(
         stored: found,
         dirs: dirs.to_vec(),
         foreign_start_ms,
+        marks: DirectoryMarks::default(),
     })
 }
 

@@ -4,11 +4,11 @@
 //!
 //! | found | means |
 //! |---|---|
-//! | logs of an unknown topic | it was created: it is adopted, with retention off |
+//! | logs of an unknown topic | it was created: it is adopted, with retention and compaction off |
 //! | more partitions than a topic has | they were added |
 //! | another topic id under a name, and no log of the old one | it was deleted and created again |
 //! | no log of a topic, and another broker process has run since | it was deleted |
-//! | logs of a topic that *this* broker deleted | a crash interrupted the deletion: they are removed |
+//! | logs of a topic that *this* broker deleted | a crash interrupted the deletion: they are removed, if nothing else has run |
 //! | several topic ids under one name | ambiguous: not served, and left unchanged |
 //!
 //! Nothing is concluded from a missing log while a directory is offline. No I/O: [`start`](crate::start) acts on the findings.
@@ -25,6 +25,8 @@ use uuid::Uuid;
 
 /// The settings of an adopted topic. Its configuration is not in the directory, and a wrong deletion cannot be undone.
 const KEEP_EVERYTHING: [(&str, &str); 2] = [("retention.bytes", "-1"), ("retention.ms", "-1")];
+/// Added to [`KEEP_EVERYTHING`] if the broker's default is to compact.
+const NO_COMPACTION: (&str, &str) = ("cleanup.policy", "delete");
 
 /// A log that recovery found.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +45,15 @@ pub(crate) struct DirectoryState {
     pub is_complete: bool,
     /// When Kafka last started on the directories, in wall-clock ms.
     pub foreign_start_ms: Option<i64>,
+    /// An embedded engine has opened a directory since the last start. It may have appended to any log.
+    pub has_engine_run: bool,
+}
+
+impl DirectoryState {
+    /// Whether this broker has deleted the topic, and nothing else can have written to its logs since.
+    pub(crate) fn may_finish_deletion(self, image: &MetadataImage, id: Uuid) -> bool {
+        !self.has_engine_run && image.pending_deletions.has(id, self.foreign_start_ms)
+    }
 }
 
 /// The result of reconciling the metadata with the log directories.
@@ -68,9 +79,7 @@ pub(crate) fn reconcile(image: &MetadataImage, found: &[FoundLog], directories: 
         let id = log.id.topic;
         match image.topic_by_id(id) {
             Some(topic) if topic.name == log.topic => known.entry(id).or_default().push(log),
-            None if image.pending_deletions.has(id, directories.foreign_start_ms) => {
-                findings.remains.push(log.clone())
-            }
+            None if directories.may_finish_deletion(image, id) => findings.remains.push(log.clone()),
             _ => unknown.entry(&log.topic).or_default().entry(id).or_default().push(log),
         }
     }
@@ -181,14 +190,17 @@ pub(crate) fn adopt(name: &str, id: Uuid, count: usize, image: &MetadataImage) -
             let settings = settings.iter().map(|(key, value)| (*key, value.as_str()));
             config.topic_defaults.with_stored_overrides(settings, |_, _| {})
         }
-        None => config.topic_defaults.with_stored_overrides(KEEP_EVERYTHING, |_, _| {}),
+        None => {
+            let policy = config.topic_defaults.log.compact.then_some(NO_COMPACTION);
+            config.topic_defaults.with_stored_overrides(KEEP_EVERYTHING.into_iter().chain(policy), |_, _| {})
+        }
     };
     tracing::warn!(
         topic = name,
         id = topic_id::format(id),
         partitions = count,
         "Adopted a topic that another broker process has written to log.dirs. Its configuration is unknown, so retention is \
-         off for it (retention.ms=-1, retention.bytes=-1)."
+         off for it (retention.ms=-1, retention.bytes=-1), and it does not inherit compaction."
     );
     creation::records(name, id, &keep, count, image.broker.id)
 }
@@ -204,9 +216,10 @@ mod tests {
     use crate::election::elect_all;
     use thalweg_metadata::ImageBuilder;
 
-    const WITHOUT_KAFKA: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: None };
+    const WITHOUT_KAFKA: DirectoryState =
+        DirectoryState { is_complete: true, foreign_start_ms: None, has_engine_run: false };
     /// Directories on which Kafka last started at time 50.
-    const AFTER_KAFKA: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: Some(50) };
+    const AFTER_KAFKA: DirectoryState = DirectoryState { foreign_start_ms: Some(50), ..WITHOUT_KAFKA };
 
     fn empty_image() -> MetadataImage {
         MetadataImage::sample(1, &[])

@@ -70,8 +70,7 @@ impl StandalonePlane {
     pub async fn load(&self, host: &Rc<dyn Host>) -> Result<MetadataStart, FatalError> {
         let (logs, identity) = (&self.service.logs, &self.context.identity);
         logs.set_host(host);
-        let (controller, found) =
-            start(logs, &identity.unidentified_dirs(), identity.foreign_start_ms).await?;
+        let (controller, found) = start(logs, identity).await?;
         let (io, controller) =
             (logs.io.clone(), Rc::clone(self.service.controller.get_or_init(|| Rc::new(controller))));
         // Creates the logs that could not be created with their topics, once that has become possible.
@@ -93,6 +92,7 @@ impl Lifecycle for StandalonePlane {
             let MetadataStart { topics, partitions, created, removed } = self.load(&host).await?;
             // Write `meta.properties` only after loading, so that the next start still detects an unmounted disk.
             self.context.identity.store(&self.service.io).await?;
+            self.context.identity.marks.update(&self.service.io).await;
             host.start_services().await;
             host.open_listeners().await?;
             host.started(&format!(

@@ -56,8 +56,9 @@ pub(crate) async fn check(
     };
     let mut found: Vec<FoundLog> = preview::partitions(io, usable).await.into_iter().map(as_log).collect();
     found.retain(|log| log.id.topic != METADATA_TOPIC_ID);
-    let findings =
-        reconcile(builder.image(), &found, DirectoryState { is_complete: false, foreign_start_ms });
+    // Nothing is removed here, so `start` alone decides about the logs of deleted topics.
+    let directories = DirectoryState { is_complete: false, foreign_start_ms, has_engine_run: false };
+    let findings = reconcile(builder.image(), &found, directories);
     builder.apply_all(&findings.records).map_err(|error| MetadataStartError::Adopt(error.to_string()))?;
     elect_all(&mut builder, &found);
     while builder.resolve(TOPICS_PER_TURN) {}

@@ -11,8 +11,8 @@ use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
 use thalweg_engine::log::LogOptions;
 use thalweg_engine::reactor::ShardGone;
-use thalweg_lifecycle::FatalError;
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
+use thalweg_lifecycle::{FatalError, Identity};
 use thalweg_metadata::{ImageBuilder, MetadataImage, Topic, pending_deletion};
 use thalweg_runtime::call_on;
 use uuid::Uuid;
@@ -82,17 +82,14 @@ pub struct MetadataStart {
 
 /// Loads the metadata, reconciles it with the log directories, and publishes the first image.
 ///
-/// `unidentified_dirs` are usable log directories that lack `meta.properties` although others have it:
-/// missing logs may be on a disk that should be mounted there. `foreign_start_ms` is when Kafka last started
-/// on the directories, in wall-clock ms.
-///
 /// # Errors
 /// [`MetadataStartError`]; nothing has been removed then.
 pub(crate) async fn start(
     shard: &Rc<LogService>,
-    unidentified_dirs: &[PathBuf],
-    foreign_start_ms: Option<i64>,
+    identity: &Identity,
 ) -> Result<(EmbeddedController, MetadataStart), MetadataStartError> {
+    // Missing logs may be on a disk that should be mounted on one of these.
+    let unidentified_dirs = &identity.unidentified_dirs();
     let unusable = unusable_dirs(shard).await?;
     if !EmbeddedLog::exists(&shard.storage) {
         if unusable > 0 {
@@ -110,7 +107,11 @@ pub(crate) async fn start(
     }
     let mut builder = read.builder;
     let is_complete = unusable == 0 && unidentified_dirs.is_empty() && !shard.storage.has_broken_links();
-    let directories = DirectoryState { is_complete, foreign_start_ms };
+    let directories = DirectoryState {
+        is_complete,
+        foreign_start_ms: identity.foreign_start_ms,
+        has_engine_run: identity.marks.has_engine_run,
+    };
     let findings = reconcile(builder.image(), &found, directories);
     append(shard, &source, &mut builder, findings.records).await?;
     elect_all(&mut builder, &found);
@@ -121,10 +122,11 @@ pub(crate) async fn start(
     check_unidentified_dirs(unidentified_dirs, || missing_log(builder.image()))?;
     let removed = findings.remains.len();
     let left = remove(shard, findings.remains).await?;
-    let remains = &builder.image().pending_deletions;
-    let is_settled =
-        |id: &Uuid| directories.is_complete && !left.contains(id) || !remains.has(*id, foreign_start_ms);
-    let settled = remains.ids().filter(is_settled).map(pending_deletion::gone).collect();
+    let image = builder.image();
+    let is_settled = |id: &Uuid| {
+        directories.is_complete && !left.contains(id) || !directories.may_finish_deletion(image, *id)
+    };
+    let settled = image.pending_deletions.ids().filter(is_settled).map(pending_deletion::gone).collect();
     append(shard, &source, &mut builder, settled).await?;
     create_initial_users(shard, &source, &mut builder).await?;
     let topics: Vec<Arc<Topic>> = builder.image().topics().cloned().collect();

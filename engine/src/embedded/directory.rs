@@ -1,5 +1,6 @@
-//! Looks at the directory with blocking calls, and changes nothing.
+//! Checks and marks the directory, with blocking calls.
 
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,8 @@ use crate::error::IoFailure;
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::format::{meta_properties, partition_metadata};
 use crate::handover::{
-    GUARD_NAME, INCOMPLETE_NAME, KRAFT_MARK_NAME, MEMBER_BACKUP_MARK_NAME, METADATA_LOG_NAME,
+    ENGINE_MARK_NAME, GUARD_NAME, INCOMPLETE_NAME, KRAFT_MARK_NAME, MEMBER_BACKUP_MARK_NAME,
+    METADATA_LOG_NAME, MULTIPLE_DIRS_MARK_NAME,
 };
 use crate::id::PartitionId;
 use crate::sidecar::HeldId;
@@ -30,6 +32,8 @@ pub(super) fn check_is_standalone(dir: &Path) -> Result<(), Error> {
         "it belongs to a member of a cluster"
     } else if metadata.iter().any(|name| name == "quorum-state") || has_identity && is_from_kafka(dir)? {
         "Apache Kafka has used it"
+    } else if has(MULTIPLE_DIRS_MARK_NAME) {
+        "it is one of several log directories of a broker"
     } else if has_identity && !has_metadata_log || names.iter().any(is_move) {
         "it belongs to a member of a cluster, or is one of several log directories of a broker"
     } else {
@@ -39,6 +43,20 @@ pub(super) fn check_is_standalone(dir: &Path) -> Result<(), Error> {
         "the engine does not open {}, because {why}. Use it through its broker, or choose another directory",
         dir.display()
     )))
+}
+
+/// Durably tells the directory's broker, if it has one, that any log may get records. The broker would otherwise finish an
+/// interrupted topic deletion, and remove them.
+pub(super) fn mark_for_broker(dir: &Path) -> Result<(), IoFailure> {
+    if list(&dir.join(METADATA_LOG_NAME))?.is_empty() {
+        return Ok(());
+    }
+    let path = dir.join(ENGINE_MARK_NAME);
+    let create = || {
+        File::create(&path)?.sync_all()?;
+        File::open(dir)?.sync_all()
+    };
+    create().map_err(|error| IoFailure::new("create", &path, error))
 }
 
 fn is_from_kafka(dir: &Path) -> Result<bool, IoFailure> {

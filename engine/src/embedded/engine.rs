@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use super::pending::prepared;
 use super::shard::{Shard, Shared};
 use super::{Error, LogHandle, Options, Pending, directory, lock};
 use crate::dir_lock::DirLock;
@@ -32,7 +33,7 @@ enum State {
 }
 
 thread_local! {
-    /// Whether this is a thread of an engine. It may drop the last handle, and must not wait for itself then.
+    /// Whether this is a thread of an engine. A waker that it drops may own the last handle, and it must not wait for itself then.
     static IS_ENGINE_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -41,8 +42,8 @@ impl Engine {
     ///
     /// # Errors
     /// [`Error::Locked`] if it is open already, [`Error::InvalidArgument`] for an option out of range, and [`Error::Unusable`] for
-    /// the directory of a cluster member or of Apache Kafka. These leave the directory as it was. A damaged log is no error
-    /// here, but in [`log`](Self::log).
+    /// the directory of a cluster member, of a broker with several, or of Apache Kafka. These leave the directory as it was.
+    /// A damaged log is no error here, but in [`log`](Self::log).
     pub fn open(dir: impl AsRef<Path>, options: Options) -> Result<Engine, Error> {
         options.validate()?;
         // The program may change its working directory later.
@@ -80,12 +81,10 @@ impl Engine {
             Ok(resolved) => resolved,
             Err(error) => return Pending::failed(error),
         };
-        let handle = LogHandle { engine: self.clone(), name, id };
-        self.shared().queue_of(id).submit(0, move |shard, reply| {
-            shard.spawn(async move |shard| {
-                let opened = shard.open(&handle.name, id).await;
-                reply.send(opened.map(|()| handle));
-            });
+        // The shard must not own the handle. If that were the last one, nobody would wait for the close.
+        let result = prepared(LogHandle { engine: self.clone(), name: name.clone(), id });
+        self.shared().queue_of(id).submit_for(result, 0, move |shard, reply| {
+            shard.spawn(async move |shard| reply.confirm(shard.open(&name, id).await));
         })
     }
 
@@ -100,7 +99,8 @@ impl Engine {
     /// Acknowledged records are safe without it, but the next `open` has to recover them.
     ///
     /// # Errors
-    /// If the engine has failed earlier, or cannot write its files now. The directory is released then too.
+    /// If the engine has failed earlier, or cannot write its files now. The directory is released then too, unless a
+    /// stalled disk has not completed its writes 30 s after a failure. It then stays locked until the process exits.
     pub fn close(self) -> Result<(), Error> {
         self.0.close()
     }
@@ -166,6 +166,7 @@ fn run(dir: &Path, shared: &Arc<Shared>, ready: Sender<()>) -> Result<(), Error>
     let mut dir_lock = DirLock::acquire(dir).map_err(Error::of_lock)?;
     directory::check_is_standalone(dir)?;
     let driver = shared.options.driver.select().map_err(|error| Error::Unusable(error.to_string()))?;
+    directory::mark_for_broker(dir)?;
     dir_lock.keep_file();
     let (options, for_shards) = (shared.options.for_engine(dir), Arc::clone(shared));
     let main = move |context: Rc<ShardContext>| {

@@ -21,6 +21,8 @@ pub(super) struct Reply<T>(Option<Arc<Mutex<Slot<T>>>>);
 
 struct Slot<T> {
     result: Option<Result<T, Error>>,
+    /// The value that [`Reply::confirm`] turns into the result.
+    prepared: Option<T>,
     /// Waits for the result.
     receiver: Option<Waker>,
     /// Waits for `is_dropped`.
@@ -29,8 +31,21 @@ struct Slot<T> {
 }
 
 pub(super) fn pending<T>() -> (Reply<T>, Pending<T>) {
-    let slot = Arc::new(Mutex::new(Slot { result: None, receiver: None, sender: None, is_dropped: false }));
+    let slot = Arc::new(Mutex::new(Slot {
+        result: None,
+        prepared: None,
+        receiver: None,
+        sender: None,
+        is_dropped: false,
+    }));
     (Reply(Some(Arc::clone(&slot))), Pending(slot))
+}
+
+/// A result whose value is known in advance. Only the [`Pending`] ever drops the value.
+pub(super) fn prepared<T>(value: T) -> (Reply<T>, Pending<T>) {
+    let (reply, pending) = pending();
+    lock(&pending.0).prepared = Some(value);
+    (reply, pending)
 }
 
 impl<T> Pending<T> {
@@ -101,8 +116,11 @@ impl<T> Drop for Pending<T> {
         let mut slot = lock(&self.0);
         slot.is_dropped = true;
         let (sender, receiver) = (slot.sender.take(), slot.receiver.take());
+        let values = (slot.result.take(), slot.prepared.take());
         drop((slot, receiver));
         sender.into_iter().for_each(Waker::wake);
+        // Outside the lock, because dropping an engine's last handle waits for the shard.
+        drop(values);
     }
 }
 
@@ -114,13 +132,18 @@ impl<T> std::fmt::Debug for Pending<T> {
 
 impl<T> Reply<T> {
     pub fn send(mut self, result: Result<T, Error>) {
-        self.finish(|| result);
+        self.finish(|_| Some(result));
     }
 
-    fn finish(&mut self, result: impl FnOnce() -> Result<T, Error>) {
+    /// Sends the [`prepared`] value, or the error.
+    pub fn confirm(mut self, outcome: Result<(), Error>) {
+        self.finish(|prepared| outcome.map(|()| prepared.take()).transpose());
+    }
+
+    fn finish(&mut self, result: impl FnOnce(&mut Option<T>) -> Option<Result<T, Error>>) {
         let Some(shared) = self.0.take() else { return };
         let mut slot = lock(&shared);
-        slot.result = Some(result());
+        slot.result = result(&mut slot.prepared);
         // The sender's waker goes too, because it keeps a descriptor of its shard open.
         let (sender, receiver) = (slot.sender.take(), slot.receiver.take());
         drop((slot, sender));
@@ -142,6 +165,6 @@ impl<T> Reply<T> {
 
 impl<T> Drop for Reply<T> {
     fn drop(&mut self) {
-        self.finish(|| Err(Error::abandoned()));
+        self.finish(|_| Some(Err(Error::abandoned())));
     }
 }

@@ -44,7 +44,16 @@ impl Queue {
         bytes: usize,
         start: impl FnOnce(&Rc<Shard>, Reply<T>) + Send + 'static,
     ) -> Pending<T> {
-        let (reply, pending) = pending();
+        self.submit_for(pending(), bytes, start)
+    }
+
+    /// Like [`submit`](Self::submit), with a result that the caller has created.
+    pub fn submit_for<T: Send + 'static>(
+        &self,
+        (reply, pending): (Reply<T>, Pending<T>),
+        bytes: usize,
+        start: impl FnOnce(&Rc<Shard>, Reply<T>) + Send + 'static,
+    ) -> Pending<T> {
         let operation: Operation = Box::new(move |shard| start(shard, reply));
         let must_wait = |state: &mut State| {
             bytes > 0

@@ -134,10 +134,17 @@ fn the_directory_stays_locked_until_the_last_handle_is_dropped() {
     drop(log);
     assert_eq!(append.wait().unwrap(), 0);
     assert!(dir.path().join(".kafka_cleanshutdown").exists());
+}
 
-    // Here the shard drops the last handle, when it finds that nobody wants the new log.
-    drop(open(&dir).log_async("other", 0));
-    eventually("the directory is released", || Engine::open(&dir, Options::default()).is_ok());
+/// The shard once owned the handle of a log that it was creating, so nobody waited for the close.
+#[test]
+fn a_dropped_log_async_result_does_not_delay_the_release_of_the_directory() {
+    let dir = tempdir().unwrap();
+    let engine = open(&dir);
+    drop(engine.log_async("before", 0));
+    drop(engine);
+    drop(open(&dir).log_async("after", 0));
+    assert_eq!(open(&dir).logs(), [("after".into(), 0), ("before".into(), 0)]);
 }
 
 #[test]

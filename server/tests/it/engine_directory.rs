@@ -1,9 +1,11 @@
 //! A directory that passes between the engine, as a library, and the broker.
 
+use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::{DeleteTopicsRequest, TopicName};
 use tempfile::tempdir;
 use thalweg_engine::{Engine, Error, Options, Record};
 use thalweg_server::{Broker, Config};
@@ -88,4 +90,66 @@ fn a_broker_serves_all_records_of_a_killed_engine_and_hands_the_directory_back()
     expected.push("engine".into());
     let found = added.map(|(name, partition)| Client::of(&broker).consume(name, partition as i32));
     assert_eq!(found, [expected, vec!["engine".into()], vec!["engine".into()]]);
+}
+
+/// An adopted topic once inherited `log.cleanup.policy=compact`, and the cleaner dropped its records without keys.
+#[test]
+fn an_adopted_topic_does_not_inherit_compaction() {
+    let dir = tempdir().unwrap();
+    let log = Engine::open(&dir, Options::default()).unwrap().log("t", 0).unwrap();
+    log.append([Record::new("engine")]).wait().unwrap();
+    drop(log);
+    for offset in [1, 2] {
+        let broker = Broker::start(Config::in_directory(&dir).set("log.cleanup.policy", "compact")).unwrap();
+        // A compacted topic would reject this record, which has no key.
+        assert_eq!(Client::of(&broker).produce("t", 0, "broker"), offset);
+        assert_eq!(Client::of(&broker).consume("t", 0)[0], "engine");
+    }
+}
+
+/// Leaves what a crash during the deletion of `t` does: the deletion is stored, and the log is still there.
+fn interrupt_deletion(dir: &std::path::Path) {
+    let (log, away) = (dir.join("t-0"), tempdir().unwrap());
+    fs::rename(&log, away.path().join("t-0")).unwrap();
+    // The file keeps the broker from creating an empty log.
+    fs::write(&log, "").unwrap();
+    let broker = start(dir);
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![TopicName("t".into())]);
+    assert_eq!(Client::of(&broker).call(4, &request.with_timeout_ms(30_000)).responses[0].error_code, 0);
+    broker.stop().unwrap();
+    fs::remove_file(&log).unwrap();
+    fs::rename(away.path().join("t-0"), &log).unwrap();
+}
+
+/// The broker once finished the deletion, and so removed records that the engine had acknowledged since.
+#[test]
+fn an_interrupted_deletion_is_finished_unless_the_engine_has_run_since() {
+    let dir = tempdir().unwrap();
+    Client::of(&start(dir.path())).produce("t", 0, "broker");
+    interrupt_deletion(dir.path());
+    let engine = Engine::open(&dir, Options::default()).unwrap();
+    engine.log("t", 0).unwrap().append([Record::new("engine")]).wait().unwrap();
+    engine.close().unwrap();
+    for _ in 0..2 {
+        let broker = start(dir.path());
+        assert_eq!(Client::of(&broker).consume("t", 0).last().unwrap(), "engine");
+    }
+
+    interrupt_deletion(dir.path());
+    start(dir.path()).stop().unwrap();
+    assert!(!dir.path().join("t-0").exists());
+}
+
+/// The engine once accepted the directory with the metadata log, and created second logs for partitions in the others.
+#[test]
+fn each_of_several_log_directories_is_refused_until_the_broker_has_only_one() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let both = format!("{},{}", dirs[0].path().display(), dirs[1].path().display());
+    Broker::start(Config::temporary().set("log.dirs", both)).unwrap().stop().unwrap();
+    for dir in &dirs {
+        assert!(matches!(Engine::open(dir, Options::default()), Err(Error::Unusable(_))));
+    }
+    let first = dirs.iter().find(|dir| dir.path().join("__cluster_metadata-0").exists()).unwrap();
+    start(first.path()).stop().unwrap();
+    Engine::open(first, Options::default()).unwrap().close().unwrap();
 }
