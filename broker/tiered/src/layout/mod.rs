@@ -1,0 +1,1 @@
+//! The objects of a segment, in the layout of Aiven's plugin.

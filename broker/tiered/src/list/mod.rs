@@ -1,0 +1,1 @@
+//! The list of remote segments, which is stored in `__remote_log_metadata`.

@@ -1,0 +1,1 @@
+//! Decides what to upload, serve and delete. It does no I/O.

@@ -1,0 +1,1 @@
+//! Rebuilds a log directory from the object store alone.

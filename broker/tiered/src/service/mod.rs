@@ -1,0 +1,1 @@
+//! Uploads and deletes the segments of a shard's tiered partitions.

@@ -1,0 +1,53 @@
+//! The object store: one trait, behind which are S3, a directory, or the simulation.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+/// The result of a request. Dropping the future cancels the request, which may still take effect.
+pub type Request<T> = LocalBoxFuture<'static, Result<T, StoreError>>;
+
+/// Why a request has failed. The messages name the bucket or directory and the object, and never a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// The store is reachable, and does not have the object.
+    #[error("{0}")]
+    NotFound(String),
+    /// Any other failure, including a timeout.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// An object store. Each request has a deadline, and its future may be awaited on any thread.
+pub trait Store: Send + Sync {
+    /// Reads the whole object. It fails without downloading an object that is larger than `bytes_max`.
+    fn get(&self, key: &str, bytes_max: usize) -> Request<Bytes>;
+
+    /// Reads exactly this range. A response of another length is an error.
+    fn get_range(&self, key: &str, range: Range<u64>) -> Request<Bytes>;
+
+    /// Writes an object, which is durable when the request completes.
+    fn put(&self, key: &str, content: Vec<Bytes>) -> Request<()>;
+
+    /// Starts to write an object in parts.
+    fn start_upload(&self, key: &str) -> Request<Box<dyn Upload>>;
+
+    /// Deletes an object. A missing object is no error, but a missing bucket or directory is.
+    fn delete(&self, key: &str) -> Request<()>;
+
+    /// The keys that start with `prefix`, each with its object's size.
+    fn list(&self, prefix: &str) -> Request<Vec<(String, u64)>>;
+
+    /// Runs compression or cryptography outside the caller's thread.
+    fn offload(&self, work: Box<dyn FnOnce() + Send>) -> Request<()>;
+}
+
+/// An object that is being written in parts. Dropping it before [`finish`](Self::finish) aborts the upload.
+pub trait Upload: Send {
+    /// Adds the next part. Several may be in flight. All but the last must have the same size, of at least 5 MiB.
+    fn put_part(&mut self, content: Vec<Bytes>) -> Request<()>;
+
+    /// Makes the object visible and durable, after all parts have completed.
+    fn finish(self: Box<Self>) -> Request<()>;
+}
