@@ -11,6 +11,7 @@ use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
 use crate::keys::group_keys::{self, GROUP_KEYS, HIDDEN_GROUP_KEYS};
 use crate::keys::key::{Key, Kind};
 use crate::keys::listener_keys::base_key;
+use crate::keys::tiered_keys;
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::{BrokerConfig, GroupOverrides, TopicConfig};
 
@@ -112,7 +113,10 @@ pub fn describe_broker_with(
     broker_id: i32,
     is_named: impl Fn(&str) -> bool,
 ) -> Vec<Described> {
-    let is_requested = |name| topic_keys::is_later(name) && is_named(name);
+    let is_requested = |name| match tiered_keys::contains(name) {
+        true => config.tiered.config().is_some() || is_named(name),
+        false => topic_keys::is_later(name) && is_named(name),
+    };
     let is_unknown = |name: &str| config.key(name).is_none();
     let unknown_names: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
         .chain(config.dynamic.broker.keys().chain(config.dynamic.cluster.keys()).map(String::as_str))
@@ -180,7 +184,7 @@ fn is_hidden(key: &Key) -> bool {
         "replica.alter.log.dirs.io.max.bytes.per.second",
         "super.users",
     ];
-    key.name.starts_with("remote.log.")
+    tiered_keys::contains(key.name)
         || key.name.ends_with(".throttled.rate")
         || names.contains(&key.name)
         || crate::keys::security_keys::is_later(key.name)
@@ -289,7 +293,12 @@ pub fn describe_topic(
     let is_shown = |key: &&Key| {
         !topic_keys::is_later(key.name) || is_set(key) || is_inherited(key) || is_named(key.name)
     };
-    let keys = TOPIC_KEYS.iter().filter(is_shown).chain(HIDDEN_TOPIC_KEYS.iter().filter(is_set));
+    // Kafka 4 shows the keys of tiered storage on every topic.
+    let is_revealed = |key: &&Key| {
+        let is_wanted = broker.tiered.config().is_some() || is_inherited(key) || is_named(key.name);
+        is_set(key) || (is_wanted && crate::tiered::is_topic_key(key.name))
+    };
+    let keys = TOPIC_KEYS.iter().filter(is_shown).chain(HIDDEN_TOPIC_KEYS.iter().filter(is_revealed));
     keys.map(|key| describe_topic_key(broker, topic, key)).chain(unknown_names).collect()
 }
 
@@ -504,7 +513,10 @@ mod tests {
         let topic = bare.topic_defaults.with_overrides([(local.as_str(), "100")]).unwrap();
         assert_eq!(
             shown(&find(describe_topic(&bare, &topic, |_| false), &local)),
-            [("local.retention.ms", "100", ConfigSource::Topic)]
+            [
+                ("local.retention.ms", "100", ConfigSource::Topic),
+                ("log.local.retention.ms", "-2", ConfigSource::Default)
+            ]
         );
         let node = find(describe_broker(&bare, 3), "node.id");
         assert_eq!(

@@ -38,6 +38,7 @@ mod reader;
 mod reference;
 mod suspicious_values;
 mod throttle;
+pub mod tiered;
 mod topic;
 mod transaction;
 mod zookeeper_tls;

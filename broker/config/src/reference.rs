@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::broker::dynamic::is_per_broker;
 use crate::keys::key::Limit;
+use crate::keys::plugin_keys::PLUGIN_KEYS;
 use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::{all_keys, group_keys, unsupported_keys};
 use crate::{Check, KRAFT_KEYS, Key, broker_key, group_key, is_dynamic, is_store_key, topic_key};
@@ -42,6 +43,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Storage and durability", &["cold.", "cordoned.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
     ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "max.decompressed.", "message.", "num.partitions"]),
     ("Segments and retention", &["log.cleanup.", "log.index.", "log.preallocate", "log.retention.", "log.roll.", "log.segment."]),
+    ("Tiered storage", &["follower.fetch.last.tiered.", "log.local.", "log.remote.", "remote."]),
     ("Compaction", &["log.cleaner."]),
     ("Consumer groups", &["group.", "offset"]),
     ("Share groups", &["errors.deadletterqueue.", "group.share.", "share."]),
@@ -85,6 +87,12 @@ const KRAFT: &str = "\
 These apply to a [broker under KRaft controllers](kraft.md). A standalone broker or one in a ZooKeeper cluster ignores them with a warning.
 ";
 
+const STORE: &str = "\
+These configure the store of [tiered storage](#tiered-storage) and its list of remote segments. They have the names of Aiven's plugin for Kafka.
+Besides `remote.log.storage.system.enable=true`, a broker needs a bucket, its region and credentials, or `rsm.config.storage.root`.
+They are validated only if tiered storage is enabled, and DescribeConfigs hides their values. For server-side encryption, set the bucket's default encryption.
+";
+
 const TOPICS: &str = "\
 Set these with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity-type topics`. All of them can change at run time.
 A topic without its own value uses the broker setting in the column \"broker default\". An unknown topic setting is rejected.
@@ -116,6 +124,7 @@ fn page() -> String {
         SECTIONS.iter().map(|(title, _)| (*title, broker_table(title, &supported))).collect();
     let kraft = table(KRAFT_KEYS.iter().collect(), "dynamic", |key| update_mode(key.name).to_owned());
     sections.push(("KRaft cluster", format!("{KRAFT}\n{kraft}")));
+    sections.push(("Object store", format!("{STORE}\n{}", store_tables())));
     sections.push(("Topic settings", format!("{TOPICS}\n{}", topic_table())));
     sections.push(("Group settings", format!("{GROUPS}\n{}", group_tables())));
     sections.push(("Restricted settings", format!("{RESTRICTED}\n{}", by_description(restricted))));
@@ -152,6 +161,11 @@ fn broker_table(title: &str, keys: &[&Key]) -> String {
 
 fn topic_table() -> String {
     table_with_synonyms(TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).collect())
+}
+
+fn store_tables() -> String {
+    let (keys, without_effect) = PLUGIN_KEYS.iter().partition(|key| key.has_effect());
+    format!("{}\n{}", table(keys, "dynamic", |_| "no".to_owned()), by_description(without_effect))
 }
 
 fn group_tables() -> String {
@@ -266,8 +280,12 @@ fn the_page_matches_the_key_tables() {
 #[test]
 fn the_page_lists_every_key() {
     let page = page();
-    for key in
-        all_keys().chain(KRAFT_KEYS).chain(TOPIC_KEYS).chain(HIDDEN_TOPIC_KEYS).chain(group_keys::all())
+    for key in all_keys()
+        .chain(KRAFT_KEYS)
+        .chain(TOPIC_KEYS)
+        .chain(HIDDEN_TOPIC_KEYS)
+        .chain(group_keys::all())
+        .chain(PLUGIN_KEYS)
     {
         let quoted = format!("`{}`", key.name);
         let mut first_cells = page.lines().filter_map(|line| line.split('|').nth(1));

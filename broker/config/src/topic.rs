@@ -8,9 +8,10 @@ use thalweg_protocol::batch::Codec;
 
 use crate::keys::kafka4_keys::TIMESTAMP_AFTER_MAX_MS;
 use crate::keys::key::{Key, RECORD_BYTES_MAX};
-use crate::keys::topic_keys::{self, TOPIC_KEYS};
+use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
 use crate::throttle::ThrottledReplicas;
+use crate::tiered::TopicTiering;
 
 /// Why a topic configuration is invalid. The messages are Kafka's, because clients display them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +48,8 @@ pub struct TopicConfig {
     pub converts_down: bool,
     /// `errors.deadletterqueue.group.enable`: whether share groups may write their dead letters here.
     pub accepts_dead_letters: bool,
+    /// `remote.*` and `local.retention.*`.
+    pub tiering: TopicTiering,
     values: BTreeMap<&'static str, Value>,
     broker: BrokerWide,
 }
@@ -58,6 +61,7 @@ pub(crate) struct BrokerWide {
     pub has_kafka4_defaults: bool,
     /// Whether a broker setting limits how far in the future a timestamp may be.
     pub limits_future_timestamps: bool,
+    pub has_tiered_storage: bool,
 }
 
 const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
@@ -67,8 +71,11 @@ impl TopicConfig {
     /// The broker's topic defaults: the values in `set` for the topic keys that broker keys set, and Kafka's
     /// defaults for the others.
     pub(crate) fn defaults(set: BTreeMap<&'static str, Value>, broker: BrokerWide) -> TopicConfig {
-        let mut values: BTreeMap<_, _> =
-            TOPIC_KEYS.iter().filter_map(|key| Some((key.name, key.default_value()?))).collect();
+        let mut values: BTreeMap<_, _> = TOPIC_KEYS
+            .iter()
+            .chain(HIDDEN_TOPIC_KEYS)
+            .filter_map(|key| Some((key.name, key.default_value()?)))
+            .collect();
         values.extend(set);
         TopicConfig::of(values, BTreeMap::new(), broker)
     }
@@ -119,6 +126,15 @@ impl TopicConfig {
             self.values.clone(),
             BTreeMap::new(),
             BrokerWide { has_kafka4_defaults, ..self.broker },
+        )
+    }
+
+    /// Returns these topic defaults for a broker with or without tiered storage.
+    pub(crate) fn with_tiered_storage(&self, has_tiered_storage: bool) -> TopicConfig {
+        TopicConfig::of(
+            self.values.clone(),
+            BTreeMap::new(),
+            BrokerWide { has_tiered_storage, ..self.broker },
         )
     }
 
@@ -199,11 +215,13 @@ impl TopicConfig {
             throttled_followers: ThrottledReplicas::of(values.get("follower.replication.throttled.replicas")),
             converts_down: is_true(&values, "message.downconversion.enable"),
             accepts_dead_letters: is_true(&values, "errors.deadletterqueue.group.enable"),
+            tiering: TopicTiering::default(),
             values,
             broker,
         };
         config.log = Arc::new(config.log_options());
         config.append = config.append_options();
+        config.tiering = TopicTiering::of(&config, broker.has_tiered_storage);
         config.min_insync_replicas = i32::try_from(config.number("min.insync.replicas")).unwrap_or(i32::MAX);
         config
     }
@@ -283,7 +301,11 @@ impl TopicConfig {
             if policies.iter().any(|set| set == policy))
     }
 
-    fn number(&self, name: &str) -> i64 {
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        is_true(&self.values, name)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> i64 {
         match self.values.get(name) {
             Some(Value::Number(number)) => *number,
             other => unreachable!("{name} is a number with a default, not {other:?}"),
@@ -329,6 +351,7 @@ mod tests {
             producer_id_expiration_ms,
             has_kafka4_defaults: false,
             limits_future_timestamps: false,
+            has_tiered_storage: false,
         };
         TopicConfig::defaults(BTreeMap::new(), broker)
     }

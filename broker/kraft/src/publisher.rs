@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_lifecycle::{FatalError, Host, reconfigure_logs};
-use thalweg_metadata::{MetadataDelta, MetadataImage, feature};
+use thalweg_metadata::{MetadataDelta, MetadataImage, feature, tiering};
 use thalweg_replication::ReplicaManager;
 
 use crate::member::Member;
@@ -52,6 +52,7 @@ impl Publisher {
         let _lock = self.lock.acquire(1).await;
         let (member, image) = (&self.member, self.member.metadata.snapshot());
         warn_of_streams_groups(&image);
+        tiering::warn_of_ignored_settings(&image.config, image.topics());
         stray::set_aside(member, &image).await;
         // Apply the topics' settings before retention and compaction start, so that no log is cleaned with
         // the broker's defaults.

@@ -38,6 +38,11 @@ pub trait ControlPlaneFactory: Send + Sync {
         RoleSource::Requests
     }
 
+    /// Why a broker with this control plane cannot have tiered storage, if it cannot.
+    fn why_no_tiered_storage(&self) -> Option<&'static str> {
+        None
+    }
+
     /// The kind of Kafka broker with which the log directories may be exchanged.
     fn handover(&self) -> Handover {
         Handover::Plain

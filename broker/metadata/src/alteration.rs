@@ -17,6 +17,7 @@ use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 use crate::name::check_topic_name;
 use crate::replay::ImageBuilder;
+use crate::tiering::{self, TieringError};
 
 /// The resource whose configuration is altered.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -157,6 +158,12 @@ impl From<InvalidDynamicConfig> for AlterationError {
     }
 }
 
+impl From<TieringError> for AlterationError {
+    fn from(error: TieringError) -> AlterationError {
+        AlterationError::Config(error.to_string())
+    }
+}
+
 impl From<ForwardError> for AlterationError {
     fn from(error: ForwardError) -> AlterationError {
         AlterationError::Controller(error.code(), error.to_string())
@@ -253,6 +260,7 @@ fn plan_topic(
     let unusable = untouched(&topic.config.unusable, alteration);
     wanted.retain(|name, _| !unusable.contains_key(name));
     let config = image.config.topic_config(&wanted).map_err(|error| refused(name, error))?;
+    tiering::check_topic(&image.config, name, Some(&topic.config), &config)?;
     let config = if unusable.is_empty() { config } else { Arc::new(config.with_unusable(unusable)) };
     let after = config.stored().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     Ok(records(ConfigRecord::TOPIC, name, &set, &after))
@@ -292,7 +300,8 @@ fn plan_broker(
     let unusable = untouched(unusable, alteration);
     wanted.retain(|name, _| !unusable.contains_key(name));
     *dynamic.scope(is_cluster) = wanted;
-    image.config.with_dynamic(dynamic)?;
+    let after = image.config.with_dynamic(dynamic)?;
+    tiering::check_broker(image, &after)?;
     Ok(records)
 }
 

@@ -28,3 +28,6 @@ pub(crate) const CONFIGURED_GROUPS_MAX: usize = 10_000;
 /// The maximum size in bytes of a configured group's id, and of each of its values. The longest useful value
 /// is a topic name.
 pub(crate) const GROUP_CONFIG_TEXT_BYTES_MAX: usize = 255;
+
+/// How many topics a warning about many of them names.
+pub(crate) const WARNED_TOPICS_MAX: usize = 10;

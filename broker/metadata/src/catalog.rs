@@ -3,11 +3,14 @@
 //! The rules are in [`creation`](crate::creation), [`expansion`](crate::expansion) and `deletion`, once for all control planes.
 //! A standalone broker passes its image, and a cluster's controller its own state.
 
+use std::sync::Arc;
+
 use thalweg_config::BrokerConfig;
 use uuid::Uuid;
 
 use crate::dialect::ErrorMessage;
-use crate::image::MetadataImage;
+use crate::image::{MetadataImage, Topic};
+use crate::tiering;
 
 /// The brokers and topics that exist.
 pub trait Catalog {
@@ -20,6 +23,10 @@ pub trait Catalog {
     fn allows_offline_brokers(&self) -> bool;
     fn summary(&self, topic: &str) -> Option<TopicSummary>;
     fn name_of(&self, id: Uuid) -> Option<String>;
+    /// The name of a topic that may have remote segments, if there is one.
+    fn tiered_topic(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The properties of a topic that validation needs.
@@ -126,6 +133,13 @@ pub(crate) fn check_replication_factor(
 impl Catalog for MetadataImage {
     fn config(&self) -> &BrokerConfig {
         &self.config
+    }
+
+    /// Also while tiered storage is off, because it may have been on before.
+    fn tiered_topic(&self) -> Option<String> {
+        let may_be_tiered =
+            |topic: &&Arc<Topic>| topic.config.tiering.is_requested && !tiering::is_exempt(&topic.name);
+        self.topics().find(may_be_tiered).map(|topic| topic.name.clone())
     }
 
     fn live_brokers(&self) -> Vec<i32> {

@@ -18,6 +18,7 @@ use crate::dialect::ErrorMessage;
 use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 use crate::name::{METADATA_TOPIC, check_topic_name};
+use crate::tiering;
 
 /// A requested topic. -1 stands for the broker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -213,6 +214,8 @@ pub fn validate(
     let overrides = overrides(spec)?;
     let config = catalog.config().topic_config(&overrides);
     let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
+    tiering::check_topic(catalog.config(), &spec.name, None, &config)
+        .map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
     let layout = if spec.assignments.is_empty() { spread(spec, catalog)? } else { assigned(spec, catalog)? };
     Ok(NewTopic { layout, overrides, config })
 }

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::catalog::Catalog;
 use crate::error::ChangeError;
+use crate::tiering::{self, ListInUse};
 
 /// A topic, as a client names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub enum DeletionError {
     #[error("This server does not host this topic ID.")]
     UnknownId,
     #[error(transparent)]
+    List(#[from] ListInUse),
+    #[error(transparent)]
     Change(#[from] ChangeError),
 }
 
@@ -32,6 +35,7 @@ impl DeletionError {
         match self {
             DeletionError::UnknownName => ResponseError::UnknownTopicOrPartition,
             DeletionError::UnknownId => ResponseError::UnknownTopicId,
+            DeletionError::List(_) => ResponseError::InvalidRequest,
             DeletionError::Change(error) => error.code(),
         }
     }
@@ -48,7 +52,9 @@ pub fn validate(topics: &[TopicRef], catalog: &impl Catalog) -> Vec<Result<(Stri
         };
         let found = name.and_then(|name| Some((catalog.summary(&name)?, name)));
         let found = found.filter(|(there, name)| !there.is_deleting && named.insert(name.clone()));
-        found.map(|(there, name)| (name, there.id)).ok_or(unknown)
+        let (there, name) = found.ok_or(unknown)?;
+        tiering::check_list_is_unused(&name, catalog)?;
+        Ok((name, there.id))
     };
     topics.iter().map(resolve).collect()
 }

@@ -14,6 +14,7 @@ use crate::creation;
 use crate::dialect::{Dialect, ErrorMessage};
 use crate::error::ChangeError;
 use crate::image::{MetadataImage, Topic};
+use crate::tiering::{self, ListInUse};
 
 /// The requested partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +36,8 @@ pub enum ExpansionError {
          by hash."
     )]
     Internal(String),
+    #[error(transparent)]
+    List(#[from] ListInUse),
     #[error("Topic currently has {there} partitions, which is higher than the requested {requested}.")]
     Fewer { there: usize, requested: i32 },
     #[error("Topic already has {0} partitions.")]
@@ -82,7 +85,7 @@ impl ExpansionError {
     pub fn code(&self) -> ResponseError {
         match self {
             ExpansionError::NoTopic(_) => ResponseError::UnknownTopicOrPartition,
-            ExpansionError::Internal(_) => ResponseError::InvalidRequest,
+            ExpansionError::Internal(_) | ExpansionError::List(_) => ResponseError::InvalidRequest,
             ExpansionError::Fewer { .. } | ExpansionError::Same(_) => ResponseError::InvalidPartitions,
             ExpansionError::Assignment(_) => ResponseError::InvalidReplicaAssignment,
             ExpansionError::Reassigning(_) => ResponseError::ReassignmentInProgress,
@@ -112,6 +115,7 @@ pub fn validate(
     if Topic::is_internal_name(&expansion.topic) {
         return Err(ExpansionError::Internal(name()));
     }
+    tiering::check_list_is_unused(&expansion.topic, catalog)?;
     if topic.is_reassigning {
         return Err(ExpansionError::Reassigning(name()));
     }

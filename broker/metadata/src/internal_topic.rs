@@ -1,9 +1,12 @@
-//! The topics in which the coordinators store their state: their names, settings and log options.
+//! The topics in which the coordinators and tiered storage keep their state: their names, settings and log options.
 
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
+use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine::log::{Durability, LogOptions};
+
+use crate::creation::TopicSpec;
 
 /// The topic that holds all groups and their committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -13,6 +16,10 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The topic that holds the state of every share partition.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
+/// The topic that lists the remote segments of all tiered partitions. As in Kafka, it is an ordinary topic to clients, and so
+/// not an [`InternalTopic`].
+pub const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 /// A topic that only the broker creates, when a client first looks for a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +80,26 @@ impl InternalTopic {
     }
 }
 
+/// How [`REMOTE_LOG_METADATA_TOPIC`] is created. It has only settings that a Kafka controller knows, and states its retention, so
+/// that the defaults of a Kafka broker do not apply either. Unless it `is_replicated`, it has one replica.
+pub fn remote_log_metadata_spec(config: &ListTopicConfig, is_replicated: bool) -> TopicSpec {
+    let (replication_factor, min_isr) =
+        if is_replicated { (config.replication_factor, config.min_isr) } else { (1, 1) };
+    let settings = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("min.insync.replicas", min_isr.to_string()),
+        ("retention.bytes", "-1".to_owned()),
+        ("retention.ms", config.retention_ms.to_string()),
+    ];
+    TopicSpec {
+        name: REMOTE_LOG_METADATA_TOPIC.to_owned(),
+        partitions: config.partitions,
+        replication_factor,
+        configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).into(),
+        ..TopicSpec::default()
+    }
+}
+
 /// Adjusts the `configured` log options of `topic`. A coordinator's records are acknowledged only on stable
 /// storage, whatever the settings say. They may also use the reserved space of a full disk, so that consumers
 /// can continue.
@@ -80,11 +107,18 @@ impl InternalTopic {
 /// Only the share coordinator can determine which records of its topic are still needed: an update has the
 /// same key as the snapshot that it builds on. So neither compaction nor retention ever applies to that
 /// topic.
+///
+/// The same holds for the list of remote segments: a local segment is deleted on the strength of its records, and a full disk
+/// is freed only by uploads. Those records have no keys, so it is never compacted.
 pub fn log_options(topic: &str, configured: &Arc<LogOptions>) -> Arc<LogOptions> {
-    let Some(topic) = InternalTopic::named(topic) else { return Arc::clone(configured) };
+    let (is_list, topic) = (topic == REMOTE_LOG_METADATA_TOPIC, InternalTopic::named(topic));
+    if !is_list && topic.is_none() {
+        return Arc::clone(configured);
+    }
     let mut options =
         LogOptions { durability: Durability::Disk, uses_reserve: true, ..(**configured).clone() };
-    if topic == InternalTopic::ShareState {
+    options.compact &= !is_list;
+    if topic == Some(InternalTopic::ShareState) {
         (options.compact, options.retention_ms, options.retention_bytes) = (false, None, None);
     }
     Arc::new(options)

@@ -30,7 +30,7 @@ pub mod expansion;
 mod features;
 mod groups;
 mod image;
-mod internal_topic;
+pub mod internal_topic;
 mod name;
 mod partition;
 pub mod pending_deletion;
@@ -38,6 +38,7 @@ pub mod quota;
 mod replay;
 pub mod snapshot;
 pub mod testing;
+pub mod tiering;
 mod users;
 
 pub use alteration::{
@@ -65,11 +66,14 @@ pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
 pub use features::{FeatureLevel, Features, feature};
 pub use groups::GROUP_RESOURCE;
 pub use image::{MetadataImage, Topic};
-pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, log_options};
+pub use internal_topic::{
+    InternalTopic, OFFSETS_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+    log_options,
+};
 pub use name::{METADATA_LOG, METADATA_TOPIC, check_topic_name};
 pub use partition::{Partition, Placement};
 pub use quota::{QuotaChange, Quotas, quota_record};
-pub use replay::ImageBuilder;
+pub use replay::{ImageBuilder, resolve_topic_config};
 pub use thalweg_net::Endpoint;
 pub use thalweg_runtime::CONTROLLER_SHARD;
 pub use users::record as user_record;

@@ -18,6 +18,7 @@ use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionChangeRec
 use thalweg_engine::id::PartitionId;
 use uuid::Uuid;
 
+pub use self::settings::resolve as resolve_topic_config;
 use crate::acl::record as acl_record;
 use crate::broker::Broker;
 use crate::delta::{MetadataDelta, PartitionDelta};
@@ -142,7 +143,7 @@ impl ImageBuilder {
         self.close();
         for id in self.stale.split_off(self.stale.len().saturating_sub(count)) {
             let Some(topic) = self.image.topic_by_id(id) else { continue };
-            let config = settings::resolve(&self.image.config, topic.config.stored());
+            let config = settings::resolve(&self.image.config, &topic.name, topic.config.stored());
             if *config != *topic.config {
                 let topic = Topic { config, ..(**topic).clone() };
                 self.image.insert(Arc::new(topic));
@@ -176,7 +177,7 @@ impl ImageBuilder {
             name: name.to_owned(),
             id,
             partitions: Vec::new(),
-            config: settings::resolve(&self.image.config, []),
+            config: settings::resolve(&self.image.config, name, []),
             created_ms: self.now_ms,
         };
         self.open = Some(OpenTopic { topic, settings: None });
@@ -285,7 +286,7 @@ impl ImageBuilder {
         let Some(OpenTopic { mut topic, settings }) = self.open.take() else { return };
         if let Some(settings) = settings {
             let settings = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            let config = settings::resolve(&self.image.config, settings);
+            let config = settings::resolve(&self.image.config, &topic.name, settings);
             if *config != *topic.config {
                 self.change.configured.insert(topic.id);
             }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine::id::TopicPartition;
 use thalweg_engine::reactor::sync::{SenderGone, oneshot};
 use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle, ProducerIdLease};
@@ -176,6 +177,10 @@ impl ControlPlane for StandalonePlane {
             configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).collect(),
             ..TopicSpec::default()
         }
+    }
+
+    fn remote_log_metadata_spec(&self, config: &ListTopicConfig) -> TopicSpec {
+        thalweg_metadata::internal_topic::remote_log_metadata_spec(config, false)
     }
 
     fn metadata_high_watermark(&self) -> Pending<'_, Option<i64>> {

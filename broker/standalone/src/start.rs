@@ -225,6 +225,7 @@ fn warn_about_missing_log(topic: &str, index: i32) {
 
 /// Warns about stored settings that another version wrote, or that `server.properties` contradicts.
 fn warn_about_ignored_settings(image: &MetadataImage) {
+    thalweg_metadata::tiering::warn_of_ignored_settings(&image.config, image.topics());
     for (key, error) in (*image.config).clone().retry_unusable().1 {
         tracing::warn!(key, %error, "Ignoring a stored broker config that is not valid in this version or with this server.properties. It stays \
              stored.");

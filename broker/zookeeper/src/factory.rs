@@ -27,6 +27,10 @@ impl ControlPlaneFactory for ZooKeeperFactory {
         true
     }
 
+    fn why_no_tiered_storage(&self) -> Option<&'static str> {
+        Some(thalweg_config::tiered::WITH_ZOOKEEPER)
+    }
+
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {
         let options = self.0.join_options(context)?;
         with_reactor(context.config.io_driver, async |io| {

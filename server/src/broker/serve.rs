@@ -198,6 +198,17 @@ impl BrokerInstance {
         control_plane: Box<dyn ControlPlaneFactory>,
         stop: StopRequest,
     ) -> BrokerInstance {
+        let config = match control_plane.why_no_tiered_storage() {
+            Some(reason) if config.tiered.config().is_some() => {
+                tracing::warn!(
+                    event = "config_warning",
+                    "{}",
+                    thalweg_config::tiered::unavailable_warning(reason)
+                );
+                config.without_tiered_storage(reason)
+            }
+            _ => config,
+        };
         let inter_broker = &config.listeners[config.inter_broker_listener].name;
         let (membership, connector) = match control_plane.replicates() {
             true => {

@@ -23,6 +23,7 @@ use thalweg_engine::io::DriverChoice;
 
 use self::dynamic::DynamicConfig;
 use self::listener_limits::ListenerLimits;
+use crate::tiered::TieredStorage;
 use crate::{
     AuthorizerConfig, ClusterConfig, ConfigError, DelegationConfig, FollowerConfig, GroupConfig,
     InvalidTopicConfig, Key, Listener, MetricsConfig, PasswordEncoder, Properties, QuotaConfig,
@@ -149,6 +150,8 @@ pub struct BrokerConfig {
     pub has_rack_aware_selector: bool,
     /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`.
     pub replication_rates: ReplicationRates,
+    /// `remote.log.*`, `rsm.config.*` and `rlmm.config.*`.
+    pub tiered: TieredStorage,
     /// `log.cleaner.*`
     pub cleaner: CleanerOptions,
     /// `metadata.log.max.record.bytes.between.snapshots`.

@@ -14,7 +14,7 @@ use thalweg_security::placeholder;
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
 use crate::broker::{cordon, kraft_node, security_check};
 use crate::error::ConfigError;
-use crate::keys::topic_keys::TOPIC_KEYS;
+use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::unsupported_keys;
 use crate::keys::value::{InvalidValue, Value, split_list};
 use crate::keys::{broker_keys, limit};
@@ -23,6 +23,7 @@ use crate::listener::security;
 use crate::properties::Properties;
 use crate::reader::Reader;
 use crate::suspicious_values;
+use crate::tiered::{self, TieredStorage};
 use crate::topic::BrokerWide;
 use crate::{
     BrokerConfig, TopicConfig, authorizer, cluster, delegation, follower, group, listener, metrics,
@@ -169,15 +170,16 @@ fn broker_config(
         follower: follower::resolve(&reader)?,
         has_rack_aware_selector: reader.text("replica.selector.class")?.as_deref() == Some(RACK_AWARE),
         replication_rates: throttle::resolve(&reader)?,
+        tiered: TieredStorage::Off,
         cleaner: cleaner(&reader, shards)?,
         metadata_snapshot_bytes: reader.unsigned("metadata.log.max.record.bytes.between.snapshots")?,
-        topic_defaults: Arc::new(topic_defaults(&reader, is_kraft_node)?),
+        topic_defaults: Arc::new(topic_defaults(&reader, is_kraft_node, false)?),
         properties: Properties::default(),
         dynamic: DynamicConfig::default(),
         effective: Arc::new(properties.clone()),
         unusable: DynamicConfig::default(),
     };
-    Ok(BrokerConfig { properties, ..config })
+    BrokerConfig { properties, ..config }.with_tiered_storage()
 }
 
 /// `config` with the values that `properties` have for the keys that can change while the server runs.
@@ -193,7 +195,7 @@ pub(crate) fn reconfigured(
             key.parse(text)?;
         }
     }
-    let reader = Reader::new(properties);
+    let (reader, is_tiered) = (Reader::new(properties), config.tiered.config().is_some());
     Ok(BrokerConfig {
         listener_limits: crate::broker::listener_limits::resolve(properties)?,
         connections_max: reader.size("max.connections")?,
@@ -213,7 +215,8 @@ pub(crate) fn reconfigured(
         cleaner: cleaner(&reader, config.shards)?,
         cordoned_log_dirs: cordon::resolve(&reader, &config.log_dirs)?,
         groups: group::resolve(&reader)?,
-        topic_defaults: Arc::new(topic_defaults(&reader, config.has_kafka4_defaults)?),
+        tiered: tiered::resolve::reconfigured(config, properties)?,
+        topic_defaults: Arc::new(topic_defaults(&reader, config.has_kafka4_defaults, is_tiered)?),
         ..config.clone()
     })
 }
@@ -386,9 +389,13 @@ fn cleaner(reader: &Reader<'_>, shards: u16) -> Result<CleanerOptions, ConfigErr
 }
 
 /// Builds the topic defaults from the broker keys that the topic table lists as synonyms.
-fn topic_defaults(reader: &Reader<'_>, has_kafka4_defaults: bool) -> Result<TopicConfig, ConfigError> {
+fn topic_defaults(
+    reader: &Reader<'_>,
+    has_kafka4_defaults: bool,
+    has_tiered_storage: bool,
+) -> Result<TopicConfig, ConfigError> {
     let mut set = BTreeMap::new();
-    for key in TOPIC_KEYS {
+    for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS) {
         let Some(synonym) = key.synonym else { continue };
         let Some(value) = topic_default(reader, synonym)? else { continue };
         // The topic key's bounds also apply to its default. The error names the broker key that the operator set.
@@ -398,6 +405,7 @@ fn topic_defaults(reader: &Reader<'_>, has_kafka4_defaults: bool) -> Result<Topi
     let broker = BrokerWide {
         producer_id_expiration_ms: reader.unsigned("producer.id.expiration.ms")?,
         has_kafka4_defaults,
+        has_tiered_storage,
         limits_future_timestamps: [
             "log.message.timestamp.after.max.ms",
             "log.message.timestamp.difference.max.ms",
@@ -453,8 +461,11 @@ fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
 /// One line per reason, naming the keys that were set but have no effect.
 fn warnings(config: &BrokerConfig) -> Vec<String> {
     let properties = &config.properties;
-    let is_read_elsewhere =
-        |name: &str| placeholder::is_key(name) || config.control_plane_key(name).is_some();
+    let is_read_elsewhere = |name: &str| {
+        placeholder::is_key(name)
+            || config.control_plane_key(name).is_some()
+            || tiered::warnings::covers(config, name)
+    };
     let mut lines = Vec::new();
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, text) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
@@ -469,6 +480,7 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
         limit::no_effect(&names.into_iter().collect::<Vec<_>>().join(", "), effect)
     };
     lines.extend(unsupported.into_iter().map(named));
+    lines.extend(tiered::warnings::lines(config));
     lines.extend(suspicious_values::warnings(properties));
     lines.extend(group::consumer::warnings(properties));
     let selector = properties
@@ -503,7 +515,7 @@ mod tests {
             }
             assert!(!key.doc.is_empty());
         }
-        for key in TOPIC_KEYS {
+        for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS) {
             if let Some(synonym) = key.synonym {
                 assert!(seen.contains(synonym), "{} has the unknown synonym {synonym}", key.name);
                 let default = crate::broker_key(synonym).unwrap().default;

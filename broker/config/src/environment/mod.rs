@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine::format::meta_properties;
 
 use crate::bounds::CLUSTER_ID_BYTES_MAX;
+use crate::keys::plugin_keys;
 use crate::keys::value::{items, trim};
 use crate::properties::SYNONYMS;
 use crate::{Properties, broker_key};
@@ -159,9 +160,11 @@ impl Environment {
     }
 }
 
-/// Whether `key` is a broker's key, with or without a listener's prefix.
+/// Whether `key` is a broker's key, with or without a listener's prefix, or one of the store of tiered storage.
 fn is_known(key: &str) -> bool {
-    broker_key(crate::listener::unprefixed_key(key).unwrap_or(key)).is_some()
+    broker_key(crate::listener::unprefixed_key(key).unwrap_or(key))
+        .or_else(|| plugin_keys::find(key))
+        .is_some()
 }
 
 /// # Errors

@@ -8,6 +8,7 @@ use crate::bounds::{
 };
 use crate::keys::coordinator_keys::COORDINATOR_KEYS;
 use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, Limit, RECORD_BYTES_MAX, SEGMENT_BYTES_MIN};
+use crate::keys::tiered_keys::TIERED_KEYS;
 
 /// The broker keys, sorted by name.
 pub(crate) static BROKER_KEYS: &[Key] = &[
@@ -209,7 +210,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
 
 /// Every key with an effect.
 pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
-    BROKER_KEYS.iter().chain(COORDINATOR_KEYS).chain(crate::keys::security_keys::all())
+    BROKER_KEYS.iter().chain(COORDINATOR_KEYS).chain(crate::keys::security_keys::all()).chain(TIERED_KEYS)
 }
 
 /// The definition of the broker key `name`.

@@ -2,7 +2,7 @@
 //! effect here, and the defaults of a Kafka 4 node.
 
 use crate::keys::key::{Check, Key, Kind};
-use crate::keys::unsupported_keys::{KRAFT_BROKER, METRICS, QUORUM, THREADS, TIERED};
+use crate::keys::unsupported_keys::{KRAFT_BROKER, METRICS, QUORUM, THREADS};
 
 const MARKERS: &str =
     "No effect: a new transaction waits for the markers of the previous one, without retries.";
@@ -21,31 +21,13 @@ pub(crate) static UNSUPPORTED_KAFKA4_KEYS: &[Key] = &[
     Key::new("controller.quorum.bootstrap.servers", Kind::List, Some(""), KRAFT_BROKER),
     Key::new("controller.quorum.fetch.max.bytes", Kind::Int, Some("1048576"), QUORUM).check(Check::Min(1)),
     Key::new("controller.quorum.fetch.snapshot.max.bytes", Kind::Int, Some("1048576"), QUORUM).check(Check::Min(1)),
-    Key::new("follower.fetch.last.tiered.offset.enable", Kind::Boolean, Some("false"), TIERED),
     Key::new("internal.metadata.delete.delay.millis", Kind::Long, Some("60000"), QUORUM),
     Key::new("internal.metadata.log.segment.bytes", Kind::Int, None, QUORUM),
     Key::new("internal.metadata.max.batch.size.in.bytes", Kind::Int, Some("8388608"), QUORUM),
     Key::new("log.dir.failure.timeout.ms", Kind::Long, Some("30000"), KRAFT_BROKER).check(Check::Min(1)),
     Key::new("log.initial.task.delay.ms", Kind::Long, Some("30000"), STARTUP).check(Check::Min(0)),
-    Key::new("log.local.retention.bytes", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
-    Key::new("log.local.retention.ms", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
-    Key::new("log.remote.copy.lag.bytes", Kind::Long, Some("-1"), TIERED).check(Check::Min(-1)),
-    Key::new("log.remote.copy.lag.ms", Kind::Long, Some("0"), TIERED).check(Check::Min(-1)),
     Key::new("metadata.log.max.snapshot.interval.ms", Kind::Long, Some("3600000"), QUORUM).check(Check::Min(0)),
     Key::new("metadata.max.idle.interval.ms", Kind::Int, Some("500"), QUORUM).check(Check::Min(0)),
-    Key::new("remote.fetch.max.wait.ms", Kind::Int, Some("500"), TIERED).check(Check::Min(1)),
-    Key::new("remote.list.offsets.request.timeout.ms", Kind::Long, Some("30000"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.index.file.cache.ttl.ms", Kind::Long, Some("900000"), TIERED).check(Check::Min(-1)),
-    Key::new("remote.log.manager.copier.thread.pool.size", Kind::Int, Some("10"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.copy.max.bytes.per.second", Kind::Long, Some("9223372036854775807"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.copy.quota.window.num", Kind::Int, Some("11"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.copy.quota.window.size.seconds", Kind::Int, Some("1"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.expiration.thread.pool.size", Kind::Int, Some("10"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.fetch.max.bytes.per.second", Kind::Long, Some("9223372036854775807"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.fetch.quota.window.num", Kind::Int, Some("11"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.fetch.quota.window.size.seconds", Kind::Int, Some("1"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.follower.thread.pool.size", Kind::Int, Some("2"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.metadata.custom.metadata.max.bytes", Kind::Int, Some("128"), TIERED).check(Check::Min(0)),
     Key::new("server.max.startup.time.ms", Kind::Long, Some("9223372036854775807"), STARTUP).check(Check::Min(0)),
     Key::new("telemetry.max.bytes", Kind::Int, Some("1048576"), METRICS).check(Check::Min(1)),
     Key::new("transaction.partition.verification.enable", Kind::Boolean, Some("true"), "No effect: transactional batches are always verified."),

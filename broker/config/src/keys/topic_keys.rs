@@ -44,19 +44,17 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("unclean.leader.election.enable", Kind::Boolean, Some("false"), "In a cluster: whether an out-of-sync replica may become leader when no in-sync replica is available. This can lose records.").synonym("unclean.leader.election.enable"),
 ];
 
-const TIERED: &str = "No effect: there is no tiered storage.";
-
-/// The keys of tiered storage and for tests. As in Kafka, they are shown only where they are set.
+/// The keys of tiered storage and for tests. Kafka 3.2.0 shows them only where they are set.
+#[rustfmt::skip]
 pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
-    Key::new("internal.segment.bytes", Kind::Int, None, "For tests: overrides segment.bytes.")
-        .raised_to(SEGMENT_BYTES_MIN),
-    Key::new("local.retention.bytes", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
-    Key::new("local.retention.ms", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
-    Key::new("remote.copy.lag.bytes", Kind::Long, Some("-1"), TIERED).check(Check::Min(-1)),
-    Key::new("remote.copy.lag.ms", Kind::Long, Some("0"), TIERED).check(Check::Min(-1)),
-    Key::new("remote.log.copy.disable", Kind::Boolean, Some("false"), TIERED),
-    Key::new("remote.log.delete.on.disable", Kind::Boolean, Some("false"), TIERED),
-    Key::new("remote.storage.enable", Kind::Boolean, Some("false"), TIERED),
+    Key::new("internal.segment.bytes", Kind::Int, None, "For tests: overrides segment.bytes.").raised_to(SEGMENT_BYTES_MIN),
+    Key::new("local.retention.bytes", Kind::Long, Some("-2"), "In a tiered topic: the size of a partition on disk above which its oldest uploaded segments leave the disk. -1 disables the limit, and -2 stands for retention.bytes.").check(Check::Min(-2)).synonym("log.local.retention.bytes"),
+    Key::new("local.retention.ms", Kind::Long, Some("-2"), "In a tiered topic: the age at which uploaded segments leave the disk. -1 disables the limit, and -2 stands for retention.ms.").check(Check::Min(-2)).synonym("log.local.retention.ms"),
+    Key::new("remote.copy.lag.bytes", Kind::Long, Some("-1"), "In a tiered topic: a closed segment is uploaded once this many bytes follow it, or remote.copy.lag.ms is reached. -1 stands for local.retention.bytes.").check(Check::Min(-1)).synonym("log.remote.copy.lag.bytes"),
+    Key::new("remote.copy.lag.ms", Kind::Long, Some("0"), "In a tiered topic: a closed segment is uploaded once its latest record has this age, or remote.copy.lag.bytes is reached. -1 stands for local.retention.ms.").check(Check::Min(-1)).synonym("log.remote.copy.lag.ms"),
+    Key::new("remote.log.copy.disable", Kind::Boolean, Some("false"), "In a tiered topic: stops uploads. Remote segments stay readable, and the total retention also applies to the disk."),
+    Key::new("remote.log.delete.on.disable", Kind::Boolean, Some("false"), "Must be true when remote.storage.enable is turned off, which deletes the topic's remote segments."),
+    Key::new("remote.storage.enable", Kind::Boolean, Some("false"), "Whether closed segments are uploaded to the broker's store. retention.ms and retention.bytes then cover both tiers. Compacted and internal topics cannot be tiered."),
 ];
 
 /// The keys that Kafka added after 3.2.0. `message.timestamp.after.max.ms` has the default of Kafka 3.9,

@@ -6,6 +6,7 @@
 use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
 use crate::keys::kafka4_keys::UNSUPPORTED_KAFKA4_KEYS;
 use crate::keys::key::{Check, Key, Kind};
+use crate::keys::tiered_keys::UNSUPPORTED_TIERED_KEYS;
 
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not supported.";
 pub(super) const QUORUM: &str =
@@ -24,8 +25,6 @@ const LOADING: &str = "No effect: the offsets topic is loaded with a fixed buffe
 const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompressed; compressed ones are read.";
 const CLEANER: &str = "No effect: every shard cleans its own logs, through buffers of a fixed size.";
 pub(super) const METRICS: &str = "No effect: there are no metrics reporters in this version.";
-pub(super) const TIERED: &str = "No effect: there is no tiered storage.";
-const TIERED_GUARD: &str = "No effect on topics: there is no tiered storage. Keep it, so that a tiered log is refused also after a crash of Kafka.";
 pub(super) const PURGATORY: &str =
     "No effect: a delayed request is removed when it completes, so there is nothing to purge.";
 pub(super) const THREADS: &str = "No effect: the shards do this work (num.shards).";
@@ -95,26 +94,6 @@ static UNSUPPORTED_KEYS: &[Key] = &[
         .check(Check::Min(1)),
     Key::new("producer.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
     Key::new("queued.max.requests", Kind::Int, Some("500"), REQUESTS).check(Check::Min(1)),
-    Key::new("remote.log.index.file.cache.total.size.bytes", Kind::Long, Some("1073741824"), TIERED)
-        .check(Check::Min(1)),
-    Key::new("remote.log.manager.task.interval.ms", Kind::Long, Some("30000"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.manager.task.retry.backoff.max.ms", Kind::Long, Some("30000"), TIERED)
-        .check(Check::Min(1)),
-    Key::new("remote.log.manager.task.retry.backoff.ms", Kind::Long, Some("500"), TIERED)
-        .check(Check::Min(1)),
-    Key::new("remote.log.manager.task.retry.jitter", Kind::Double, Some("0.2"), TIERED)
-        .check(Check::Fraction(0.0, 0.5)),
-    Key::new("remote.log.manager.thread.pool.size", Kind::Int, Some("10"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.metadata.manager.class.name", Kind::String, None, TIERED),
-    Key::new("remote.log.metadata.manager.class.path", Kind::String, None, TIERED),
-    Key::new("remote.log.metadata.manager.impl.prefix", Kind::String, None, TIERED),
-    Key::new("remote.log.metadata.manager.listener.name", Kind::String, None, TIERED),
-    Key::new("remote.log.reader.max.pending.tasks", Kind::Int, Some("100"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.reader.threads", Kind::Int, Some("10"), TIERED).check(Check::Min(1)),
-    Key::new("remote.log.storage.manager.class.name", Kind::String, None, TIERED),
-    Key::new("remote.log.storage.manager.class.path", Kind::String, None, TIERED),
-    Key::new("remote.log.storage.manager.impl.prefix", Kind::String, None, TIERED),
-    Key::new("remote.log.storage.system.enable", Kind::Boolean, Some("false"), TIERED_GUARD),
     Key::new("replica.alter.log.dirs.io.max.bytes.per.second", Kind::Long, None, MOVES).check(Check::Min(0)),
     Key::new("replica.high.watermark.checkpoint.interval.ms", Kind::Long, Some("5000"), CHECKPOINTS),
     Key::new("replica.socket.receive.buffer.bytes", Kind::Int, Some("65536"), FOLLOWERS),
@@ -140,7 +119,11 @@ static UNSUPPORTED_KEYS: &[Key] = &[
 ];
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
-    UNSUPPORTED_KEYS.iter().chain(UNSUPPORTED_COORDINATOR_KEYS).chain(UNSUPPORTED_KAFKA4_KEYS)
+    UNSUPPORTED_KEYS
+        .iter()
+        .chain(UNSUPPORTED_COORDINATOR_KEYS)
+        .chain(UNSUPPORTED_KAFKA4_KEYS)
+        .chain(UNSUPPORTED_TIERED_KEYS)
 }
 
 /// The definition of the unsupported key `name`.

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{
     Alteration, AlterationError, Caller, ConfigEdit, ConfigResource, EditKind, ForwardError, GROUP_RESOURCE,
-    MetadataImage, SubscriptionChange, alteration, check_edits, durability_key,
+    MetadataImage, SubscriptionChange, alteration, check_edits, durability_key, tiering,
 };
 
 use super::Forwarder;
@@ -259,7 +259,7 @@ fn needs_current_image(alteration: &Alteration) -> bool {
 }
 
 /// Validates an alteration. Topic and group settings are left to the controller, which may support keys that
-/// this broker does not.
+/// this broker does not. Only those of tiered storage are refused here, if this broker could not obey them.
 fn plan(alteration: Alteration, image: &MetadataImage) -> Result<Plan, AlterationError> {
     check_edits(&alteration.edits)?;
     if matches!(alteration.resource, ConfigResource::Broker | ConfigResource::Cluster) {
@@ -273,6 +273,9 @@ fn plan(alteration: Alteration, image: &MetadataImage) -> Result<Plan, Alteratio
     let mut durability = None;
     let (kind, name) = match resource {
         ConfigResource::Topic(name) => {
+            let set = edits.iter().filter(|edit| edit.kind == EditKind::Set);
+            let set = set.filter_map(|edit| Some((edit.name.as_str(), edit.value.as_deref()?)));
+            tiering::check_effect(&image.config, &name, image.topic(&name).map(|topic| &*topic.config), set)?;
             durability = take_durability(&name, &mut edits, image)?;
             (TOPIC, name)
         }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{ApiKey, BrokerId, CreateTopicsRequest, CreateTopi
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use thalweg_config::{BrokerConfig, ConfigSource};
 use thalweg_metadata::{
-    AlterationError, Caller, Creation, CreationError, CreationFault, ForwardError, TopicSpec,
+    AlterationError, Caller, Creation, CreationError, CreationFault, ForwardError, TopicSpec, tiering,
 };
 
 use super::{Forwarder, durability};
@@ -25,7 +25,7 @@ const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: ApiKey::CreateTopics
 /// A topic and its replication factor.
 pub(super) type Created = Result<(Creation, i16), CreationError>;
 
-/// The requested durability of each topic, or why it is invalid.
+/// The requested durability of each topic, or why the topic is refused.
 type RequestedDurability = HashMap<TopicName, Result<String, AlterationError>>;
 
 impl Forwarder {
@@ -72,6 +72,7 @@ impl Forwarder {
         mut request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ForwardError> {
         let mut wanted = take_durability(&mut request.topics);
+        wanted.extend(untierable(&request.topics, &self.member.metadata.image().config));
         if wanted.values().any(Result::is_ok)
             && let Err(error) = self.check_durability_is_storable().await
         {
@@ -133,6 +134,17 @@ fn take_durability(topics: &mut [CreatableTopic]) -> RequestedDurability {
         Some((topic.name.clone(), durability::parse(config.value.as_deref())))
     };
     topics.iter_mut().filter_map(take).collect()
+}
+
+/// The topics with a setting of tiered storage that would have no effect. The controller cannot know that about this broker.
+fn untierable(topics: &[CreatableTopic], broker: &BrokerConfig) -> RequestedDurability {
+    let refuse = |topic: &CreatableTopic| {
+        let settings =
+            topic.configs.iter().filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
+        let error = tiering::check_effect(broker, &topic.name, None, settings).err()?;
+        Some((topic.name.clone(), Err(error.into())))
+    };
+    topics.iter().filter_map(refuse).collect()
 }
 
 /// Adds `durability` to the settings in a result, unless the controller has listed none because the client
@@ -197,6 +209,25 @@ fn created(topic: &CreatableTopic, result: Option<&CreatableTopicResult>, broker
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broker_that_cannot_tier_does_not_forward_a_tiered_topic() {
+        let topics = ["true", "false"].map(|value| {
+            let configs = vec![("remote.storage.enable".to_owned(), Some(value.to_owned()))];
+            creatable(TopicSpec { configs, ..TopicSpec::with_defaults(value.to_owned()) })
+        });
+        let refused = |file: &[(&str, &str)]| {
+            let refused = untierable(&topics, &thalweg_metadata::MetadataImage::sample(1, file).config);
+            Vec::from_iter(
+                refused.into_iter().map(|(name, error)| (name.to_string(), error.unwrap_err().code())),
+            )
+        };
+        assert_eq!(refused(&[]), [("true".to_owned(), ResponseError::InvalidConfig)]);
+        assert_eq!(
+            refused(&[("remote.log.storage.system.enable", "true"), ("rsm.config.storage.root", "/store")]),
+            []
+        );
+    }
 
     #[test]
     fn durability_is_validated_and_never_reaches_the_controller() {

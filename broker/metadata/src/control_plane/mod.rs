@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 
+use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine::id::TopicPartition;
 
 pub use admin::{Admin, TokenUpdate, UserSetting};
@@ -34,7 +35,7 @@ pub use placement::{
 use crate::broker::AdvertisedListener;
 use crate::creation::{Creation, CreationError, CreationFault, TopicSpec};
 use crate::error::ChangeError;
-use crate::internal_topic::InternalTopic;
+use crate::internal_topic::{self, InternalTopic};
 
 /// The result of a control plane's method. Nothing happens until it is awaited.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -73,6 +74,12 @@ pub trait ControlPlane: Admin + InterBroker {
 
     /// The partitions, replicas and settings with which an internal topic is to be created now.
     fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec;
+
+    /// The partitions, replicas and settings with which the list of remote segments is to be created, by
+    /// [`auto_create_topics`](Self::auto_create_topics). In a cluster that fails until there are enough brokers.
+    fn remote_log_metadata_spec(&self, config: &ListTopicConfig) -> TopicSpec {
+        internal_topic::remote_log_metadata_spec(config, true)
+    }
 
     /// Creates an internal topic that the image does not have. Returns whether it exists now; a failure is logged.
     fn create_internal_topic(&self, topic: InternalTopic) -> Pending<'_, bool> {

@@ -12,10 +12,10 @@ use thalweg_engine::format::metadata_record::ConfigRecord;
 use uuid::Uuid;
 
 use super::{ImageBuilder, OpenTopic};
-use crate::durability_key;
 use crate::groups::GROUP_RESOURCE;
 use crate::image::SettingsByName;
 use crate::pending_deletion::gone_topic;
+use crate::{durability_key, tiering};
 
 /// The resource type of a subscription to client metrics (KIP-714).
 const CLIENT_METRICS: i8 = 16;
@@ -31,9 +31,10 @@ const DELETION_KEYS: [(&str, &str); 5] = [
     ("retention.ms", "log.retention.ms"),
 ];
 
-/// Resolves a topic's configuration from its overrides.
-pub(super) fn resolve<'a>(
+/// Resolves the configuration of the topic `name` from its stored overrides.
+pub fn resolve<'a>(
     broker: &BrokerConfig,
+    name: &str,
     stored: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Arc<TopicConfig> {
     let mut config = broker.stored_topic_config(stored, |_, _| {});
@@ -47,6 +48,7 @@ pub(super) fn resolve<'a>(
         let log = Arc::make_mut(&mut Arc::make_mut(&mut config).log);
         (log.compact, log.retention_ms, log.retention_bytes) = (false, None, None);
     }
+    tiering::restrict(name, &mut config);
     config
 }
 

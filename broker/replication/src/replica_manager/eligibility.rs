@@ -33,7 +33,7 @@ pub(super) enum OfflineReason {
     /// The controller may elect the replica, but its log is missing, an older copy, or not fully rebuilt yet.
     LogLost,
     NotCreated(String),
-    /// The topic has `remote.storage.enable`.
+    /// The topic has `remote.storage.enable`, and tiered storage is not on here.
     Tiered,
     /// The replica would lead in the same epoch as before its restart. `can_hand_over`: another ISR member is
     /// known to be alive.
@@ -74,7 +74,7 @@ pub(super) fn offline_reason(
     let broker_id = image.broker.id;
     let (is_replicated, is_in_isr) = (assignment.replicas.len() > 1, assignment.isr.contains(&broker_id));
     let follows_log = replicas.follows_metadata_log();
-    if follows_log && metadata_role::is_tiered(&image, id) {
+    if follows_log && image.config.tiered.config().is_none() && metadata_role::is_tiered(&image, id) {
         return Some(OfflineReason::Tiered);
     }
     let name = |topic: &str| TopicPartition { topic: topic.to_owned(), partition: id.index };
@@ -292,7 +292,7 @@ impl fmt::Display for OfflineReason {
             OfflineReason::NotCreated(cause) => write!(f, "its log cannot be created: {cause}"),
             OfflineReason::Tiered => write!(
                 f,
-                "its topic has remote.storage.enable=true, and Thalweg has no tiered storage. Reassign the partition to Kafka brokers"
+                "its topic has remote.storage.enable=true, and tiered storage is off or unavailable on this broker. Configure the store in server.properties and restart, or reassign the partition to other brokers"
             ),
         }
     }

@@ -391,7 +391,7 @@ pub(super) async fn log_options(member: &Rc<ClusterMember>, name: &str, id: Uuid
         None => RETAIN_ALL_SETTINGS.to_vec(),
     };
     known().unwrap_or_else(|| {
-        Arc::clone(&member.metadata.image().config.stored_topic_config(settings, |_, _| {}).log)
+        Arc::clone(&metadata::resolve_topic_config(&member.metadata.image().config, name, settings).log)
     })
 }
 

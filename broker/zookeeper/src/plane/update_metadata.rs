@@ -161,6 +161,7 @@ async fn restore_registered(member: Rc<ClusterMember>, gone: Vec<UpdateMetadataB
 
 /// The part of an update that the response does not wait for.
 async fn follow_up(member: &Rc<ClusterMember>, change: MetadataDelta) {
+    warn_of_tiered_topics(&member.metadata.image(), &change);
     // A topic that had no id and has been given one is the same topic.
     let is_deleted =
         |topic: &&Arc<Topic>| !topic.id.is_nil() || member.metadata.image().topic(&topic.name).is_none();
@@ -206,6 +207,12 @@ fn records(image: &MetadataImage, request: &UpdateMetadataRequest) -> Vec<Metada
     topics.sort_by_key(|topic| &topic.name);
     topics.into_iter().for_each(|topic| update_topic(image, topic, &mut records));
     records
+}
+
+/// After a start, every topic is new to the image.
+fn warn_of_tiered_topics(image: &MetadataImage, change: &MetadataDelta) {
+    let created = change.created.iter().filter_map(|id| image.topic_by_id(*id));
+    thalweg_metadata::tiering::warn_of_ignored_settings(&image.config, created);
 }
 
 fn registration(broker: &UpdateMetadataBroker) -> RegisterBrokerRecord {

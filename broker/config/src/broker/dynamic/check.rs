@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{DynamicConfig, is_dynamic, is_per_broker};
 use crate::error::ConfigError;
 use crate::keys::listener_keys::{base_key, is_security_setting, is_store_key, split_prefix};
+use crate::tiered::plugin::Plugin;
 use crate::{BrokerConfig, Properties};
 
 /// Keys that Kafka lets change by at most a factor of two at a time.
@@ -88,7 +89,8 @@ fn check_names_of(
     settings: &BTreeMap<String, String>,
     is_cluster: bool,
 ) -> Result<(), InvalidDynamicConfig> {
-    let is_known = |name: &str| config.key(name).is_some();
+    let plugin = Plugin::new(&config.properties);
+    let is_known = |name: &str| config.key(name).or_else(|| plugin.key(name)).is_some();
     let named = |is_wrong: &dyn Fn(&str) -> bool| {
         let names: Vec<&str> = settings.keys().map(String::as_str).filter(|name| is_wrong(name)).collect();
         (!names.is_empty()).then(|| names.join(", "))
