@@ -8,12 +8,14 @@ mod pbe;
 mod pem;
 mod pkcs12;
 mod rsa;
+mod rsa_pem;
 
 use std::path::PathBuf;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 pub use self::keys::Keys;
+pub use self::rsa_pem::{rsa_private_key, rsa_public_key};
 use self::pbe::Failure;
 use crate::Secret;
 use crate::ber::{Element, SEQUENCE};
@@ -279,6 +281,7 @@ fn private_key(store: &Store, key: ProtectedKey) -> Result<PrivateKeyDer<'static
 
 /// Fuzzing entry point: passes `bytes` to the reader of each format.
 pub(crate) fn parse(bytes: &[u8]) {
+    drop((rsa_private_key(bytes), rsa_public_key(bytes)));
     let _contents = (jks::read(bytes, Some("")), pem_contents(bytes, Usage::Keys));
     let _key = jks::decrypt_key(bytes, "");
     let _key = PrivateKeyDer::try_from(bytes).map(|key| (keys::unsupported(&key), keys::signer(&key)));

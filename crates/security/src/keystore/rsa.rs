@@ -52,6 +52,14 @@ pub fn load(pkcs1: Element<'_>) -> Option<Arc<dyn SigningKey>> {
     common.ok().or_else(|| Some(Arc::new(Key::parse(pkcs1)?)))
 }
 
+/// Parses an `RSAPrivateKey` of a supported size.
+pub fn private_key(pkcs1: Element<'_>) -> Option<rsa::PrivateKey> {
+    bits(pkcs1).filter(|bits| BITS.contains(bits))?;
+    let [_version, modulus, exponent, secret, p, q] = pkcs1.fields()?;
+    let [modulus, exponent, secret, p, q] = [modulus, exponent, secret, p, q].map(|one| number(one.content));
+    rsa::PrivateKey::from_components(modulus, exponent, secret, vec![p, q]).ok()
+}
+
 /// A key of the crate `rsa`, whose arithmetic is constant-time and blinded.
 struct Key {
     private: Arc<rsa::PrivateKey>,
@@ -61,12 +69,9 @@ struct Key {
 
 impl Key {
     fn parse(pkcs1: Element<'_>) -> Option<Key> {
-        let bits = bits(pkcs1).filter(|bits| BITS.contains(bits))?;
-        let [_version, modulus, exponent, secret, p, q] = pkcs1.fields()?;
+        let (private, bits) = (private_key(pkcs1)?, bits(pkcs1)?);
+        let [_version, modulus, exponent] = pkcs1.fields()?;
         let public = AnyRef::new(Tag::Sequence, &[modulus.raw, exponent.raw].concat()).ok()?.to_der().ok()?;
-        let [modulus, exponent, secret, p, q] =
-            [modulus, exponent, secret, p, q].map(|one| number(one.content));
-        let private = rsa::PrivateKey::from_components(modulus, exponent, secret, vec![p, q]).ok()?;
         Some(Key {
             private: Arc::new(private),
             public: public_key_to_spki(&alg_id::RSA_ENCRYPTION, public),
