@@ -487,6 +487,12 @@ pub const ALLOCATE_FREE_SPACE_DIVISOR: u64 = 16;
 /// Producers whose state a partition keeps; the least recently used go first.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
+/// The largest producer snapshot or list of leader epochs that a follower takes from remote storage, bytes.
+pub const RECEIVED_STATE_BYTES_MAX: usize = 64 << 20;
+
+/// The longest wait for the checkpoint that makes closed segments uploadable.
+pub const EXPORT_CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(CHECKPOINT_EVERY_MS);
+
 /// Batches remembered per producer to detect duplicates (Kafka's `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
 pub const PRODUCER_BATCHES_MAX: usize = 5;
 

@@ -24,6 +24,8 @@ const MAGIC: u64 = u64::from_le_bytes(*b"THWCHKPT");
 /// Version 2 added `cleaned`, 3 `moves`, 4 the offset from which epochs are exact, 5 `leads`, 6 transactions,
 /// 7 `told` and `cut_below`, and 8 the [`LogIdentity`]. All older versions can be read.
 const VERSION: u16 = 8;
+/// Version 9 appends the log start offsets of the logs with a remote part. It is written only if there are any.
+const VERSION_REMOTE: u16 = 9;
 const VERSION_MIN: u16 = 1;
 /// Magic and checksum.
 const PREFIX_BYTES: usize = 12;
@@ -57,6 +59,7 @@ pub struct Checkpoint {
 pub struct PartitionCheckpoint {
     pub id: PartitionId,
     pub name: TopicPartition,
+    /// The lowest offset on disk. See also [`remote_start`](Self::remote_start).
     pub log_start: i64,
     /// All records before this position are in synced segments.
     pub synced: LogPosition,
@@ -113,18 +116,23 @@ impl PartitionCheckpoint {
             id: log.id(),
             name: log.name().clone(),
             // Below `Disk` durability, a crash may keep a new log start offset but lose the records before it.
-            log_start: state.log_start().min(state.end()),
+            log_start: state.local_start().min(state.end()),
             synced,
             cleaned: state.cleaned(),
             moves: state.moves(),
             leads: state.needs_segment_scan(),
-            epochs: state.epochs().clone(),
+            epochs: state.stored_epochs(),
             producers: state.producers().entries().into_iter().cloned().collect(),
             open: state.transactions().open_at(synced.offset),
             aborted: state.transactions().unindexed(synced.offset),
             told: state.external_high_watermark(),
             cut_below: state.truncated_below(),
         })
+    }
+
+    /// The log start offset, if the records from there up to [`log_start`](Self::log_start) are only in remote storage.
+    pub fn remote_start(&self) -> Option<i64> {
+        self.epochs.remote_start().filter(|start| *start < self.log_start)
     }
 
     /// Returns [`told`](Self::told), a field that keeps its released name.
@@ -165,6 +173,8 @@ pub struct Encoder {
     /// Checksum of the partitions encoded so far. The header is added last, when `needed` and the count are known.
     crc: u32,
     crc_to: usize,
+    /// The logs with a remote part: their numbers among the partitions, and their log start offsets.
+    remote_starts: Vec<(u32, i64)>,
 }
 
 /// Position of the header fields that `finish` fills in.
@@ -184,7 +194,7 @@ impl Encoder {
         out.extend_from_slice(&checkpoint.leader_epoch.to_le_bytes());
         out.push(u8::from(checkpoint.clean));
         out.resize(PARTITIONS_AT, 0);
-        Encoder { out, count: 0, crc: 0, crc_to: PARTITIONS_AT }
+        Encoder { out, count: 0, crc: 0, crc_to: PARTITIONS_AT, remote_starts: Vec::new() }
     }
 
     pub fn push(&mut self, partition: &PartitionCheckpoint) {
@@ -195,12 +205,26 @@ impl Encoder {
     pub fn push_with(&mut self, partition: &PartitionCheckpoint, identity: &LogIdentity) {
         encode_partition(&mut self.out, partition);
         encode_identity(&mut self.out, identity);
+        self.remote_starts.extend(partition.remote_start().map(|start| (self.count, start)));
         self.count += 1;
         self.crc = crc32c_append(self.crc, &self.out[self.crc_to..]);
         self.crc_to = self.out.len();
     }
 
+    fn add_remote_starts(&mut self) {
+        self.out[PREFIX_BYTES..PREFIX_BYTES + 2].copy_from_slice(&VERSION_REMOTE.to_le_bytes());
+        put_count(&mut self.out, self.remote_starts.len());
+        for (number, start) in &self.remote_starts {
+            self.out.extend_from_slice(&number.to_le_bytes());
+            self.out.extend_from_slice(&start.to_le_bytes());
+        }
+        self.crc = crc32c_append(self.crc, &self.out[self.crc_to..]);
+    }
+
     pub fn finish(mut self, needed: [u64; 2]) -> Vec<u8> {
+        if !self.remote_starts.is_empty() {
+            self.add_remote_starts();
+        }
         self.out[NEEDED_AT..NEEDED_AT + 8].copy_from_slice(&needed[0].to_le_bytes());
         self.out[NEEDED_AT + 8..NEEDED_AT + 16].copy_from_slice(&needed[1].to_le_bytes());
         self.out[PARTITIONS_AT - 4..PARTITIONS_AT].copy_from_slice(&self.count.to_le_bytes());
@@ -294,6 +318,11 @@ fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
 }
 
+/// Whether the checkpoint that begins with these bytes has a log with a remote part.
+pub(crate) fn has_remote_parts(bytes: &[u8]) -> bool {
+    bytes.get(PREFIX_BYTES..PREFIX_BYTES + 2) == Some(&VERSION_REMOTE.to_le_bytes())
+}
+
 /// Decodes a checkpoint and verifies its checksum.
 ///
 /// # Errors
@@ -319,9 +348,10 @@ pub fn decode_with_identities(
         return Err(reader.fault(format!("checksum {crc:#010x}, expected {stored:#010x}")));
     }
     let version = reader.u16()?;
-    if !(VERSION_MIN..=VERSION).contains(&version) {
-        return Err(reader
-            .fault(format!("unsupported version {version} (this broker reads {VERSION_MIN} to {VERSION})")));
+    if !(VERSION_MIN..=VERSION_REMOTE).contains(&version) {
+        return Err(reader.fault(format!(
+            "unsupported version {version} (this broker reads {VERSION_MIN} to {VERSION_REMOTE})"
+        )));
     }
     let mut checkpoint = Checkpoint {
         journal: Uuid::from_bytes(reader.array()?),
@@ -339,10 +369,29 @@ pub fn decode_with_identities(
             identities.push(decode_identity(&mut reader)?);
         }
     }
+    if version >= VERSION_REMOTE {
+        decode_remote_starts(&mut reader, &mut checkpoint.partitions)?;
+    }
     if reader.at != bytes.len() {
         return Err(reader.fault("unexpected trailing bytes"));
     }
     Ok((checkpoint, identities))
+}
+
+fn decode_remote_starts(
+    reader: &mut Reader<'_>,
+    partitions: &mut [PartitionCheckpoint],
+) -> Result<(), CheckpointFault> {
+    for _ in 0..reader.u32()? {
+        let (number, start) = (reader.u32()?, reader.i64()?);
+        let Some(partition) =
+            partitions.get_mut(number as usize).filter(|it| (0..it.log_start).contains(&start))
+        else {
+            return Err(reader.fault(format!("impossible remote part from offset {start} in entry {number}")));
+        };
+        partition.epochs = std::mem::take(&mut partition.epochs).with_remote_start(Some(start));
+    }
+    Ok(())
 }
 
 fn decode_identity(reader: &mut Reader<'_>) -> Result<LogIdentity, CheckpointFault> {
@@ -562,6 +611,18 @@ mod tests {
         let mut encoder = Encoder::new(&checkpoint());
         identities.iter().for_each(|identity| encoder.push_with(&checkpoint().partitions[0], identity));
         assert_eq!(decode_with_identities(&encoder.finish([3, 9])).unwrap().1.unwrap(), identities);
+    }
+
+    /// The bytes after the partitions are spelled out, because they are the stored format.
+    #[test]
+    fn only_a_checkpoint_with_a_remote_part_has_version_9() {
+        let (plain, mut tiered) = (encode(&checkpoint()), checkpoint());
+        let epochs = &mut tiered.partitions[0].epochs;
+        *epochs = epochs.clone().with_remote_start(Some(3));
+        let bytes = encode(&tiered);
+        assert_eq!((plain[PREFIX_BYTES], bytes[PREFIX_BYTES]), (8, 9));
+        assert_eq!(bytes[plain.len()..], [1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(decode(&bytes).unwrap(), tiered);
     }
 
     const IDENTITY_BYTES: usize = 38;

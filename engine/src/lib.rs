@@ -169,6 +169,7 @@ mod partition_mark;
 pub mod reactor;
 pub mod recovery;
 pub mod relocation;
+pub mod remote_part;
 pub mod runtime;
 mod sidecar;
 pub mod small_file;

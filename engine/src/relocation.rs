@@ -22,6 +22,7 @@ use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::log::{FileKind, Log, LogSeed, SegmentScan, WrittenSegment};
 use crate::reactor::sync::Latch;
 use crate::reactor::{File, Io};
+use crate::remote_part;
 use crate::small_file::{create_with, read_file, replace_file};
 use crate::volume::Volume;
 
@@ -314,6 +315,18 @@ impl Copy {
         self.sync().await
     }
 
+    /// Durably copies the small files with these names, skipping those that do not exist.
+    pub async fn copy_named(&mut self, log: &Log, names: &[&str]) -> Result<(), IoFailure> {
+        for name in names {
+            if let Some(content) = read_file(&self.io, &log.directory().join(name)).await? {
+                let path = self.relocation.directory.join(name);
+                let file = create_with(&self.io, &path, Bytes::from(content)).await?;
+                self.unsynced.push((path, file));
+            }
+        }
+        self.sync().await
+    }
+
     /// Copies a segment's small files of these kinds, skipping those that do not exist.
     async fn copy_files(&mut self, log: &Log, base: i64, kinds: &[FileKind]) -> Result<(), IoFailure> {
         for kind in kinds {
@@ -329,6 +342,9 @@ impl Copy {
     /// Durably marks the copy as complete, with the partition's state, which no checkpoint of the target
     /// directory has yet.
     pub async fn complete(&self, partition: PartitionCheckpoint, head: &Checkpoint) -> Result<(), IoFailure> {
+        if partition.remote_start().is_some() {
+            remote_part::mark(&self.io, self.relocation.dir()).await?;
+        }
         let arrival = Checkpoint { partitions: vec![partition], ..head.clone() };
         let path = self.relocation.directory.join(ARRIVAL_NAME);
         replace_file(&self.io, &path, Bytes::from(checkpoint::encode(&arrival))).await

@@ -27,6 +27,7 @@ impl Range {
         let options = log.options();
         if !options.compact
             || !log.has_topic_options()
+            || log.is_tiered()
             || log.corruption().is_some()
             || log.unflushed_cause().is_some()
         {

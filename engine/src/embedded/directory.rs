@@ -13,6 +13,7 @@ use crate::handover::{
     METADATA_LOG_NAME, MULTIPLE_DIRS_MARK_NAME,
 };
 use crate::id::PartitionId;
+use crate::remote_part;
 use crate::sidecar::HeldId;
 
 /// Accepts a directory that no broker has used, and that of a standalone Thalweg broker. Appends to a cluster member's
@@ -26,8 +27,10 @@ pub(super) fn check_is_standalone(dir: &Path) -> Result<(), Error> {
     };
     let has_identity = has(meta_properties::FILE_NAME);
     let has_metadata_log = metadata.iter().any(|name| name == partition_metadata::FILE_NAME);
-    let why = if has(INCOMPLETE_NAME) {
+    let why = if dir.join(INCOMPLETE_NAME).is_dir() {
         "a backup or a restore into it was interrupted"
+    } else if remote_part::find(dir, false).is_some() {
+        "the oldest records of a log are only in remote storage"
     } else if [KRAFT_MARK_NAME, GUARD_NAME, MEMBER_BACKUP_MARK_NAME].into_iter().any(has) {
         "it belongs to a member of a cluster"
     } else if metadata.iter().any(|name| name == "quorum-state") || has_identity && is_from_kafka(dir)? {

@@ -18,7 +18,10 @@ use crate::reactor::sync::{OwnedPermit, Semaphore};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LogCut {
+    /// The lowest offset on disk.
     pub log_start: i64,
+    /// The log start offset, if the records from there up to `log_start` are only in remote storage.
+    pub remote_start: Option<i64>,
     pub log_end: i64,
     /// The first dirty offset: the log is compacted below it.
     pub cleaned: i64,
@@ -83,7 +86,8 @@ impl Log {
         let segments = state.segments.iter().filter(|segment| segment.bytes > 0);
         let epochs = state.epochs.starts().iter();
         Ok(Some(LogCut {
-            log_start: state.offsets.log_start().min(log_end),
+            log_start: state.offsets.local_start().min(log_end),
+            remote_start: state.offsets.remote_start(),
             log_end,
             cleaned: state.cleaned,
             segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),

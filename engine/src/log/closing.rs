@@ -104,6 +104,7 @@ impl Log {
             }
         }
         self.concurrently(group.clone(), async |log, segment| log.write_snapshot(segment.end).await).await?;
+        self.list_rolled_snapshots(group.last().map_or(i64::MIN, |last| last.end)).await?;
         for closed in group {
             if let Some(segment) = self.state.borrow_mut().segment_mut(closed.start) {
                 segment.phase = Phase::Closed;

@@ -69,7 +69,7 @@ impl LogState {
     /// Whether raising the log start offset to `offset` would break the module's invariant.
     pub(super) fn must_keep_below(&self, offset: i64) -> bool {
         offset == self.offsets.committed()
-            && offset > self.offsets.log_start()
+            && offset > self.offsets.local_start()
             && offset < self.offsets.fetchable()
             && !Canary::DeletionErasesEpoch.is_active()
     }

@@ -8,6 +8,8 @@
 
 use thalweg_protocol::batch::MAGIC;
 
+use crate::format::{Malformed, epoch_checkpoint};
+
 /// Offsets from `start_offset` on were written in `epoch`, until the next entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
@@ -30,6 +32,9 @@ pub struct EpochEnd {
 pub struct EpochHistory {
     starts: Vec<EpochStart>,
     exact_from: i64,
+    /// In a checkpoint entry or a seed, whose own log start offset is the local start: the lower offset to which the cache
+    /// reaches back, because the records from there on are in remote storage.
+    remote_start: Option<i64>,
 }
 
 impl EpochHistory {
@@ -48,6 +53,32 @@ impl EpochHistory {
     /// Declares that batches below `offset` may have other epochs than the cache has.
     pub fn with_exact_from(self, offset: i64) -> EpochHistory {
         EpochHistory { exact_from: self.exact_from.max(offset), ..self }
+    }
+
+    pub(crate) fn remote_start(&self) -> Option<i64> {
+        self.remote_start
+    }
+
+    pub(crate) fn with_remote_start(self, remote_start: Option<i64>) -> EpochHistory {
+        EpochHistory { remote_start, ..self }
+    }
+
+    pub(crate) fn take_remote_start(&mut self) -> Option<i64> {
+        self.remote_start.take()
+    }
+
+    /// Decodes the content of `leader-epoch-checkpoint`.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<EpochHistory, Malformed> {
+        let start =
+            |s: epoch_checkpoint::EpochStart| EpochStart { epoch: s.epoch, start_offset: s.start_offset };
+        Ok(EpochHistory::from_starts(epoch_checkpoint::decode(bytes)?.into_iter().map(start)))
+    }
+
+    /// The content of `leader-epoch-checkpoint`.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let stored =
+            |s: &EpochStart| epoch_checkpoint::EpochStart { epoch: s.epoch, start_offset: s.start_offset };
+        epoch_checkpoint::encode(&self.starts.iter().map(stored).collect::<Vec<_>>())
     }
 
     pub fn starts(&self) -> &[EpochStart] {

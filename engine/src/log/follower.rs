@@ -156,11 +156,11 @@ impl Log {
         // DeleteRecords may leave the leader's log start offset inside a batch. An empty replica then starts
         // at that batch's base offset.
         if let Ok(Some(first)) = StoredBatch::first(&batches)
-            && self.log_start() == self.end()
+            && self.local_start() == self.end()
             && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
             && first.has_valid_crc()
         {
-            Box::pin(self.truncate_fully_and_start_at(first.header.base_offset)).await?;
+            Box::pin(self.truncate_to(first.header.base_offset)).await?;
         }
         let permit = self.wait_unless_full(claim, self.append_lock.acquire(1)).await?;
         if self.lane_stale.get() {

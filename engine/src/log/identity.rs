@@ -95,7 +95,7 @@ impl Log {
         let first_kept = state.segments.first().map(|segment| segment.base_offset);
         let first_file = first_kept.into_iter().chain(state.identity.deleting.first().copied()).min();
         let first_file = first_file.filter(|_| !state.is_truncating).unwrap_or(i64::MIN);
-        let aborted_checksum = Some(state.transactions.aborted_checksum(state.log_start()..synced.offset));
+        let aborted_checksum = Some(state.transactions.aborted_checksum(state.local_start()..synced.offset));
         LogIdentity { anchor, first_file, is_truncating: state.is_truncating, aborted_checksum }
     }
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use super::index_reader::{IndexFile, StoredIndex};
 use super::index_writer::{WriteReason, entries_after};
 use super::read::ColdSegment;
-use super::segment::{Index, Phase, limits};
+use super::segment::{FileKind, Index, Phase, limits};
 use super::walk::{Step, Walk};
 use super::{Log, LogState};
 use crate::bounds::{COLD_CHUNK_BYTES, INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
@@ -19,6 +19,7 @@ use crate::error::{IoFailure, ReadError};
 use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use crate::format::time_index::{TimeIndexView, TimestampOffset};
 use crate::format::{index, time_index};
+use crate::small_file::read_file;
 
 /// Why an index is being rebuilt.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -156,6 +157,24 @@ impl Log {
             self.cold.indexes.forget(file.version, file.bytes);
         }
         Ok(is_max_timestamp)
+    }
+
+    /// All index entries of a closed segment: its files if they are sound, and otherwise from its batches.
+    pub(super) async fn whole_index(self: &Rc<Self>, segment: &ColdSegment) -> Result<IndexBytes, ReadError> {
+        let stored = self.stored_or_rebuilt(segment).await?;
+        let is_all = self.state.borrow_mut().stored_bytes(segment) == segment.valid;
+        if let Some(stored) = stored.filter(|_| is_all) {
+            let read = async |kind: FileKind, file: IndexFile| {
+                let bytes = read_file(&self.io, &kind.path(&self.directory(), segment.base_offset)).await;
+                bytes.ok()?.filter(|bytes| bytes.len() == file.bytes)
+            };
+            if let Some(offset_index) = read(FileKind::Index, stored.offsets).await
+                && let Some(time_index) = read(FileKind::TimeIndex, stored.times).await
+            {
+                return Ok(IndexBytes { offset_index, time_index });
+            }
+        }
+        Ok(self.build_index(segment, segment.valid, Purpose::Read).await?.unwrap_or_default())
     }
 
     fn cold_segment_at(&self, base_offset: i64) -> Option<ColdSegment> {

@@ -1,15 +1,13 @@
 //! Writes Kafka's transaction indexes, producer snapshots and leader epoch checkpoint.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::path::Path;
 
 use super::segment::FileKind;
-use super::{EpochHistory, EpochStart, Log};
+use super::{EpochHistory, Log, producer_snapshot};
 use crate::error::IoFailure;
-use crate::format::epoch_checkpoint::{self, EpochStart as StoredEpoch};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use crate::format::{snapshot, transaction_index};
+use crate::format::{epoch_checkpoint, transaction_index};
 use crate::handover::unlink;
 use crate::small_file::{read_file, replace_file, write_file};
 
@@ -74,46 +72,23 @@ impl Log {
 
     /// Encodes the producer snapshot at `offset`.
     pub(super) fn producer_snapshot(&self, offset: i64) -> Vec<u8> {
-        let entries: Vec<snapshot::ProducerEntry> = {
-            let state = self.state.borrow();
-            let open = state.transactions.open_at(offset).into_iter();
-            let open: HashMap<i64, i64> = open.map(|open| (open.producer_id, open.first_offset)).collect();
-            let producers = state.producers.entries().into_iter();
-            producers.map(|entry| snapshot_entry(entry, open.get(&entry.producer_id).copied())).collect()
-        };
-        snapshot::encode(&entries)
+        let state = self.state.borrow();
+        let current = || producer_snapshot::encode(&state.producers, &state.transactions, offset);
+        state.rolled_snapshot(offset).unwrap_or_else(current)
     }
 
     pub(super) async fn write_epochs(&self, epochs: &EpochHistory) -> Result<(), IoFailure> {
-        let stored =
-            |start: &EpochStart| StoredEpoch { epoch: start.epoch, start_offset: start.start_offset };
-        let starts: Vec<_> = epochs.starts().iter().map(stored).collect();
-        let path = self.directory().join(epoch_checkpoint::FILE_NAME);
-        self.write_if_changed(&path, epoch_checkpoint::encode(&starts)).await
+        self.write_if_changed(&self.directory().join(epoch_checkpoint::FILE_NAME), epochs.encode()).await
     }
 
     /// Writes a file unless it already has this content. The old file is unlinked and not truncated, because
     /// a backup may have a hard link to it.
-    async fn write_if_changed(&self, path: &Path, content: Vec<u8>) -> Result<(), IoFailure> {
+    pub(super) async fn write_if_changed(&self, path: &Path, content: Vec<u8>) -> Result<(), IoFailure> {
         match read_file(&self.io, path).await {
             Ok(Some(old)) if old == content => return Ok(()),
             Ok(None) => (),
             _ => unlink(&self.io, path).await?,
         }
         write_file(&self.io, path, content.into()).await
-    }
-}
-
-fn snapshot_entry(entry: &super::ProducerEntry, open: Option<i64>) -> snapshot::ProducerEntry {
-    let last = entry.batches.back();
-    snapshot::ProducerEntry {
-        producer_id: entry.producer_id,
-        producer_epoch: entry.epoch,
-        last_sequence: last.map_or(-1, |last| last.last_sequence),
-        last_offset: last.map_or(-1, |last| last.last_offset),
-        offset_delta: last.map_or(0, |l| i32::try_from(l.last_offset - l.base_offset).unwrap_or(0)),
-        timestamp: entry.last_timestamp_ms(),
-        coordinator_epoch: entry.marker.map_or(-1, |marker| marker.coordinator_epoch),
-        current_txn_first_offset: open.unwrap_or(snapshot::ABSENT),
     }
 }

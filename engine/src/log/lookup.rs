@@ -1,7 +1,7 @@
 //! ListOffsets by timestamp: the first record at or after a timestamp, and the record with the greatest timestamp.
 //!
 //! The segments' maximum timestamps and the time index narrow the search to one batch. Only that batch is
-//! decompressed, up to a size limit.
+//! decompressed, up to a size limit. Records in remote storage are not searched.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -65,7 +65,7 @@ impl Log {
             let Some(max) = self.segment_max_timestamp(base_offset).await? else { continue };
             if max.timestamp >= timestamp_ms {
                 let hints = self.time_hints(base_offset, timestamp_ms).await?;
-                let [earlier, later] = hints.map(|hint| hint.max(self.log_start()));
+                let [earlier, later] = hints.map(|hint| hint.max(self.local_start()));
                 return match self.scan_for(earlier, timestamp_ms, isolation).await {
                     Err(ReadError::Corrupt(_)) if later > earlier => {
                         self.scan_for(later, timestamp_ms, isolation).await
@@ -103,7 +103,7 @@ impl Log {
             // If the commit fails, search without that record.
             let _ = self.wait_committed(greatest.offset).await;
         }
-        self.scan_for(greatest.offset.max(self.log_start()), greatest.timestamp, isolation).await
+        self.scan_for(greatest.offset.max(self.local_start()), greatest.timestamp, isolation).await
     }
 
     pub(crate) fn segment_bases(&self) -> Vec<i64> {
@@ -158,7 +158,7 @@ impl Log {
         let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
         let leader_epoch = view.leader_epoch();
         // The log start offset may lie inside a batch.
-        let log_start = self.log_start();
+        let log_start = self.local_start();
         if view.timestamp_type() == TimestampType::LogAppendTime {
             let found = TimestampedOffset {
                 offset: view.base_offset().max(log_start),

@@ -23,6 +23,8 @@ mod decompress;
 mod direct;
 mod early;
 pub mod epoch;
+mod exact_snapshot;
+mod export;
 mod fetch;
 mod file_range;
 mod flush;
@@ -46,6 +48,7 @@ mod old_format;
 pub mod options;
 mod produced;
 pub mod producer;
+mod producer_snapshot;
 mod read;
 mod read_ends;
 mod rebuild;
@@ -56,6 +59,7 @@ mod replace;
 mod replay;
 mod rescan;
 mod reseal;
+mod restart;
 mod retention;
 mod scan;
 mod seek;
@@ -67,6 +71,7 @@ mod spill;
 mod sync;
 mod tail;
 mod tail_cache;
+mod tiering;
 mod tombstone;
 mod traffic;
 mod transactions;
@@ -93,6 +98,7 @@ pub(crate) use compress::compress;
 pub use compress::compress_batch;
 pub use decompress::decompress;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
+pub use export::{LocalSegment, SegmentExport, SegmentIndexes};
 pub use file_range::FileRange;
 pub(crate) use flush::{Goal, Written};
 pub use follower::LogRole;
@@ -105,6 +111,7 @@ pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, Time
 pub use produced::TransactionMarker;
 pub(crate) use produced::{Produced, note_stored};
 pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
+pub(crate) use producer_snapshot::ProducerState;
 pub use read::{Isolation, LogSlice, ReadRequest};
 pub(crate) use relocate::WrittenSegment;
 pub(crate) use remove::{purge, purge_slowly};
@@ -119,6 +126,7 @@ pub use segment::{FileKind, Index, Phase, Segment};
 pub use spill::Unflushed;
 pub(crate) use sync::Checkpointed;
 pub use tail_cache::{TailCache, TailShare};
+pub use tiering::Tiering;
 pub use traffic::Traffic;
 pub use transactions::{OpenTransaction, Transactions};
 
@@ -141,6 +149,7 @@ use index_reader::StoredIndex;
 use offsets::LogOffsets;
 use spill::Spill;
 use tail::Tail;
+use tiering::TieringState;
 use unsynced::Unsynced;
 use walk::Resumption;
 
@@ -175,6 +184,7 @@ pub struct LogSeed {
     pub id: Option<PartitionId>,
     pub name: Option<TopicPartition>,
     pub directory: PathBuf,
+    /// The local start. If the log has a remote part, `epochs` carries its start.
     pub log_start: i64,
     /// The segments, in offset order.
     pub segments: Vec<SegmentSeed>,
@@ -267,6 +277,7 @@ pub(crate) struct LogState {
     /// truncated data.
     is_truncating: bool,
     identity: IdentityState,
+    tier: Option<Box<TieringState>>,
 }
 
 /// Where a log is on disk. It changes when the partition is moved to another log directory.
@@ -378,8 +389,14 @@ impl Log {
             offset: seed.end_offset,
         };
         let content = cold.new_key();
-        let mut transactions = seed.transactions;
-        let offsets = LogOffsets::recovered(seed.log_start, at_end, high_watermark);
+        let (mut transactions, mut epochs) = (seed.transactions, seed.epochs);
+        let mut offsets = LogOffsets::recovered(seed.log_start, at_end, high_watermark);
+        if let Some(log_start) = epochs.take_remote_start().filter(|start| *start < seed.log_start) {
+            offsets.recover_remote_part(log_start);
+            epochs.truncate_from_start(log_start);
+            // A transaction index that outlived its segment may be of another history than the remote part.
+            transactions.trim(seed.log_start);
+        }
         transactions.advance_high_watermark(offsets.high_watermark());
         transactions.forget_synced(seed.end_offset);
         let mut unsynced = Unsynced::default();
@@ -403,7 +420,7 @@ impl Log {
             linked_end: shared_segment::if_linked(volume.io(), &seed.directory, at_end),
             producers: seed.producers,
             transactions,
-            epochs: seed.epochs,
+            epochs,
             lane: Lane::Durable,
             may_exceed_journal: false,
             direct: Direct::default(),
@@ -413,6 +430,7 @@ impl Log {
             truncated_below: [0, 0],
             is_truncating: false,
             identity: IdentityState::default(),
+            tier: None,
         };
         Rc::new(Log {
             id,
@@ -491,7 +509,7 @@ impl Log {
         Arc::clone(&self.state.borrow().options)
     }
 
-    /// The lowest offset that can be read.
+    /// The lowest offset of the log, on disk or [in remote storage](Self::is_remote).
     pub fn log_start(&self) -> i64 {
         self.state.borrow().offsets.log_start()
     }
@@ -667,11 +685,11 @@ impl Log {
             directory: self.directory(),
             // With a durability below `Disk`, a new log start offset may survive a crash that loses the
             // records below it.
-            log_start: state.offsets.log_start().min(state.offsets.end()),
+            log_start: state.offsets.local_start().min(state.offsets.end()),
             segments: created.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             active_base: state.active().base_offset,
             end_offset: state.offsets.end(),
-            epochs: state.epochs.clone(),
+            epochs: state.stored_epochs(),
             producers: state.producers.clone(),
             indexed: self.indexed.get(),
             cleaned: state.cleaned,
@@ -757,8 +775,8 @@ impl LogState {
         &self.epochs
     }
 
-    pub(crate) fn log_start(&self) -> i64 {
-        self.offsets.log_start()
+    pub(crate) fn local_start(&self) -> i64 {
+        self.offsets.local_start()
     }
 
     /// The first dirty offset: the log is compacted below it.
@@ -847,6 +865,7 @@ impl LogState {
     /// Closes the active segment and starts the next at the end of the log. `random` picks its jitter.
     fn roll(&mut self, random: u64) {
         self.tail.seal();
+        self.take_snapshot_for_roll();
         self.active_mut().phase = Phase::Closing;
         let segment = Segment::new(self.offsets.end(), &self.options, random);
         self.segments.push(segment);

@@ -1,7 +1,7 @@
 //! A log's offsets: its start, its end, and the progress of each stage after an append.
 //!
 //! ```text
-//! synced <= written <= committed <= fetchable <= end        log start <= high watermark <= end
+//! synced <= written <= committed <= fetchable <= end        log start <= local start <= high watermark <= end
 //! ```
 //!
 //! Only a large append that goes straight to its segment is written before it is committed (`direct`). If
@@ -16,6 +16,8 @@ use crate::canary::Canary;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogOffsets {
     log_start: i64,
+    /// The lowest offset on disk. The records between the two starts are only in remote storage.
+    local_start: i64,
     /// The durable log start offset: a restart finds this one or a higher one.
     durable_start: i64,
     /// The log end offset, which the next batch gets.
@@ -43,6 +45,7 @@ impl LogOffsets {
     pub fn recovered(log_start: i64, end: LogPosition, external: Option<i64>) -> LogOffsets {
         LogOffsets {
             log_start,
+            local_start: log_start,
             durable_start: log_start,
             end: end.offset,
             committed: end.offset,
@@ -59,6 +62,20 @@ impl LogOffsets {
 
     pub fn log_start(&self) -> i64 {
         self.log_start
+    }
+
+    pub fn local_start(&self) -> i64 {
+        self.local_start
+    }
+
+    /// The log start offset, if it is below the local start.
+    pub fn remote_start(&self) -> Option<i64> {
+        (self.log_start < self.local_start).then_some(self.log_start)
+    }
+
+    /// Lowers the log start offset of a recovered log to the start of its remote part.
+    pub fn recover_remote_part(&mut self, log_start: i64) {
+        (self.log_start, self.durable_start) = (log_start, log_start);
     }
 
     pub fn durable_start(&self) -> i64 {
@@ -177,6 +194,12 @@ impl LogOffsets {
     /// Advances the log start offset to `offset`.
     pub fn start_at(&mut self, offset: i64) {
         self.log_start = self.log_start.max(offset);
+        self.start_locally_at(offset);
+    }
+
+    /// Advances the local start to `offset`.
+    pub fn start_locally_at(&mut self, offset: i64) {
+        self.local_start = self.local_start.max(offset);
     }
 
     /// Moves the written and synced positions out of the deleted segments below `floor`.
@@ -190,10 +213,11 @@ impl LogOffsets {
         }
     }
 
-    /// Resets the offsets for an empty log that starts and ends at `at`.
-    pub fn restart(&mut self, at: LogPosition) {
-        let durable_start = self.durable_start.min(at.offset);
+    /// Resets the offsets for a log that starts at `log_start`, ends at `at` and has nothing on disk.
+    pub fn restart(&mut self, log_start: i64, at: LogPosition) {
+        let durable_start = self.durable_start.min(log_start);
         *self = LogOffsets {
+            log_start,
             durable_start,
             ..LogOffsets::recovered(at.offset, at, self.external_high_watermark().map(|_| at.offset))
         };
@@ -204,6 +228,7 @@ impl LogOffsets {
         self.end = end.offset;
         (self.committed, self.fetchable, self.replicated) = (end.offset, end.offset, -1);
         self.log_start = self.log_start.min(end.offset);
+        self.local_start = self.local_start.min(end.offset);
         self.durable_start = self.durable_start.min(end.offset);
         self.high_watermark = self.high_watermark.min(end.offset);
         (self.written, self.synced, self.checkpointed) = (end, end, end);

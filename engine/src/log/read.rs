@@ -130,7 +130,7 @@ impl Log {
                 break slice;
             }
         };
-        if isolation == Isolation::Committed && request.offset < self.log_start() {
+        if isolation == Isolation::Committed && request.offset < self.local_start() {
             // The records were deleted during the read, and so was the list of their aborted transactions.
             return Err(ReadError::OutOfRange {
                 log_start: self.log_start(),
@@ -181,9 +181,9 @@ impl Log {
             return Ok(None);
         }
         self.check_readable()?;
-        let (content, log_start) = (self.content.get(), self.log_start());
+        let (content, local_start) = (self.content.get(), self.local_start());
         let outcome = read().await;
-        if content != self.content.get() || outcome.is_err() && log_start != self.log_start() {
+        if content != self.content.get() || outcome.is_err() && local_start != self.local_start() {
             return Ok(None);
         }
         outcome.map(Some).map_err(|error| self.attributed(error))
@@ -216,7 +216,7 @@ impl Log {
     ) -> Result<Option<LogSlice>, ReadError> {
         let state = self.state.borrow();
         let (log_start, high_watermark) = (state.offsets.log_start(), state.offsets.high_watermark());
-        if request.offset < log_start || request.offset > state.offsets.end() {
+        if request.offset < state.offsets.local_start() || request.offset > state.offsets.end() {
             return Err(ReadError::OutOfRange { log_start, high_watermark });
         }
         let mut slice = state.empty_slice(request.offset, isolation);
@@ -304,7 +304,7 @@ impl Log {
     }
 
     /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
-    async fn collect(
+    pub(super) async fn collect(
         self: &Rc<Self>,
         segment: &ColdSegment,
         first: BatchLocation,

@@ -3,7 +3,8 @@
 //! A log keeps only each producer's last five batches, and after a restart nothing about completed
 //! transactions. So the state of the producers that lose a batch or a marker is read back from the log, as
 //! far back as necessary. Kafka starts from a snapshot instead (`UnifiedLog.rebuildProducerState`), but
-//! Thalweg's snapshots are not exact at segment boundaries.
+//! Thalweg's snapshots are not exact at segment boundaries. The exception is the one that stands in for a
+//! log's remote part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +13,7 @@ use std::rc::Rc;
 use thalweg_protocol::batch::BatchView;
 
 use super::produced::{Produced, note_stored};
-use super::{Isolation, Log, LogState, Producers, ReadRequest, Transactions};
+use super::{Isolation, Log, LogState, ProducerState, Producers, ReadRequest, Transactions};
 use crate::batch::StoredBatch;
 use crate::bounds::COLD_CHUNK_BYTES;
 use crate::canary::Canary;
@@ -52,9 +53,9 @@ impl Log {
         }
         let mut window = FIRST_WINDOW;
         loop {
-            let from = end.saturating_sub(window).max(self.log_start());
+            let from = end.saturating_sub(window).max(self.local_start());
             let (rebuilt, is_complete) = self.replay_producers(from..end, &producer_ids).await?;
-            if is_complete || from <= self.log_start() {
+            if is_complete || from <= self.local_start() {
                 return Ok(rebuilt);
             }
             window = window.saturating_mul(4);
@@ -94,6 +95,16 @@ impl Log {
         ids: &BTreeSet<i64>,
     ) -> Result<(RebuiltProducers, bool), ReadError> {
         let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
+        if self.is_remote(offsets.start - 1) {
+            let ProducerState { mut producers, transactions } =
+                self.state_in_snapshot(offsets.start, offsets.start).await;
+            producers.forget(|id| !ids.contains(&id));
+            let open = transactions
+                .open_at(offsets.start)
+                .into_iter()
+                .filter(|open| ids.contains(&open.producer_id));
+            (rebuilt.producers, rebuilt.transactions) = (producers, Transactions::recovered(open, [], []));
+        }
         let (mut with_batch, mut with_boundary) = (BTreeSet::new(), BTreeSet::new());
         let now_ms = self.io.wall_clock_ms();
         self.visit(offsets, |batch, produced| {
@@ -119,7 +130,7 @@ impl Log {
         offsets: Range<i64>,
         mut show: impl FnMut(&BatchView<'_>, &Produced),
     ) -> Result<(), ReadError> {
-        let mut offset = offsets.start.max(self.log_start());
+        let mut offset = offsets.start.max(self.local_start());
         while offset < offsets.end {
             let request =
                 ReadRequest { offset, max_bytes: 4 * COLD_CHUNK_BYTES, at_least_one: true, once: true };

@@ -12,11 +12,12 @@ use std::time::Duration;
 use super::segment::Phase;
 use super::tail::Chunk;
 use super::unsynced::Unsynced;
-use super::{Goal, Log, LogLocation, Status};
+use super::{Goal, Log, LogLocation, Status, exact_snapshot};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::error::{AppendError, Corruption, IoFailure};
-use crate::format::names::{DirectoryStage, PartitionDirectory};
+use crate::format::epoch_checkpoint;
+use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::io::PAGE_BYTES;
 use crate::relocation::{Copy, Relocation, RelocationError};
 use crate::volume::Volume;
@@ -130,6 +131,13 @@ impl Log {
         copy.stop_throttling();
         copy.catch_up(self).await?;
         copy.copy_open_indexes(self).await?;
+        if self.is_tiered() {
+            // These may have changed since their segments were copied, or belong to none.
+            let snapshot =
+                SegmentFile::live(self.local_start(), SegmentFileKind::ProducerSnapshot).file_name();
+            copy.copy_named(self, &[&snapshot, exact_snapshot::LIST_NAME, epoch_checkpoint::FILE_NAME])
+                .await?;
+        }
         let live = self.free_name_in(&relocation.target).await?;
         copy.complete(self.checkpoint_after_move(), head).await?;
         let away = self.retire_original(source).await?;
@@ -233,6 +241,7 @@ impl Log {
         state.truncated_below = [0, 0];
         state.direct.stop();
         state.moves += 1;
+        state.forget_uploaded_end();
         for segment in state.segments.iter_mut().filter(|segment| segment.phase != Phase::Closed) {
             segment.allocated = segment.bytes.next_multiple_of(PAGE_BYTES as u64);
         }

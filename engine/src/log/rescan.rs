@@ -48,6 +48,15 @@ impl Log {
             (producers.unwrap_or_default(), Transactions::recovered(open, [], []));
         let mut found = LogSeed { producers, transactions, ..LogSeed::default() };
         let known = self.aborted();
+        if self.is_remote(from - 1) {
+            // No batch on disk shows where a transaction began in the remote part.
+            let stored = self.state_in_snapshot(from, from).await.transactions.open_at(from).into_iter();
+            let indexed =
+                known.iter().filter(|it| it.first_offset < from).map(|it| (it.producer_id, it.first_offset));
+            for (id, first_offset) in stored.map(|it| (it.producer_id, it.first_offset)).chain(indexed) {
+                found.transactions.begin(id, first_offset);
+            }
+        }
         let mut kept_end = from;
         let bases = self.segment_bases();
         for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([self.end()])) {
@@ -67,7 +76,7 @@ impl Log {
                 (state.producers, state.transactions) = (found.producers, found.transactions);
             }
             state.transactions.replace_aborted(aborted);
-            state.transactions.trim(state.offsets.log_start());
+            state.transactions.trim(state.offsets.local_start());
         }
         if let Err(failure) = self.replace_transaction_indexes().await {
             tracing::warn!(
@@ -142,7 +151,7 @@ impl Log {
     /// When a segment cannot be read.
     pub(crate) async fn rebuild_epochs(self: &Rc<Self>) -> Result<(), IoFailure> {
         let mut epochs = EpochHistory::default();
-        let mut next = self.readable_from(self.log_start()).await?;
+        let mut next = self.readable_from(self.local_start()).await?;
         while let Some(first) = next {
             epochs.note_batch(first.header.format, first.header.leader_epoch, first.base_offset);
             // Loop invariant: the epoch extends at least to `low`, and `next` is the first batch at or after `high`.
@@ -159,7 +168,7 @@ impl Log {
                 probe = low + (high - low) / 2;
             }
         }
-        epochs.truncate_from_start(self.log_start());
+        epochs.truncate_from_start(self.local_start());
         self.state.borrow_mut().epochs = epochs.with_exact_from(self.end());
         Ok(())
     }

@@ -2,6 +2,8 @@
 //!
 //! Files are renamed to `.deleted` at once and unlinked after `file.delete.delay.ms`, in the
 //! background. The active segment stays.
+//!
+//! A tiered log applies its local limits instead, to uploaded segments only, and keeps its log start offset.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -38,6 +40,21 @@ impl fmt::Display for DeletionReason {
     }
 }
 
+/// What becomes of the records of deleted segments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Deleted,
+    /// They stay in the log, in remote storage.
+    Remote,
+}
+
+/// The limits that retention applies to the segments on disk.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Limits {
+    ms: Option<u64>,
+    bytes: Option<u64>,
+}
+
 /// The base offset of a segment to delete, and why.
 type Deletion = (i64, DeletionReason);
 
@@ -58,7 +75,7 @@ impl Log {
             let state = &mut *state;
             let is_open = |producer_id| state.transactions.of_producer(producer_id).is_some();
             state.producers.expire(now_ms, state.options.producer_id_expiration_ms, is_open);
-            state.options.retention_ms.is_some()
+            state.limits().ms.is_some()
         };
         let content = self.content.get();
         let mut candidates: Vec<_> = self.closed_segments().into_iter().map(|base| (base, None)).collect();
@@ -69,14 +86,40 @@ impl Log {
             // After a truncation or a compaction, a candidate may hold newer records or be the active segment.
             return 0;
         }
-        let gone = {
+        let (gone, fate) = {
             let state = self.state.borrow();
             candidates.retain(|(base, _)| !self.keeps_for_epoch(&state, *base));
             // DeleteRecords leaves segments below the log start offset if they were not closed yet.
-            let below = state.below(state.offsets.log_start());
-            if below.is_empty() { state.expired(&candidates) } else { below }
+            let below = state.below(state.offsets.local_start());
+            let fate =
+                if below.is_empty() && state.tiering().is_some() { Fate::Remote } else { Fate::Deleted };
+            (if below.is_empty() { state.expired(&candidates) } else { below }, fate)
         };
-        self.drop_segments(gone)
+        match fate {
+            Fate::Deleted => self.drop_segments(gone, fate),
+            Fate::Remote => self.drop_uploaded(gone).await,
+        }
+    }
+
+    /// Removes uploaded segments from the disk, once the log no longer depends on them.
+    async fn drop_uploaded(self: &Rc<Self>, mut gone: Vec<Deletion>) -> usize {
+        let Some(next) = gone.last().map(|(last, _)| self.cold_end(*last)) else { return 0 };
+        let content = self.content.get();
+        match self.prepare_local_start(next).await {
+            Ok(()) => (),
+            Err(ReadError::OutOfRange { .. } | ReadError::Removed) => return 0,
+            Err(error) => {
+                tracing::error!(
+                    event = "local_retention_failed",
+                    "Failed to prepare the deletion of uploaded segments of {}: {error}. Retrying",
+                    self.name
+                );
+                return 0;
+            }
+        }
+        gone.retain(|(base, _)| self.has_segment(*base));
+        let is_uploaded = self.with_state(|state| state.is_uploaded_below(next));
+        if is_uploaded && content == self.content.get() { self.drop_segments(gone, Fate::Remote) } else { 0 }
     }
 
     /// Fills in the candidates' ages. Deletion stops at the first segment that is kept, so later ones are not
@@ -102,7 +145,14 @@ impl Log {
     fn is_expired(&self, timestamp_ms: Option<i64>) -> bool {
         let age_ms =
             timestamp_ms.map_or(0, |timestamp_ms| self.io.wall_clock_ms().saturating_sub(timestamp_ms));
-        self.options().retention_ms.is_some_and(|most| age_ms > i64::try_from(most).unwrap_or(i64::MAX))
+        self.with_state(LogState::limits)
+            .ms
+            .is_some_and(|most| age_ms > i64::try_from(most).unwrap_or(i64::MAX))
+    }
+
+    /// Whether local retention ignores this timestamp. One in the future would keep a segment on disk until then.
+    fn is_ignored(&self, timestamp_ms: i64) -> bool {
+        self.tiering().is_some() && timestamp_ms > self.io.wall_clock_ms()
     }
 
     /// Whether all records of the active segment have expired. After a crash, finding the greatest timestamp
@@ -112,7 +162,8 @@ impl Log {
         if Canary::AgeFromFileTime.is_active() {
             return self.is_expired(written.newest_ms(base, seen()).await);
         }
-        let is_young = |ms: Option<i64>| ms.is_some_and(|ms| ms >= 0) && !self.is_expired(ms);
+        let is_young =
+            |ms: Option<i64>| ms.is_some_and(|ms| ms >= 0 && !self.is_ignored(ms)) && !self.is_expired(ms);
         if is_young(seen().map(|max| max.timestamp)) {
             return false;
         }
@@ -140,7 +191,7 @@ impl Log {
     /// As `newest_timestamp`, but None if the time index cannot be read, so that the segment is kept.
     async fn segment_newest_ms(self: &Rc<Self>, base: i64, written: &WriteTimes<'_>) -> Option<i64> {
         let max = self.consistent(async || self.segment_max_timestamp(base).await).await.ok()?;
-        written.newest_ms(base, max).await
+        written.newest_ms(base, max.filter(|max| !self.is_ignored(max.timestamp))).await
     }
 
     fn closed_segments(&self) -> Vec<i64> {
@@ -148,7 +199,11 @@ impl Log {
         // Records above the high watermark are never deleted, whatever their timestamps.
         let high_watermark = state.offsets.high_watermark();
         let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
-        let closed = pairs.filter(|(s, next)| s.phase == Phase::Closed && next.base_offset <= high_watermark);
+        let closed = pairs.filter(|(s, next)| {
+            s.phase == Phase::Closed
+                && next.base_offset <= high_watermark
+                && state.may_delete_below(next.base_offset)
+        });
         closed.map(|(segment, _)| segment.base_offset).collect()
     }
 
@@ -158,14 +213,14 @@ impl Log {
         let active_of =
             |state: &LogState| (state.active().base_offset, state.active().bytes, self.content.get());
         let active @ (base_offset, bytes, _) = self.with_state(active_of);
-        let has_age = bytes > 0 && self.options().retention_ms.is_some();
+        let has_age = bytes > 0 && self.with_state(LogState::limits).ms.is_some();
         let is_old = has_age && self.has_active_expired(base_offset, written).await;
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         if bytes == 0 || active_of(state) != active || state.offsets.end() != state.offsets.committed() {
             return;
         }
-        if is_old || state.options.retention_bytes == Some(0) {
+        if is_old || state.limits().bytes == Some(0) {
             state.roll(self.io.random());
             drop(guard);
             self.enqueue();
@@ -174,7 +229,7 @@ impl Log {
 
     /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become
     /// unreadable at once, and segments entirely below it are deleted. The caller makes the change durable
-    /// with a checkpoint.
+    /// with a checkpoint. `before` may be in the remote part, which ends once it reaches the local start.
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
@@ -201,17 +256,17 @@ impl Log {
             let log_start = state.offsets.log_start();
             self.volume().checkpoint_stale.set(true);
             state.epochs.truncate_from_start(log_start);
-            state.transactions.trim(log_start);
-            state.below(log_start)
+            state.transactions.trim(state.offsets.local_start());
+            state.below(state.offsets.local_start())
         };
-        self.drop_segments(gone);
+        self.drop_segments(gone, Fate::Deleted);
         Ok(self.log_start())
     }
 
     /// Removes segments from the front of the log, and deletes their files in the background. It does nothing
     /// during a segment swap, or while a backup or early replication needs them; the next retention check
     /// retries.
-    fn drop_segments(self: &Rc<Self>, gone: Vec<Deletion>) -> usize {
+    fn drop_segments(self: &Rc<Self>, gone: Vec<Deletion>, fate: Fate) -> usize {
         if self.replacing.get() || self.pin.is_held() {
             return 0;
         }
@@ -225,10 +280,14 @@ impl Log {
             }
             state.segments.retain(|segment| segment.base_offset > last);
             state.forget_indexes(|base| base <= last);
-            state.offsets.start_at(next);
-            let log_start = state.offsets.log_start();
+            // Segments that were already below the local start say nothing about the remote part.
+            if fate == Fate::Deleted && next > state.offsets.local_start() {
+                state.offsets.start_at(next);
+            }
+            state.offsets.start_locally_at(next);
+            let (log_start, local_start) = (state.offsets.log_start(), state.offsets.local_start());
             state.epochs.truncate_from_start(log_start);
-            state.transactions.trim(log_start);
+            state.transactions.trim(local_start);
             state.raise_to(LogPosition { segment: next, position: 0, offset: next });
             // Deleted segments are never synced, so a power loss can leave a hole before the next segment.
             state.may_exceed_journal &= state.is_contiguous_from(state.offsets.checkpointed());
@@ -241,7 +300,7 @@ impl Log {
         };
         self.cold.forget(self.content.get(), Some(next));
         self.count_all_index_entries();
-        self.report_deletions(&gone, next);
+        self.report_deletions(&gone, next, fate);
         let gone: Vec<i64> = gone.into_iter().map(|(base, _)| base).collect();
         self.state.borrow_mut().identity.begin_deletion(&gone);
         let log = Rc::clone(self);
@@ -252,13 +311,14 @@ impl Log {
     }
 
     /// Logs one line for each run of segments with the same reason. `next` is the base offset after the last of them.
-    fn report_deletions(&self, gone: &[Deletion], next: i64) {
+    fn report_deletions(&self, gone: &[Deletion], next: i64, fate: Fate) {
+        let (kind, tier) = if fate == Fate::Remote { ("uploaded ", "local ") } else { ("", "") };
         let mut runs = gone.chunk_by(|one, other| one.1 == other.1).peekable();
         while let Some(run) = runs.next() {
             let end = runs.peek().map_or(next, |following| following[0].0);
             tracing::info!(
                 event = "segments_deleted",
-                "Deleting segments of {}: {} segments below offset {end}, due to {}",
+                "Deleting segments of {}: {} {kind}segments below offset {end}, due to {tier}{}",
                 self.name,
                 run.len(),
                 run[0].1
@@ -307,19 +367,19 @@ impl Log {
 
 /// The modification times of the segment files by base offset, in milliseconds since the Unix epoch. The
 /// directory is listed once, and only if some segment has no record with a timestamp.
-struct WriteTimes<'a> {
+pub(super) struct WriteTimes<'a> {
     log: &'a Log,
     by_base: OnceCell<HashMap<i64, i64>>,
 }
 
 impl WriteTimes<'_> {
-    fn of(log: &Log) -> WriteTimes<'_> {
+    pub fn of(log: &Log) -> WriteTimes<'_> {
         WriteTimes { log, by_base: OnceCell::new() }
     }
 
     /// The greatest timestamp of a segment, or the file's modification time if its records have none, as in
     /// Kafka's `LogSegment.largestTimestamp`.
-    async fn newest_ms(&self, base_offset: i64, max: Option<TimestampOffset>) -> Option<i64> {
+    pub async fn newest_ms(&self, base_offset: i64, max: Option<TimestampOffset>) -> Option<i64> {
         match max.map(|max| max.timestamp).filter(|timestamp| *timestamp >= 0) {
             None => self.of_segment(base_offset).await,
             newest => newest,
@@ -363,22 +423,37 @@ impl LogState {
         self.evicted.retain(|evicted| evicted.end_offset > synced);
     }
 
+    fn limits(&self) -> Limits {
+        match self.tiering() {
+            Some(local) => Limits { ms: local.local_retention_ms, bytes: local.local_retention_bytes },
+            // Until the log is told about its tiering, it is unknown what has been uploaded.
+            None if self.offsets.remote_start().is_some() => Limits::default(),
+            None => Limits { ms: self.options.retention_ms, bytes: self.options.retention_bytes },
+        }
+    }
+
+    /// Whether retention may remove the records below `offset` from the disk. A tiered log must have uploaded them.
+    fn may_delete_below(&self, offset: i64) -> bool {
+        self.tiering().is_none() || self.is_uploaded_below(offset)
+    }
+
     /// The leading closed segments that retention deletes. `candidates` has their base offsets and ages, in order.
     fn expired(&self, candidates: &[(i64, Option<i64>)]) -> Vec<Deletion> {
-        let mut excess = self.options.retention_bytes.map_or(0, |most| {
+        let limits = self.limits();
+        let mut excess = limits.bytes.map_or(0, |most| {
             self.segments.iter().map(|segment| segment.bytes).sum::<u64>().saturating_sub(most)
         });
-        let retention_ms = self.options.retention_ms.map(|most| i64::try_from(most).unwrap_or(i64::MAX));
+        let retention_ms = limits.ms.map(|most| i64::try_from(most).unwrap_or(i64::MAX));
         let mut gone = Vec::new();
-        for (segment, (base, age_ms)) in self.segments.iter().zip(candidates) {
-            if segment.base_offset != *base {
+        for (pair, (base, age_ms)) in self.segments.windows(2).zip(candidates) {
+            let segment = &pair[0];
+            if segment.base_offset != *base || !self.may_delete_below(pair[1].base_offset) {
                 break;
             }
             let aged = retention_ms.filter(|most| age_ms.is_some_and(|age| age > *most));
-            let oversize = self.options.retention_bytes.filter(|_| excess > 0 && excess >= segment.bytes);
+            let oversize = limits.bytes.filter(|_| excess > 0 && excess >= segment.bytes);
             // Compaction has removed all records of the segment.
-            let empty = segment.bytes == 0
-                && (self.options.retention_ms, self.options.retention_bytes) != (None, None);
+            let empty = segment.bytes == 0 && limits != Limits::default();
             let reason = match (aged, oversize) {
                 (Some(ms), _) => DeletionReason::RetentionTime { ms },
                 (_, Some(bytes)) => DeletionReason::RetentionSize { bytes },

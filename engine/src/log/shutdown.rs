@@ -26,7 +26,10 @@ impl Log {
         }
         if is_created || self.end() > 0 {
             self.write_all_aborted().await?;
-            self.write_snapshot(self.end()).await?;
+            // The snapshot at the local start is durable, and a new one would not be.
+            if !self.is_remote(self.end() - 1) {
+                self.write_snapshot(self.end()).await?;
+            }
             self.write_epochs(&self.with_state(|state| state.epochs.clone())).await?;
         }
         let reached = self.sync().await?;

@@ -158,7 +158,7 @@ impl Log {
             for BatchHeader { base_offset, last_offset, total_bytes, .. } in
                 StoredBatch::all(&bytes).map(|batch| batch.header)
             {
-                if base_offset != offset && self.log_start() > offset {
+                if base_offset != offset && self.local_start() > offset {
                     break;
                 }
                 let (batch, gap) = (bytes.slice(at..at + total_bytes), gap_between(offset, base_offset));

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use super::direct::Direct;
 use super::rebuild::RebuiltProducers;
+use super::restart::Predecessor;
 use super::retention::unlink_all;
 use super::segment::FileKind;
-use super::{EpochHistory, Log, LogPosition, LogState, Producers, Segment, Transactions, staged};
+use super::{Log, LogPosition, LogState, Segment, staged};
 use crate::bounds::JOURNAL_RETRY_MS;
 use crate::canary::Canary;
 use crate::error::{AppendError, IoFailure, ReadError};
@@ -23,11 +24,18 @@ use crate::format::names::FileStage;
 use crate::io::Monotonic;
 use crate::reactor::sync::OwnedPermit;
 
+/// What a truncation leaves on disk.
+pub(super) enum Remainder {
+    /// The records before the new log end offset, and the producer state that had to be read from them.
+    Prefix(RebuiltProducers),
+    Nothing(Predecessor),
+}
+
 impl Log {
     /// Durably truncates the log to offset `end`, and returns the new log end offset. A batch that spans
     /// `end` is removed whole.
     /// If `end` is below the log start offset, the log is truncated fully and starts at `end`, because the
-    /// leader may have other records there.
+    /// leader may have other records there. If it is in the remote part, the log keeps that part up to `end`.
     ///
     /// # Errors
     /// If the log is offline or its directory fails. It then rejects appends until a restart.
@@ -42,6 +50,10 @@ impl Log {
             self.truncate_fully_and_start_at(end).await?;
             return Ok(end);
         }
+        if end < self.local_start() {
+            self.truncate_into_remote(end).await?;
+            return Ok(end);
+        }
         let at = self.position_of(end).await.map_err(append_error)?;
         let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
         tracing::info!(
@@ -50,7 +62,7 @@ impl Log {
             self.end(),
             at.offset
         );
-        let gone = self.truncate_state(at, Some(rebuilt)).await?;
+        let gone = self.truncate_state(at, Remainder::Prefix(rebuilt)).await?;
         self.checkpoint_and_truncate(at, gone).await?;
         drop(permit);
         Ok(at.offset)
@@ -67,7 +79,7 @@ impl Log {
             self.name
         );
         let at = LogPosition { segment: offset, position: 0, offset };
-        let gone = self.truncate_state(at, None).await?;
+        let gone = self.truncate_state(at, Remainder::Nothing(Predecessor::default())).await?;
         self.checkpoint_and_truncate(at, gone).await?;
         drop(permit);
         Ok(())
@@ -79,7 +91,7 @@ impl Log {
     }
 
     /// Takes the append lock, and flushes and syncs all appended data.
-    async fn quiesce(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
+    pub(super) async fn quiesce(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
         let permit = self.append_lock.acquire(1).await;
         if let Some(relocation) = self.relocation() {
             // Cancel the move, because its copy has the records that are about to be truncated.
@@ -115,7 +127,7 @@ impl Log {
                 }
             }
             let at = self.end_below(offset, offset).await?;
-            if at.position > 0 || at.segment <= self.log_start() {
+            if at.position > 0 || at.segment <= self.local_start() {
                 return Ok(at);
             }
             let before = self.end_below(at.segment, at.segment - 1).await?;
@@ -142,12 +154,12 @@ impl Log {
         Ok(at)
     }
 
-    /// Truncates the in-memory state to `at`, or fully if `rebuilt` is None. Returns the base offsets of the
-    /// removed segments. The caller holds the append lock.
-    async fn truncate_state(
+    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments. The caller holds
+    /// the append lock.
+    pub(super) async fn truncate_state(
         self: &Rc<Self>,
         at: LogPosition,
-        rebuilt: Option<RebuiltProducers>,
+        remainder: Remainder,
     ) -> Result<Vec<i64>, AppendError> {
         // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = self.volume();
@@ -164,9 +176,9 @@ impl Log {
         for journal in volume.journals() {
             state.truncated_below[journal.lane().index()] = journal.committed_sequence() + 1;
         }
-        let gone = match rebuilt {
-            Some(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
-            None => state.truncate_fully(at),
+        let gone = match remainder {
+            Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
+            Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
         };
         drop(guard);
         self.indexed.set(false);
@@ -176,7 +188,7 @@ impl Log {
     }
 
     /// Durably checkpoints that the log ends at `at`, and then truncates its files.
-    async fn checkpoint_and_truncate(
+    pub(super) async fn checkpoint_and_truncate(
         self: &Rc<Self>,
         at: LogPosition,
         gone: Vec<i64>,
@@ -229,7 +241,11 @@ impl Log {
         }
         let mut deleted: Vec<PathBuf> = Vec::new();
         for &base_offset in gone {
-            for kind in FileKind::ALL {
+            // The snapshot at the new local start has replaced that of a segment with the same base offset.
+            let keeps_snapshot = base_offset == at.segment && self.is_remote(base_offset - 1);
+            for kind in
+                FileKind::ALL.into_iter().filter(|kind| !keeps_snapshot || *kind != FileKind::Snapshot)
+            {
                 let live = kind.path(&directory, base_offset);
                 self.volume().forget_files(&live);
                 let away = staged(&live, FileStage::Deleted);
@@ -241,6 +257,9 @@ impl Log {
             }
         }
         self.trim_transaction_indexes(at.offset).await?;
+        if self.is_tiered() {
+            self.unlist_snapshots_above(at.offset).await?;
+        }
         let synced = self.io.sync_dir(&*directory).await;
         synced.map_err(|error| IoFailure::new("sync", &directory, error))?;
         let discarder = self.discarder();
@@ -272,13 +291,12 @@ impl LogState {
     }
 
     /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
-    fn truncate_fully(&mut self, at: LogPosition) -> Vec<i64> {
+    fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<i64> {
         let gone = std::mem::take(&mut self.segments);
         self.segments.push(Segment::new(at.segment, &self.options, 0));
-        self.offsets.restart(at);
-        self.epochs = EpochHistory::default();
-        self.producers = Producers::default();
-        self.transactions = Transactions::default();
+        let Predecessor { remote_start, epochs, state } = predecessor;
+        self.offsets.restart(remote_start.unwrap_or(at.offset), at);
+        (self.epochs, self.producers, self.transactions) = (epochs, state.producers, state.transactions);
         self.finish_truncation(at, gone)
     }
 
@@ -293,6 +311,8 @@ impl LogState {
         self.may_exceed_journal = false;
         self.is_truncating = true;
         self.identity.forget_batches();
+        self.forget_uploaded_end();
+        self.tier.iter_mut().for_each(|tier| tier.rolled.clear());
         self.cleaned = self.cleaned.min(at.offset);
         self.settle_transactions();
         gone.iter().filter(|segment| segment.created).map(|segment| segment.base_offset).collect()

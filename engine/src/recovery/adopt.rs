@@ -46,8 +46,7 @@ impl Directory {
         marked: bool,
     ) -> Result<(), IoFailure> {
         self.derived.note_adopted(seed, marked);
-        let stored_start =
-            self.stored_offset(seed, LOG_START_FILE_NAME, "Each log starts at its first segment").await?;
+        let stored_start = self.kafkas_log_start(seed).await?;
         seed.log_start = stored_start.unwrap_or(0).max(on_disk.first().map_or(0, |first| first.base_offset));
         let Some(last) = on_disk.last() else {
             (seed.active_base, seed.end_offset) = (seed.log_start, seed.log_start);
@@ -85,6 +84,11 @@ impl Directory {
         // The epochs of Kafka's batches have not been checked against the cache.
         seed.epochs = std::mem::take(&mut seed.epochs).with_exact_from(seed.end_offset);
         Ok(())
+    }
+
+    /// The log start offset that Kafka stored.
+    pub(super) async fn kafkas_log_start(&self, seed: &LogSeed) -> Result<Option<i64>, IoFailure> {
+        self.stored_offset(seed, LOG_START_FILE_NAME, "Each log starts at its first segment").await
     }
 
     /// Loads the high watermark that Kafka stored, up to which consumers see the log in a cluster. Opening
@@ -143,6 +147,13 @@ impl Directory {
         }
         let log_start = stored.map_or(0, |stored| stored.log_start).max(first.base_offset);
         let mut whole = LogSeed { log_start, ..fresh };
+        if self.has_remote_mark {
+            // Only this snapshot has the producers and the open transactions of a remote part.
+            let open;
+            (whole.producers, open) = self.stored_producers(&whole.directory, first.base_offset).await?;
+            whole.producers.truncate_to(first.base_offset);
+            open.into_iter().for_each(|open| whole.transactions.begin(open.producer_id, open.first_offset));
+        }
         let start = LogPosition { segment: first.base_offset, position: 0, offset: first.base_offset };
         self.scan_from(&mut whole, on_disk, start, TrailingBytes::Journaled).await?;
         if stored.is_none() || seed.corruption.is_some() || whole.end_offset > seed.end_offset {

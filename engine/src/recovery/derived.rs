@@ -19,10 +19,7 @@ use crate::format::transaction_index::{self, AbortedTransaction};
 use crate::format::{epoch_checkpoint, snapshot};
 use crate::id::PartitionId;
 use crate::io::DirEntry;
-use crate::log::{
-    EpochHistory, EpochStart, FileKind, Log, LogSeed, OpenTransaction, ProducedBatch, ProducerEntry,
-    ProducerMarker, Producers, Rescan,
-};
+use crate::log::{EpochHistory, FileKind, Log, LogSeed, OpenTransaction, ProducerState, Producers, Rescan};
 use crate::small_file::read_file;
 
 /// The state of each partition's derived files at startup.
@@ -80,6 +77,10 @@ impl DerivedFiles {
     /// Records that the seed's state comes from the derived files.
     pub fn note_adopted(&self, seed: &LogSeed, is_clean: bool) {
         self.note(seed, Source::Files { is_clean });
+    }
+
+    pub fn is_adopted(&self, id: PartitionId) -> bool {
+        self.0.borrow().get(&id).is_some_and(|findings| matches!(findings.source, Source::Files { .. }))
     }
 
     pub fn has_snapshot(&self, id: PartitionId, offset: i64) -> bool {
@@ -271,16 +272,13 @@ impl Directory {
     pub(super) async fn stored_epochs(&self, directory: &Path) -> Result<EpochHistory, IoFailure> {
         let path = directory.join(epoch_checkpoint::FILE_NAME);
         let Some(bytes) = read_file(&self.io, &path).await? else { return Ok(EpochHistory::default()) };
-        let starts = epoch_checkpoint::decode(&bytes).unwrap_or_else(|fault| {
+        Ok(EpochHistory::decode(&bytes).unwrap_or_else(|fault| {
             tracing::warn!(
                 "Failed to read {}: {fault}. Rebuilding the leader epochs from the batches",
                 path.display()
             );
-            Vec::new()
-        });
-        let start =
-            |s: epoch_checkpoint::EpochStart| EpochStart { epoch: s.epoch, start_offset: s.start_offset };
-        Ok(EpochHistory::from_starts(starts.into_iter().map(start)))
+            EpochHistory::default()
+        }))
     }
 
     /// The producers in `NNN.snapshot` and their open transactions. Both are empty if the file is missing or corrupt.
@@ -303,34 +301,7 @@ impl Directory {
             tracing::warn!("Failed to read {}: {fault}. Ignoring this producer snapshot", path.display());
         });
         let Ok(entries) = decoded else { return Ok(None) };
-        let open = entries.iter().filter(|entry| entry.current_txn_first_offset >= 0);
-        let open = open.map(|entry| OpenTransaction {
-            producer_id: entry.producer_id,
-            first_offset: entry.current_txn_first_offset,
-        });
-        let producers = Producers::from_entries(entries.iter().map(|entry| producer(entry, offset)));
-        Ok(Some((producers, open.collect())))
-    }
-}
-
-/// Converts an entry of the snapshot at offset `end`.
-/// A snapshot lacks the offset of the last marker, so `end - 1` is assumed.
-fn producer(stored: &snapshot::ProducerEntry, end: i64) -> ProducerEntry {
-    let marker = (stored.coordinator_epoch >= 0 || stored.last_offset < 0)
-        .then_some(ProducerMarker { offset: end - 1, coordinator_epoch: stored.coordinator_epoch });
-    let batch = (stored.last_offset >= 0).then(|| ProducedBatch {
-        base_sequence: stored.last_sequence.wrapping_sub(stored.offset_delta) & i32::MAX,
-        last_sequence: stored.last_sequence,
-        base_offset: stored.last_offset - i64::from(stored.offset_delta),
-        last_offset: stored.last_offset,
-        timestamp_ms: stored.timestamp,
-    });
-    let (producer_id, epoch) = (stored.producer_id, stored.producer_epoch);
-    ProducerEntry {
-        producer_id,
-        epoch,
-        batches: batch.into_iter().collect(),
-        used_ms: stored.timestamp,
-        marker,
+        let ProducerState { producers, transactions } = ProducerState::of(&entries, offset);
+        Ok(Some((producers, transactions.open_at(i64::MAX))))
     }
 }

@@ -65,6 +65,10 @@ pub(super) struct Directory {
     pub last_use: LastUse,
     /// See [`LastUse::has_kafka_run`].
     pub has_kafka_run: bool,
+    /// Whether the broker has tiered storage.
+    pub is_tiered: bool,
+    /// Whether the directory is marked as having logs with a remote part.
+    pub has_remote_mark: bool,
     /// The partitions that were found and are not open yet.
     pub partitions: Vec<Partition>,
     pub survey: Survey,
@@ -188,6 +192,8 @@ impl Directory {
             leader_epoch: checkpoints.leader_epoch,
             next_generation: 0,
             has_kafka_run: last_use.has_kafka_run(&checkpoints),
+            is_tiered: false,
+            has_remote_mark: crate::remote_part::is_marked(&entries),
             journal_files: last_use.journal_files.clone(),
             synced_by_name: checkpoints
                 .partitions

@@ -24,6 +24,7 @@ mod partition;
 pub mod preview;
 mod reconciliation;
 mod relocation;
+mod remote_part;
 mod replacement;
 pub mod resolve;
 mod room;
@@ -138,6 +139,29 @@ pub async fn recover_with(
     options: &RecoveryOptions,
     handover: Handover,
 ) -> Result<Recovered, StartError> {
+    recover_as(io, options, handover, false).await
+}
+
+/// As [`recover_with`], for a broker with tiered storage. In a directory that Kafka wrote, a log start offset below the first
+/// segment then starts the log's [remote part](crate::log::Log::is_remote). After a crash, that offset may be outdated, and
+/// so may give a remote part to a log that is not tiered. Thalweg's own checkpoints keep a remote part in any case.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_tiered(
+    io: &Io,
+    options: &RecoveryOptions,
+    handover: Handover,
+) -> Result<Recovered, StartError> {
+    recover_as(io, options, handover, true).await
+}
+
+pub(crate) async fn recover_as(
+    io: &Io,
+    options: &RecoveryOptions,
+    handover: Handover,
+    is_tiered: bool,
+) -> Result<Recovered, StartError> {
     let mut report = RecoveryReport { clean: true, ..RecoveryReport::default() };
     let mut directories = Vec::new();
     for (dir, what) in &options.failed_dirs {
@@ -170,7 +194,10 @@ pub async fn recover_with(
         match Directory::read(io, dir, Rc::new(options.clone()), handover, Rc::clone(&topic_ids), &links)
             .await
         {
-            Ok(directory) => directories.push(directory),
+            Ok(mut directory) => {
+                directory.is_tiered = is_tiered;
+                directories.push(directory);
+            }
             Err(error) => report.leave_out(dir, &explained(&error)),
         }
     }

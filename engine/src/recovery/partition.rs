@@ -150,6 +150,7 @@ impl Directory {
             plan.comparison
         );
         self.seed(&mut seed, &partition, &plan).await?;
+        self.recover_remote_part(&mut seed, &partition, &plan).await?;
         if partition.is_refused {
             seed.corruption = Some(reason_of_refusal(&self.io, &partition.path).await?);
             self.refused_before.insert(id);
@@ -178,7 +179,7 @@ impl Directory {
         {
             self.anchors.borrow_mut().insert(partition.id, (stored.synced.segment, anchor));
         }
-        // Only a clean shutdown and Kafka write this file.
+        // Before the first record is synced, only a clean shutdown and Kafka write this file.
         let is_older = partition.files.iter().any(|file| file.name == epoch_checkpoint::FILE_NAME);
         let synced = stored.as_ref().map_or(LogPosition::start_of(0), |stored| stored.synced);
         let is_foreign = !on_disk.iter().any(|segment| segment.base_offset == synced.segment)

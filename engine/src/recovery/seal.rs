@@ -14,6 +14,7 @@ use crate::handover::{Handover, PLAIN_GUARD_NAME, create_guard};
 use crate::id::PartitionId;
 use crate::journal::JournalFileId;
 use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
+use crate::remote_part;
 use crate::small_file::replace_file;
 use crate::volume::VolumeSeed;
 
@@ -140,7 +141,11 @@ impl Directory {
             self.mark_refused().await?;
         }
         let path = self.path.join(checkpoint::BASE_NAME);
-        replace_file(&self.io, &path, Bytes::from(encoder.finish(base.needed))).await?;
+        let bytes = encoder.finish(base.needed);
+        if checkpoint::has_remote_parts(&bytes) {
+            remote_part::mark(&self.io, &self.path).await?;
+        }
+        replace_file(&self.io, &path, Bytes::from(bytes)).await?;
         self.remove_applied_files().await?;
         // Rename the journals only now: until the base checkpoint is durable, the other partitions need them.
         if keep_old {

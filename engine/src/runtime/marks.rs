@@ -18,6 +18,7 @@ use crate::id::TopicPartition;
 use crate::log::Log;
 use crate::partition_mark::mark_with_id;
 use crate::reactor::Io;
+use crate::remote_part;
 use crate::small_file::replace_file;
 use crate::volume::Volume;
 
@@ -60,6 +61,8 @@ struct Stopped {
     partition: CleanPartition,
     high_watermark: i64,
     topic_id: Uuid,
+    /// Whether the log has a remote part, or is offline and may have one.
+    may_be_remote: bool,
 }
 
 impl CleanStop {
@@ -68,6 +71,7 @@ impl CleanStop {
             partition: CleanPartition::of(log),
             high_watermark: log.high_watermark(),
             topic_id: log.id().topic,
+            may_be_remote: log.is_remote(log.log_start()) || log.corruption().is_some(),
         };
         let dirs = volumes.iter().map(|volume| volume.dir().to_path_buf()).collect();
         CleanStop { logs: logs.iter().map(stopped).collect(), dirs, broker_epoch }
@@ -102,6 +106,9 @@ async fn close_directory(
     // A shard that could not open the directory has neither closed nor listed its logs there.
     if !shards.iter().all(|shard| shard.dirs.contains(dir)) {
         return Ok(());
+    }
+    if !all.iter().any(|stopped| stopped.may_be_remote) {
+        remote_part::unmark(io, dir).await?;
     }
     if !handover::is_kraft(io, dir).await? {
         if !all.is_empty() {

@@ -23,7 +23,7 @@ use crate::io::{
 };
 use crate::log::{LogOptions, LogSeed};
 use crate::reactor::{Io, Mesh, MeshEnd, spawn_shard};
-use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_with};
+use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_as};
 use crate::storage::{Storage, StorageSeed};
 use crate::volume::SharedSyncs;
 
@@ -132,6 +132,39 @@ pub fn run_as<C: 'static>(
     attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
     main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
 ) -> Result<(), StartError> {
+    run_mode(RunMode::new(hosting, handover), driver, options, make, attach, main)
+}
+
+/// The kind of program that runs the engine.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RunMode {
+    pub hosting: Hosting,
+    pub handover: Handover,
+    /// Whether the program has tiered storage: see [`recover_tiered`](crate::recovery::recover_tiered).
+    pub is_tiered: bool,
+}
+
+impl RunMode {
+    /// A program without tiered storage.
+    pub fn new(hosting: Hosting, handover: Handover) -> RunMode {
+        RunMode { hosting, handover, is_tiered: false }
+    }
+}
+
+/// Like [`run_as`], for any kind of program.
+///
+/// # Errors
+/// As [`run_as`].
+pub fn run_mode<C: 'static>(
+    mode: RunMode,
+    driver: &SelectedDriver,
+    options: EngineOptions,
+    make: impl Fn(ShardContext) -> C + Send + Sync + 'static,
+    attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
+    main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
+) -> Result<(), StartError> {
+    let hosting = mode.hosting;
     let capabilities = match hosting {
         Hosting::Dedicated => driver.probe(&options.dirs),
         Hosting::Embedded => driver.probe_within_limits(&options.dirs),
@@ -161,7 +194,7 @@ pub fn run_as<C: 'static>(
             thread.map_err(|error| IoFailure::new("start the thread", format!("shard-{shard}"), error))?;
         threads.handles.push(thread);
     }
-    let recovered = recover_all(driver, &options, handover, &capabilities)?;
+    let recovered = recover_all(driver, &options, mode, &capabilities)?;
     report(&recovered.report, recovered.leader_epoch);
     for (sender, seed) in threads.senders.iter().zip(seeds(&options, &recovered)) {
         // The send cannot fail, because a thread exits only after it has received its seed.
@@ -207,7 +240,7 @@ fn panicked(shard: u16, panic: &(dyn std::any::Any + Send)) -> StartError {
 fn recover_all(
     driver: &SelectedDriver,
     options: &EngineOptions,
-    handover: Handover,
+    mode: RunMode,
     capabilities: &Capabilities,
 ) -> Result<Recovered, StartError> {
     let recovery = RecoveryOptions {
@@ -219,7 +252,7 @@ fn recover_all(
         memory_bytes_max: options.cache_bytes,
     };
     with_reactor(driver, capabilities, RECOVERY_WORKERS, |io| async move {
-        recover_with(&io, &recovery, handover).await
+        recover_as(&io, &recovery, mode.handover, mode.is_tiered).await
     })?
 }
 

@@ -35,6 +35,7 @@ use crate::log::{
 };
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
+use crate::remote_part;
 use crate::runtime::{CleanPartition, CleanStop, Hosting};
 use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
@@ -392,6 +393,11 @@ impl Storage {
             // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
             return Err(failure);
         }
+        if checkpoint::has_remote_parts(&bytes) {
+            remote_part::mark(&self.io, volume.dir())
+                .await
+                .inspect_err(|_| volume.checkpoint_stale.set(true))?;
+        }
         let path = volume.dir().join(checkpoint::running_name(self.shard.0));
         let bytes = Bytes::from(bytes);
         let mut written = replace_file(&self.io, &path, bytes.clone()).await;
@@ -517,7 +523,8 @@ impl Storage {
                         log.clear_may_exceed_journal();
                     }
                     encoder.push_with(&partition, &log.identity(partition.synced));
-                    let PartitionCheckpoint { log_start, leads: may_exceed_journal, .. } = partition;
+                    let log_start = partition.remote_start().unwrap_or(partition.log_start);
+                    let may_exceed_journal = partition.may_exceed_journal();
                     synced.push((
                         Rc::clone(log),
                         Checkpointed { log_start, synced: partition.synced, may_exceed_journal },

@@ -53,7 +53,7 @@ impl Storage {
             return Ok(());
         }
         let directory = log.directory_in(target, DirectoryStage::Future(log.new_id()));
-        let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.log_start());
+        let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.local_start());
         log.set_relocation(Some(Rc::clone(&relocation)));
         if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
             end(&log, &relocation);

@@ -82,7 +82,7 @@ impl Offsets {
             let Some(offset) = self.get(file, name) else { continue };
             let exact = stored.and_then(|stored| match *file {
                 RECOVERY_POINT_FILE_NAME => Some(end),
-                LOG_START_FILE_NAME => Some(stored.log_start),
+                LOG_START_FILE_NAME => Some(stored.remote_start().unwrap_or(stored.log_start)),
                 _ => None,
             });
             let what = match exact {

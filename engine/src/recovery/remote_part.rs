@@ -1,0 +1,100 @@
+//! Recovers the start of a log's remote part, and the leader epochs back to there.
+//!
+//! The rest of recovery sees only the local part: the log start offset of a checkpoint entry or a seed is the local start.
+//!
+//! Invariant: the log start is never raised to the disk's. Without a checkpoint it may come out too low, also for
+//! a log that is not tiered. The caller knows the topic's settings, and raises it.
+
+use super::comparison::Trust;
+use super::directory::Directory;
+use super::partition::Partition;
+use super::reconciliation::Plan;
+use crate::error::IoFailure;
+use crate::log::{EpochHistory, FileKind, LogSeed};
+use crate::remote_part::may_be_tiered;
+
+impl Directory {
+    /// Adds the log's remote part to `seed`, which has the local part.
+    pub(super) async fn recover_remote_part(
+        &mut self,
+        seed: &mut LogSeed,
+        partition: &Partition,
+        plan: &Plan,
+    ) -> Result<(), IoFailure> {
+        let start = self.remote_start(seed, partition, plan).await?.filter(|start| *start < seed.log_start);
+        let Some(start) = start else {
+            seed.epochs.take_remote_start();
+            return Ok(());
+        };
+        self.report_missing_segments(seed, partition, plan);
+        seed.epochs = self.epochs_from(start, seed, plan).await?.with_remote_start(Some(start));
+        // A segment whose deletion a crash has interrupted may be of another history than the remote part.
+        if seed.log_start == seed.active_base
+            || seed.segments.iter().any(|it| it.base_offset == seed.log_start)
+        {
+            seed.segments.retain(|segment| segment.base_offset >= seed.log_start);
+        }
+        if !partition.on_disk.iter().any(|segment| segment.base_offset == seed.log_start) {
+            let snapshot = FileKind::Snapshot.path(&partition.path, seed.log_start);
+            self.stale_names.retain(|name| !snapshot.ends_with(name));
+        }
+        Ok(())
+    }
+
+    /// The log start offset of both tiers, if anything suggests that it is below the local start.
+    async fn remote_start(
+        &self,
+        seed: &LogSeed,
+        partition: &Partition,
+        plan: &Plan,
+    ) -> Result<Option<i64>, IoFailure> {
+        let stored = plan.stored.as_ref();
+        let checkpointed = stored.and_then(|stored| stored.remote_start());
+        if seed.log_start == 0 || !may_be_tiered(&partition.name.topic) {
+            return Ok(checkpointed);
+        }
+        // The first leader epoch starts at the log start, or at an earlier one.
+        let first_of = |epochs: &EpochHistory| epochs.starts().first().map(|first| first.start_offset);
+        if self.derived.is_adopted(partition.id) && (self.is_tiered || checkpointed.is_some()) {
+            // Kafka lists every tiered log, but after a crash its list may be older than the log.
+            return Ok(self.kafkas_log_start(seed).await?.or(checkpointed).or(first_of(&seed.epochs)));
+        }
+        if checkpointed.is_none() && plan.trust == Trust::Outdated && self.has_remote_mark {
+            let first = first_of(&self.stored_epochs(&partition.path).await?);
+            return Ok(first.map(|first| first.max(stored.map_or(0, |stored| stored.log_start))));
+        }
+        Ok(checkpointed)
+    }
+
+    /// The seed's leader epochs, extended back to offset `start` if they come from the local batches alone.
+    async fn epochs_from(&self, start: i64, seed: &LogSeed, plan: &Plan) -> Result<EpochHistory, IoFailure> {
+        let first = seed.epochs.starts().first().map_or(seed.log_start, |first| first.start_offset);
+        if first < seed.log_start {
+            return Ok(seed.epochs.clone());
+        }
+        let listed = self.stored_epochs(&seed.directory).await?;
+        let is_trusted = plan.trust != Trust::Outdated || listed.starts().is_empty();
+        let stored = plan.stored.as_ref().filter(|stored| is_trusted && stored.remote_start().is_some());
+        let earlier = stored.map_or(&listed, |stored| &stored.epochs).starts().iter();
+        let earlier = earlier.filter(|earlier| earlier.start_offset < seed.log_start);
+        let mut epochs = EpochHistory::from_starts(earlier.chain(seed.epochs.starts()).copied());
+        epochs.truncate_from_start(start);
+        Ok(epochs.with_exact_from(seed.epochs.exact_from()))
+    }
+
+    /// Local retention stores the new local start before it deletes a file, so it explains no missing segment.
+    fn report_missing_segments(&self, seed: &LogSeed, partition: &Partition, plan: &Plan) {
+        let is_current = plan.trust != Trust::Outdated && !self.has_kafka_run;
+        if let Some(stored) = plan.stored.as_ref().filter(|it| is_current && it.log_start < seed.log_start) {
+            tracing::error!(
+                event = "segments_missing",
+                "The segments of {} from offset {} up to {} are missing in {}. Reads of these offsets fail unless they were \
+                 uploaded. Stop the broker and put them back, or give them up with kafka-delete-records.sh",
+                partition.name,
+                stored.log_start,
+                seed.log_start,
+                partition.path.display()
+            );
+        }
+    }
+}
