@@ -16,6 +16,12 @@ pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 /// metadata record yet. It doubles up to `replica.fetch.backoff.ms`.
 pub(crate) const NEW_FOLLOWER_BACKOFF: Duration = Duration::from_millis(25);
 
+/// How many followers of one leader on one shard restart their logs from tiered storage at a time. Each has a connection.
+pub(crate) const REMOTE_RESTARTS_MAX: usize = 8;
+
+/// The least backoff after a follower has failed to restart its log from tiered storage.
+pub(crate) const REMOTE_RESTART_BACKOFF: Duration = Duration::from_secs(1);
+
 /// How often the replica fetchers of a starting broker check whether they can connect yet.
 pub(crate) const CONNECTOR_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 

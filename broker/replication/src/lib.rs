@@ -38,6 +38,7 @@ mod replica_manager;
 mod simulation;
 mod statistics;
 mod throttle;
+mod tier;
 
 pub use leadership::Assignment;
 pub use membership::{Membership, RoleSource};
@@ -46,3 +47,4 @@ pub use replica_manager::{
     UpdateReason, WaitCondition, check_leader_epoch,
 };
 pub use statistics::{LeaderStatus, Reassigning, ReplicaStatus, ReplicationTotals};
+pub use tier::{RemoteState, RemoteTier, SegmentEnd};

@@ -33,6 +33,10 @@ pub(crate) struct Replica {
     pub is_stopped: Cell<bool>,
     /// The replica has just begun to follow, so batches that are not committed yet may come from another leader.
     pub is_new_follower: Cell<bool>,
+    /// The leader has accepted the follower's log as a prefix of its own, since the last role change or truncation.
+    pub agrees_with_leader: Cell<bool>,
+    /// The leader epoch in which the follower is restarting its log from tiered storage. It does not fetch meanwhile.
+    pub restarts_in: Cell<Option<i32>>,
     /// How often the fetcher has backed off since the replica began to follow.
     pub backoffs: Cell<u32>,
     /// The last append of fetched records failed, and the failure has been logged.
@@ -61,6 +65,8 @@ impl Replica {
             unverified_from: Cell::new(None),
             is_stopped: Cell::new(false),
             is_new_follower: Cell::new(false),
+            agrees_with_leader: Cell::new(false),
+            restarts_in: Cell::new(None),
             backoffs: Cell::new(0),
             is_append_failing: Cell::new(false),
             is_persisting_start: Cell::new(false),
@@ -99,6 +105,7 @@ impl Replica {
         let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
         self.unverified_from.set(is_unverified.then_some(high_watermark));
         self.is_new_follower.set(true);
+        self.agrees_with_leader.set(false);
         self.backoffs.set(0);
         *self.role.borrow_mut() = Role::Follower { leader, leader_epoch };
     }

@@ -125,10 +125,23 @@ impl Peer {
         version: i16,
         request: &impl Encodable,
     ) -> io::Result<A> {
+        self.client_request_as(api_key, (version, version), request).await
+    }
+
+    /// As [`client_request`](Self::client_request), for a `version` that the codec lacks and that has the fields of `layout`.
+    ///
+    /// # Errors
+    /// The same as for [`request`](Self::request).
+    pub async fn client_request_as<A: Decodable>(
+        &mut self,
+        api_key: i16,
+        (version, layout): (i16, i16),
+        request: &impl Encodable,
+    ) -> io::Result<A> {
         let mut body = BytesMut::new();
-        request.encode(&mut body, version).map_err(|error| invalid(&format!("{error:#}")))?;
+        request.encode(&mut body, layout).map_err(|error| invalid(&format!("{error:#}")))?;
         let mut response = self.exchange(api_key, version, &body).await?;
-        A::decode(&mut response, version).map_err(|error| invalid(&format!("{error:#}")))
+        A::decode(&mut response, layout).map_err(|error| invalid(&format!("{error:#}")))
     }
 
     async fn exchange(&mut self, api_key: i16, version: i16, body: &[u8]) -> io::Result<Bytes> {

@@ -9,6 +9,7 @@
 
 mod out_of_range;
 mod pace;
+mod remote;
 mod request;
 mod response;
 mod schedule;
@@ -22,16 +23,19 @@ use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::Io;
+use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_metadata::Metadata;
 use thalweg_net::Connector;
 use thalweg_net::Endpoint;
+use thalweg_runtime::LogLimiter;
 
 use self::schedule::{Class, Schedule};
-use crate::bounds::NEW_FOLLOWER_BACKOFF;
+use crate::bounds::{NEW_FOLLOWER_BACKOFF, REMOTE_RESTARTS_MAX};
 use crate::membership::Membership;
 use crate::replica::{Replica, ReplicaTable};
 use crate::statistics::ReplicationTotals;
 use crate::throttle::Throttle;
+use crate::tier::Tier;
 
 pub(crate) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
 
@@ -46,6 +50,9 @@ pub(crate) struct Context {
     pub membership: Option<Arc<Membership>>,
     pub table: Rc<ReplicaTable>,
     pub totals: Rc<RefCell<ReplicationTotals>>,
+    pub tier: Rc<Tier>,
+    /// Limits the warnings about restarts from tiered storage, by topic.
+    pub restart_failures: LogLimiter,
 }
 
 /// The replica fetchers of one shard.
@@ -61,6 +68,8 @@ struct Fetcher {
     schedule: Schedule,
     /// The last request failed, and the failure has been logged.
     is_failing: Cell<bool>,
+    /// Limits the concurrent restarts from tiered storage.
+    restarts: Semaphore,
 }
 
 impl Fetchers {
@@ -80,6 +89,7 @@ impl Fetchers {
             endpoint: RefCell::new(endpoint),
             schedule: Schedule::default(),
             is_failing: Cell::new(false),
+            restarts: Semaphore::new(REMOTE_RESTARTS_MAX),
         });
         by_leader.insert(leader, Rc::clone(&fetcher));
         for class in [Class::Active, Class::Lagging, Class::Idle] {

@@ -5,11 +5,12 @@ use std::io;
 use kafka_protocol::messages::ListOffsetsResponse;
 use thalweg_net::Peer;
 
-use super::Context;
 use super::request::{self, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS, PartitionFetch};
 use super::response::Next;
+use super::{Context, remote};
 
-/// Truncates the log to the leader's end offset, or empties it and restarts it at the leader's start offset.
+/// Truncates the log to the leader's end offset, or empties it and restarts it at the leader's start offset. That is the start
+/// of both tiers: if its records are only remote, the next fetch gets OFFSET_MOVED_TO_TIERED_STORAGE.
 pub(super) async fn reset_offset(
     context: &Context,
     peer: &mut Peer,
@@ -27,8 +28,9 @@ pub(super) async fn reset_offset(
     if !fetch.is_current() {
         return Ok(Next::Continue);
     }
+    replica.agrees_with_leader.set(false);
     let outcome = if end < log.end() {
-        log.truncate_to(end).await.map(drop)
+        remote::truncate(log, end).await
     } else {
         if start <= log.end() {
             replica.unverified_from.set(replica.unverified_from.get().map(|from| from.max(start)));
@@ -37,6 +39,7 @@ pub(super) async fn reset_offset(
         log.truncate_fully_and_start_at(start).await
     };
     Ok(match outcome {
+        Ok(()) if remote::skips_uploaded(context, fetch) => Next::RestartAfterRemote,
         Ok(()) => Next::Continue,
         Err(error) => {
             tracing::error!(

@@ -4,7 +4,12 @@ use std::rc::Rc;
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{
+    BrokerId, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 
 use super::Context;
@@ -18,6 +23,7 @@ const FETCH: (i16, i16) = (1, 13);
 /// of 3.9 or later supports it.
 const FETCH_WITH_BROKER_EPOCH: (i16, i16) = (1, 15);
 pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
+pub(super) const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (23, 4);
 /// The ListOffsets timestamp that selects the log end offset.
 pub(crate) const LATEST_TIMESTAMP: i64 = -1;
 /// The ListOffsets timestamp that selects the log start offset.
@@ -26,7 +32,7 @@ pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
 /// One partition of a Fetch request.
 pub(super) struct PartitionFetch {
     pub replica: Rc<Replica>,
-    leader_epoch: i32,
+    pub leader_epoch: i32,
     /// The fetch offset, and the epoch of the log's last batch.
     position: (i64, i32),
 }
@@ -34,6 +40,10 @@ pub(super) struct PartitionFetch {
 impl PartitionFetch {
     pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
         PartitionFetch { position: position(&replica), replica, leader_epoch }
+    }
+
+    pub(super) fn offset(&self) -> i64 {
+        self.position.0
     }
 
     /// Whether the role and the log are unchanged since the request was sent. Applying a stale response would
@@ -107,4 +117,21 @@ pub(super) fn list_offsets(context: &Context, fetch: &PartitionFetch, timestamp:
         .with_timestamp(timestamp);
     let topic = ListOffsetsTopic::default().with_name(name).with_partitions(vec![partition]);
     ListOffsetsRequest::default().with_replica_id(BrokerId(context.broker_id())).with_topics(vec![topic])
+}
+
+/// Asks where `epoch` ends in the leader's log.
+pub(super) fn epoch_end(
+    context: &Context,
+    fetch: &PartitionFetch,
+    epoch: i32,
+) -> OffsetForLeaderEpochRequest {
+    let name = TopicName(StrBytes::from_string(fetch.replica.name.topic.clone()));
+    let partition = OffsetForLeaderPartition::default()
+        .with_partition(fetch.replica.id.index)
+        .with_current_leader_epoch(fetch.leader_epoch)
+        .with_leader_epoch(epoch);
+    let topic = OffsetForLeaderTopic::default().with_topic(name).with_partitions(vec![partition]);
+    OffsetForLeaderEpochRequest::default()
+        .with_replica_id(BrokerId(context.broker_id()))
+        .with_topics(vec![topic])
 }

@@ -8,8 +8,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine::error::AppendError;
 
-use super::Context;
 use super::request::PartitionFetch;
+use super::{Context, remote};
 use crate::divergence::{EpochEnd, truncation_offset};
 use crate::replica::Replica;
 
@@ -20,6 +20,8 @@ pub(super) enum Next {
     BackOff,
     /// The fetch offset is out of the leader's range.
     ResetOffset,
+    /// The records at the fetch offset are in tiered storage.
+    RestartAfterRemote,
 }
 
 pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: PartitionData) -> Next {
@@ -31,6 +33,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     match ResponseError::try_from_code(data.error_code) {
         None => (),
         Some(ResponseError::OffsetOutOfRange) => return Next::ResetOffset,
+        Some(ResponseError::OffsetMovedToTieredStorage) => return Next::RestartAfterRemote,
         Some(error) => {
             tracing::debug!("Fetching {} from its leader failed with {error}. Retrying.", replica.name);
             return Next::BackOff;
@@ -50,8 +53,9 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         let leader = EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset };
         let local = log.end_offset_for_epoch(leader.epoch);
         let local = EpochEnd { epoch: local.epoch, end_offset: local.end_offset };
+        replica.agrees_with_leader.set(false);
         // Rare steps are boxed: this future is moved for every partition of every response.
-        Box::pin(log.truncate_to(truncation_offset(leader, local, log.end()))).await.map(drop)
+        Box::pin(remote::truncate(log, truncation_offset(leader, local, log.end()))).await
     } else {
         append(replica, data.records.unwrap_or_default(), data.log_start_offset).await
     };
@@ -72,6 +76,9 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         let _ = Box::pin(log.delete_records(data.log_start_offset.min(log.high_watermark()))).await;
     }
     persist_log_start(context, replica, data.log_start_offset);
+    if replica.unverified_from.get().is_none() && !replica.agrees_with_leader.replace(true) {
+        context.tier.replica_changed(replica.id);
+    }
     Next::Continue
 }
 

@@ -18,7 +18,7 @@ use super::pace::Pace;
 use super::request::{self, PartitionFetch};
 use super::response::{self, Next};
 use super::schedule::Class;
-use super::{Context, Fetcher, out_of_range};
+use super::{Context, Fetcher, out_of_range, remote};
 use crate::bounds::{CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
 use crate::replica::Replica;
 
@@ -57,9 +57,13 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
             Ok(nexts) => {
                 fetcher.report_success();
                 for (fetch, next) in fetches.iter().zip(nexts) {
-                    if matches!(next, Next::BackOff) {
-                        delayed
-                            .insert(fetch.replica.id, io.now().after(context.next_backoff(&fetch.replica)));
+                    match next {
+                        Next::BackOff => {
+                            let until = io.now().after(context.next_backoff(&fetch.replica));
+                            delayed.insert(fetch.replica.id, until);
+                        }
+                        Next::RestartAfterRemote => remote::start(&context, &fetcher, fetch),
+                        Next::Continue | Next::ResetOffset => (),
                     }
                 }
                 if let Some(ends_before) = ends_before {
@@ -88,7 +92,7 @@ fn idle_pause(context: &Context, delayed: &Delayed) -> Duration {
     first_due.map_or(pause, |due| pause.min(due.since(context.io.now())))
 }
 
-/// The partitions of `class` that are not throttled, backing off or in a failed log directory.
+/// The partitions of `class` that are not throttled, backing off, restarting from tiered storage or in a failed log directory.
 fn due_fetches(
     context: &Context,
     fetcher: &Fetcher,
@@ -107,7 +111,9 @@ fn due_fetches(
     {
         delayed.entry(replica.id).or_insert(now.after(THROTTLED_BACKOFF));
     }
-    let due = replicas.into_iter().filter(|(replica, _)| !delayed.contains_key(&replica.id));
+    let due = replicas.into_iter().filter(|(replica, leader_epoch)| {
+        !delayed.contains_key(&replica.id) && replica.restarts_in.get() != Some(*leader_epoch)
+    });
     due.map(|(replica, leader_epoch)| PartitionFetch::new(replica, leader_epoch)).collect()
 }
 
@@ -164,7 +170,7 @@ async fn fetch(
     Ok(nexts)
 }
 
-async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {
+pub(super) async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {
     let endpoint = fetcher.endpoint.borrow().clone();
     let client_id = format!("broker-{}-fetcher-{}", context.broker_id(), context.shard_id);
     let timeout = context.config.follower.request_timeout;

@@ -78,6 +78,12 @@ impl ReplicaManager {
         !self.replicates() || self.table.get(id).is_some_and(|replica| replica.is_leader())
     }
 
+    /// Whether this broker leads a partition, or its leader has accepted the local log as a prefix of its own. Otherwise the log
+    /// may yet be truncated.
+    pub fn has_leaders_history(&self, id: PartitionId) -> bool {
+        self.is_leader(id) || self.table.get(id).is_some_and(|replica| replica.agrees_with_leader.get())
+    }
+
     /// Whether this broker is the coordinator for a partition of an internal topic, whose id in the metadata is `topic`. In a
     /// cluster the role decides, which may arrive before the metadata has the topic.
     pub fn is_coordinator(&self, id: PartitionId, topic: Option<Uuid>) -> bool {

@@ -15,14 +15,14 @@ mod subscription;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::ops::Deref;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
-use thalweg_runtime::Shard;
+use thalweg_runtime::{LogLimiter, Shard};
 
 use self::eligibility::Offline;
 use self::metadata_role::Restrictions;
@@ -32,6 +32,7 @@ use crate::fetcher::{self, Fetchers};
 use crate::membership::Membership;
 use crate::replica::ReplicaTable;
 use crate::statistics::ReplicationTotals;
+use crate::tier::{RemoteTier, Tier};
 
 pub use acknowledgement::{ReplicationWait, WaitCondition};
 pub use lookup::check_leader_epoch;
@@ -65,6 +66,7 @@ pub struct ReplicaManager {
     fetchers: Fetchers,
     totals: Rc<RefCell<ReplicationTotals>>,
     subscriptions: Subscriptions,
+    tier: Rc<Tier>,
     role_locks: RoleLocks,
     deleted: RefCell<Tombstones>,
     /// Logs whose deletion has failed. The deletion is retried, but the failure is logged only once.
@@ -96,7 +98,7 @@ impl ReplicaManager {
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<ReplicaManager> {
         let Dependencies { config, metadata, connector, control_plane, membership } = dependencies;
         let table = Rc::<ReplicaTable>::default();
-        let totals = Rc::default();
+        let (totals, tier) = (Rc::default(), Rc::default());
         let fetchers = Fetchers::new(fetcher::Context {
             io: shard.io.clone(),
             shard_id: shard.id.0,
@@ -106,6 +108,8 @@ impl ReplicaManager {
             membership: membership.clone(),
             table: Rc::clone(&table),
             totals: Rc::clone(&totals),
+            tier: Rc::clone(&tier),
+            restart_failures: LogLimiter::new(),
         });
         shard.register(ReplicaManager {
             shard: Rc::clone(shard),
@@ -118,6 +122,7 @@ impl ReplicaManager {
             fetchers,
             totals,
             subscriptions: Subscriptions::default(),
+            tier,
             role_locks: RoleLocks::default(),
             deleted: RefCell::default(),
             undeleted: RefCell::default(),
@@ -128,6 +133,14 @@ impl ReplicaManager {
             is_recovering: Cell::new(false),
             damage: RefCell::default(),
         })
+    }
+
+    /// Connects the shard's tiered storage.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn set_remote_tier(&self, tier: Weak<dyn RemoteTier>) {
+        self.tier.set(tier);
     }
 
     /// Starts this shard's periodic ISR check. A standalone broker has none.

@@ -189,8 +189,14 @@ impl ReplicaManager {
         }
         self.begin_epoch(membership, &replica, role);
         drop(log_lock);
-        self.subscriptions.notify(&replica).await;
+        self.announce(&replica).await;
         Ok(())
+    }
+
+    /// Tells tiered storage and the topic's subscriber that the replica's role has changed.
+    async fn announce(&self, replica: &Replica) {
+        self.tier.replica_changed(replica.id);
+        self.subscriptions.notify(replica).await;
     }
 
     fn begin_epoch(self: &Rc<Self>, membership: &Membership, replica: &Rc<Replica>, role: RoleAssignment) {
@@ -235,7 +241,7 @@ impl ReplicaManager {
         };
         if is_replaced {
             replica.stop(replica.leader_epoch());
-            self.subscriptions.notify(&replica).await;
+            self.announce(&replica).await;
         }
     }
 
@@ -250,7 +256,7 @@ impl ReplicaManager {
                 self.restrictions.retire_epoch(role.id, replica.leader_epoch());
             }
             replica.stop(role.assignment.leader_epoch);
-            self.subscriptions.notify(&replica).await;
+            self.announce(&replica).await;
         }
         if matches!(offline_reason, OfflineReason::LogLost) {
             lost_log::start(self);
@@ -319,7 +325,7 @@ impl ReplicaManager {
         }
         if let Some(replica) = replica {
             replica.stop(replica.leader_epoch());
-            self.subscriptions.notify(&replica).await;
+            self.announce(&replica).await;
         }
         if !deletes {
             return Ok(());
