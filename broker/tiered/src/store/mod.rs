@@ -1,9 +1,18 @@
 //! The object store: one trait, behind which are S3, a directory, or the simulation.
 
+mod backend;
+mod memory;
+
 use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use thalweg_config::tiered::TieredConfig;
+
+pub use self::memory::{MemoryStore, Operation};
 
 /// The result of a request. Dropping the future cancels the request, which may still take effect.
 pub type Request<T> = LocalBoxFuture<'static, Result<T, StoreError>>;
@@ -50,4 +59,32 @@ pub trait Upload: Send {
 
     /// Makes the object visible and durable, after all parts have completed.
     fn finish(self: Box<Self>) -> Request<()>;
+}
+
+/// Opens the configured store. No thread starts and no request is sent before the first use.
+///
+/// # Errors
+/// Names the setting that cannot work.
+pub fn open(config: &TieredConfig) -> Result<Arc<dyn Store>, String> {
+    backend::open(config)
+}
+
+/// Waits for `future` on this thread. It is for tools and tests, and never for a shard.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let mut future = std::pin::pin!(future);
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(value) => return value,
+            Poll::Pending => std::thread::park(),
+        }
+    }
 }

@@ -1,0 +1,32 @@
+//! Entry points for fuzzing. Each takes any bytes, and panics only if it finds a bug.
+
+use super::chunk_sizes;
+use super::manifest::Parsed;
+use super::name::Custom;
+
+/// The chunks of an accepted manifest cover the file and the object without a gap.
+pub fn check_manifest(json: &[u8]) {
+    let Ok(Parsed { manifest, .. }) = Parsed::parse(json) else { return };
+    let (chunks, count) = (&manifest.chunks, manifest.chunks.count());
+    for chunk in (0..count).take(100).chain(count.checked_sub(1)) {
+        assert_eq!(chunks.covering(&chunks.original(chunk)), chunk..chunk + 1);
+        assert!(!chunks.stored(chunk..chunk + 1).is_empty());
+    }
+    assert_eq!(count.checked_sub(1).map_or(0, |last| chunks.original(last).end), manifest.size_bytes());
+}
+
+/// Accepted chunk sizes survive a round trip. The bytes are tried with and without their outer encodings.
+pub fn check_chunk_sizes(bytes: &[u8]) {
+    let count = bytes.first_chunk().map_or(0, |count| u32::from_be_bytes(*count) as usize);
+    if let Some(sizes) = chunk_sizes::unpack(bytes, count) {
+        assert_eq!(chunk_sizes::unpack(&chunk_sizes::pack(&sizes), count), Some(sizes));
+    }
+    drop(chunk_sizes::decode(&String::from_utf8_lossy(bytes), bytes.len() % 8));
+}
+
+/// Accepted custom metadata survives a round trip.
+pub fn check_custom_metadata(bytes: &[u8]) {
+    if let Some(custom) = Custom::decode(bytes) {
+        assert_eq!(Custom::decode(&custom.encode().unwrap_or_default()), Some(custom));
+    }
+}

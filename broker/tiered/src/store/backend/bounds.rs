@@ -1,0 +1,34 @@
+//! The bounds of the real stores.
+
+use std::time::Duration;
+
+/// How long a request may take, including its retries and its body, unless the configuration says otherwise. It may wait
+/// as long again for its turn.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shorter than the 20 s after which S3 closes an idle connection.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Callers try again with their own backoff, so retries only cover a closed connection or a single failure.
+pub(super) const RETRIES_MAX: usize = 2;
+
+/// What may be in flight in one lane.
+#[derive(Clone, Copy)]
+pub(super) struct LaneBounds {
+    pub(super) requests: usize,
+    /// A larger request runs alone.
+    pub(super) bytes: u32,
+    pub(super) threads: usize,
+}
+
+pub(super) const READS: LaneBounds = LaneBounds { requests: 64, bytes: 128 << 20, threads: 4 };
+pub(super) const WRITES: LaneBounds = LaneBounds { requests: 32, bytes: 128 << 20, threads: 4 };
+pub(super) const OFFLOADS: LaneBounds = LaneBounds { requests: 4, bytes: 1, threads: 4 };
+/// The lanes never wait for each other's threads. The rest is for DNS lookups.
+pub(super) const THREADS_MAX: usize = READS.threads + WRITES.threads + OFFLOADS.threads + 4;
+
+/// The most keys in a listing: three for each of five million segments.
+pub(super) const LISTED_KEYS_MAX: usize = 15_000_000;
+/// How often a write creates its directories, which a deletion may prune before the file is in them.
+pub(super) const CREATE_ATTEMPTS: usize = 8;
+/// How often `aws.credentials.file` is read again.
+pub(super) const KEY_FILE_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,0 +1,121 @@
+//! The HTTP client under `object_store`.
+//!
+//! It gets its own TLS configuration, because the default one needs a process-wide provider, and that choice belongs to
+//! the program that embeds the broker. It follows no redirect, so it contacts only the hosts that are configured.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::ClientOptions;
+use object_store::client::{HttpClient, HttpConnector};
+use reqwest::Url;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use thalweg_security::trust::TrustStore;
+
+use super::bounds;
+
+#[derive(Debug)]
+pub(super) struct Connector(reqwest::Client);
+
+pub(super) struct Options {
+    pub(super) is_https: bool,
+    pub(super) checks_certificate: bool,
+    /// Whether `HTTPS_PROXY` and the like apply.
+    pub(super) may_use_proxy: bool,
+    pub(super) attempt_timeout: Duration,
+}
+
+impl Connector {
+    pub(super) fn new(options: &Options) -> Result<Connector, String> {
+        let mut builder = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls(options)?)
+            .user_agent(concat!("thalweg/", env!("CARGO_PKG_VERSION")))
+            .https_only(options.is_https)
+            .http1_only()
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(bounds::CONNECT_TIMEOUT)
+            .timeout(options.attempt_timeout)
+            .pool_idle_timeout(bounds::IDLE_TIMEOUT)
+            .pool_max_idle_per_host(bounds::READS.requests + bounds::WRITES.requests);
+        if !options.may_use_proxy {
+            builder = builder.no_proxy();
+        }
+        builder.build().map(Connector).map_err(|error| format!("Failed to create the client for S3: {error}"))
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.0.clone()))
+    }
+}
+
+pub(super) fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).trim_end_matches('.');
+    host == "localhost"
+        || host.ends_with(".localhost")
+        || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
+}
+
+fn tls(options: &Options) -> Result<ClientConfig, String> {
+    let provider = thalweg_security::provider();
+    let verifier = match (options.is_https, options.checks_certificate) {
+        (false, _) => TrustStore::default().server_verifier(true),
+        (true, false) => Arc::new(AnyCertificate(provider.signature_verification_algorithms)),
+        (true, true) => thalweg_security::client::authorities(None)
+            .map_err(|error| {
+                format!(
+                    "Failed to load the CA certificates for S3: {error}. Install the system's CA certificates, or add \
+                     -Djavax.net.ssl.trustStore=FILE to KAFKA_OPTS"
+                )
+            })?
+            .server_verifier(true),
+    };
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| format!("Failed to set up TLS for S3: {error}"))?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+}
+
+/// The verifier for `aws.certificate.check.enabled=false`.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _own: &CertificateDer<'_>,
+        _others: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
