@@ -19,7 +19,7 @@ pub(super) const ENABLE: &str = "remote.log.storage.system.enable";
 pub(super) const CACHE_CLASS: &str = "rsm.config.fetch.chunk.cache.class";
 pub(super) const CACHE_SIZE: &str = "rsm.config.fetch.chunk.cache.size";
 pub(super) const PREFETCH: &str = "rsm.config.fetch.chunk.cache.prefetch.max.size";
-pub(super) const DISK_CACHE: &str = "io.aiven.kafka.tieredstorage.fetch.cache.DiskChunkCache";
+const MEMORY_CACHE: &str = "io.aiven.kafka.tieredstorage.fetch.cache.MemoryChunkCache";
 
 impl BrokerConfig {
     /// Returns this configuration with the tiered storage that its file asks for. Reads the file of the credentials, if there is one.
@@ -45,39 +45,35 @@ impl BrokerConfig {
 }
 
 pub(super) fn resolve(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStorage, ConfigError> {
-    let (reader, plugin) = (Reader::new(&broker.properties), Plugin::new(&broker.properties));
     let unavailable = |reason: &str| Ok(TieredStorage::Unavailable(broker.properties.redact(reason)));
-    if !reader.flag(ENABLE)? {
+    if !Reader::new(&broker.properties).flag(ENABLE)? {
         return Ok(TieredStorage::Off);
     }
     let cluster = &broker.cluster;
     if cluster.mode == "zookeeper" {
         return unavailable(WITH_ZOOKEEPER);
     }
-    if let Some(reason) = backend::unsupported(&reader, &plugin)? {
-        return unavailable(&reason);
-    }
     let may_join_zookeeper =
         cluster.zookeeper_connect.is_some() && cluster.mode == "auto" && !broker.is_kraft_node;
-    match checked(broker, &plugin, variable) {
-        Ok(config) => Ok(TieredStorage::On(Arc::new(config))),
+    match enabled(broker, variable) {
+        Ok(TieredStorage::Unavailable(reason)) => unavailable(&reason),
         // The log directories decide later whether this is a ZooKeeper broker, which must start without a store.
         Err(error) if may_join_zookeeper => unavailable(&error.to_string()),
-        Err(error) => Err(error),
+        resolved => resolved,
     }
 }
 
-fn checked(
-    broker: &BrokerConfig,
-    plugin: &Plugin<'_>,
-    variable: Variables<'_>,
-) -> Result<TieredConfig, ConfigError> {
+fn enabled(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStorage, ConfigError> {
+    let (reader, plugin) = (Reader::new(&broker.properties), Plugin::new(&broker.properties));
+    if let Some(reason) = backend::unsupported(&reader, &plugin)? {
+        return Ok(TieredStorage::Unavailable(reason));
+    }
     plugin.check()?;
     if let Some(fault) = broker.topic_defaults.tiering_default_faults().into_iter().next() {
         return Err(fault.into());
     }
-    let backend = backend::resolve(plugin, &broker.log_dirs, variable)?;
-    build(&Reader::new(&broker.properties), plugin, backend)
+    let backend = backend::resolve(&plugin, &broker.log_dirs, variable)?;
+    Ok(TieredStorage::On(Arc::new(build(&reader, &plugin, backend)?)))
 }
 
 /// The tiered storage of `broker`, with the values that `properties` have for Kafka's keys. The plugin's keys are not dynamic.
@@ -192,11 +188,15 @@ fn quota(reader: &Reader<'_>, prefix: &str, other_limit: Option<u64>) -> Result<
     })
 }
 
+/// Whether the settings ask for a cache that is not in memory, such as the plugin's `DiskChunkCache`.
+pub(super) fn has_other_cache(plugin: &Plugin<'_>) -> bool {
+    plugin.text(CACHE_CLASS).is_ok_and(|class| class.is_some_and(|class| class != MEMORY_CACHE))
+}
+
 /// A size that was chosen for a disk, or no bound at all, would exhaust the memory.
 fn chunk_cache_bytes(plugin: &Plugin<'_>) -> Result<u64, ConfigError> {
-    let is_on_disk = plugin.text(CACHE_CLASS)?.as_deref() == Some(DISK_CACHE);
     let default = Plugin::new(&Properties::default()).number(CACHE_SIZE)?;
-    Ok(plugin.number(CACHE_SIZE)?.filter(|_| !is_on_disk).or(default).unwrap_or(0))
+    Ok(plugin.number(CACHE_SIZE)?.filter(|_| !has_other_cache(plugin)).or(default).unwrap_or(0))
 }
 
 fn list_topic(plugin: &Plugin<'_>) -> Result<ListTopicConfig, ConfigError> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::plugin::Plugin;
-use super::resolve::{CACHE_CLASS, CACHE_SIZE, DISK_CACHE, ENABLE, PREFETCH};
+use super::resolve::{CACHE_CLASS, CACHE_SIZE, ENABLE, PREFETCH, has_other_cache};
 use super::{Backend, TieredConfig, TieredStorage, backend};
 use crate::keys::{limit, tiered_keys};
 use crate::{BrokerConfig, Key};
@@ -76,10 +76,9 @@ fn why_unused(key: &Key, config: &TieredConfig) -> Option<&'static str> {
 fn of_cache(plugin: &Plugin<'_>, config: &TieredConfig) -> impl Iterator<Item = String> {
     let (bytes, size) = (config.chunk_cache_bytes, plugin.name(CACHE_SIZE));
     let number = |key| plugin.number::<i64>(key).ok().flatten().filter(|_| plugin.is_set(key));
-    let is_on_disk = plugin.text(CACHE_CLASS).is_ok_and(|class| class.as_deref() == Some(DISK_CACHE));
-    let cache = if is_on_disk {
+    let cache = if has_other_cache(plugin) {
         Some(format!(
-            "{}: the disk cache is replaced by {bytes} bytes of memory. For another size, remove this key and set {size}",
+            "{}: there is no disk cache, so chunks are cached in {bytes} bytes of memory. For another size, remove this key and set {size}",
             plugin.name(CACHE_CLASS)
         ))
     } else {

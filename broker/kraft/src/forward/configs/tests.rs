@@ -76,3 +76,13 @@ fn a_durability_key_that_is_set_directly_must_be_able_to_take_effect() {
     assert!(!is_valid(ConfigResource::Broker, &key, "os"));
     assert!(!is_valid(ConfigResource::Cluster, "thalweg.topic.durability.orders", "os"));
 }
+
+#[test]
+fn a_broker_that_cannot_tier_forwards_no_new_setting_of_tiered_storage() {
+    let refusal = |resource, setting| planned(resource, &[setting], false).err().map(|error| error.code());
+    let invalid = Some(ResponseError::InvalidConfig);
+    assert_eq!(refusal(orders(), ("remote.storage.enable", Some("true"))), invalid);
+    assert_eq!(refusal(ConfigResource::Cluster, ("log.local.retention.ms", Some("1"))), invalid);
+    assert_eq!(refusal(orders(), ("remote.storage.enable", Some("false"))), None);
+    assert_eq!(refusal(orders(), ("local.retention.ms", None)), None);
+}

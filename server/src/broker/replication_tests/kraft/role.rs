@@ -12,7 +12,9 @@ use thalweg_replication::bounds::LOG_CREATION_BACKOFF;
 use uuid::Uuid;
 
 use super::super::fixture::{PARTITION, TOPIC_ID};
-use super::fixture::{BROKER_EPOCH, Fixture, isr_change, partition, registration, run, setting, topic};
+use super::fixture::{
+    BROKER_EPOCH, Fixture, Setup, isr_change, partition, registration, run, run_with, setting, topic,
+};
 
 const SUCCESSOR: PartitionId = PartitionId { topic: Uuid::from_u128(6), index: 0 };
 
@@ -145,11 +147,20 @@ fn a_stopping_broker_follows_until_it_has_left_the_isr_and_keeps_applying_metada
 }
 
 #[test]
-fn a_tiered_topic_gets_no_log_and_another_leader() {
+fn without_a_store_a_tiered_topic_gets_no_log_and_another_leader() {
     run(async |broker| {
         broker.write(topic(partition(1, &[1, 2]), &[("remote.storage.enable", "true")])).await;
         broker.until(|| broker.state().leader == 2).await;
         assert!(!broker.has_log() && broker.is_marked_lost());
+    });
+}
+
+#[test]
+fn with_a_store_the_broker_leads_a_tiered_topic() {
+    let broker = &[("remote.log.storage.system.enable", "true"), ("rsm.config.storage.root", "/store")];
+    run_with(Setup { broker, ..Setup::default() }, async |broker| {
+        broker.write(topic(partition(1, &[1]), &[("remote.storage.enable", "true")])).await;
+        assert_eq!(broker.produce(1).await, Ok(0));
     });
 }
 
