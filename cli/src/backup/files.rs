@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use nix::libc;
-use nix::unistd::geteuid;
+use nix::unistd::{getegid, geteuid};
 
 use super::Result;
 use crate::failure::Failure;
@@ -44,6 +44,11 @@ impl Access {
 
     pub fn at(path: &Path) -> Result<Access> {
         Ok(Access::of(&fs::metadata(path).map_err(failed("read", path))?))
+    }
+
+    /// For a directory that is no copy of another.
+    pub fn of_user() -> Access {
+        Access { mode: 0o750, uid: geteuid().as_raw(), gid: getegid().as_raw() }
     }
 
     /// The permissions for a new file in a directory that has these permissions.

@@ -48,7 +48,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
 }
 
 /// A random id whose text never begins with a dash, which a command line would treat as an option.
-fn random_id() -> Uuid {
+pub(crate) fn random_id() -> Uuid {
     loop {
         if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {
             return id;
@@ -58,10 +58,13 @@ fn random_id() -> Uuid {
 
 /// The configuration of `--config`, validated as the broker does.
 fn config(options: &Parsed) -> Result<BrokerConfig, Failure> {
-    let file = options.value("config")?.unwrap_or_default();
-    let properties =
-        Properties::load(Path::new(file)).map_err(|error| Failure::message(error.to_string()))?;
+    read_config(Path::new(options.value("config")?.unwrap_or_default()))
+}
+
+/// Reads a broker's properties file, and validates it as the broker does.
+pub(crate) fn read_config(file: &Path) -> Result<BrokerConfig, Failure> {
+    let properties = Properties::load(file).map_err(|error| Failure::message(error.to_string()))?;
     let resolved = configure(CONTROL_PLANES, properties, 1)
-        .map_err(|error| Failure::message(format!("{file}: {error}")))?;
+        .map_err(|error| Failure::message(format!("{}: {error}", file.display())))?;
     Ok(resolved.0)
 }

@@ -1,4 +1,5 @@
 //! `thalweg restore`: puts a backup, or some of its topics, into the log directories of a stopped standalone broker.
+//! With `--from-store`, it [rebuilds](store) them from tiered storage instead.
 //!
 //! Everything is first copied into a staging directory in each log directory. Then the data that it replaces
 //! is moved aside, and the copies are renamed into place. No broker starts while a staging directory exists.
@@ -6,6 +7,7 @@
 
 mod checkpoints;
 mod offsets;
+mod store;
 mod target;
 mod topics;
 mod transactions;
@@ -30,7 +32,7 @@ use target::Target;
 
 pub const TOOL: Tool = Tool {
     name: "restore",
-    summary: "Puts a backup, or some of its topics, into the log directories of a stopped standalone broker.",
+    summary: "Puts a backup, some of its topics, or the history in tiered storage into the log directories of a standalone broker.",
     on_nothing: None,
     spec: &SPEC,
     run,
@@ -40,7 +42,11 @@ const SPEC: Spec = Spec {
     options: &[
         CONFIG,
         LOG_DIRS,
-        text("from", "Directory", "REQUIRED: a directory that `thalweg backup` has written."),
+        text(
+            "from",
+            "Directory",
+            "REQUIRED without --from-store: a directory that `thalweg backup` has written.",
+        ),
         text(
             "topic",
             "Topic",
@@ -49,6 +55,24 @@ const SPEC: Spec = Spec {
         flag("overwrite", "Replace existing data. It is moved aside, not deleted."),
         THROTTLE,
         IGNORE_DAMAGE,
+        flag(
+            "from-store",
+            "Restore the uploaded history from the tiered storage of --config, into empty log directories.",
+        ),
+        flag(
+            "dry-run",
+            "With --from-store: report what would be restored and what is missing, and write nothing.",
+        ),
+        text("partitions", "TOPIC=N", "With --from-store: a topic's number of partitions. May be repeated."),
+        text(
+            "topic-id",
+            "TOPIC=ID",
+            "With --from-store: the id to restore, if not the last uploaded one. May be repeated.",
+        ),
+        flag(
+            "across-holes",
+            "With --from-store: also serve the records before a missing segment, at which consumers fail.",
+        ),
         HELP,
         VERSION,
     ],
@@ -57,6 +81,12 @@ const SPEC: Spec = Spec {
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     super::arguments::check(&SPEC, options)?;
+    if options.has("from-store") {
+        return store::run(options, out);
+    }
+    if let Some(name) = store::OPTIONS.into_iter().find(|name| options.has(name)) {
+        return Err(Failure::usage(format!("--{name} needs --from-store.")));
+    }
     let (dirs, from) = paths(options, "from")?;
     let mut copier = copier(options)?;
     let topics: BTreeSet<String> =
@@ -80,7 +110,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     }
     topics::check_present(&source, &topics)?;
     let request = format!("from {} topics {topics:?}", from.display());
-    let mut target = Target::open(&dirs, &from, request, options.has("overwrite"), topics.is_empty())?;
+    let dirs = log_dir::resolve_all(&dirs)?;
+    dirs.iter().try_for_each(|dir| files::check_apart(&from, dir))?;
+    let mut target =
+        Target::open(&dirs, Access::at(&from)?, request, options.has("overwrite"), topics.is_empty())?;
     let what = match topics.is_empty() {
         true => restore_all(
             source,

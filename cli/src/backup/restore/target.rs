@@ -47,17 +47,16 @@ pub(super) struct Staged {
 
 impl Target {
     /// Locks the directories that a broker has used, and changes nothing. `is_whole`: the restore replaces everything.
+    /// `dirs` are resolved, and `access` is for those that are new.
     pub fn open(
-        paths: &[PathBuf],
-        backup: &Path,
+        dirs: &[PathBuf],
+        mut access: Access,
         request: String,
         overwrites: bool,
         is_whole: bool,
     ) -> Result<Target> {
-        let dirs = log_dir::resolve_all(paths)?;
-        let (mut access, mut locks, mut is_resumed) = (Access::at(backup)?, BTreeMap::new(), false);
+        let (dirs, mut locks, mut is_resumed) = (dirs.to_vec(), BTreeMap::new(), false);
         for dir in &dirs {
-            files::check_apart(backup, dir)?;
             let refused = |why: &str| Err(Failure::message(format!("{} {why}", dir.display())));
             check_is_log_dir(dir)?;
             if dir.join(LOCK_NAME).exists() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
 use thalweg_engine::format::meta_properties::MetaProperties;
-use thalweg_engine::format::{epoch_checkpoint, snapshot, topic_id};
+use thalweg_engine::format::{epoch_checkpoint, snapshot};
 use thalweg_engine::id::METADATA_TOPIC_ID;
 use thalweg_engine::log::FileKind;
 use thalweg_lifecycle::backup::PartitionCut;
@@ -160,11 +160,7 @@ impl Broker {
         partitions: Option<usize>,
         origin: &MetadataImage,
     ) -> Result<Uuid> {
-        let id = loop {
-            if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {
-                break id;
-            }
-        };
+        let id = crate::storage::random_id();
         let topic = RestoredTopic { name, id, partitions: partitions.unwrap_or(1), origin };
         batches::append(
             &mut self.metadata.0,
@@ -186,7 +182,7 @@ fn dirs_of(partitions: &BTreeMap<(String, i32), PathBuf>, topics: &BTreeSet<Stri
     partitions.iter().filter(|((topic, _), _)| topics.contains(topic)).map(|(_, dir)| dir.clone()).collect()
 }
 
-fn empty_log(topic: &str, partition: i32, id: Uuid, access: Access) -> Partition {
+pub(super) fn empty_log(topic: &str, partition: i32, id: Uuid, access: Access) -> Partition {
     let cut = PartitionCut {
         topic: topic.to_owned(),
         partition,
