@@ -101,8 +101,7 @@ fn check_topics(client: &mut Client, hosted: Option<&BTreeSet<String>>) -> Resul
     let is_complete = findings.is_empty() && hosted.is_some();
     findings.extend(check_topic_settings(&described));
     if findings.is_empty() && is_complete {
-        findings
-            .push(Finding::Good("no topic uses tiered storage, or a setting that Thalweg lacks".to_owned()));
+        findings.push(Finding::Good("no topic has a setting that Thalweg lacks".to_owned()));
     }
     findings.extend(check_replication(&visible));
     Ok(findings)
@@ -144,9 +143,10 @@ fn check_topic_settings(topics: &[(String, Vec<Entry>)]) -> Vec<Finding> {
         }
     }
     let tiered = (!tiered.is_empty()).then(|| {
-        Finding::Fault(format!(
-            "topics use tiered storage, which Thalweg lacks: {}. Keep their replicas on Kafka brokers, or set \
-             remote.storage.enable=false and remote.log.delete.on.disable=true, which gives up the remote segments",
+        // Kafka hides the settings of its plugin, so only the broker's own file can tell.
+        Finding::Unknown(format!(
+            "topics use tiered storage: {}. Thalweg serves them only if Aiven's plugin has uploaded them to S3 or a directory. \
+             Check each broker's file with `thalweg doctor --config`",
             listed(&tiered)
         ))
     });
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tiered_storage_enabled_on_the_topic_itself_is_a_fault() {
+    fn only_tiered_storage_enabled_on_the_topic_itself_needs_a_further_check() {
         let topic = |name: &str, key: &str, value: &str, source| {
             let entry = Entry {
                 name: key.into(),
@@ -216,11 +216,11 @@ mod tests {
             topic("odd", "future.key", "1", Source::TOPIC),
             topic("huge", "max.message.bytes", "2000000000", Source::TOPIC),
         ]);
-        let [Finding::Fault(tiered), Finding::Advice(unknown), Finding::Advice(lowered)] = &findings[..]
+        let [Finding::Unknown(tiered), Finding::Advice(unknown), Finding::Advice(lowered)] = &findings[..]
         else {
             panic!("{findings:?}")
         };
-        assert!(tiered.contains("lacks: cold.") && unknown.ends_with("in: odd"), "{findings:?}");
+        assert!(tiered.contains("storage: cold.") && unknown.ends_with("in: odd"), "{findings:?}");
         assert!(lowered.ends_with("in: huge"), "{findings:?}");
     }
 }

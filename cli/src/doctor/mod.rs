@@ -1,8 +1,8 @@
 //! `thalweg doctor`: checks the machine of a broker, or whether Thalweg can replace the brokers of a cluster,
 //! and names what to change.
 //!
-//! It writes a one-page file into each log directory (or its nearest existing ancestor), removes it, and
-//! changes nothing else.
+//! It writes a one-page file into each log directory (or its nearest existing ancestor), and a small object into the
+//! store of tiered storage, removes both, and changes nothing else.
 
 mod cluster;
 mod disk;
@@ -10,6 +10,7 @@ mod feature_levels;
 mod host;
 mod links;
 mod settings;
+mod store;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -23,6 +24,7 @@ pub use crate::finding::Finding;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
 use crate::tool::Tool;
 use crate::{finding, session};
+pub(crate) use store::describe as describe_store;
 
 pub const TOOL: Tool = Tool {
     name: "doctor",
@@ -37,7 +39,7 @@ const SPEC: Spec = Spec {
         text(
             "config",
             "server.properties",
-            "The broker's properties file, from which the log directories are read.",
+            "The broker's properties file, from which the log directories and the store of tiered storage are read.",
         ),
         text("log-dirs", "Directories", "A comma-separated list of log directories, instead of --config."),
         text(
@@ -79,13 +81,18 @@ fn check_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
     };
     let driver = config.as_ref().map_or(Ok(DriverChoice::Auto), Config::driver)?;
     let mut findings = host::check(driver, &dirs);
-    if config.is_some_and(|config| config.value("tls.kernel.enable") == Some("true")) {
+    if config.as_ref().is_some_and(|config| config.value("tls.kernel.enable") == Some("true")) {
         findings.push(host::check_tls());
     }
     findings.extend(links::check(&dirs));
     let other_disks = links::on_other_disks(&dirs);
     let reachable = dirs.iter().filter(|dir| links::dangling(dir).is_none());
     findings.extend(reachable.chain(&other_disks).flat_map(|dir| disk::check(dir)));
+    let is_tiered =
+        |config: &Config| config.value(TIERED).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if let Some(file) = options.value("config")?.filter(|_| config.as_ref().is_some_and(is_tiered)) {
+        findings.extend(store::check(Path::new(file)));
+    }
     Ok(findings)
 }
 
@@ -103,8 +110,10 @@ fn split(dirs: &str) -> Vec<PathBuf> {
     dirs.split(',').map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from).collect()
 }
 
+const TIERED: &str = "remote.log.storage.system.enable";
+
 /// The keys that the checks depend on.
-const KEYS: [&str; 4] = ["io.driver", "log.dirs", "log.dir", "tls.kernel.enable"];
+const KEYS: [&str; 5] = ["io.driver", "log.dirs", "log.dir", "tls.kernel.enable", TIERED];
 
 /// A broker's settings, read as the broker reads them.
 struct Config(BTreeMap<String, String>);

@@ -126,9 +126,10 @@ impl Conversion {
         }
         match key {
             "durability" => self.setting(BROKER, "", &durability_key::of(topic.id), value),
-            // This setting has no effect in ZooKeeper mode, so a topic may have it unnoticed.
+            // This setting has no effect in ZooKeeper mode, so a topic may have it unnoticed. Under KRaft it would take effect.
             "remote.storage.enable" if value.trim().eq_ignore_ascii_case("true") => self.fault(format!(
-                "topic {} has {key}=true, and would be offline under KRaft. Delete that setting with kafka-configs.sh",
+                "topic {} has {key}=true, which has no effect with ZooKeeper, but needs a store under KRaft. Delete that setting \
+                 with kafka-configs.sh, and set it again after the migration",
                 topic.name
             )),
             TIMESTAMP_DIFFERENCE => {
