@@ -45,7 +45,11 @@ pub struct PartitionCut {
     pub partition: i32,
     /// The topic id in Kafka's notation.
     pub topic_id: String,
+    /// The lowest offset on disk.
     pub log_start: i64,
+    /// The log start offset, if the records from there up to `log_start` are only in remote storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_start: Option<i64>,
     pub log_end: i64,
     pub cleaned: i64,
     /// Base offset and bytes of each segment that is not empty.
@@ -65,6 +69,7 @@ impl PartitionCut {
             partition: log.name().partition,
             topic_id: topic_id::format(log.id().topic),
             log_start: cut.log_start,
+            remote_start: cut.remote_start,
             log_end: cut.log_end,
             cleaned: cut.cleaned,
             segments: cut.segments.iter().map(|segment| (segment.base_offset, segment.bytes)).collect(),
@@ -106,7 +111,7 @@ pub enum BackupError {
 /// # Errors
 /// [`BackupError`].
 pub fn check_startable(dir: &Path, is_member: bool) -> Result<(), BackupError> {
-    if dir.join(INCOMPLETE_NAME).exists() {
+    if dir.join(INCOMPLETE_NAME).is_dir() {
         return Err(BackupError::Incomplete(dir.to_owned()));
     }
     if is_member && dir.join(MEMBER_MARK_NAME).exists() {

@@ -8,6 +8,7 @@ use thalweg_config::{BrokerConfig, ConfigError, InvalidValue, Key, Properties, r
 use crate::error::FatalError;
 use crate::factory::ControlPlaneFactory;
 use crate::identity::Identity;
+use crate::remote_parts;
 use crate::stop::StopRequest;
 
 /// The value of `cluster.mode` that leaves the choice to the selectors.
@@ -118,7 +119,7 @@ pub fn check_format(
 /// Returns the control plane of the first candidate that does not decline. `config` comes from [`configure`].
 ///
 /// # Errors
-/// If a selector refuses the start, or all of them decline.
+/// If a selector refuses the start, all of them decline, or the logs need tiered storage that the broker lacks.
 pub fn select(
     selectors: &[Selector],
     config: &BrokerConfig,
@@ -128,7 +129,10 @@ pub fn select(
     let mut declined = String::new();
     for selector in candidates(selectors, config) {
         match (selector.select)(SelectionInput { config, identity, stop, declined: &declined })? {
-            Selection::Selected(factory) => return Ok(factory),
+            Selection::Selected(factory) => {
+                remote_parts::check(config, &identity.dirs, factory.why_no_tiered_storage())?;
+                return Ok(factory);
+            }
             Selection::Declined(reason) => declined = reason,
         }
     }

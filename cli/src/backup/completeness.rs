@@ -39,7 +39,7 @@ pub(crate) fn conflicts(dirs: &[PathBuf]) -> Result<Vec<String>, String> {
 
 /// One message for each problem. Empty for a directory that is not a backup, or on which a broker has run since.
 pub(crate) fn faults(dir: &Path) -> Vec<String> {
-    if dir.join(INCOMPLETE_NAME).exists() {
+    if dir.join(INCOMPLETE_NAME).is_dir() {
         return vec![format!(
             "{}: a backup or a restore into this directory has not finished. Repeat it",
             dir.display()

@@ -140,7 +140,7 @@ impl Destination {
         })?;
         let lock = Lock::exclusive(&self.staging, self.file_access)?;
         // Without the marker, the directory is the remains of a replaced backup, on which a broker may have run.
-        let is_resumed = self.staging.join(INCOMPLETE_NAME).exists();
+        let is_resumed = self.staging.join(INCOMPLETE_NAME).is_dir();
         let is_kept =
             |name: &str| name == LOCK_NAME || is_resumed && (name == INCOMPLETE_NAME || names.contains(name));
         for name in files::list(&self.staging)?.iter().filter(|name| !is_kept(name)) {

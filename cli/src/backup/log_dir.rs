@@ -233,7 +233,7 @@ pub(super) fn write_clean_shutdown(
     let checkpoints: [(&str, Offset); 4] = [
         (RECOVERY_POINT_FILE_NAME, |cut| Some(cut.log_end)),
         (HIGH_WATERMARK_FILE_NAME, |cut| Some(cut.log_end)),
-        (LOG_START_FILE_NAME, |cut| Some(cut.log_start)),
+        (LOG_START_FILE_NAME, |cut| Some(cut.remote_start.unwrap_or(cut.log_start))),
         (CLEANER_FILE_NAME, |cut| (cut.cleaned > 0).then(|| cut.cleaned.clamp(cut.log_start, cut.log_end))),
     ];
     for (name, offset) in checkpoints {

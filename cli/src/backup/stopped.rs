@@ -104,6 +104,8 @@ struct Checkpoints {
     /// From Thalweg's checkpoint: the log start and end offset, and the checksum of the aborted transactions
     /// between them.
     closed: HashMap<PartitionId, (Range<i64>, Option<u64>)>,
+    /// The log start offsets of those in `closed` whose oldest records are only in remote storage.
+    remote_starts: HashMap<PartitionId, i64>,
     /// The names of the partitions in `closed`.
     names: Vec<(String, i32)>,
 }
@@ -148,6 +150,8 @@ impl Reader {
         let log_end = records_end.max(bases(SegmentFileKind::Log).max()).or(stored_start).unwrap_or(0);
         // A checkpoint entry with a different log end offset was written for another log.
         let closed = checkpoints.closed.get(&id).filter(|(offsets, _)| offsets.end == log_end);
+        let remote_start =
+            if closed.is_some() { checkpoints.remote_starts.get(&id).copied() } else { stored_start };
         let stored_start =
             stored_start.filter(|start| *start <= log_end).max(closed.map(|(offsets, _)| offsets.start));
 
@@ -165,11 +169,13 @@ impl Reader {
             _ if segments.is_empty() => snapshot::encode(&[]),
             _ => return Err(needs_start("its producer snapshot is missing or damaged")),
         };
+        let log_start = stored_start.max(bases(SegmentFileKind::Log).min()).unwrap_or(0);
         let cut = PartitionCut {
             topic: topic.to_owned(),
             partition: index,
             topic_id: topic_id::format(id.topic),
-            log_start: stored_start.max(bases(SegmentFileKind::Log).min()).unwrap_or(0),
+            log_start,
+            remote_start: remote_start.filter(|start| *start < log_start),
             log_end,
             cleaned: checkpoints.cleaned.get(&name).copied().unwrap_or(0),
             segments,
@@ -206,7 +212,7 @@ impl Checkpoints {
                 .map(|it| ((it.topic, it.partition), it.offset))
                 .collect())
         };
-        let (mut closed, mut names) = (HashMap::new(), Vec::new());
+        let (mut closed, mut remote_starts, mut names) = (HashMap::new(), HashMap::new(), Vec::new());
         // If Kafka has run on the directory, it may have compacted the logs since Thalweg's checkpoint.
         let is_current = !log_dir::is_kafkas(dir)?;
         for name in
@@ -220,6 +226,7 @@ impl Checkpoints {
                 for (index, partition) in partitions.into_iter().enumerate() {
                     let checksum = identities.as_ref().and_then(|all| all.get(index)?.aborted_checksum);
                     closed.insert(partition.id, (partition.log_start..partition.synced.offset, checksum));
+                    remote_starts.extend(partition.remote_start().map(|start| (partition.id, start)));
                     names.push((partition.name.topic, partition.name.partition));
                 }
             }
@@ -228,6 +235,7 @@ impl Checkpoints {
             log_starts: offsets(LOG_START_FILE_NAME)?,
             cleaned: offsets(CLEANER_FILE_NAME)?,
             closed,
+            remote_starts,
             names,
         })
     }

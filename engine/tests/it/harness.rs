@@ -11,7 +11,7 @@ use thalweg_engine::handover::Handover;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{RunError, SimRunner, SimWorld};
 use thalweg_engine::log::{Log, LogOptions, ReadRequest};
-use thalweg_engine::recovery::{RecoveryOptions, RecoveryReport, recover_with};
+use thalweg_engine::recovery::{RecoveryOptions, RecoveryReport, recover_tiered, recover_with};
 use thalweg_engine::runtime::{EngineOptions, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_engine::volume::SharedSyncs;
@@ -88,6 +88,15 @@ impl Server {
         options: &EngineOptions,
         handover: Handover,
     ) -> Result<Server, StartFailure> {
+        Server::try_start_as(world, options, handover, false)
+    }
+
+    pub fn try_start_as(
+        world: &SimWorld,
+        options: &EngineOptions,
+        handover: Handover,
+        is_tiered: bool,
+    ) -> Result<Server, StartFailure> {
         options.dirs.iter().for_each(|dir| world.make_dirs(dir).unwrap());
         let starter = SimRunner::new(world, 1);
         let io = starter.io(0).clone();
@@ -101,7 +110,12 @@ impl Server {
             options: Arc::new(options.default_log_options.clone()),
             memory_bytes_max,
         };
-        let recovered = starter.run(0, LIMIT, async move { recover_with(&io, &recovery, handover).await });
+        let recovered = starter.run(0, LIMIT, async move {
+            match is_tiered {
+                true => recover_tiered(&io, &recovery, handover).await,
+                false => recover_with(&io, &recovery, handover).await,
+            }
+        });
         starter.io(0).shutdown();
         let recovered = recovered?.map_err(StartFailure::Refused)?;
         tracing::debug!("recovered: {:?}", recovered.report);

@@ -57,6 +57,7 @@ mod shortage;
 mod shutdown;
 mod spill;
 mod stalls;
+mod tiering;
 mod topic_ids;
 mod transactions;
 mod truncation;

@@ -23,12 +23,12 @@ use crate::workload::{Clients, Mix};
 use crate::{batch, seeds, spill};
 
 /// A copy of a simulated disk in the file system.
-struct Exported {
+pub struct Exported {
     root: TempDir,
 }
 
 impl Exported {
-    fn of(world: &SimWorld) -> Exported {
+    pub fn of(world: &SimWorld) -> Exported {
         let root = tempfile::tempdir().unwrap();
         for (path, bytes) in world.live_image() {
             let path = root.path().join(path.strip_prefix("/").unwrap());
@@ -50,16 +50,16 @@ impl Exported {
         found
     }
 
-    fn assert_healthy(&self) {
+    pub fn assert_healthy(&self) {
         assert_eq!(self.findings(Severity::Damaged), []);
     }
 
     /// The offset ranges of all damage.
-    fn damaged(&self) -> Vec<Option<RangeInclusive<i64>>> {
+    pub fn damaged(&self) -> Vec<Option<RangeInclusive<i64>>> {
         self.findings(Severity::Damaged).into_iter().map(|finding| finding.offsets).collect()
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.root.path().join("data").join(name)
     }
 
@@ -88,7 +88,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn stop(server: Server) {
+pub fn stop(server: Server) {
     server.shutdown().unwrap();
     let shards: Vec<_> =
         server.storages.iter().map(|storage| storage.clean_shutdown_state().unwrap()).collect();

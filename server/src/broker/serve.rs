@@ -18,7 +18,7 @@ use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::StartError;
 use thalweg_engine::handover::Handover;
 use thalweg_engine::io::SelectedDriver;
-use thalweg_engine::runtime::{self, EngineOptions, Hosting};
+use thalweg_engine::runtime::{self, EngineOptions, Hosting, RunMode};
 use thalweg_engine::volume::SharedSyncs;
 use thalweg_lifecycle::backup::{BackupError, check_startable};
 use thalweg_lifecycle::{
@@ -130,12 +130,12 @@ fn select_driver(config: &BrokerConfig) -> Result<SelectedDriver, StartError> {
 pub(super) fn run(broker: Arc<BrokerInstance>, backups: BackupRequests) -> Result<(), ServeError> {
     let shared = Arc::clone(&broker);
     let Some(driver) = &broker.driver else { unreachable!("`check` has selected the driver") };
-    let (options, handover) = (broker.engine_options(), broker.handover());
-    runtime::run_as(
-        broker.hosting,
+    let mut mode = RunMode::new(broker.hosting, broker.handover());
+    mode.is_tiered = broker.context.config.tiered.config().is_some();
+    runtime::run_mode(
+        mode,
         driver,
-        options,
-        handover,
+        broker.engine_options(),
         Shard::new,
         Shard::attach,
         move |shard: Rc<Shard>| {

@@ -11,7 +11,7 @@ use thalweg_engine::handover::KRAFT_MARK_NAME;
 use thalweg_lifecycle::Identity;
 use thalweg_metadata::METADATA_LOG;
 
-use super::{QUORUM_STATE, tiered};
+use super::QUORUM_STATE;
 use crate::bounds::directory::RESERVED_DIRECTORY_IDS;
 
 /// Why a log directory is not this broker's.
@@ -43,12 +43,6 @@ pub(super) enum DirectoryError {
          needs empty, formatted log.dirs. To keep serving this data, set cluster.mode=standalone", _0.display()
     )]
     Standalone(PathBuf),
-    #[error(
-        "The oldest records of {} are only in remote storage, and Thalweg has no tiered storage. After a return to Kafka they \
-         would be deleted. Nothing has been changed. Start Kafka, reassign the replicas of tiered topics to other brokers, and \
-         shut it down cleanly", _0.display()
-    )]
-    Tiered(PathBuf),
 }
 
 impl DirectoryError {
@@ -58,7 +52,6 @@ impl DirectoryError {
             Self::Unformatted { .. } | Self::NoClusterId(_) => "log_dir_unformatted",
             Self::ReservedId { .. } | Self::DuplicateId { .. } => "directory_id_invalid",
             Self::Standalone(_) => "standalone_directory",
-            Self::Tiered(_) => "tiered_log",
         }
     }
 }
@@ -66,9 +59,6 @@ impl DirectoryError {
 pub(super) fn check(config: &BrokerConfig, identity: &Identity) -> Result<(), DirectoryError> {
     if let Some(dir) = identity.dirs.iter().find(|dir| is_standalone(dir)) {
         return Err(DirectoryError::Standalone(dir.clone()));
-    }
-    if let Some(log) = tiered::find_log(config, &identity.dirs) {
-        return Err(DirectoryError::Tiered(log));
     }
     check_formatted(config, identity)?;
     check_ids(identity)

@@ -10,7 +10,6 @@ mod log_dirs;
 mod split;
 #[cfg(test)]
 mod tests;
-mod tiered;
 
 use thalweg_config::{BrokerConfig, ConfigError};
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};

@@ -152,13 +152,18 @@ fn a_log_with_records_that_are_only_in_remote_storage_is_refused() {
             .with("b/cold-3/00000000000000000000.log.deleted", "")
             .with("b/cold-3/00000000000000000500.log", "")
     };
-    starting_at(0).refuses(&tiered, &["~/b/cold-3 are only in remote storage", "reassign"]);
+    starting_at(0).refuses(&tiered, &["~/b/cold-3 are only in remote storage", "rsm.config"]);
     assert_eq!(starting_at(500).start(&tiered), "kraft");
     assert_eq!(starting_at(0).start(&BROKER), "kraft");
     let stopped_by_kafka = starting_at(0).with("b/.kafka_cleanshutdown", r#"{"version":0,"brokerEpoch":29}"#);
     stopped_by_kafka.refuses(&BROKER, &["~/b/cold-3 are only in remote storage"]);
+    let with_store =
+        broker(&[("remote.log.storage.system.enable", "true"), ("rsm.config.storage.root", "/store")]);
+    assert_eq!(stopped_by_kafka.start(&with_store), "kraft");
+    // After Thalweg's own shutdown its checkpoints decide, so segments that an operator has removed stop nothing.
     let own_marker = String::from_utf8(thalweg_engine::format::clean_shutdown::encode(29)).unwrap();
-    assert_eq!(starting_at(0).with("b/.kafka_cleanshutdown", &own_marker).start(&tiered), "kraft");
+    let stopped = starting_at(0).with("b/.kafka_cleanshutdown", &own_marker).with("b/thalweg-checkpoint", "");
+    assert_eq!(stopped.start(&tiered), "kraft");
 }
 
 #[test]
