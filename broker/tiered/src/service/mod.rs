@@ -1,1 +1,215 @@
 //! Uploads and deletes the segments of a shard's tiered partitions.
+//!
+//! ```text
+//! discovery (image, roles) -> one task per partition and role -> round -> upload
+//!                          `-> deleted topics ----------------------`---> deletion
+//! replica fetcher -> follower
+//! ```
+//! A round reads the list, tells the log what is uploaded, and moves the log start. It never waits for the store: uploads and
+//! deletions run in tasks of their own. A role change cancels all tasks of the partition.
+//!
+//! Invariants: a log learns what is uploaded only from a list that was read in its current role, and only while it has its
+//! leader's history; an object is deleted only after the log start has passed it durably, on the leader and its live followers.
+
+mod bounds;
+mod deleted_topic;
+mod deletion;
+mod discovery;
+mod follower;
+mod pacing;
+mod partition;
+mod quota;
+mod round;
+mod statistics;
+mod upload;
+
+use std::cell::RefCell;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thalweg_config::tiered::{RemoteQuota, TieredConfig};
+use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
+use thalweg_metadata::{ControlPlane, Metadata, REMOTE_LOG_METADATA_TOPIC};
+use thalweg_net::Connector;
+use thalweg_replication::ReplicaManager;
+use thalweg_runtime::{LogLimiter, Shard, first_of};
+
+use self::discovery::Known;
+use self::pacing::{Pool, Slots};
+pub use self::quota::Quota;
+pub use self::statistics::TopicStatistics;
+use crate::layout::Objects;
+use crate::list::{self, Catalog, SegmentList};
+use crate::reader::RemoteReader;
+use crate::store::{self, Store};
+
+/// The part of tiered storage that a broker's shards share.
+pub struct SharedTier {
+    config: Arc<TieredConfig>,
+    objects: Arc<Objects>,
+    catalog: Arc<Catalog>,
+    copy_quota: Quota,
+    fetch_quota: Arc<Quota>,
+    copies: Arc<Pool>,
+    deletions: Arc<Pool>,
+    warnings: LogLimiter,
+}
+
+impl SharedTier {
+    /// Prepares the configured store, without a request to it.
+    ///
+    /// # Errors
+    /// If a setting or an encryption key cannot be used.
+    pub fn open(config: &Arc<TieredConfig>) -> Result<Arc<SharedTier>, String> {
+        SharedTier::with_store(config, store::open(config)?)
+    }
+
+    /// As [`open`](Self::open), with `store` in place of the configured one.
+    ///
+    /// # Errors
+    /// If an encryption key cannot be used.
+    pub fn with_store(config: &Arc<TieredConfig>, store: Arc<dyn Store>) -> Result<Arc<SharedTier>, String> {
+        let quota = |RemoteQuota { bytes_per_second, windows }| {
+            let window = Duration::from_millis(windows.size_ms);
+            Quota::new(bytes_per_second.unwrap_or(u64::MAX), windows.samples, window)
+        };
+        Ok(Arc::new(SharedTier {
+            config: Arc::clone(config),
+            objects: Arc::new(Objects::new(store, config)?),
+            catalog: Arc::default(),
+            copy_quota: quota(config.copy_quota),
+            fetch_quota: Arc::new(quota(config.fetch_quota)),
+            copies: Arc::default(),
+            deletions: Arc::default(),
+            warnings: LogLimiter::new(),
+        }))
+    }
+}
+
+/// What [`RemoteLogs`] needs.
+pub struct Dependencies {
+    pub shared: Arc<SharedTier>,
+    pub metadata: Arc<Metadata>,
+    pub connector: Arc<Connector>,
+    pub replicas: Rc<ReplicaManager>,
+    pub control_plane: Rc<dyn ControlPlane>,
+}
+
+/// The tiered storage of one shard.
+pub struct RemoteLogs {
+    shard: Rc<Shard>,
+    shared: Arc<SharedTier>,
+    metadata: Arc<Metadata>,
+    replicas: Rc<ReplicaManager>,
+    list: Rc<SegmentList>,
+    reader: Rc<RemoteReader>,
+    /// None before the start and after the stop.
+    known: RefCell<Option<Known>>,
+    /// The counters of topics that this shard no longer has.
+    retired: Rc<RefCell<TopicStatistics>>,
+    copies: Rc<Slots>,
+    deletions: Rc<Slots>,
+    /// Held while the list's topic is created.
+    creation: Semaphore,
+    /// The tasks that are recording the deletion of topics.
+    marking: WaitGroup,
+    marked: Notify,
+    stopped: Latch,
+}
+
+impl Deref for RemoteLogs {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
+impl RemoteLogs {
+    /// Builds the service, and registers it with `shard` and with the replicas.
+    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<RemoteLogs> {
+        let Dependencies { shared, metadata, connector, replicas, control_plane } = dependencies;
+        let dependencies = list::Dependencies {
+            config: Arc::clone(&shared.config),
+            metadata: Arc::clone(&metadata),
+            connector,
+            replicas: Rc::clone(&replicas),
+            control_plane,
+            catalog: Arc::clone(&shared.catalog),
+        };
+        let list = SegmentList::new(shard, dependencies);
+        let (objects, quota) = (Arc::clone(&shared.objects), Arc::clone(&shared.fetch_quota));
+        let reader = RemoteReader::new(
+            &shard.io,
+            shard.shards.into(),
+            &shared.config,
+            objects,
+            Rc::clone(&list),
+            quota,
+        );
+        let logs = shard.register(RemoteLogs {
+            shard: Rc::clone(shard),
+            copies: Slots::new(&shared.copies, shard.shards),
+            deletions: Slots::new(&shared.deletions, shard.shards),
+            shared,
+            metadata,
+            replicas,
+            list,
+            reader,
+            known: RefCell::default(),
+            retired: Rc::default(),
+            creation: Semaphore::new(1),
+            marking: WaitGroup::new(),
+            marked: Notify::new(),
+            stopped: Latch::new(),
+        });
+        logs.replicas.set_remote_tier(Rc::<RemoteLogs>::downgrade(&logs));
+        logs
+    }
+
+    /// Starts the background work. The metadata image must be complete: it has every topic that exists.
+    pub fn start(self: &Rc<Self>) {
+        if self.stopped.is_set() {
+            return;
+        }
+        self.discover_first();
+        self.spawn("tiered partitions", Rc::clone(self).watch());
+        self.spawn("objects of deleted topics", Rc::clone(self).sweep_deleted_topics());
+    }
+
+    /// Cancels all background work. The next start repeats what was unfinished.
+    pub fn stop(&self) {
+        self.stopped.set();
+        drop(self.known.take());
+    }
+
+    pub fn reader(&self) -> &Rc<RemoteReader> {
+        &self.reader
+    }
+
+    pub fn list(&self) -> &Rc<SegmentList> {
+        &self.list
+    }
+
+    /// The current settings, with dynamic changes.
+    fn config(&self) -> Arc<TieredConfig> {
+        Arc::clone(self.metadata.image().config.tiered.config().unwrap_or(&self.shared.config))
+    }
+
+    fn has_list_topic(&self) -> bool {
+        self.metadata.image().topic(REMOTE_LOG_METADATA_TOPIC).is_some()
+    }
+
+    /// Whether a line with this event code may be logged about `topic` now.
+    fn may_log(&self, event: &str, topic: &str) -> bool {
+        self.shared.warnings.due(format!("{event} {topic}"), self.io.now()).is_some()
+    }
+
+    /// Runs `work` until it ends or the service stops.
+    fn spawn(self: &Rc<Self>, name: &'static str, work: impl Future<Output = ()> + 'static) {
+        let logs = Rc::clone(self);
+        self.io.spawn(name, async move { first_of(logs.stopped.wait(), work).await }).detach();
+    }
+}

@@ -1,0 +1,73 @@
+//! Serves the replica fetchers: a follower that is behind its leader's disk continues after a remote segment.
+
+use std::rc::Rc;
+
+use thalweg_engine::id::PartitionId;
+use thalweg_metadata::Pending;
+use thalweg_replication::{RemoteState, RemoteTier, SegmentEnd};
+use uuid::Uuid;
+
+use super::RemoteLogs;
+use crate::layout::{IndexKind, ObjectError};
+use crate::segment::{RemoteSegment, SegmentState};
+
+impl RemoteTier for RemoteLogs {
+    fn replica_changed(self: Rc<Self>, id: PartitionId) {
+        self.discover_role(id);
+    }
+
+    fn segments_reaching(
+        &self,
+        id: PartitionId,
+        offset: i64,
+    ) -> Pending<'_, Result<Vec<SegmentEnd>, String>> {
+        Box::pin(async move {
+            if !self.metadata.image().topic_by_id(id.topic).is_some_and(|topic| topic.config.tiering.enabled)
+            {
+                return Err("the topic is not tiered in this broker's metadata".to_owned());
+            }
+            self.list.refresh(id).await.map_err(|error| error.to_string())?;
+            let segments = self.list.segments(id).unwrap_or_default();
+            let reaching = segments.iter().filter(|segment| {
+                segment.state == SegmentState::CopyFinished
+                    && segment.start_offset <= offset
+                    && segment.end_offset >= offset - 1
+            });
+            let end = reaching.map(|segment| SegmentEnd {
+                segment: segment.id.uuid,
+                next_offset: segment.end_offset.saturating_add(1),
+                last_epoch: segment.epochs.last().map_or(-1, |last| last.epoch),
+            });
+            let mut ends: Vec<SegmentEnd> = end.collect();
+            ends.sort_by_key(|end| end.next_offset);
+            Ok(ends)
+        })
+    }
+
+    fn state_after(&self, id: PartitionId, segment: Uuid) -> Pending<'_, Result<RemoteState, String>> {
+        Box::pin(async move {
+            let segments = self.list.segments(id).unwrap_or_default();
+            let segment = segments.iter().find(|listed| listed.id.uuid == segment);
+            let segment = segment.ok_or("the remote segment was deleted")?;
+            self.download_state(segment).await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn record_restart(&self, id: PartitionId, has_failed: bool) {
+        if let Some(topic) = self.known.borrow().as_ref().and_then(|known| known.topics.get(&id.topic)) {
+            let mut counters = topic.counters.borrow_mut();
+            counters.build_aux_requests += 1;
+            counters.build_aux_errors += u64::from(has_failed);
+        }
+    }
+}
+
+impl RemoteLogs {
+    async fn download_state(&self, segment: &RemoteSegment) -> Result<RemoteState, ObjectError> {
+        let objects = &self.shared.objects;
+        let manifest = objects.manifest(segment).await?;
+        let leader_epochs = objects.index(segment, &manifest, IndexKind::LeaderEpochs).await?;
+        let producer_snapshot = objects.index(segment, &manifest, IndexKind::ProducerSnapshot).await?;
+        Ok(RemoteState { leader_epochs, producer_snapshot })
+    }
+}

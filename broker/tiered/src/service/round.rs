@@ -1,0 +1,272 @@
+//! The periodic work of one partition. It reads and writes the list, and leaves the store to the tasks that it starts.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::reactor::Task;
+use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
+
+use super::bounds::ROUND_FAILURES_QUIET;
+use super::pacing::Backoff;
+use super::partition::{Partition, Tenure};
+use crate::plan::{self, Limits};
+use crate::segment::{RemoteSegment, SegmentState};
+
+/// What one round leaves to the next.
+struct Rounds {
+    tenure: Rc<Tenure>,
+    uploads: Option<Task<()>>,
+    deletions: Option<Task<()>>,
+    /// Tiering is off, this is the log start that it has left, and every later segment has its "deletion started".
+    disabled_at: Option<i64>,
+    /// A segment above the log start whose "deletion started" may or may not be stored. If tiering is turned on again, no
+    /// local segment may be deleted on its strength.
+    unsettled: Option<Arc<RemoteSegment>>,
+}
+
+/// When the next round runs, unless the role or the topic's settings change first.
+enum Next {
+    AfterInterval,
+    Never,
+}
+
+fn is_idle(task: Option<&Task<()>>) -> bool {
+    task.is_none_or(Task::is_finished)
+}
+
+impl Tenure {
+    pub(super) async fn run(self: Rc<Self>) {
+        let (logs, partition, backoff) = (&self.logs, &self.partition, Backoff::default());
+        let tenure = Rc::clone(&self);
+        let mut rounds =
+            Rounds { tenure, uploads: None, deletions: None, disabled_at: None, unsettled: None };
+        loop {
+            let delay = match rounds.run().await {
+                Ok(next) => {
+                    backoff.reset();
+                    partition.status.borrow_mut().round_error = None;
+                    matches!(next, Next::AfterInterval).then(|| logs.config().task_interval)
+                }
+                Err(error) => {
+                    let delay = backoff.fail(&logs.config(), logs.io.random());
+                    if backoff.failures() >= ROUND_FAILURES_QUIET {
+                        self.report_round(error);
+                    }
+                    Some(delay)
+                }
+            };
+            match delay {
+                Some(delay) => drop(logs.io.timeout(delay, partition.wake.notified()).await),
+                None => partition.wake.notified().await,
+            }
+        }
+    }
+
+    fn report_round(&self, error: String) {
+        if self.logs.may_log("remote_log_stalled", &self.partition.topic) {
+            tracing::warn!(
+                event = "remote_log_stalled",
+                "Tiered storage of {} is stalled: {error}. Its segments stay on the disk. Retrying.",
+                self.partition.log.name()
+            );
+        }
+        self.partition.status.borrow_mut().round_error = Some(error);
+    }
+
+    /// Reports that the list lacks the records below `local_start`, if there are any.
+    fn report_unlisted(&self, local_start: i64) {
+        let log = &self.partition.log;
+        if log.log_start() < local_start
+            && self.logs.may_log("remote_segments_unlisted", &self.partition.topic)
+        {
+            tracing::error!(
+                event = "remote_segments_unlisted",
+                "The records of {} from offset {} to {} are not on the disk, and {REMOTE_LOG_METADATA_TOPIC} does not list their \
+                 remote segments, so they cannot be read. That topic may have been deleted or lost. No object is deleted because \
+                 of this. `thalweg restore --from-store` recovers the records from the store into a new log directory.",
+                log.name(),
+                log.log_start(),
+                local_start - 1
+            );
+        }
+    }
+
+    async fn refresh(&self) -> Result<(), String> {
+        self.logs.list.refresh(self.partition.id).await.map_err(|error| error.to_string())
+    }
+
+    async fn raise_log_start(&self, offset: i64) -> Result<(), String> {
+        let log = &self.partition.log;
+        if offset > log.log_start() {
+            let moved = log.delete_records(offset).await;
+            moved.map_err(|error| format!("cannot move the log start offset to {offset}: {error}"))?;
+        }
+        Ok(())
+    }
+}
+
+impl Rounds {
+    async fn run(&mut self) -> Result<Next, String> {
+        self.settle().await?;
+        let tiering = self.tenure.topic()?.tiering;
+        if !tiering.enabled || tiering.copy_disabled {
+            self.uploads = None;
+            let mut status = self.tenure.partition.status.borrow_mut();
+            (status.waiting, status.upload_error) = (Vec::new(), None);
+        }
+        if tiering.enabled {
+            self.disabled_at = None;
+            self.tiered().await.map(|()| Next::AfterInterval)
+        } else if !tiering.is_requested && tiering.delete_on_disable {
+            self.disabled().await
+        } else {
+            self.untiered().await
+        }
+    }
+
+    async fn tiered(&mut self) -> Result<(), String> {
+        let tenure = Rc::clone(&self.tenure);
+        let (logs, Partition { id, log, failed, status, .. }) = (&tenure.logs, &*tenure.partition);
+        let local_start = log.local_start();
+        if !logs.has_list_topic() {
+            tenure.report_unlisted(local_start);
+            if log.uploaded_end().is_some() {
+                log.set_uploaded_end(log.log_start());
+            }
+            if !tenure.role.leads {
+                return Ok(());
+            }
+            let _one = logs.creation.acquire(1).await;
+            logs.list.ensure_topic().await.map_err(|error| error.to_string())?;
+        }
+        if !logs.replicas.has_leaders_history(*id) {
+            return Ok(());
+        }
+        tenure.refresh().await?;
+        tenure.note_uploads()?;
+        if !tenure.role.leads {
+            return Ok(());
+        }
+        let planned = tenure.plan(|view, topic, due| {
+            if view.remote.find(local_start - 1, view.history).is_none() {
+                tenure.report_unlisted(local_start);
+            }
+            let mut failed = failed.borrow_mut();
+            failed.retain(|uuid| view.remote.iter().any(|segment| segment.id.uuid == *uuid));
+            let applies = |limit: Option<u64>| limit.filter(|_| topic.deletes() && topic.tiering.enabled);
+            let (retention_ms, retention_bytes) =
+                (applies(topic.log.retention_ms), applies(topic.log.retention_bytes));
+            (plan::retention(view, Limits { retention_ms, retention_bytes }, &failed), !due.is_empty())
+        });
+        let (retention, has_backlog) = planned.await?;
+        status.borrow_mut().remote = (retention.remote_bytes, retention.remote_segments);
+        if has_backlog && is_idle(self.uploads.as_ref()) {
+            self.uploads = Some(logs.io.spawn("segment uploads", Rc::clone(&tenure).upload_backlog()));
+        }
+        // A new leader's high watermark may be below records that its predecessor has uploaded.
+        if logs.replicas.is_catching_up(*id) {
+            return Ok(());
+        }
+        if let Some(start) = retention.new_log_start.filter(|start| *start > log.log_start()) {
+            tenure.raise_log_start(start).await?;
+            tracing::info!(
+                event = "remote_retention",
+                "Incremented log start offset of {} to {start} due to the retention of both tiers",
+                log.name()
+            );
+        }
+        self.delete(retention.delete);
+        Ok(())
+    }
+
+    /// Tiering was turned off with `remote.log.delete.on.disable=true`, perhaps before this process started.
+    async fn disabled(&mut self) -> Result<Next, String> {
+        let tenure = Rc::clone(&self.tenure);
+        let log = &tenure.partition.log;
+        log.set_tiering(None);
+        tenure.raise_log_start(log.local_start()).await?;
+        if !tenure.role.leads || !tenure.logs.has_list_topic() {
+            return Ok(Next::Never);
+        }
+        tenure.refresh().await?;
+        tenure.partition.status.borrow_mut().remote = (0, 0);
+        let start = match self.disabled_at {
+            Some(start) => start,
+            None => self.withdraw_local_copies().await?,
+        };
+        self.disabled_at = Some(start);
+        // Any other segment was added since, by a leader that has seen tiering turned on again.
+        let is_due = |segment: &&Arc<RemoteSegment>| {
+            segment.end_offset < start || segment.state == SegmentState::DeleteStarted
+        };
+        let due: Vec<_> = tenure.remote()?.iter().filter(is_due).cloned().collect();
+        let next = if due.is_empty() { Next::Never } else { Next::AfterInterval };
+        self.delete(due);
+        Ok(next)
+    }
+
+    /// Records "deletion started" for the segments that reach the log start, and returns that. It is part of the round, so that
+    /// no round with tiering on counts them as uploaded while they are being deleted.
+    async fn withdraw_local_copies(&mut self) -> Result<i64, String> {
+        let (start, remote) = (self.tenure.partition.log.log_start(), self.tenure.remote()?);
+        let listed = remote.iter().filter(|segment| segment.state < SegmentState::DeleteStarted);
+        for segment in listed.filter(|segment| segment.end_offset >= start) {
+            self.tenure.wait_for_log_start(start).await?;
+            let tiering = self.tenure.topic()?.tiering;
+            if tiering.is_requested || !tiering.delete_on_disable {
+                return Err("the topic's settings have changed".to_owned());
+            }
+            self.unsettled = Some(Arc::clone(segment));
+            self.settle().await?;
+        }
+        Ok(start)
+    }
+
+    async fn settle(&mut self) -> Result<(), String> {
+        if let Some(segment) = &self.unsettled {
+            self.tenure.logs.start_deletion(segment).await?;
+        }
+        self.unsettled = None;
+        Ok(())
+    }
+
+    /// The topic is not tiered, and nothing allows its remote records to be deleted.
+    async fn untiered(&mut self) -> Result<Next, String> {
+        let tenure = &self.tenure;
+        let log = &tenure.partition.log;
+        let (log_start, local_start) = (log.log_start(), log.local_start());
+        if log_start == local_start {
+            return Ok(Next::Never);
+        }
+        let is_listed = tenure.logs.has_list_topic() && {
+            tenure.refresh().await?;
+            tenure.remote()?.iter().any(|segment| {
+                segment.state == SegmentState::CopyFinished
+                    && segment.end_offset >= log_start
+                    && segment.start_offset < local_start
+            })
+        };
+        if is_listed || tenure.topic()?.tiering.is_requested {
+            return Err(format!(
+                "its records below offset {local_start} are only in the store, but its topic is not tiered. Set \
+                 remote.storage.enable=true and cleanup.policy=delete to keep them, or remote.storage.enable=false and \
+                 remote.log.delete.on.disable=true to delete them"
+            ));
+        }
+        // Kafka checkpoints the log start offset late, so after its crash that may be below segments which it has deleted.
+        tenure.raise_log_start(local_start).await.map(|()| Next::Never)
+    }
+
+    /// Starts to delete `segments`, unless earlier deletions are still running.
+    fn delete(&mut self, segments: Vec<Arc<RemoteSegment>>) {
+        let tenure = &self.tenure;
+        let mut status = tenure.partition.status.borrow_mut();
+        status.expired = (segments.iter().map(|one| u64::from(one.size_bytes)).sum(), segments.len() as u64);
+        if segments.is_empty() {
+            status.deletion_error = None;
+        } else if is_idle(self.deletions.as_ref()) {
+            let deletions = Rc::clone(tenure).delete_expired(segments, tenure.partition.log.log_start());
+            self.deletions = Some(tenure.logs.io.spawn("remote segment deletions", deletions));
+        }
+    }
+}
