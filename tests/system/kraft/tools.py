@@ -152,7 +152,7 @@ def doctor(home: Path) -> None:
                  "advice .*one replica.*single")
         run(home, f"{topics} --create --topic cold --config remote.storage.enable=true")
         eventually("the broker knows the topic", lambda: "cold" in run(home, f"{topics} --list"))
-        diagnose(home, broker.address, 1, "FAULT .*tiered storage.*: cold")
+        diagnose(home, broker.address, 2, "unknown .*tiered storage: cold")
     doctor_of_combined_node(home)
     zookeeper = ZooKeeper(home, free_port())
     try:
