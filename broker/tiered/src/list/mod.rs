@@ -1,1 +1,31 @@
-//! The list of remote segments, which is stored in `__remote_log_metadata`.
+//! The list of remote segments, which is stored in Kafka's `__remote_log_metadata`.
+//!
+//! ```text
+//! service -> loader -> leader (the local log, or Fetch and Produce)
+//!    |         `-> catalog (replay) -> record
+//!    `-> catalog (snapshots) -> segments (lookups) -> lineage, chunks
+//! ```
+//!
+//! Invariants: a snapshot holds all that its partition of the topic had at some moment, never a part of it; a record that is not
+//! understood makes that partition unavailable; a write counts only once it has been read back; nothing is read in the background.
+
+mod bounds;
+mod catalog;
+mod chunks;
+mod error;
+mod leader;
+mod lineage;
+mod loader;
+pub mod record;
+#[cfg(test)]
+pub(crate) mod sample;
+mod segments;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::Catalog;
+pub use error::ListError;
+pub(crate) use lineage::{Lineage, epoch_in};
+pub use segments::PartitionSegments;
+pub use service::{Dependencies, SegmentList};
