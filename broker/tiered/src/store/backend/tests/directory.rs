@@ -1,0 +1,108 @@
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use tempfile::tempdir;
+
+use super::*;
+
+fn store(root: &Path) -> Arc<dyn Store> {
+    open(&TieredConfig::for_directory(root.to_owned())).unwrap()
+}
+
+fn is_empty(directory: &Path) -> bool {
+    fs::read_dir(directory).unwrap().next().is_none()
+}
+
+#[test]
+fn a_directory_follows_the_contract_and_is_left_empty() {
+    let root = tempdir().unwrap();
+    block_on(follows_the_contract(&*store(root.path())));
+    assert!(is_empty(root.path()));
+}
+
+#[test]
+fn a_root_that_has_vanished_fails_every_request_until_it_is_back() {
+    let parent = tempdir().unwrap();
+    let (root, away) = (parent.path().join("root"), parent.path().join("away"));
+    fs::create_dir(&root).unwrap();
+    let store = store(&root);
+    block_on(store.put("t/0/a", pieces(&["kept"]))).unwrap();
+    let unfinished = block_on(store.start_upload("t/0/b")).unwrap();
+    fs::rename(&root, &away).unwrap();
+    failure(block_on(unfinished.finish()));
+    for is_file in [false, true] {
+        if is_file {
+            fs::write(&root, "").unwrap();
+        }
+        let messages = [
+            failure(block_on(store.get("t/0/a", 9))),
+            failure(block_on(store.get_range("t/0/a", 0..1))),
+            failure(block_on(store.put("t/0/c", Vec::new()))),
+            failure(block_on(store.start_upload("c"))),
+            failure(block_on(store.delete("t/0/a"))),
+            failure(block_on(store.list(""))),
+        ];
+        for message in messages {
+            assert!(
+                message.contains(root.to_str().unwrap()) && message.contains("rsm.config.storage.root"),
+                "{message}"
+            );
+        }
+        assert_eq!(root.exists(), is_file);
+    }
+    fs::remove_file(&root).unwrap();
+    fs::rename(&away, &root).unwrap();
+    assert_eq!(block_on(store.get("t/0/a", 9)).unwrap(), "kept");
+    block_on(store.put("t/0/c", Vec::new())).unwrap();
+}
+
+#[test]
+fn no_key_leaves_the_root() {
+    let parent = tempdir().unwrap();
+    let (root, outside) = (parent.path().join("root"), parent.path().join("outside"));
+    fs::create_dir_all(root.join("a")).unwrap();
+    fs::write(&outside, "kept").unwrap();
+    let store = store(&root);
+    for key in ["../outside", "a/../../outside", outside.to_str().unwrap(), "", ".", "a/"] {
+        failure(block_on(store.get(key, 9)));
+        failure(block_on(store.put(key, Vec::new())));
+        failure(block_on(store.delete(key)));
+    }
+    assert_eq!(block_on(store.list("../")).unwrap(), []);
+    assert_eq!(fs::read(outside).unwrap(), b"kept");
+}
+
+#[test]
+fn an_abandoned_upload_leaves_nothing() {
+    let root = tempdir().unwrap();
+    let mut upload = block_on(store(root.path()).start_upload("t/0/a")).unwrap();
+    block_on(upload.put_part(pieces(&["part"]))).unwrap();
+    assert!(!is_empty(root.path()));
+    drop(upload);
+    eventually(|| is_empty(root.path()));
+}
+
+#[test]
+fn deleting_an_object_removes_what_a_crash_left_of_it_and_ends_its_upload() {
+    let root = tempdir().unwrap();
+    let upload = block_on(store(root.path()).start_upload("t/0/a")).unwrap();
+    block_on(store(root.path()).delete("t/0/a")).unwrap();
+    assert!(is_empty(root.path()));
+    failure(block_on(upload.finish()));
+    assert!(is_empty(root.path()));
+}
+
+#[test]
+fn pruning_does_not_disturb_writes_to_the_same_directory() {
+    let root = tempdir().unwrap();
+    let store = store(root.path());
+    block_on(join_all(["t/0/a", "t/0/b", "t/1/c"].map(async |key| {
+        for _ in 0..30 {
+            store.put(key, pieces(&["x"])).await.unwrap();
+            assert_eq!(store.get(key, 1).await.unwrap(), "x");
+            store.delete(key).await.unwrap();
+        }
+    })));
+    assert!(is_empty(root.path()));
+}

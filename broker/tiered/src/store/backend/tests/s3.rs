@@ -1,0 +1,268 @@
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use thalweg_config::tiered::{Backend, S3Config, S3Credentials};
+
+use super::mock::{Mock, respond};
+use super::*;
+use crate::store::backend::{http, s3};
+
+const SECRET: &str = "the-secret-key";
+
+fn config(url: &str) -> S3Config {
+    S3Config::for_endpoint(url, "history", "KEY-ID-WXYZ", SECRET)
+}
+
+fn store(s3: S3Config) -> Arc<dyn Store> {
+    open(&TieredConfig { backend: Backend::S3(s3), ..TieredConfig::for_directory("unused".into()) }).unwrap()
+}
+
+/// Like S3's own, it repeats what the request contained.
+fn error_body(code: &str) -> String {
+    format!(
+        "<Error><Code>{code}</Code><Region>eu-north-1</Region><CanonicalRequest>{SECRET}</CanonicalRequest></Error>"
+    )
+}
+
+#[test]
+fn a_refusal_names_the_bucket_and_the_setting_but_no_secret() {
+    for (status, code, expected) in [
+        ("404 Not Found", "NoSuchBucket", "rsm.config.storage.s3.bucket.name"),
+        ("404 Not Found", "", "rsm.config.storage.s3.endpoint.url"),
+        ("403 Forbidden", "InvalidAccessKeyId", "rsm.config.storage.aws.access.key.id (it ends with WXYZ)"),
+        ("403 Forbidden", "SignatureDoesNotMatch", "rsm.config.storage.aws.secret.access.key"),
+        ("400 Bad Request", "AuthorizationHeaderMalformed", "eu-north-1"),
+        ("301 Moved Permanently", "PermanentRedirect", "rsm.config.storage.s3.region"),
+    ] {
+        let body = if code.is_empty() { format!("<html>{SECRET}</html>") } else { error_body(code) };
+        let mock = Mock::fixed(status, &body);
+        let store = store(config(&mock.url));
+        for message in [
+            failure(block_on(store.get("a", 9))),
+            failure(block_on(store.put("a", Vec::new()))),
+            failure(block_on(store.start_upload("a"))),
+            failure(block_on(store.delete("a"))),
+            failure(block_on(store.list("a"))),
+        ] {
+            assert!([expected, "history", &mock.url].iter().all(|part| message.contains(part)), "{message}");
+            assert!(!message.contains(SECRET) && !message.contains("KEY-ID"), "{message}");
+        }
+    }
+}
+
+#[test]
+fn only_no_such_key_means_a_missing_object() {
+    let mock = Mock::fixed("404 Not Found", &error_body("NoSuchKey"));
+    let store = store(config(&mock.url));
+    assert!(matches!(block_on(store.get_range("a", 0..1)), Err(StoreError::NotFound(_))));
+    block_on(store.delete("a")).unwrap();
+}
+
+#[test]
+fn a_failing_server_gets_few_retries() {
+    let mock = Mock::fixed("503 Service Unavailable", &error_body("SlowDown"));
+    assert!(failure(block_on(store(config(&mock.url)).get("a", 9))).contains("SlowDown"));
+    assert_eq!(mock.requests().len(), 1 + bounds::RETRIES_MAX);
+}
+
+#[test]
+fn every_request_has_a_deadline() {
+    let silent = Mock::start(|_, stream| drop(stream.read_to_end(&mut Vec::new())));
+    let trickling = Mock::start(|_, stream| {
+        let mut written =
+            stream.write_all(b"HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 1000000\r\n\r\n");
+        while written.is_ok() {
+            std::thread::sleep(Duration::from_millis(5));
+            written = stream.write_all(b" ");
+        }
+    });
+    for mock in [&silent, &trickling] {
+        let store = store(S3Config {
+            call_timeout: Duration::from_millis(100),
+            attempt_timeout: LONG * 100,
+            ..config(&mock.url)
+        });
+        assert!(failure(block_on(store.get("a", 1_000_000))).contains("100 ms"));
+        assert!(failure(block_on(store.list("a"))).contains("100 ms"));
+        assert!(failure(block_on(store.start_upload("a"))).contains("100 ms"));
+    }
+}
+
+#[test]
+fn a_stalled_attempt_is_repeated() {
+    let is_first = std::cell::Cell::new(true);
+    let mock = Mock::start(move |_, stream| match is_first.replace(false) {
+        true => drop(stream.read_to_end(&mut Vec::new())),
+        false => respond(stream, "200 OK", "late"),
+    });
+    let store =
+        store(S3Config { call_timeout: LONG, attempt_timeout: Duration::from_secs(1), ..config(&mock.url) });
+    assert_eq!(block_on(store.get("a", 9)).unwrap(), "late");
+}
+
+#[test]
+fn a_response_of_another_range_or_length_is_refused() {
+    for (status, body, is_right) in [
+        ("206 Partial Content\r\ncontent-range: bytes 2-4/9", "cde", true),
+        ("206 Partial Content\r\ncontent-range: bytes 2-4/9", "cd", false),
+        ("206 Partial Content\r\ncontent-range: bytes 2-4/9", "cdef", false),
+        ("206 Partial Content\r\ncontent-range: bytes 1-3/9", "bcd", false),
+        ("206 Partial Content\r\ncontent-range: bytes 2-3/4", "cd", false),
+        ("200 OK", "abc", false),
+    ] {
+        let mock = Mock::fixed(status, body);
+        assert_eq!(
+            block_on(store(config(&mock.url)).get_range("a", 2..5)).is_ok(),
+            is_right,
+            "{status} {body}"
+        );
+    }
+    let mock = Mock::fixed("200 OK", "abc");
+    failure(block_on(store(config(&mock.url)).get("a", 2)));
+}
+
+#[test]
+fn a_key_is_encoded_once_and_the_settings_reach_the_request() {
+    let mock = Mock::fixed("200 OK", "");
+    let settings = S3Config {
+        storage_class: Some("STANDARD_IA".to_owned()),
+        sends_checksums: true,
+        ..config(&mock.url)
+    };
+    block_on(store(settings).put("é%#[ t/0/x.log", pieces(&["x"]))).unwrap();
+    block_on(
+        store(S3Config { credentials: S3Credentials::Anonymous, ..config(&mock.url) }).put("a", Vec::new()),
+    )
+    .unwrap();
+    let [signed, anonymous] = &mock.requests()[..] else { panic!() };
+    assert!(signed.starts_with("PUT /history/%C3%A9%25%23%5B%20t/0/x.log "), "{signed}");
+    for header in ["x-amz-storage-class: STANDARD_IA", "x-amz-checksum-sha256", "Credential=KEY-ID-WXYZ/"] {
+        assert!(signed.contains(header) && !anonymous.contains(header), "{header}");
+    }
+    assert!(!anonymous.contains("authorization"));
+}
+
+#[test]
+fn a_listing_has_all_pages_and_its_prefix_needs_no_slash() {
+    let mock = Mock::start(|head, stream| {
+        let (key, more) = match head.contains("continuation-token") {
+            false => ("pre-a", "<NextContinuationToken>next</NextContinuationToken>"),
+            true => ("pre-b", ""),
+        };
+        let object =
+            format!("<Key>{key}</Key><Size>3</Size><LastModified>2024-01-01T00:00:00Z</LastModified>");
+        respond(
+            stream,
+            "200 OK",
+            &format!("<ListBucketResult><Contents>{object}</Contents>{more}</ListBucketResult>"),
+        );
+    });
+    let keys = block_on(store(config(&mock.url)).list("pre-")).unwrap();
+    assert_eq!(keys, [("pre-a".to_owned(), 3), ("pre-b".to_owned(), 3)]);
+    assert!(mock.requests().iter().all(|head| head.contains("prefix=pre- ")));
+}
+
+#[test]
+fn an_upload_that_does_not_finish_is_aborted() {
+    let mock = Mock::start(|head, stream| match head.contains("?uploads") {
+        true => respond(
+            stream,
+            "200 OK",
+            "<InitiateMultipartUploadResult><UploadId>7</UploadId></InitiateMultipartUploadResult>",
+        ),
+        // S3 may report the failure of a completion with the status 200.
+        false => respond(stream, "200 OK", &error_body("InvalidPart")),
+    });
+    let aborts =
+        || mock.requests().iter().filter(|head| head.starts_with("DELETE /history/a?uploadId=7")).count();
+    let store = store(config(&mock.url));
+    drop(block_on(store.start_upload("a")).unwrap());
+    eventually(|| aborts() == 1);
+    let mut upload = block_on(store.start_upload("a")).unwrap();
+    block_on(upload.put_part(pieces(&["x"]))).unwrap();
+    assert!(failure(block_on(upload.finish())).contains("InvalidPart"));
+    eventually(|| aborts() == 2);
+}
+
+#[test]
+fn a_redirect_is_not_followed() {
+    let elsewhere = Mock::fixed("200 OK", "");
+    let mock = Mock::fixed(&format!("307 Temporary Redirect\r\nlocation: {}", elsewhere.url), "");
+    assert!(failure(block_on(store(config(&mock.url)).get("a", 9))).contains("rsm.config.storage.s3.region"));
+    assert!(elsewhere.requests().is_empty());
+}
+
+#[test]
+fn a_failed_handshake_names_the_endpoint_and_no_tls_provider_is_installed() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || listener.incoming().take(1 + bounds::RETRIES_MAX).for_each(drop));
+    let message =
+        failure(block_on(store(S3Config { checks_certificate: false, ..config(&url) }).get("a", 9)));
+    assert!(message.contains(&url) && message.contains("rsm.config.storage.s3.endpoint.url"), "{message}");
+    assert!(rustls::crypto::CryptoProvider::get_default().is_none());
+}
+
+#[test]
+fn credentials_come_from_the_configured_source_or_no_request_is_sent() {
+    let (mock, directory) = (Mock::fixed("200 OK", ""), tempfile::tempdir().unwrap());
+    let path = directory.path().join("keys");
+    let from_file = store(S3Config { credentials: S3Credentials::File(path.clone()), ..config(&mock.url) });
+    assert!(failure(block_on(from_file.get("a", 9))).contains("rsm.config.storage.aws.credentials.file"));
+    std::fs::write(
+        &path,
+        "rsm.config.storage.aws.access.key.id=FILED\nrsm.config.storage.aws.secret.access.key=s\n",
+    )
+    .unwrap();
+    block_on(from_file.get("a", 9)).unwrap();
+
+    let from = |agent: &Mock| {
+        let credentials = S3Credentials::ContainerPod {
+            full_uri: agent.url.clone(),
+            token_file: mock_token(directory.path()),
+        };
+        block_on(store(S3Config { credentials, ..config(&mock.url) }).get("a", 9))
+    };
+    assert!(
+        failure(from(&Mock::fixed("404 Not Found", "")))
+            .contains("rsm.config.storage.aws.credentials.provider.class")
+    );
+    let keys =
+        r#"{"AccessKeyId":"SERVED","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
+    from(&Mock::fixed("200 OK", keys)).unwrap();
+
+    let [filed, served] = &mock.requests()[..] else { panic!("{:?}", mock.requests()) };
+    assert!(filed.contains("Credential=FILED/") && served.contains("Credential=SERVED/"));
+}
+
+fn mock_token(directory: &std::path::Path) -> String {
+    let path = directory.join("token");
+    std::fs::write(&path, "token").unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+#[test]
+fn the_url_has_the_bucket_in_its_host_unless_the_path_style_is_used() {
+    let url = |endpoint: Option<&str>, path_style| {
+        let config = S3Config {
+            endpoint: endpoint.map(str::to_owned),
+            path_style,
+            region: "eu-north-1".to_owned(),
+            ..config("http://localhost")
+        };
+        s3::endpoint(&config).map(String::from)
+    };
+    assert_eq!(url(None, false).unwrap(), "https://history.s3.eu-north-1.amazonaws.com/");
+    assert_eq!(url(None, true).unwrap(), "https://s3.eu-north-1.amazonaws.com/");
+    assert_eq!(url(Some("http://store.example:9000"), false).unwrap(), "http://history.store.example:9000/");
+    assert!(url(Some("http://127.0.0.1:9000"), false).unwrap_err().contains("path.style.access.enabled"));
+}
+
+#[test]
+fn loopback_endpoints_are_recognized_so_that_they_bypass_a_proxy() {
+    let is_loopback = |host| http::is_loopback(&format!("http://{host}:9000").parse().unwrap());
+    assert!(
+        ["localhost", "history.localhost", "127.0.0.1", "127.8.0.1", "[::1]"].into_iter().all(is_loopback)
+    );
+    assert!(!["localhost.example", "127.example", "192.0.2.1"].into_iter().any(is_loopback));
+}
