@@ -14,6 +14,7 @@ use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, Control
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
 use thalweg_share::SharePartitions;
+use thalweg_tiered::service::RemoteLogs;
 
 use super::config_warning;
 use super::k01_fetch::{FetchSessions, FetchWatches};
@@ -32,6 +33,8 @@ pub(crate) struct DataServices {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) authorizer: Authorizer,
     pub(crate) replicas: Rc<ReplicaManager>,
+    /// None unless the broker has tiered storage.
+    pub(crate) tiered: Option<Rc<RemoteLogs>>,
     /// Verifies that a partition belongs to its producer's transaction.
     pub(crate) transactions: Rc<TransactionCoordinator>,
     pub(crate) conversions: Conversions,

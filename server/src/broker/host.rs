@@ -11,6 +11,7 @@ use thalweg_coordinator::group;
 use thalweg_lifecycle::{FatalError, Host, NotReady};
 use thalweg_metadata::{AdvertisedListener, Pending};
 use thalweg_runtime::on_all_shards;
+use thalweg_tiered::service::RemoteLogs;
 
 use super::services::ShardServices;
 use super::token_expiry;
@@ -66,6 +67,8 @@ impl Host for ServerHost {
             on_all_shards(&self.services, |there| async move {
                 there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
                 there.storage.set_cordoned_dirs(&there.metadata.image().config.cordoned_log_dirs);
+                // Before retention starts, so that the logs of tiered topics have their local limits.
+                there.tiered.iter().for_each(RemoteLogs::start);
                 there.storage.start_maintenance();
                 there.share_state.start();
                 there.groups.start();
@@ -148,6 +151,11 @@ impl Host for ServerHost {
     }
 
     fn topics_deleted(&self, topics: HashSet<String>) -> Pending<'_, ()> {
-        Box::pin(group::topics_deleted(&self.services.groups, topics))
+        Box::pin(async {
+            if let Some(tiered) = &self.services.tiered {
+                tiered.record_deleted_topics().await;
+            }
+            group::topics_deleted(&self.services.groups, topics).await;
+        })
     }
 }

@@ -29,6 +29,8 @@ use thalweg_replication::Membership;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
 use thalweg_share::ShareSessions;
+use thalweg_tiered::service::SharedTier;
+use thalweg_tiered::store::Store;
 
 use super::host::{self, Readiness};
 use super::services::{ShardServices, Shared};
@@ -50,6 +52,8 @@ pub enum ServeError {
     Listeners(#[from] listener::StartError),
     #[error(transparent)]
     Backup(#[from] BackupError),
+    #[error("cannot set up tiered storage: {0}")]
+    TieredStorage(String),
     /// The shutdown was not clean. Acknowledged records are in the journal, and will be recovered.
     #[error("the shutdown was not clean, so the next start will run recovery: {0}")]
     Shutdown(String),
@@ -88,6 +92,7 @@ pub(super) fn check(
         hosting,
         ..BrokerInstance::new(config, identity, control_plane, stop)
     };
+    broker.tiered.clone().map_err(ServeError::TieredStorage)?;
     let listener = metrics::listen(broker.context.config.metrics.listener.as_ref(), broker.metrics_source());
     readiness.metrics = listener.as_ref().map(MetricsListener::address);
     broker.readiness = Mutex::new(readiness);
@@ -179,6 +184,8 @@ pub struct BrokerInstance {
     /// The memory budget, computed by the first shard that starts.
     budget: OnceLock<Arc<MemoryBudget>>,
     share_sessions: Arc<ShareSessions>,
+    /// None unless the broker has tiered storage. An error prevents the start; whether the store can be reached is not checked.
+    tiered: Result<Option<Arc<SharedTier>>, String>,
     /// The process's memory limit in bytes. None in a simulation, where the driver supplies it.
     memory_limit: Option<u64>,
     hosting: Hosting,
@@ -231,6 +238,7 @@ impl BrokerInstance {
             meters: Arc::default(),
             budget: OnceLock::new(),
             share_sessions: Arc::default(),
+            tiered: config.tiered.config().map(SharedTier::open).transpose(),
             memory_limit: None,
             hosting: Hosting::Dedicated,
             readiness: Mutex::default(),
@@ -247,6 +255,15 @@ impl BrokerInstance {
             control_plane,
             membership,
         }
+    }
+
+    /// Replaces the object store of the configuration, for a simulation. It has no effect unless tiered storage is on.
+    ///
+    /// # Errors
+    /// If an encryption key cannot be used.
+    pub fn with_store(self, store: Arc<dyn Store>) -> Result<BrokerInstance, ServeError> {
+        let tiered = self.context.config.tiered.config().map(|config| SharedTier::with_store(config, store));
+        Ok(BrokerInstance { tiered: Ok(tiered.transpose().map_err(ServeError::TieredStorage)?), ..self })
     }
 
     /// The engine options for this broker.
@@ -297,8 +314,18 @@ impl BrokerInstance {
         });
         let control_plane = self.control_plane.build(shard, &self.context, budget);
         let (budget, share_sessions) = (Arc::clone(budget), Arc::clone(&self.share_sessions));
-        let shared =
-            Shared { config, metadata, membership, connector, metrics, meters, budget, share_sessions };
+        let tiered = self.tiered.clone().unwrap_or_default();
+        let shared = Shared {
+            config,
+            metadata,
+            membership,
+            connector,
+            metrics,
+            meters,
+            budget,
+            share_sessions,
+            tiered,
+        };
         ShardServices::new(shard, control_plane, shared)
     }
 
@@ -357,6 +384,7 @@ async fn end(shard: &Rc<ShardServices>, is_member: bool) -> Result<(), ServeErro
     let started = shard.io.now();
     on_all_shards(shard, |there| async move {
         there.share_partitions.stop();
+        there.tiered.iter().for_each(|tiered| tiered.stop());
         there.connections.shutdown().await;
     })
     .await;

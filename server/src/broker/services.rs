@@ -1,7 +1,8 @@
 //! Builds the services of one shard, each from exactly the services that it depends on.
 //!
 //! ```text
-//! listeners -> connections -> dispatcher -> handlers' services -> share partitions -> coordinators -> replicas -> control plane
+//! listeners -> connections -> dispatcher -> handlers' services -> share partitions -> coordinators, tiered storage -> replicas
+//!     -> control plane
 //! ```
 //! Invariants: only startup and shutdown see [`ShardServices`]; strong references follow the arrows, so they form no cycle; nothing
 //! is shared between shards except what is in an `Arc`.
@@ -21,6 +22,7 @@ use thalweg_replication::{Membership, ReplicaManager};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_share::{SharePartitions, ShareSessions};
+use thalweg_tiered::service::{RemoteLogs, SharedTier};
 
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
 use crate::api::{
@@ -49,6 +51,8 @@ pub(crate) struct Shared {
     pub meters: Arc<Meters>,
     pub budget: Arc<MemoryBudget>,
     pub share_sessions: Arc<ShareSessions>,
+    /// None unless the broker has tiered storage.
+    pub tiered: Option<Arc<SharedTier>>,
 }
 
 /// Owns the services of one shard, and lets the startup code start and stop them.
@@ -67,6 +71,7 @@ pub struct ShardServices {
     /// The same control plane, for startup and shutdown.
     pub(crate) lifecycle: Rc<dyn Lifecycle>,
     pub(crate) replicas: Rc<ReplicaManager>,
+    pub(crate) tiered: Option<Rc<RemoteLogs>>,
     pub(crate) groups: Rc<GroupCoordinator>,
     pub(crate) transactions: Rc<TransactionCoordinator>,
     pub(crate) share_state: Rc<ShareCoordinator>,
@@ -96,7 +101,7 @@ impl ShardServices {
         let kafka =
             handlers.data.statistics.clone().map(|statistics| KafkaSampler::new(&shard.io, statistics));
         let connections = connections(shard, &shared, handlers);
-        let Backend { control_plane, replicas, groups, transactions, share_state, share_partitions } =
+        let Backend { control_plane, replicas, tiered, groups, transactions, share_state, share_partitions } =
             backend;
         let Shared { config, metadata, connector, metrics, .. } = shared;
         let dependencies = listener::Dependencies {
@@ -116,6 +121,7 @@ impl ShardServices {
             groups: Rc::clone(&groups),
             share_partitions: Rc::clone(&share_partitions),
             replicas: Rc::clone(&replicas),
+            tiered: tiered.clone(),
             kafka,
             surveyor: Surveyor {
                 io: shard.io.clone(),
@@ -142,6 +148,7 @@ impl ShardServices {
             control_plane,
             lifecycle,
             replicas,
+            tiered,
             groups,
             transactions,
             share_state,
@@ -159,6 +166,7 @@ impl ShardServices {
 struct Backend {
     control_plane: Rc<dyn ControlPlane>,
     replicas: Rc<ReplicaManager>,
+    tiered: Option<Rc<RemoteLogs>>,
     groups: Rc<GroupCoordinator>,
     transactions: Rc<TransactionCoordinator>,
     share_state: Rc<ShareCoordinator>,
@@ -177,6 +185,16 @@ impl Backend {
         };
         let replicas = ReplicaManager::new(shard, dependencies);
         lifecycle.attach(&replicas);
+        let tiered = shared.tiered.as_ref().map(|tier| {
+            let dependencies = thalweg_tiered::service::Dependencies {
+                shared: Arc::clone(tier),
+                metadata: Arc::clone(&shared.metadata),
+                connector: Arc::clone(&shared.connector),
+                replicas: Rc::clone(&replicas),
+                control_plane: Rc::clone(&control_plane),
+            };
+            RemoteLogs::new(shard, dependencies)
+        });
         let dependencies = thalweg_coordinator::Dependencies {
             shard: Rc::clone(shard),
             config: Arc::clone(&shared.config),
@@ -197,9 +215,10 @@ impl Backend {
             replicas: Rc::clone(&replicas),
             control_plane: Rc::clone(&control_plane),
             share_state: Rc::clone(&share_state),
+            tiered: tiered.clone(),
         };
         let share_partitions = SharePartitions::new(shard, dependencies);
-        Backend { control_plane, replicas, groups, transactions, share_state, share_partitions }
+        Backend { control_plane, replicas, tiered, groups, transactions, share_state, share_partitions }
     }
 
     fn handlers(&self, shard: &Rc<Shard>, shared: &Shared) -> Handlers {
@@ -213,6 +232,7 @@ impl Backend {
                 metadata: metadata(),
                 authorizer: authorizer(shared),
                 replicas: Rc::clone(&self.replicas),
+                tiered: self.tiered.clone(),
                 transactions: Rc::clone(&self.transactions),
                 conversions: Conversions::default(),
                 fetch_sessions: Rc::new(FetchSessions::new(&shared.config, shard.shards, &shared.budget)),

@@ -145,6 +145,7 @@ impl Rig {
             meters,
             budget: Arc::new(budget),
             share_sessions: Arc::default(),
+            tiered: None,
         };
         let shard = ShardServices::new(&shard, Rc::<StandalonePlane>::clone(&plane), shared);
         let host = crate::broker::host::new(&shard, Default::default(), Default::default());
