@@ -157,7 +157,12 @@ fn without_a_store_a_tiered_topic_gets_no_log_and_another_leader() {
 
 #[test]
 fn with_a_store_the_broker_leads_a_tiered_topic() {
-    let broker = &[("remote.log.storage.system.enable", "true"), ("rsm.config.storage.root", "/store")];
+    let broker = &[
+        ("remote.log.storage.system.enable", "true"),
+        ("rsm.config.storage.root", "/store"),
+        // The mock brokers cannot host the list of remote segments, so it must not be created.
+        ("rlmm.config.remote.log.metadata.topic.replication.factor", "4"),
+    ];
     run_with(Setup { broker, ..Setup::default() }, async |broker| {
         broker.write(topic(partition(1, &[1]), &[("remote.storage.enable", "true")])).await;
         assert_eq!(broker.produce(1).await, Ok(0));
