@@ -1,0 +1,274 @@
+//! A reader on a simulated shard, with a store in memory and a partition whose local log is a list of batches.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use thalweg_config::tiered::TieredConfig;
+use thalweg_engine::error::ReadError;
+use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine::log::{
+    EpochHistory, EpochStart, Isolation, LogRole, LogSlice, ReadRequest, SegmentIndexes, TimestampedOffset,
+};
+use thalweg_protocol::batch::{BatchBuilder, BatchView};
+use uuid::Uuid;
+
+use crate::layout::{Objects, Source};
+use crate::list::PartitionSegments;
+use crate::reader::partition::{Lookup, Partition};
+use crate::reader::{RemoteError, RemoteRecords, Shared};
+use crate::segment::{RemoteSegment, SegmentId, SegmentState};
+use crate::service::Quota;
+use crate::store::{MemoryStore, Operation};
+
+pub(super) const ID: PartitionId = PartitionId { topic: Uuid::from_u128(7), index: 0 };
+const EPOCH: i32 = 3;
+
+/// A batch of two records, whose timestamps are ten times their offsets.
+pub(super) fn builder(offset: i64, value_bytes: usize) -> BatchBuilder {
+    let value = vec![offset as u8; value_bytes];
+    let empty = BatchBuilder::new().base_offset(offset).leader_epoch(EPOCH);
+    empty.record(offset * 10, None, Some(&value)).record(offset * 10 + 10, None, None)
+}
+
+pub(super) fn batches(offsets: Range<i64>, value_bytes: usize) -> Vec<Vec<u8>> {
+    offsets.step_by(2).map(|offset| builder(offset, value_bytes).build()).collect()
+}
+
+pub(super) fn transactional(offset: i64, producer: i64) -> Vec<u8> {
+    builder(offset, 10).producer(producer, 0, 0).transactional().build()
+}
+
+pub(super) fn marker(offset: i64, producer: i64, commits: bool) -> Vec<u8> {
+    let empty = BatchBuilder::new().base_offset(offset).leader_epoch(EPOCH).producer(producer, 0, -1);
+    empty
+        .transactional()
+        .control()
+        .record(offset * 10, Some(&[0, 0, 0, commits.into()]), Some(&[0; 6]))
+        .build()
+}
+
+pub(super) fn abort(producer_id: i64, first_offset: i64, last_offset: i64) -> AbortedTransaction {
+    AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset: last_offset + 1 }
+}
+
+pub(super) fn request(offset: i64, max_bytes: usize) -> ReadRequest {
+    ReadRequest { offset, max_bytes, at_least_one: true, once: false }
+}
+
+fn view(batch: &[u8]) -> BatchView<'_> {
+    BatchView::parse(batch).unwrap()
+}
+
+#[derive(Default)]
+pub(super) struct FakeLog {
+    pub log_start: Cell<i64>,
+    pub local_start: Cell<i64>,
+    pub local: RefCell<Vec<Vec<u8>>>,
+    pub aborted: RefCell<Vec<AbortedTransaction>>,
+    pub listed: RefCell<Vec<RemoteSegment>>,
+    pub is_list_down: Cell<bool>,
+    pub history: RefCell<EpochHistory>,
+    /// The local start that local retention sets during the next local lookup.
+    pub retained_from: Cell<Option<i64>>,
+}
+
+impl Partition for FakeLog {
+    fn id(&self) -> PartitionId {
+        ID
+    }
+
+    fn name(&self) -> String {
+        "events-0".into()
+    }
+
+    fn role(&self) -> LogRole {
+        LogRole::default()
+    }
+
+    fn log_start(&self) -> i64 {
+        self.log_start.get()
+    }
+
+    fn local_start(&self) -> i64 {
+        self.local_start.get()
+    }
+
+    fn visible_end(&self, _: Isolation) -> i64 {
+        i64::MAX
+    }
+
+    fn epoch_history(&self) -> EpochHistory {
+        self.history.borrow().clone()
+    }
+
+    fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
+        let is_kept = |one: &AbortedTransaction| {
+            one.last_offset >= self.local_start() && one.first_offset < offsets.end
+        };
+        self.aborted.borrow().iter().copied().filter(is_kept).collect()
+    }
+
+    fn read_batch(&self, offset: i64, _: Isolation) -> LocalBoxFuture<'_, Result<LogSlice, ReadError>> {
+        let batch =
+            self.local.borrow().iter().find(|batch| view(batch).last_offset() >= offset).unwrap().clone();
+        let (total_bytes, next_offset) = (batch.len(), view(&batch).last_offset() + 1);
+        Box::pin(async move {
+            Ok(LogSlice { bytes: vec![batch.into()], total_bytes, next_offset, ..LogSlice::default() })
+        })
+    }
+
+    fn look_up(&self, timestamp_ms: i64, _: Isolation) -> LocalBoxFuture<'_, Lookup> {
+        self.local_start.set(self.retained_from.take().unwrap_or(self.local_start()));
+        let offset = ((timestamp_ms + 9) / 10).max(self.local_start());
+        Box::pin(async move {
+            Ok(Some(TimestampedOffset { offset, timestamp_ms: offset * 10, leader_epoch: EPOCH }))
+        })
+    }
+
+    fn segments(&self) -> Option<Arc<PartitionSegments>> {
+        (!self.is_list_down.get())
+            .then(|| Arc::new(PartitionSegments::from_segments(self.listed.borrow().clone())))
+    }
+
+    fn refresh(&self) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async { if self.is_list_down.get() { Err("no leader".into()) } else { Ok(()) } })
+    }
+}
+
+struct Once(Option<Bytes>);
+
+impl Source for Once {
+    fn next(&mut self) -> LocalBoxFuture<'_, Result<Vec<Bytes>, String>> {
+        Box::pin(async { Ok(self.0.take().filter(|bytes| !bytes.is_empty()).into_iter().collect()) })
+    }
+}
+
+pub(super) struct Rig {
+    pub runner: SimRunner,
+    pub store: Arc<MemoryStore>,
+    pub log: Rc<FakeLog>,
+    pub shared: Rc<Shared>,
+    objects: Arc<Objects>,
+}
+
+impl Rig {
+    pub(super) fn new() -> Rig {
+        Rig::with(|_| {})
+    }
+
+    /// The caches have their least size.
+    pub(super) fn with(change: impl FnOnce(&mut TieredConfig)) -> Rig {
+        let mut config =
+            TieredConfig { chunk_cache_bytes: 0, ..TieredConfig::for_directory("/store".into()) };
+        change(&mut config);
+        let (runner, store) = (SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1), MemoryStore::new());
+        let objects = Arc::new(Objects::new(Arc::clone(&store) as _, &config).unwrap());
+        let shared = Shared::new(runner.io(0), 1, &config, Arc::clone(&objects), Arc::new(Quota::default()));
+        let history = EpochHistory::from_starts([EpochStart { epoch: EPOCH, start_offset: 0 }]);
+        let log = Rc::new(FakeLog { history: RefCell::new(history), ..FakeLog::default() });
+        Rig { runner, store, log, shared, objects }
+    }
+
+    /// Uploads a segment with an index entry for every fourth batch, and moves the local start to its end.
+    pub(super) fn upload(&self, offsets: Range<i64>, batches: &[Vec<u8>], aborted: &[AbortedTransaction]) {
+        let (mut offset_index, mut time_index, mut position) = (Vec::new(), Vec::new(), 0);
+        for (number, batch) in batches.iter().map(|batch| view(batch)).enumerate() {
+            if number > 0 && number % 4 == 0 {
+                let relative = ((batch.last_offset() - offsets.start) as u32).to_be_bytes();
+                offset_index.extend([relative, (position as u32).to_be_bytes()].concat());
+                time_index.extend([&batch.max_timestamp().to_be_bytes()[..], &relative].concat());
+            }
+            position += batch.total_bytes();
+        }
+        let uuid = Uuid::from_u128(100 + self.log.listed.borrow().len() as u128);
+        let segment = RemoteSegment {
+            id: SegmentId { topic: "events".into(), partition: ID, uuid },
+            start_offset: offsets.start,
+            end_offset: offsets.end - 1,
+            max_timestamp_ms: batches.last().map_or(-1, |batch| view(batch).max_timestamp()),
+            broker_id: 0,
+            event_timestamp_ms: 0,
+            epochs: vec![EpochStart { epoch: EPOCH, start_offset: offsets.start }],
+            size_bytes: position as u32,
+            custom: None,
+            state: SegmentState::CopyFinished,
+            is_transaction_index_empty: aborted.is_empty(),
+        };
+        let indexes = SegmentIndexes {
+            offset: offset_index.into(),
+            time: time_index.into(),
+            producer_snapshot: Bytes::new(),
+            leader_epochs: Bytes::new(),
+            transactions: (!aborted.is_empty()).then(|| transaction_index::encode(aborted).into()),
+        };
+        let (objects, uploaded, content) = (Arc::clone(&self.objects), segment.clone(), batches.concat());
+        self.run(async move { objects.upload(&uploaded, &indexes, &mut Once(Some(content.into()))).await })
+            .unwrap();
+        self.log.listed.borrow_mut().push(segment);
+        self.log.local_start.set(offsets.end);
+    }
+
+    pub(super) fn run<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
+        self.runner.run(0, Duration::from_secs(600), future).unwrap()
+    }
+
+    pub(super) fn pass_ms(&self, ms: u64) {
+        self.runner.run_for(Duration::from_millis(ms)).unwrap();
+    }
+
+    pub(super) fn partition(&self) -> Rc<dyn Partition> {
+        Rc::clone(&self.log) as _
+    }
+
+    pub(super) fn read_as(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> Result<RemoteRecords, RemoteError> {
+        let (shared, partition) = (Rc::clone(&self.shared), self.partition());
+        self.run(async move { shared.read(partition, &request(offset, max_bytes), isolation).await })
+    }
+
+    pub(super) fn read(&self, offset: i64, max_bytes: usize) -> Result<RemoteRecords, RemoteError> {
+        self.read_as(offset, max_bytes, Isolation::Uncommitted)
+    }
+
+    /// The bytes that a consumer gets from `offset` up to the local start.
+    pub(super) fn replay(&self, mut offset: i64, max_bytes: usize) -> Vec<u8> {
+        let mut all = Vec::new();
+        while offset < self.log.local_start.get() {
+            let records = self.read(offset, max_bytes).unwrap();
+            records.bytes.iter().for_each(|piece| all.extend_from_slice(piece));
+            offset = records.next_offset;
+        }
+        all
+    }
+
+    pub(super) fn look_up(&self, timestamp_ms: i64) -> Result<Option<i64>, RemoteError> {
+        let (shared, partition) = (Rc::clone(&self.shared), self.partition());
+        let found =
+            self.run(async move { shared.look_up(&*partition, timestamp_ms, Isolation::Uncommitted).await });
+        Ok(found?.map(|found| found.offset))
+    }
+
+    pub(super) fn downloads(&self) -> u64 {
+        self.store.requests(Operation::Get) + self.store.requests(Operation::GetRange)
+    }
+
+    /// Changes the first stored object whose key ends with `suffix`, and drops what is cached.
+    pub(super) fn damage(&self, suffix: &str, change: impl FnOnce(&mut Vec<u8>)) {
+        let key = self.store.keys().into_iter().find(|key| key.ends_with(suffix)).unwrap();
+        let mut object = self.store.object(&key).unwrap().to_vec();
+        change(&mut object);
+        self.store.insert(&key, object);
+        self.shared.forget(ID);
+    }
+}
