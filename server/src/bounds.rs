@@ -90,6 +90,9 @@ pub(crate) const SHARD_UNSENT_BYTES: usize = 64 << 20;
 /// may be larger than its share.
 pub(crate) const SHARD_UNSENT_BYTES_MAX: usize = 2 * SHARD_UNSENT_BYTES;
 
+/// How long a Fetch that has records to send waits for remote reads that have just begun.
+pub(crate) const REMOTE_READ_GRACE: Duration = Duration::from_millis(150);
+
 /// The record bytes that a Fetch response may still have under memory pressure.
 pub(crate) const FETCH_RESPONSE_BYTES_MIN: usize = 64 << 10;
 

@@ -1,27 +1,34 @@
 //! ListOffsets (key 2), versions 0 to 11: the earliest offset, the latest offset, or the offset for a timestamp.
 //!
 //! "Latest" is the high watermark, or the last stable offset under `read_committed`. Lookups by timestamp have the same
-//! upper limit. There is no tiered storage, so "earliest local" (-4, KIP-405) is the log start offset and "latest
-//! tiered" (-5, KIP-1005) and "earliest pending upload" (-6, KIP-1023) are -1. Version 0 may ask for several offsets per
-//! partition (Kafka returns segment boundaries); it gets the one offset that later versions get.
+//! upper limit. Version 0 may ask for several offsets per partition (Kafka returns segment boundaries); it gets the one
+//! offset that later versions get.
+//!
+//! With tiered storage, "earliest" is the start of both tiers and "earliest local" (-4, KIP-405) that of the disk. "Latest
+//! tiered" (-5, KIP-1005) and "earliest pending upload" (-6, KIP-1023) are -1 while they are unknown. As in Kafka, the
+//! greatest timestamp (-3) is that of the local segments. A lookup by timestamp that needs the store runs in a second step,
+//! which holds no mesh credit and ends with REQUEST_TIMED_OUT (KIP-1075).
 //!
 //! Replicas get the log end offset. A new leader returns OFFSET_NOT_AVAILABLE to clients until its high watermark has
 //! reached the start of its epoch, so the latest offset never moves backwards (KIP-207).
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{Isolation, Log};
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::{Isolation, Log, TimestampedOffset};
 use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_protocol::wire::{Reader, WireError};
 use thalweg_replication::DEBUGGING_REPLICA;
-use thalweg_runtime::{join_in_batches, scatter};
+use thalweg_runtime::{by_shard, detached_call_on, join_all, join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
@@ -46,6 +53,7 @@ const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// The offset lookup for one partition.
+#[derive(Clone, Copy)]
 struct Query {
     partition: PartitionId,
     current_leader_epoch: i32,
@@ -68,13 +76,28 @@ struct QueryResult {
 
 const NOWHERE: QueryResult = QueryResult { offset: -1, timestamp: -1, leader_epoch: -1 };
 
+impl From<TimestampedOffset> for QueryResult {
+    fn from(found: TimestampedOffset) -> QueryResult {
+        QueryResult { offset: found.offset, timestamp: found.timestamp_ms, leader_epoch: found.leader_epoch }
+    }
+}
+
+/// None if the query needs the object store.
+type Outcome = Result<Option<QueryResult>, ResponseError>;
+
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let mut body =
         if request.version < OLDEST { read_old(&request.checked_body()?)? } else { request.decode()? };
     let repeated = remove_repeated(&mut body);
     let access = request.access(&services.authorizer);
     let (mut results, queries) = plan(&services, &access, &body, &repeated, request.version);
-    let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
+    let repeatable = if services.tiered.is_some() { queries.clone() } else { Vec::new() };
+    let mut outcomes = scatter(&services, queries, run_queries).await;
+    if outcomes.contains(&Some(Ok(None))) {
+        let deadline = request.received.after(remote_timeout(&services, body.timeout_ms));
+        Box::pin(search_remote(&services, repeatable, &mut outcomes, deadline)).await;
+    }
+    let mut outcomes = outcomes.into_iter().map(|outcome| outcome?.transpose());
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
@@ -202,22 +225,48 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), ResponseError> {
     if version >= first { Ok(()) } else { Err(ResponseError::UnsupportedVersion) }
 }
 
-async fn run_queries(
-    services: Rc<DataServices>,
-    queries: Vec<Query>,
-) -> Vec<Result<QueryResult, ResponseError>> {
-    join_in_batches(queries.into_iter().map(|query| run_query(Rc::clone(&services), query)), LOOKUPS_MAX)
-        .await
+/// The request's timeout, or `remote.list.offsets.request.timeout.ms` if it has none.
+fn remote_timeout(services: &DataServices, timeout_ms: i32) -> Duration {
+    let configured =
+        services.metadata.image().config.tiered.config().map(|config| config.list_offsets_timeout);
+    let requested = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+    requested.or(configured).unwrap_or_default()
 }
 
-async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResult, ResponseError> {
+/// Repeats the queries that need the object store.
+async fn search_remote(
+    services: &Rc<DataServices>,
+    queries: Vec<(ShardId, Query)>,
+    outcomes: &mut [Option<Outcome>],
+    deadline: Monotonic,
+) {
+    let remote = queries.into_iter().enumerate().filter(|(at, _)| outcomes[*at] == Some(Ok(None)));
+    let calls = by_shard(remote.map(|(at, (owner, query))| (owner, (at, query)))).into_iter().map(
+        |(owner, _, queries)| {
+            detached_call_on(services, owner, move |there| async move {
+                let run = async |(at, query)| (at, run_query(&there, query, Some(deadline)).await);
+                join_in_batches(queries.into_iter().map(&run), LOOKUPS_MAX).await
+            })
+        },
+    );
+    for (at, outcome) in join_all(calls.collect()).await.into_iter().flatten().flatten() {
+        outcomes[at] = Some(outcome);
+    }
+}
+
+async fn run_queries(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Outcome> {
+    join_in_batches(queries.into_iter().map(|query| run_query(&services, query, None)), LOOKUPS_MAX).await
+}
+
+/// The object store is searched only with a `deadline`.
+async fn run_query(services: &DataServices, query: Query, deadline: Option<Monotonic>) -> Outcome {
     let is_led = !query.is_debugging || services.replicas.is_leader(query.partition);
     let refusal = |error| services.replicas.role_error(query.partition, query.current_leader_epoch, error);
     let log = match is_led {
         true => services.replicas.leader_log(query.partition).map_err(refusal)?,
         false => match services.replicas.local_log(query.partition)? {
             Some(log) => log,
-            None => return Ok(QueryResult { offset: 0, ..NOWHERE }),
+            None => return Ok(Some(QueryResult { offset: 0, ..NOWHERE })),
         },
     };
     if log.corruption().is_some() {
@@ -227,45 +276,78 @@ async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResu
     let is_catching_up = query.is_monotonic
         && services.replicas.is_catching_up(query.partition)
         && !Canary::LatestOffsetGoesBack.is_active();
-    match query.timestamp {
-        LATEST if is_catching_up => Err(ResponseError::OffsetNotAvailable),
+    // At the log end there is no record yet, so report the epoch that the next one will have.
+    let at = |offset| {
+        let leader_epoch = if offset == log.end() { log.leader_epoch() } else { log.epoch_of(offset) };
+        QueryResult { offset, timestamp: -1, leader_epoch }
+    };
+    let found = match query.timestamp {
+        LATEST if is_catching_up => return Err(ResponseError::OffsetNotAvailable),
         LATEST => {
-            let offset = log.visible_end(query.isolation);
-            Ok(QueryResult {
-                offset,
+            let leader_epoch = if is_led { log.leader_epoch() } else { log.last_epoch() };
+            return Ok(Some(QueryResult {
+                offset: log.visible_end(query.isolation),
                 timestamp: -1,
-                leader_epoch: if is_led { log.leader_epoch() } else { log.last_epoch() },
-            })
+                leader_epoch,
+            }));
         }
-        EARLIEST | EARLIEST_LOCAL => {
-            let offset = log.log_start();
-            // At the log end there is no record yet, so report the epoch that the next one will have.
-            let leader_epoch = if offset == log.end() { log.leader_epoch() } else { log.epoch_of(offset) };
-            Ok(QueryResult { offset, timestamp: -1, leader_epoch })
-        }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOWHERE),
-        timestamp => {
-            let found = look_up(&log, timestamp, query.isolation).await?;
-            match (0..log.visible_end(query.isolation)).contains(&found.offset) {
-                true => Ok(found),
-                false if is_catching_up => Err(ResponseError::OffsetNotAvailable),
-                false => Ok(NOWHERE),
+        EARLIEST => return Ok(Some(at(log.log_start()))),
+        EARLIEST_LOCAL => return Ok(Some(at(log.local_start()))),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let image = services.metadata.image();
+            if !image.topic_by_id(query.partition.topic).is_some_and(|topic| topic.config.tiering.enabled) {
+                return Ok(Some(NOWHERE));
             }
+            upload_boundary(query.timestamp, log.log_start()..log.local_start(), log.uploaded_end())
+                .map_or(NOWHERE, at)
         }
+        _ => match look_up(services, &log, &query, deadline).await? {
+            Some(found) => found,
+            None => return Ok(None),
+        },
+    };
+    match (0..log.visible_end(query.isolation)).contains(&found.offset) {
+        true => Ok(Some(found)),
+        false if is_catching_up => Err(ResponseError::OffsetNotAvailable),
+        false => Ok(Some(NOWHERE)),
     }
 }
 
-async fn look_up(log: &Rc<Log>, timestamp: i64, isolation: Isolation) -> Result<QueryResult, ResponseError> {
-    let found = log.look_up_timestamp((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
-    let found = found.map_err(|error| {
-        tracing::warn!(partition = %log.name(), timestamp, "Failed to look up an offset by timestamp: {error}");
-        errors::of_read(&error)
-    })?;
-    Ok(found.map_or(NOWHERE, |found| QueryResult {
-        offset: found.offset,
-        timestamp: found.timestamp_ms,
-        leader_epoch: found.leader_epoch,
-    }))
+/// The last uploaded offset or the first that is not, for a tiered log whose offsets in `remote` are only in the store.
+fn upload_boundary(timestamp: i64, remote: Range<i64>, uploaded_end: Option<i64>) -> Option<i64> {
+    match (timestamp, uploaded_end.filter(|end| *end > remote.start)) {
+        (LATEST_TIERED, end) => end.map(|end| end - 1),
+        (_, end) => end.or(remote.is_empty().then_some(remote.start)),
+    }
+}
+
+async fn look_up(
+    services: &DataServices,
+    log: &Rc<Log>,
+    query: &Query,
+    deadline: Option<Monotonic>,
+) -> Outcome {
+    let Query { timestamp, isolation, .. } = *query;
+    let needs_store = || timestamp != MAX_TIMESTAMP && log.is_remote(log.log_start());
+    if !needs_store() {
+        let found = log.look_up_timestamp((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
+        // Local retention may have deleted the first match during the search.
+        if !needs_store() {
+            let found = found.map_err(|error| {
+                tracing::warn!(partition = %log.name(), timestamp, "Failed to look up an offset by timestamp: {error}");
+                errors::of_read(&error)
+            })?;
+            return Ok(Some(found.map_or(NOWHERE, QueryResult::from)));
+        }
+    }
+    let tiered = services.tiered.as_ref().ok_or(ResponseError::UnknownServerError)?;
+    let Some(deadline) = deadline else { return Ok(None) };
+    let search = Box::pin(tiered.reader().offset_for_timestamp(log, timestamp, isolation));
+    match services.io.timeout(deadline.since(services.io.now()), search).await {
+        Ok(Ok(found)) => Ok(Some(found.map_or(NOWHERE, QueryResult::from))),
+        Ok(Err(error)) => Err(error.cause().code()),
+        Err(_) => Err(ResponseError::RequestTimedOut),
+    }
 }
 
 fn respond(body: ListOffsetsRequest, results: Vec<Planned>, version: i16) -> ListOffsetsResponse {
@@ -310,6 +392,18 @@ mod tests {
             let encoded = encode_reply(1, false, &respond(body.clone(), results, version), version);
             assert!(encoded.is_ok(), "version {version}");
         }
+    }
+
+    #[test]
+    fn the_upload_boundary_is_reported_only_where_it_is_known() {
+        let both = |remote: Range<i64>, end| {
+            [LATEST_TIERED, EARLIEST_PENDING_UPLOAD].map(|which| upload_boundary(which, remote.clone(), end))
+        };
+        assert_eq!(both(0..20, Some(30)), [Some(29), Some(30)]);
+        assert_eq!(both(0..20, None), [None, None], "the list is not loaded");
+        assert_eq!(both(5..5, None), [None, Some(5)]);
+        assert_eq!(both(5..5, Some(5)), [None, Some(5)], "nothing is uploaded");
+        assert_eq!(both(40..40, Some(30)), [None, Some(40)], "DeleteRecords has passed the uploads");
     }
 
     #[test]

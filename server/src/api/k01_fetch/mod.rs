@@ -10,6 +10,8 @@
 //!   with data returns at least one batch, however large (KIP-74).
 //! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The
 //!   exception is down-conversion for versions below 4, whose clients read only message formats v0 and v1.
+//! - An offset between the log start and the local log start is read from the object store (`remote`), and is never out
+//!   of range. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE there.
 //! - A long poll ends early when its client disconnects, which also cancels its watches on other shards.
 //!
 //! Followers may read beyond the high watermark, and their fetch offsets tell the leader what they have
@@ -21,6 +23,7 @@
 mod convert;
 mod entry;
 mod read;
+mod remote;
 mod respond;
 mod session;
 mod watch;
@@ -36,6 +39,7 @@ use thalweg_protocol::fetch::FetchRequest;
 use convert::{FORMAT_2_FROM, convert_down};
 use entry::{Entry, Resolved, resolve};
 use read::{Bounds, Found, Reader, may_hold, probe_all, read_all};
+use remote::RemoteWait;
 pub(crate) use respond::isolation;
 use session::{Context, Visible};
 pub(crate) use session::{FetchSessions, OpenSession};
@@ -171,14 +175,16 @@ async fn find(
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
         // A watch also ends when a log closes. The bounds are unchanged then, and there is nothing more to wait for.
         let is_unchanged = seen.as_ref() == Some(&bounds);
+        let is_held = long_poll.follow_remote_reads(deadline, &found);
         let is_last = is_unchanged || entries.is_empty() || has_updates(&found) || long_poll.is_over();
-        if is_last || may_hold(entries, &found, bytes_min) {
+        if is_last || !is_held && may_hold(entries, &found, bytes_min) {
             let reserved =
                 read_within(services, request, fetch, entries, &resolutions, &reader, &mut found).await;
             let bytes: usize = found.iter().map(Found::record_bytes).sum();
             // Only whole batches are returned, so a read that hits a size limit counts as enough even if it
             // is slightly below `min_bytes`.
             let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_more);
+            long_poll.follow_remote_reads(deadline, &found);
             if is_last || is_enough || has_updates(&found) || long_poll.is_over() {
                 return (found, resolutions, reserved);
             }
@@ -254,6 +260,26 @@ struct LongPoll<'a> {
 }
 
 impl LongPoll<'_> {
+    /// Sets the deadline from the client's `own` and the pending remote reads. Returns whether to wait for those before a read.
+    #[inline]
+    fn follow_remote_reads(&mut self, own: Monotonic, found: &[Found]) -> bool {
+        if self.services.tiered.is_none() {
+            return false;
+        }
+        let (services, received) = (self.services, self.request.received);
+        let wait_max =
+            || services.metadata.image().config.tiered.config().map(|config| config.fetch_wait_max);
+        let tiers = found.iter().filter_map(|found| Some(found.bounds.as_ref().ok()?.tier));
+        let held_until =
+            match RemoteWait::of(tiers, received, || received.after(wait_max().unwrap_or_default())) {
+                Some(wait) if !found.iter().any(Found::is_readable) => Some(wait.deadline.max(own)),
+                Some(wait) => Some(wait.grace).filter(|grace| *grace > services.io.now()),
+                None => None,
+            };
+        self.deadline = held_until.unwrap_or(own);
+        held_until.is_some()
+    }
+
     fn is_over(&self) -> bool {
         self.services.io.now() >= self.deadline || self.request.client.gone.is_set()
     }

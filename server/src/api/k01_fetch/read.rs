@@ -15,8 +15,10 @@ use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, ReadRequest};
 use thalweg_protocol::fetch::{EpochEndOffset, Payload};
 use thalweg_runtime::{join_in_batches, scatter};
+use thalweg_tiered::reader::RemoteRecords;
 
 use super::entry::{Entry, Resolved};
+use super::remote::Tier;
 use crate::api::DataServices;
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
@@ -42,6 +44,7 @@ pub(crate) struct Bounds {
     pub preferred_replica: Option<i32>,
     /// The log's role at the time of the probe. If it changes, the fetch must be validated again.
     pub role: LogRole,
+    pub tier: Tier,
 }
 
 /// Whole batches of one partition.
@@ -78,7 +81,7 @@ impl Found {
     }
 
     pub(crate) fn error(&self) -> Option<ResponseError> {
-        self.bounds.as_ref().err().copied()
+        self.bounds.as_ref().map_or_else(|error| Some(*error), |bounds| bounds.tier.error())
     }
 
     pub(crate) fn is_readable(&self) -> bool {
@@ -87,9 +90,9 @@ impl Found {
 
     /// Whether there is something to report without waiting for records.
     pub(crate) fn is_update(&self) -> bool {
-        self.bounds
-            .as_ref()
-            .map_or(true, |bounds| bounds.diverging.is_some() || bounds.preferred_replica.is_some())
+        self.bounds.as_ref().map_or(true, |bounds| {
+            bounds.diverging.is_some() || bounds.preferred_replica.is_some() || bounds.tier == Tier::Moved
+        })
     }
 
     pub(crate) fn record_bytes(&self) -> usize {
@@ -118,6 +121,7 @@ pub(super) struct Reader {
 struct Probe {
     partition: PartitionId,
     fetch_offset: i64,
+    bytes_max: usize,
     current_leader_epoch: i32,
     last_fetched_epoch: i32,
     log_start: i64,
@@ -136,6 +140,7 @@ pub(super) async fn probe_all(
         let probe = Probe {
             partition,
             fetch_offset: entry.fetch_offset,
+            bytes_max: entry.bytes_max,
             current_leader_epoch: entry.current_leader_epoch,
             last_fetched_epoch: entry.last_fetched_epoch,
             log_start: entry.log_start,
@@ -168,10 +173,12 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         return Err(errors::of_read(&corruption.into()));
     }
     thalweg_replication::check_leader_epoch(probe.current_leader_epoch, log.leader_epoch())?;
-    let diverging = diverging(&log, probe);
+    let is_remote = log.is_remote(probe.fetch_offset);
+    // As in Kafka, an offset between the two log starts is never out of range, even with an unknown epoch.
+    let diverging = diverging(&log, probe).or_else(|error| if is_remote { Ok(None) } else { Err(error) });
     // A broker that is not a replica must not be told to truncate (KAFKA-13837). If its log does not diverge,
     // `fetched` rejects it.
-    if diverging != Ok(None)
+    if (diverging != Ok(None) || is_remote)
         && follower.is_some_and(|id| !services.replicas.has_follower(probe.partition, id))
     {
         return Err(ResponseError::NotLeaderOrFollower);
@@ -184,7 +191,13 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         services.replicas.preferred_read_replica(probe.partition, same_rack, probe.fetch_offset)
     });
     let mut readable = diverging.is_none() && preferred_replica.is_none() && probe.fetch_offset < visible_end;
-    if let Some(follower) = follower.filter(|_| diverging.is_none()) {
+    let mut tier = Tier::Local;
+    if is_remote && readable {
+        let (offset, max_bytes) = (probe.fetch_offset, probe.bytes_max);
+        let request = ReadRequest { offset, max_bytes, at_least_one: true, once: false };
+        tier = Tier::poll(services, &log, &request, *isolation);
+        readable = tier.is_readable();
+    } else if let Some(follower) = follower.filter(|_| diverging.is_none()) {
         services.replicas.record_follower_fetch(
             probe.partition,
             follower,
@@ -193,8 +206,14 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         )?;
         readable = readable && !services.replicas.is_follower_throttled(probe.partition, follower);
     }
-    log.note_fetch(probe.fetch_offset);
-    let readable_bytes = if readable { log.readable_bytes(probe.fetch_offset, *isolation) } else { Some(0) };
+    if !is_remote {
+        log.note_fetch(probe.fetch_offset);
+    }
+    let readable_bytes = match readable {
+        true if is_remote => None,
+        true => log.readable_bytes(probe.fetch_offset, *isolation),
+        false => Some(0),
+    };
     let last_stable = log.last_stable_offset();
     let batch_bytes_max = log.options().message_bytes_max as usize;
     Ok(Bounds {
@@ -208,6 +227,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         diverging,
         preferred_replica,
         role: log.role(),
+        tier,
     })
 }
 
@@ -258,6 +278,8 @@ struct RecordsRead {
     /// The first offset that the reader may not see.
     visible_end: i64,
     log_start: i64,
+    /// Set if the records are remote and not ready.
+    pending: Option<Tier>,
 }
 
 /// Reads the readable entries, in request order, until `bytes_max` is used up.
@@ -329,12 +351,17 @@ fn settle(found: &mut Found, records_read: Result<RecordsRead, ResponseError>) {
             last_stable,
             visible_end,
             log_start,
+            pending,
         }) => {
             (found.records, found.aborted) = (records, aborted);
-            (found.next_offset, found.has_more) = (next_offset, next_offset < visible_end);
+            (found.next_offset, found.has_more) =
+                (next_offset, pending.is_none() && next_offset < visible_end);
             if let Ok(bounds) = &mut found.bounds {
                 (bounds.high_watermark, bounds.log_start) = (high_watermark, log_start);
                 (bounds.last_stable, bounds.visible_end) = (last_stable, visible_end);
+                if let Some(tier) = pending {
+                    (bounds.tier, bounds.readable) = (tier, false);
+                }
             }
         }
         Err(error) => found.bounds = Err(error),
@@ -350,6 +377,9 @@ async fn read_records_here(
 
 async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
+    if log.is_remote(read.request.offset) {
+        return take_remote(&services, &log, &read);
+    }
     if read.follower.is_some() {
         // Cap the read at the segment size: a Kafka follower fails a partition if one response has more. The
         // cap is needed because the tail spans segments, and an older segment may exceed the current setting.
@@ -359,6 +389,10 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
         true => log.fetch(read.request, read.isolation).await,
         false => log.read_isolated(read.request, read.isolation).await.map(|slice| (slice, None)),
     };
+    // Local retention has passed the offset during the read, and has dropped its aborted transactions too.
+    if (fetched.is_err() || read.isolation == Isolation::Committed) && log.is_remote(read.request.offset) {
+        return take_remote(&services, &log, &read);
+    }
     match fetched {
         Ok((slice, in_file)) => {
             // The log may have been truncated and written again since the fetch offset was validated.
@@ -377,6 +411,7 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
                 last_stable: slice.last_stable,
                 visible_end: slice.visible_end,
                 log_start: slice.log_start,
+                pending: None,
             })
         }
         Err(error) => {
@@ -387,6 +422,25 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
             Err(errors::of_read(&error))
         }
     }
+}
+
+#[cold]
+fn take_remote(services: &DataServices, log: &Rc<Log>, read: &Read) -> Result<RecordsRead, ResponseError> {
+    thalweg_replication::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
+    let (taken, pending) = match Tier::take(services, log, &read.request, read.isolation) {
+        Ok(taken) => (taken, None),
+        Err(tier) => (RemoteRecords { next_offset: read.request.offset, ..Default::default() }, Some(tier)),
+    };
+    Ok(RecordsRead {
+        records: Records { in_memory: taken.bytes, in_file: None },
+        aborted: taken.aborted,
+        next_offset: taken.next_offset,
+        high_watermark: log.high_watermark(),
+        last_stable: log.last_stable_offset(),
+        visible_end: log.visible_end(read.isolation),
+        log_start: log.log_start(),
+        pending,
+    })
 }
 
 /// The owning shard of a resolved partition.

@@ -9,7 +9,8 @@ use thalweg_protocol::fetch::{
 };
 
 use super::entry::Entry;
-use super::read::{Found, Records};
+use super::read::{Bounds, Found, Records};
+use super::remote::Tier;
 use super::session::{Context, Visible};
 use crate::api::{DataServices, Frame, Reply, Request, RequestError, leader_hint};
 use crate::errors;
@@ -105,6 +106,11 @@ fn partition(
             | ResponseError::TopicAuthorizationFailed,
         ) => PartitionFetchResponse { records, aborted_transactions: Some(aborted), ..refused },
         Err(_) => PartitionFetchResponse { records, ..refused },
+        // The follower starts its log again with this log start offset.
+        Ok(Bounds { tier: Tier::Moved, high_watermark, log_start, .. }) => {
+            PartitionFetchResponse { high_watermark, log_start_offset: log_start, records, ..refused }
+        }
+        Ok(_) if code != errors::NONE => PartitionFetchResponse { records, ..refused },
         Ok(bounds) => PartitionFetchResponse {
             high_watermark: bounds.high_watermark,
             last_stable_offset: bounds.last_stable,

@@ -322,7 +322,7 @@ impl Session {
         let key = (entry.topic.clone(), entry.index);
         let Some(position) = self.positions.get_mut(&key) else { return true };
         let Some(cached) = self.order.get_mut(position) else { return true };
-        let Ok(bounds) = &found.bounds else {
+        let (Ok(bounds), None) = (&found.bounds, found.error()) else {
             // After an error, the next response must include the partition in any case.
             cached.high_watermark = -1;
             return true;
@@ -396,6 +396,7 @@ mod tests {
             diverging: None,
             preferred_replica: None,
             role: Default::default(),
+            tier: Default::default(),
         };
         let in_memory = if records.is_empty() { Vec::new() } else { vec![Bytes::from_static(records)] };
         Found { records: Records { in_memory, in_file: None }, ..Found::new(Ok(bounds)) }

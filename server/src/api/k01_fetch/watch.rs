@@ -14,10 +14,11 @@ use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, LogRole};
 use thalweg_engine::reactor::Task;
 use thalweg_engine::reactor::sync::Latch;
-use thalweg_runtime::call_on;
+use thalweg_runtime::{call_on, first_of};
 
 use super::entry::Resolved;
 use super::read::{Found, owner};
+use super::remote::Tier;
 use crate::api::DataServices;
 
 /// The fetch watches of one shard.
@@ -30,8 +31,8 @@ pub(crate) struct FetchWatches {
     foreign: RefCell<HashMap<(ShardId, u64), Task<()>>>,
 }
 
-/// A watched partition, with the role and the end offset that the probe saw, and the isolation level.
-type Mark = (PartitionId, LogRole, i64, Isolation);
+/// A watched partition, with the role and the end offset that the probe saw, the isolation level, and the tier.
+type Mark = (PartitionId, LogRole, i64, Isolation, Tier);
 
 /// Waits until one of a fetch's partitions has new records.
 pub(super) struct Watch {
@@ -64,7 +65,7 @@ impl Watch {
             let (Some((owner, partition)), Ok(bounds)) = (owner(services, resolution), &found.bounds) else {
                 continue;
             };
-            let mark = (partition, bounds.role, bounds.visible_end, isolation);
+            let mark = (partition, bounds.role, bounds.visible_end, isolation, bounds.tier);
             if owner == services.id {
                 watch.here.push(mark)
             } else {
@@ -98,7 +99,7 @@ impl Watch {
         self.services.io.spawn("fetch watch", call).detach();
     }
 
-    /// Resolves when one of the partitions grew, has another role, or is gone.
+    /// Resolves when one of the partitions grew, has another role, is gone, or its remote read has made progress.
     pub(super) async fn grown(self) {
         let mut here = pin_all(waits(&self.services, &self.here));
         let mut elsewhere = std::pin::pin!(self.grown.wait());
@@ -152,13 +153,23 @@ fn wait_there(services: &Rc<DataServices>, origin: ShardId, number: u64, marks: 
 }
 
 fn waits(services: &DataServices, marks: &[Mark]) -> Vec<impl Future<Output = ()> + use<>> {
-    let logs = marks.iter().map(|(partition, role, offset, isolation)| {
-        (services.storage.log(*partition), *role, *offset, *isolation)
+    let logs = marks.iter().map(|&(partition, role, end, isolation, tier)| {
+        let remote = match (tier, &services.tiered) {
+            (Tier::Remote { offset, progress }, Some(tiered)) => {
+                let reader = Rc::clone(tiered.reader());
+                Some(Box::pin(async move { reader.changed(partition, offset, isolation, progress).await }))
+            }
+            _ => None,
+        };
+        (services.storage.log(partition), role, end, isolation, remote)
     });
-    logs.map(|(log, role, offset, isolation)| async move {
+    logs.map(|(log, role, end, isolation, remote)| async move {
         // A missing log must be reported at once.
-        if let Some(log) = log {
-            log.wait_past_in(role, offset, isolation).await;
+        let Some(log) = log else { return };
+        match remote {
+            None => log.wait_past_in(role, end, isolation).await,
+            // Appends mean nothing to a remote read.
+            Some(remote) => Box::pin(first_of(remote, log.wait_past_in(role, i64::MAX, isolation))).await,
         }
     })
     .collect()
