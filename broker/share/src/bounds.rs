@@ -31,6 +31,13 @@ pub const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The size of a share partition's first log read, and the minimum size of any read.
 pub(crate) const READ_BYTES_MIN: usize = 16 << 10;
 
+/// The most bytes that are prepared for one fetch of records that are in the object store.
+pub(crate) const REMOTE_READ_BYTES: usize = 1 << 20;
+
+/// How long a remote read is watched before the fetches that still wait must ask for it again, and the pause after a failed
+/// lookup in the object store.
+pub(crate) const REMOTE_WAIT: Duration = Duration::from_millis(500);
+
 /// The most dead letters in one batch.
 pub(crate) const DEAD_LETTERS_MAX: i64 = 500;
 

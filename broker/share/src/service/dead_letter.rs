@@ -118,16 +118,17 @@ impl SharePartitions {
         let offset = letters[0].span.first;
         let request =
             ReadRequest { offset, max_bytes: DEAD_LETTER_BATCH_BYTES, at_least_one: true, once: false };
-        let slice = match partition.log.read(request).await {
-            Err(ReadError::OutOfRange { log_start, .. }) => {
-                return Ok((BTreeMap::new(), offset.max(log_start - 1)));
+        let (pieces, next_offset) = match partition.log.read(request).await {
+            Err(_) if partition.log.is_remote(offset) => self.read_remote(&partition.log, &request).await?,
+            Err(ReadError::OutOfRange { .. }) => {
+                return Ok((BTreeMap::new(), offset.max(partition.log.log_start() - 1)));
             }
-            read => read?,
+            read => read.map(|slice| (slice.bytes, slice.next_offset))?,
         };
-        if slice.total_bytes == 0 {
+        let (bytes, mut contents, mut kept_bytes) = (pieces.concat(), BTreeMap::new(), 0);
+        if bytes.is_empty() {
             return Err(DeadLetterError::NotReadable(offset));
         }
-        let (bytes, mut contents, mut kept_bytes) = (slice.bytes.concat(), BTreeMap::new(), 0);
         for stored in stored_batches(&bytes) {
             let converted = first_batch(&self.io, stored).await.inspect_err(|error| {
                 let problem =
@@ -146,7 +147,7 @@ impl SharePartitions {
                 return Ok((contents, last));
             }
         }
-        Ok((contents, slice.next_offset - 1))
+        Ok((contents, next_offset - 1))
     }
 
     /// Adds the records of `batch` that are among `letters` to `contents`, and returns their size.

@@ -40,6 +40,8 @@ pub(super) enum DeadLetterError {
     Creation(CreationError),
     #[error("cannot read the records to copy: {0}")]
     Read(#[from] ReadError),
+    #[error("cannot read the records to copy from the object store: {0}")]
+    Remote(String),
     #[error("the record at offset {0} is not below the high watermark yet")]
     NotReadable(i64),
     #[error("cannot append to the dead-letter topic: {0}")]

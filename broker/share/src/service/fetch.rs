@@ -159,6 +159,7 @@ impl ShareFetch {
         self.stop_waiting();
         let result = |(id, status)| match status {
             Status::Probed(Probed::Blocked) => None,
+            Status::Probed(Probed::Unavailable(error)) => Some((id, Err(error.into()))),
             Status::Probed(_) => Some((id, Ok(Delivery::default()))),
             Status::Done(result) => Some((id, result)),
         };

@@ -151,9 +151,8 @@ impl SharePartitions {
             OffsetReset::Latest => end,
             OffsetReset::ByDuration(age) => {
                 let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                let found =
-                    log.offset_for_timestamp(self.io.wall_clock_ms().saturating_sub(age_ms).max(0)).await;
-                found.map_err(|error| Failure::from(&error))?.map_or(end, |found| found.offset)
+                let timestamp_ms = self.io.wall_clock_ms().saturating_sub(age_ms).max(0);
+                self.offset_for_timestamp(log, timestamp_ms).await?.unwrap_or(end)
             }
         };
         let (state_epoch, leader_epoch) = (partition.state_epoch.get(), partition.leader_epoch);

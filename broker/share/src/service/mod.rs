@@ -17,6 +17,7 @@ mod fetch;
 mod load;
 mod partition;
 mod read;
+mod remote;
 mod store;
 mod sweep;
 mod waiter;
@@ -36,6 +37,7 @@ use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::{BrokerDirectory, Connector, Endpoint, PeerPool};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{LogLimiter, Shard};
+use thalweg_tiered::service::RemoteLogs;
 
 pub use fetch::{FetchLimits, Fetched, ShareFetch};
 use partition::SharePartition;
@@ -58,6 +60,8 @@ pub struct Dependencies {
     /// Creates dead-letter topics.
     pub control_plane: Rc<dyn ControlPlane>,
     pub share_state: Rc<ShareCoordinator>,
+    /// None unless tiered storage is on.
+    pub tiered: Option<Rc<RemoteLogs>>,
 }
 
 /// One shard's counters, in records unless the name says otherwise, and gauges.
@@ -91,6 +95,7 @@ pub struct SharePartitions {
     replicas: Rc<ReplicaManager>,
     control_plane: Rc<dyn ControlPlane>,
     share_state: Rc<ShareCoordinator>,
+    tiered: Option<Rc<RemoteLogs>>,
     partitions: RefCell<BTreeMap<Key, Rc<SharePartition>>>,
     wake_ups: WakeUps,
     /// Connections to the leaders of dead-letter partitions.
@@ -114,8 +119,16 @@ impl Deref for SharePartitions {
 impl SharePartitions {
     /// Builds the service and registers it with `shard`. It runs no task until the first fetch.
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<SharePartitions> {
-        let Dependencies { config, metadata, connector, sessions, replicas, control_plane, share_state } =
-            dependencies;
+        let Dependencies {
+            config,
+            metadata,
+            connector,
+            sessions,
+            replicas,
+            control_plane,
+            share_state,
+            tiered,
+        } = dependencies;
         shard.register(SharePartitions {
             shard: Rc::clone(shard),
             config,
@@ -125,6 +138,7 @@ impl SharePartitions {
             replicas,
             control_plane,
             share_state,
+            tiered,
             partitions: RefCell::default(),
             wake_ups: WakeUps::default(),
             leaders: PeerPool::default(),

@@ -56,6 +56,8 @@ pub(super) struct SharePartition {
     pub waiters: RefCell<VecDeque<Waiter>>,
     /// The isolation level of the task that watches the log for waiting fetches, if one runs.
     pub watched: Cell<Option<Isolation>>,
+    /// The offset of the remote read that a task watches for the waiting fetches, if one does.
+    pub watched_remote: Cell<Option<i64>>,
     pub writes_dead_letters: Cell<bool>,
     /// The tasks that may still write to the stored state.
     pub writers: WaitGroup,
@@ -89,6 +91,7 @@ impl SharePartition {
             record_bytes: Cell::new(0),
             waiters: RefCell::default(),
             watched: Cell::new(None),
+            watched_remote: Cell::new(None),
             writes_dead_letters: Cell::new(false),
             writers: WaitGroup::new(),
             closed: Latch::new(),

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{Isolation, ReadRequest};
@@ -56,6 +57,9 @@ pub(super) enum Probed {
     Blocked,
     /// The group is at the end of the log.
     Empty,
+    /// The next records are in the object store, and their read has failed. The fetch waits for another attempt, and
+    /// reports the error only when it ends, because clients retry at once.
+    Unavailable(ResponseError),
     /// Records are available. `bytes` is None if their size is unknown without a read.
     Readable { bytes: Option<usize>, batch_bytes_max: usize },
 }
@@ -79,12 +83,17 @@ impl SharePartitions {
         let partition = self.open(&probe.session, id, probe.is_first)?;
         let rules @ (_, isolation) = self.rules(&partition.group);
         let offer = partition.offer(&rules);
-        let bytes = offer.and_then(|offer| partition.log.readable_bytes(offer.offset, isolation));
+        let remote = offer.map(|offer| offer.offset).filter(|offset| partition.log.is_remote(*offset));
+        let local = offer.filter(|_| remote.is_none());
+        let bytes = local.and_then(|offer| partition.log.readable_bytes(offer.offset, isolation));
         if let Some(fetch) = probe.waiter {
             self.add_waiter(&partition, fetch, offer, isolation);
             if bytes.is_some_and(|bytes| bytes < probe.bytes_min) {
                 self.wake_next(&partition);
             }
+        }
+        if let Some(pending) = remote.and_then(|offset| self.probe_remote(&partition, offset, isolation)) {
+            return Ok(pending);
         }
         Ok(match offer {
             Some(_) if probe.defers && !partition.waiters.borrow().is_empty() => Probed::Blocked,
@@ -140,7 +149,7 @@ impl SharePartitions {
     async fn read_and_acquire(
         self: &Rc<Self>,
         session: &Session,
-        partition: &SharePartition,
+        partition: &Rc<SharePartition>,
         budget: Budget,
     ) -> Taken {
         let (rules, isolation) = self.rules(&session.group);
@@ -150,6 +159,12 @@ impl SharePartitions {
         let last = partition.if_active(|window| window.last_offset_needed(from, budget.demand, &rules));
         let wanted = Span { first: from, last: last.unwrap_or(from) };
         let read = match read(&self.io, partition, wanted, isolation, budget).await {
+            _ if partition.log.is_remote(from) => {
+                match self.take_remote(partition, wanted, isolation, budget).await {
+                    Some(read) => read,
+                    None => return Ok(None),
+                }
+            }
             Ok(read) => read,
             Err(error) => return self.read_failed(partition, &error),
         };
@@ -170,8 +185,9 @@ impl SharePartitions {
     }
 
     fn read_failed(&self, partition: &SharePartition, error: &ReadError) -> Taken {
-        if let ReadError::OutOfRange { log_start, .. } = error {
-            let has_moved = partition.if_active(|window| window.move_log_start(*log_start));
+        if let ReadError::OutOfRange { .. } = error {
+            // Only the start of both tiers says that records are gone.
+            let has_moved = partition.if_active(|window| window.move_log_start(partition.log.log_start()));
             return Ok((has_moved == Some(true)).then(Delivery::default));
         }
         self.warn("share_fetch_failed", partition, format_args!("Error processing fetch operation: {error}"));
@@ -179,6 +195,19 @@ impl SharePartitions {
             self.replicas.report_corruption(partition.log.id(), error.to_string());
         }
         Err(error.into())
+    }
+}
+
+impl SharePartition {
+    pub(super) fn estimate_bytes(&self, wanted: Span) -> usize {
+        let offsets = usize::try_from(wanted.last - wanted.first + 1).unwrap_or(usize::MAX);
+        offsets.saturating_mul(self.record_bytes.get()).saturating_add(READ_BYTES_MIN)
+    }
+
+    pub(super) fn note_record_bytes(&self, read: &Batches, next_offset: i64) {
+        let offsets =
+            read.batches.first().and_then(|batch| usize::try_from(next_offset - batch.span.first).ok());
+        self.record_bytes.set(read.bytes().div_ceil(offsets.unwrap_or(1).max(1)));
     }
 }
 
@@ -194,8 +223,7 @@ async fn read(
     let (log, mut read, mut offset) = (&partition.log, Batches::default(), wanted.first);
     while offset <= wanted.last {
         let room = budget.partition_bytes_max.saturating_sub(read.bytes());
-        let missing = usize::try_from(wanted.last - offset + 1).unwrap_or(usize::MAX);
-        let estimate = missing.saturating_mul(partition.record_bytes.get()).saturating_add(READ_BYTES_MIN);
+        let estimate = partition.estimate_bytes(Span { first: offset, ..wanted });
         let request = ReadRequest { offset, max_bytes: estimate.min(room), at_least_one: true, once: false };
         let slice = match log.read_isolated(request, isolation).await {
             Ok(slice) => slice,
@@ -214,8 +242,7 @@ async fn read(
         read.extend(slice.bytes, &aborted);
         read.resolve_compressed(io, wanted.first).await;
         offset = slice.next_offset;
-        let offsets = read.batches.first().and_then(|batch| usize::try_from(offset - batch.span.first).ok());
-        partition.record_bytes.set(read.bytes().div_ceil(offsets.unwrap_or(1).max(1)));
+        partition.note_record_bytes(&read, offset);
     }
     Ok(read)
 }
