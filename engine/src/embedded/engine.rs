@@ -43,6 +43,7 @@ impl Engine {
     /// # Errors
     /// [`Error::Locked`] if it is open already, [`Error::InvalidArgument`] for an option out of range, and [`Error::Unusable`] for
     /// the directory of a cluster member, of a broker with several, or of Apache Kafka. These leave the directory as it was.
+    /// So does a directory whose oldest records are only in remote storage, which is unusable too.
     /// A damaged log is no error here, but in [`log`](Self::log).
     pub fn open(dir: impl AsRef<Path>, options: Options) -> Result<Engine, Error> {
         options.validate()?;

@@ -36,7 +36,7 @@ impl Log {
     /// unreadable, or the first segment's predecessors were deleted before the log was tiered.
     ///
     /// # Errors
-    /// If the log is truncated or removed meanwhile.
+    /// If the log is truncated or removed meanwhile, or a shortage prevents a read that may succeed later.
     pub(super) async fn exact_snapshot(self: &Rc<Self>, end: i64) -> Result<Vec<u8>, ReadError> {
         if self.with_state(|state| state.producers.is_empty() && state.transactions.is_empty()) {
             return Ok(snapshot::encode(&[]));
@@ -46,12 +46,12 @@ impl Log {
             let bases = state.local_segments().iter().map(|segment| segment.base_offset);
             bases.take_while(|base| *base <= end).collect()
         });
-        let (first, known) = self.last_exact_snapshot(&bases).await;
+        let (first, known) = self.last_exact_snapshot(&bases).await?;
         let mut bytes = match known {
             Some(bytes) => bytes,
             None => {
                 let base = bases.first().copied().unwrap_or(end);
-                self.state_in_snapshot(base, base).await.encode(base)
+                self.state_in_snapshot(base, base).await?.encode(base)
             }
         };
         for pair in bases[first..].windows(2) {
@@ -62,17 +62,17 @@ impl Log {
     }
 
     /// The last exact snapshot at one of these offsets, and its index among them. Without one, the index is 0.
-    async fn last_exact_snapshot(&self, offsets: &[i64]) -> (usize, Option<Vec<u8>>) {
+    async fn last_exact_snapshot(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
         let listed = self.listed_snapshots().await;
         for (index, offset) in offsets.iter().enumerate().rev() {
             if let Some(crc) = listed.get(offset)
-                && let Some(bytes) = self.snapshot_file(*offset).await
+                && let Some(bytes) = self.snapshot_file(*offset).await?
                 && crc32c(&bytes) == *crc
             {
-                return (index, Some(bytes));
+                return Ok((index, Some(bytes)));
             }
         }
-        (0, None)
+        Ok((0, None))
     }
 
     /// Computes the snapshot at a segment's end from the one `before` it, and stores it if possible.
@@ -85,13 +85,20 @@ impl Log {
         let mut state = ProducerState::of(&snapshot::decode(before).unwrap_or_default(), segment.start);
         if let Err(error) = self.replay_segment(segment.start, &mut state).await {
             self.check_unchanged(content, segment.start)?;
+            let is_shortage = match &error {
+                ReadError::Io(failure) => failure.is_shortage(),
+                other => matches!(other, ReadError::NoMemory { .. }),
+            };
+            if is_shortage {
+                return Err(error);
+            }
             tracing::warn!(
                 event = "producer_snapshot_inexact",
                 "Failed to read segment {} of {}: {error}. The producer snapshot at its end may lack producers",
                 segment.start,
                 self.name
             );
-            state = self.state_in_snapshot(segment.end, segment.end).await;
+            state = self.state_in_snapshot(segment.end, segment.end).await?;
         }
         // Without this, expired producers would be handed on from snapshot to snapshot for ever.
         self.with_state(|now| {
@@ -121,13 +128,17 @@ impl Log {
     }
 
     /// The state at offset `end`, as far as the snapshot file at `offset` shows it. It is empty without that file.
-    pub(super) async fn state_in_snapshot(&self, offset: i64, end: i64) -> ProducerState {
-        let entries = self.snapshot_file(offset).await.and_then(|bytes| snapshot::decode(&bytes).ok());
-        ProducerState::before(entries.unwrap_or_default(), end)
+    ///
+    /// # Errors
+    /// If a shortage prevents the read. A file that is unreadable for another reason counts as missing.
+    pub(super) async fn state_in_snapshot(&self, offset: i64, end: i64) -> Result<ProducerState, IoFailure> {
+        let entries = self.snapshot_file(offset).await?.and_then(|bytes| snapshot::decode(&bytes).ok());
+        Ok(ProducerState::before(entries.unwrap_or_default(), end))
     }
 
-    async fn snapshot_file(&self, offset: i64) -> Option<Vec<u8>> {
-        read_file(&self.io, &FileKind::Snapshot.path(&self.directory(), offset)).await.ok()?
+    async fn snapshot_file(&self, offset: i64) -> Result<Option<Vec<u8>>, IoFailure> {
+        let read = read_file(&self.io, &FileKind::Snapshot.path(&self.directory(), offset)).await;
+        read.or_else(|failure| if failure.is_shortage() { Err(failure) } else { Ok(None) })
     }
 
     /// Durably writes an exact snapshot. The caller holds `indexing`.

@@ -97,7 +97,7 @@ impl Log {
         let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
         if self.is_remote(offsets.start - 1) {
             let ProducerState { mut producers, transactions } =
-                self.state_in_snapshot(offsets.start, offsets.start).await;
+                self.state_in_snapshot(offsets.start, offsets.start).await?;
             producers.forget(|id| !ids.contains(&id));
             let open = transactions
                 .open_at(offsets.start)

@@ -50,7 +50,7 @@ impl Log {
         let known = self.aborted();
         if self.is_remote(from - 1) {
             // No batch on disk shows where a transaction began in the remote part.
-            let stored = self.state_in_snapshot(from, from).await.transactions.open_at(from).into_iter();
+            let stored = self.state_in_snapshot(from, from).await?.transactions.open_at(from).into_iter();
             let indexed =
                 known.iter().filter(|it| it.first_offset < from).map(|it| (it.producer_id, it.first_offset));
             for (id, first_offset) in stored.map(|it| (it.producer_id, it.first_offset)).chain(indexed) {

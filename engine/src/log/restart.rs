@@ -46,7 +46,7 @@ impl Log {
     /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
     /// left of the producer state. The caller has quiesced the log.
     pub(super) async fn truncate_into_remote(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
-        let state = self.state_in_snapshot(self.local_start(), end).await;
+        let state = self.state_in_snapshot(self.local_start(), end).await?;
         let mut epochs = self.epoch_history();
         epochs.truncate_from_end(end);
         self.restart_at(end, Predecessor { remote_start: Some(self.log_start()), epochs, state }).await

@@ -104,6 +104,19 @@ fn a_missing_producer_snapshot_does_not_stop_uploads() {
     assert_eq!(producers_in(&snapshot), [(2, 1, 6, -1), (4, 0, 7, 7)], "what the disk still shows");
 }
 
+/// Taken for a missing file, the error would cost every later snapshot the producers of the remote part.
+#[test]
+fn a_lack_of_file_descriptors_delays_an_export_and_leaves_its_snapshot_exact() {
+    let replica = start(after_clean_stop(tiered(5)));
+    replica.world.remove(file(10, "snapshot")).unwrap();
+    let fault =
+        replica.world.inject(Fault::error(nix::errno::Errno::EMFILE).on(OpKind::Open).path(".snapshot"));
+    let short = replica.run(async |log| log.export_segment(5).await.map(drop));
+    assert!(matches!(short, Err(ReadError::Io(_))), "{short:?}");
+    replica.world.remove_fault(fault);
+    assert_eq!(producers_in(&replica.export(5).1.producer_snapshot), producers_at(10));
+}
+
 #[test]
 fn a_damaged_segment_is_not_exported_and_does_not_stop_the_next() {
     let replica = fresh();
