@@ -21,8 +21,8 @@ use crate::io::DirEntry;
 use crate::reactor::Io;
 use crate::small_file::write_synced;
 
-/// A regular file in a log directory that has a log with a remote part. Earlier releases take an unknown checkpoint version
-/// for damage and go on, but refuse a directory with anything of this name. A restore's mark is a directory.
+/// A regular file in a log directory that has a log with a remote part. Version 0.2.0 takes an unknown checkpoint version
+/// for damage and goes on, but refuses a directory with anything of this name. A restore's mark is a directory.
 pub const MARK_NAME: &str = INCOMPLETE_NAME;
 
 const MARK_TEXT: &str = "The logs in this directory are incomplete on purpose: their oldest records are only in remote storage.\n\

@@ -47,6 +47,9 @@ pub(super) const REFUSED_MARK: &str = "thalweg.refused";
 /// The suffix of journal and spill files that are kept as evidence of corruption.
 pub(super) const REFUSED_SUFFIX: &str = ".refused";
 
+/// The subdirectory in which Kafka caches the indexes of remote segments.
+const KAFKAS_INDEX_CACHE: &str = "remote-log-index-cache";
+
 /// A directory being recovered.
 pub(super) struct Directory {
     pub io: Io,
@@ -487,7 +490,8 @@ pub(super) async fn reason_of_refusal(io: &Io, path: &Path) -> Result<Corruption
 
 /// Whether a subdirectory is skipped because it holds no partition of this broker.
 pub(super) fn is_ignored_directory(name: &str, handover: Handover) -> bool {
-    name == PLAIN_GUARD_NAME || handover == Handover::KRaft && [GUARD_NAME, METADATA_LOG_NAME].contains(&name)
+    [PLAIN_GUARD_NAME, KAFKAS_INDEX_CACHE].contains(&name)
+        || handover == Handover::KRaft && [GUARD_NAME, METADATA_LOG_NAME].contains(&name)
 }
 
 /// The files to delete once the new base checkpoint is durable.
