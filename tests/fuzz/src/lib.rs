@@ -36,6 +36,10 @@ targets! {
     old_format,
     produce_request,
     recovery,
+    remote_chunk_index,
+    remote_custom_metadata,
+    remote_log_metadata,
+    remote_manifest,
     reset_plan,
     snapshot,
     subscription,
@@ -76,7 +80,11 @@ mod tests {
     fn samples() -> Vec<Vec<u8>> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut found = vec![std::fs::read(root.join("config/server.properties")).unwrap()];
-        let mut folders = vec![root.join("engine/tests/fixtures"), root.join("broker/kraft/tests/fixtures")];
+        let mut folders = vec![
+            root.join("engine/tests/fixtures"),
+            root.join("broker/kraft/tests/fixtures"),
+            root.join("broker/tiered/tests/fixtures"),
+        ];
         while let Some(folder) = folders.pop() {
             let mut entries: Vec<PathBuf> =
                 std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
