@@ -85,3 +85,7 @@ pub const BACKUP_CUTS_MAX: usize = 5;
 
 /// The interval between the progress lines of a backup or a restore, unless they go to a terminal.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How many leader epochs a restore with tiered storage skips. The lost broker may have used some after its last upload or backup: one
+/// for each crash.
+pub const RESTORE_EPOCH_SKIP: i32 = 1000;

@@ -104,6 +104,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
              transaction may be partly in it. Use it with `thalweg restore --topic` to salvage records. It cannot restore the member."
         );
     }
+    if source.partitions.iter().any(|partition| partition.cut.remote_start.is_some()) {
+        tell!(
+            "Records that are only in tiered storage are not copied. A restored broker reads them from the same store."
+        );
+    }
     let (count, bytes) = (source.partitions.len(), source.bytes());
     destination.replace(source, &mut copier)?;
     let (total, copied, to) = (size(bytes), size(copier.copied_bytes()), to.display());

@@ -5,6 +5,7 @@
 mod fake_broker;
 mod hanging;
 mod output;
+mod restore;
 #[cfg(feature = "librdkafka")]
 mod share;
 mod verify;

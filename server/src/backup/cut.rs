@@ -19,7 +19,7 @@ use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::OwnedPermit;
 use thalweg_lifecycle::backup::{Cut, PartitionCut};
-use thalweg_metadata::{InternalTopic, Metadata, MetadataImage};
+use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 
 use crate::bounds::{BACKUP_FLUSHES_MAX, BACKUP_LOGS_PER_TURN, BACKUP_PAUSE_TIMEOUT};
@@ -54,6 +54,7 @@ enum Stage {
     Offsets,
     Records,
     /// A partition is added to a transaction before it gets its records, so the coordinator knows every open transaction.
+    /// Likewise, a segment is listed in `__remote_log_metadata` before it leaves the disk.
     Transactions,
 }
 
@@ -62,6 +63,7 @@ impl Stage {
         match InternalTopic::named(&log.name().topic) {
             Some(InternalTopic::Transactions) => Stage::Transactions,
             Some(_) => Stage::Offsets,
+            None if log.name().topic == REMOTE_LOG_METADATA_TOPIC => Stage::Transactions,
             None => Stage::Records,
         }
     }

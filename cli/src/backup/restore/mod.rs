@@ -16,15 +16,16 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
-use thalweg_engine::format::meta_properties;
-use thalweg_metadata::{InternalTopic, METADATA_TOPIC};
+use thalweg_engine::format::{epoch_checkpoint, meta_properties};
+use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
 
 use super::copier::Copier;
 use super::files::{self, Access};
 use super::log_dir::{self, LogDirs};
 use super::manifest::Manifest;
-use super::source::Source;
+use super::source::{Partition, Source};
 use super::{CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, copier, paths, stopped};
+use crate::bounds::RESTORE_EPOCH_SKIP;
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
@@ -91,7 +92,9 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let mut copier = copier(options)?;
     let topics: BTreeSet<String> =
         options.values("topic").iter().flat_map(|list| list.split(',')).map(str::to_owned).collect();
-    let is_internal = |name: &str| name == METADATA_TOPIC || InternalTopic::named(name).is_some();
+    let is_internal = |name: &str| {
+        [METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC].contains(&name) || InternalTopic::named(name).is_some()
+    };
     if let Some(name) = topics.iter().find(|name| is_internal(name)) {
         return Err(Failure::message(format!(
             "{name} is an internal topic, which is restored only with everything. Omit --topic."
@@ -175,6 +178,7 @@ fn restore_all(
         }
         aborted => aborted?,
     }
+    skip_epochs(&mut source.partitions);
     let count = source.partitions.len();
     let staged = target.stage(source.partitions, copier)?;
     target.move_aside(&existing)?;
@@ -184,4 +188,22 @@ fn restore_all(
         access.replace(&dir.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
     }
     Ok(format!("{count} partitions of broker {}", source.identity.node_id.unwrap_or(0)))
+}
+
+/// The store may have segments that were uploaded after the backup. A higher leader epoch lets a later restore from the store tell them
+/// from the new records at the same offsets. A standalone broker continues in the highest epoch of any log, so one entry is enough.
+fn skip_epochs(partitions: &mut [Partition]) {
+    let epochs = |partition: &Partition| epoch_checkpoint::decode(&partition.cut.epochs).unwrap_or_default();
+    let highest = partitions.iter().flat_map(epochs).map(|start| start.epoch).max().unwrap_or(0);
+    let Some(list) = partitions.iter_mut().find(|partition| partition.cut.topic == REMOTE_LOG_METADATA_TOPIC)
+    else {
+        return;
+    };
+    let (mut starts, start_offset) = (epochs(list), list.cut.log_end);
+    starts.retain(|start| start.start_offset < start_offset);
+    starts.push(epoch_checkpoint::EpochStart {
+        epoch: highest.saturating_add(RESTORE_EPOCH_SKIP),
+        start_offset,
+    });
+    list.cut.epochs = epoch_checkpoint::encode(&starts);
 }

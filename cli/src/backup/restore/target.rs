@@ -9,6 +9,7 @@ use thalweg_engine::format::meta_properties;
 use thalweg_engine::format::names::{PartitionDirectory, SegmentFile};
 use thalweg_engine::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use thalweg_engine::journal::JournalFileId;
+use thalweg_engine::remote_part;
 use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, PartitionCut};
 
 use crate::backup::Result;
@@ -25,6 +26,9 @@ const REQUEST_NAME: &str = "request";
 /// The name prefix of a directory with replaced data, if it has to be inside the log directory.
 const REPLACED_PREFIX: &str = "thalweg.replaced.";
 
+/// The content of [`remote_part::MARK_NAME`] after a restore.
+const REMOTE_MARK_TEXT: &str = "The restore is complete. This file keeps out releases without tiered storage, which these logs need. Do not remove it.\n";
+
 /// The log directories that a restore writes to.
 pub(super) struct Target {
     pub dirs: Vec<PathBuf>,
@@ -36,6 +40,8 @@ pub(super) struct Target {
     overwrites: bool,
     /// Where the replaced data of each log directory is.
     replaced_dirs: BTreeMap<PathBuf, PathBuf>,
+    /// The marks of tiered log directories. The staging directory takes their name meanwhile.
+    remote_marks: BTreeMap<PathBuf, Vec<u8>>,
     locks: BTreeMap<PathBuf, Lock>,
 }
 
@@ -56,6 +62,7 @@ impl Target {
         is_whole: bool,
     ) -> Result<Target> {
         let (dirs, mut locks, mut is_resumed) = (dirs.to_vec(), BTreeMap::new(), false);
+        let mut remote_marks = BTreeMap::new();
         for dir in &dirs {
             let refused = |why: &str| Err(Failure::message(format!("{} {why}", dir.display())));
             check_is_log_dir(dir)?;
@@ -64,6 +71,11 @@ impl Target {
             }
             if dir.join(MANIFEST_NAME).exists() && !log_dir::is_used(dir)? {
                 return refused("is a backup. Name the broker's log directories.");
+            }
+            if dir.join(remote_part::MARK_NAME).is_file() {
+                remote_marks
+                    .extend(files::read(&dir.join(remote_part::MARK_NAME))?.map(|text| (dir.clone(), text)));
+                continue;
             }
             match files::read(&dir.join(INCOMPLETE_NAME).join(REQUEST_NAME))? {
                 Some(earlier) if earlier == request.as_bytes() => is_resumed = true,
@@ -90,7 +102,16 @@ impl Target {
         if let Some((owner, _)) = owners.into_iter().find(|(owner, is_used)| owner.uid != 0 || *is_used) {
             access = access.owned_like(Access::at(&dirs[0].join(LOCK_NAME)).unwrap_or(owner));
         }
-        Ok(Target { dirs, access, is_resumed, request, overwrites, replaced_dirs: BTreeMap::new(), locks })
+        Ok(Target {
+            dirs,
+            access,
+            is_resumed,
+            request,
+            overwrites,
+            replaced_dirs: BTreeMap::new(),
+            remote_marks,
+            locks,
+        })
     }
 
     /// Refuses to replace `existing` unless the user has requested an overwrite.
@@ -105,7 +126,7 @@ impl Target {
 
     /// Copies the partitions into the staging directories, spread by size. A failure leaves the broker's data as it was.
     pub fn stage(&mut self, mut partitions: Vec<Partition>, copier: &mut Copier) -> Result<Vec<Staged>> {
-        let was_incomplete = self.dirs.iter().any(|dir| dir.join(INCOMPLETE_NAME).exists());
+        let was_incomplete = self.dirs.iter().any(|dir| dir.join(INCOMPLETE_NAME).is_dir());
         let mut copy = || {
             self.open_staging()?;
             partitions.sort_by_key(|partition| std::cmp::Reverse(partition.bytes()));
@@ -129,6 +150,9 @@ impl Target {
         if staged.is_err() && !was_incomplete && has_data() {
             self.remove_staging()?;
         }
+        for staged in staged.iter().flatten().filter(|staged| staged.cut.remote_start.is_some()) {
+            self.remote_marks.entry(staged.dir.clone()).or_insert_with(|| REMOTE_MARK_TEXT.into());
+        }
         staged
     }
 
@@ -145,6 +169,9 @@ impl Target {
                 self.locks.insert(dir.clone(), Lock::exclusive(dir, self.access.for_files())?);
             }
             let staging = dir.join(INCOMPLETE_NAME);
+            if staging.is_file() {
+                files::remove(&staging)?;
+            }
             self.access.make_dir(&staging)?;
             files::sync_dir(dir)?;
         }
@@ -210,6 +237,9 @@ impl Target {
     fn remove_staging(&self) -> Result<()> {
         for dir in self.dirs.iter().filter(|dir| dir.exists()) {
             files::remove(&dir.join(INCOMPLETE_NAME))?;
+            if let Some(text) = self.remote_marks.get(dir) {
+                self.access.for_files().write(&dir.join(remote_part::MARK_NAME), text)?;
+            }
             files::sync_dir(dir)?;
         }
         Ok(())

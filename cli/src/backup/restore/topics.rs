@@ -60,6 +60,15 @@ pub(super) fn restore(
     let origin = batches::metadata(of_topic(METADATA_TOPIC).next(), &source.identity)?;
     let committing = transactions::committing(&internal)?;
     restored.iter_mut().try_for_each(|partition| transactions::end_open(partition, &committing, now_ms))?;
+    // The keys of the objects have the old topic id.
+    for partition in &mut restored {
+        if let Some(start) = partition.cut.remote_start.take() {
+            let (name, last) = (partition.cut.name(), partition.cut.log_start - 1);
+            tell!(
+                "{name} is restored without the offsets {start} to {last}, which are only in tiered storage. To keep them, omit --topic."
+            );
+        }
+    }
     let summary =
         format!("{} partitions of {}", restored.len(), Vec::from_iter(topics.iter().cloned()).join(", "));
     for name in topics {

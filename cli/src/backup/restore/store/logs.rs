@@ -17,6 +17,7 @@ use crate::backup::restore::topics::empty_log;
 use crate::backup::restore::transactions;
 use crate::backup::source::Partition;
 use crate::backup::{Result, batches};
+use crate::bounds::RESTORE_EPOCH_SKIP;
 use crate::failure::Failure;
 
 /// The settings of a restored topic. Its own are lost, and no default may delete or compact its history.
@@ -90,12 +91,13 @@ fn append_metadata(log: &mut Partition, records: &[MetadataRecord], now_ms: i64)
 /// neither a client nor a later restore takes its records for the lost ones with the same offsets.
 fn continue_behind(log: &mut Partition, uploaded: &Uploaded, now_ms: i64) -> Result<()> {
     let (offsets, mut epochs) = (&uploaded.history.offsets, uploaded.epochs.clone());
-    epochs.assign(epochs.latest().map_or(0, |epoch| epoch + 1), offsets.end);
+    epochs.assign(epochs.latest().map_or(0, |epoch| epoch.saturating_add(RESTORE_EPOCH_SKIP)), offsets.end);
     let starts = epochs.starts().iter();
     let starts = starts
         .map(|start| epoch_checkpoint::EpochStart { epoch: start.epoch, start_offset: start.start_offset });
     log.cut.epochs = epoch_checkpoint::encode(&starts.collect::<Vec<_>>());
-    (log.cut.log_start, log.cut.log_end) = (offsets.end, offsets.end);
+    (log.cut.remote_start, log.cut.log_start, log.cut.log_end) =
+        (Some(offsets.start), offsets.end, offsets.end);
     log.cut.producer_snapshot = snapshot::encode(&uploaded.producers);
     transactions::end_open(log, &std::collections::HashSet::new(), now_ms)?;
     let ended = uploaded
