@@ -63,6 +63,14 @@ groups:
           summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} is almost full, or will be within a day"
           description: "A broker rejects writes when its disk is full. Shorten the retention of the largest topics, or add a disk."
 
+      - alert: ThalwegUploadsFallBehind
+        expr: thalweg_remote_copy_lag_seconds > 900
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A segment on {{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its upload to tiered storage"
+          description: "Segments stay on the disk until they are uploaded, so it fills up. The status page has the last error, and `thalweg doctor --config` tests the store."
+
       - alert: ThalwegRefusesRecords
         expr: sum by (job, instance, error) (rate(thalweg_refused_partitions_total{api="Produce", error!="NOT_LEADER_OR_FOLLOWER"}[5m])) > 0
         for: 10m

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use super::exposition::{Exposition, Kind};
 use super::replicas::Replicas;
 use super::view::View;
-use super::{groups, kafka, process, topics};
+use super::{groups, kafka, process, tiered, topics};
 use crate::counters::Counters;
 use crate::security::Encryption;
 
@@ -26,6 +26,7 @@ pub(super) fn write(view: &View<'_>) -> String {
     directories(&mut out, view);
     shards(&mut out, view);
     replicas(&mut out, view);
+    tiered::write(&mut out, view);
     kafka::write(&mut out, view);
     out.finish()
 }

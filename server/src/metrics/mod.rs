@@ -31,6 +31,7 @@ mod survey;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod topics;
 mod view;
 

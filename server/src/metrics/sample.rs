@@ -19,6 +19,7 @@ use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{Shard, first_of};
 use thalweg_share::{SharePartitions, ShareStatistics};
+use thalweg_tiered::service::{RemoteLogs, TopicStatistics};
 use uuid::Uuid;
 
 use super::ShardMetrics;
@@ -49,6 +50,8 @@ pub(super) struct Sample {
     /// The number of share sessions of the whole broker.
     pub share_sessions: usize,
     pub survey: Findings,
+    /// Present only with tiered storage. The entry without a name has the counts of deleted topics.
+    pub tiered: Option<Vec<TopicStatistics>>,
     /// The values for Kafka's metric names. Present only with `metrics.kafka.names.enable`.
     pub kafka: Option<KafkaSample>,
 }
@@ -92,6 +95,7 @@ pub(crate) struct Sampler {
     pub replicas: Rc<ReplicaManager>,
     pub kafka: Option<KafkaSampler>,
     pub surveyor: Surveyor,
+    pub tiered: Option<Rc<RemoteLogs>>,
 }
 
 /// Serves sample requests, and polls other brokers, until the shard stops.
@@ -146,6 +150,10 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         share: sampler.share_partitions.statistics(),
         share_sessions: sampler.share_partitions.sessions().count(),
         survey: sampler.surveyor.findings(),
+        tiered: sampler
+            .tiered
+            .as_ref()
+            .map(|logs| [logs.statistics(), vec![logs.retired_statistics()]].concat()),
         kafka: sampler.kafka.as_ref().map(|kafka| kafka.sample(sampler, replicas)),
     }
 }

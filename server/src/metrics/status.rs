@@ -11,7 +11,7 @@ use thalweg_engine::meter::BUCKET_BOUNDS;
 use super::cluster::Cluster;
 use super::survey::Reassignments;
 use super::view::View;
-use super::{health, lag, process, topics};
+use super::{health, lag, process, tiered, topics};
 
 /// The response to `/status.json`.
 pub(super) fn write(view: &View<'_>) -> String {
@@ -47,6 +47,7 @@ pub(super) fn write(view: &View<'_>) -> String {
         "shards": shards(view),
         "known": view.image.topics().count(),
         "topics": topics(view),
+        "tiered": tiered::json(view),
         "groups": groups(view, &lags.lags),
         "groups_without_offsets": groups_without_offsets(view),
         "unknown": lags.unknown,

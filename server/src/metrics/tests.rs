@@ -11,6 +11,7 @@ use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::meter::HistogramSnapshot;
 use thalweg_metadata::{AdvertisedListener, Metadata, MetadataImage, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
+use thalweg_tiered::service::TopicStatistics;
 use thalweg_zookeeper::testing::readiness;
 
 use super::http::respond;
@@ -122,6 +123,7 @@ fn source() -> (Rig, Source) {
         let mut sample = take_sample(&shard.sampler, &mut TrafficSums::default()).await;
         // The simulated disk uses a different path, so replace it by the configured one.
         sample.directories[0].path.clone_from(&shard.config.log_dirs[0]);
+        sample.tiered = Some(Vec::new());
         shard.metrics.set_serving(true);
         shard.metrics.sample_request.respond(sample);
     });
@@ -243,6 +245,68 @@ fn source_of(image: MetadataImage, shard: ShardMetrics) -> Source {
         started: SystemTime::now(),
         driver: thalweg_engine::io::DriverChoice::Epoll.select().ok(),
     }
+}
+
+fn uploads(topic: &str, copy_bytes: u64, oldest_waiting_ms: u64) -> TopicStatistics {
+    TopicStatistics { topic: topic.into(), copy_bytes, oldest_waiting_ms, ..TopicStatistics::default() }
+}
+
+/// A broker whose shards have reported these statistics.
+fn tiered_source(settings: &[(&str, &str)], shards: Vec<Vec<TopicStatistics>>) -> Source {
+    let shard = |statistics| {
+        let shard = ShardMetrics::default();
+        shard.set_serving(true);
+        shard.sample_request.respond(Sample { tiered: Some(statistics), ..Sample::default() });
+        Arc::new(shard)
+    };
+    let source = source_of(MetadataImage::sample(1, settings), ShardMetrics::default());
+    Source { shards: shards.into_iter().map(shard).collect(), ..source }
+}
+
+#[test]
+fn a_broker_without_tiered_storage_has_no_remote_metrics() {
+    let shard = ShardMetrics::default();
+    shard.set_serving(true);
+    shard.sample_request.respond(Sample::default());
+    let source = source_of(MetadataImage::sample(1, &[]), shard);
+    assert!(parse(&respond(&source, "/metrics").body).keys().all(|name| !name.contains("remote")));
+    assert_eq!(tiered::json(&source.view()), None);
+}
+
+#[test]
+fn remote_series_are_bounded_and_prefer_topics_whose_uploads_fail_or_lag() {
+    let failing = TopicStatistics { last_error: Some("<b>denied".to_owned()), ..uploads("failing", 1, 0) };
+    let shards = vec![
+        vec![uploads("late", 10, 1500), uploads("busy", 1000, 0)],
+        vec![uploads("late", 100, 1000), failing],
+    ];
+    let source = tiered_source(&[("metrics.topics.max", "2"), ("metrics.kafka.partitions.max", "2")], shards);
+    let mut text = exposition::Exposition::default();
+    tiered::write_kafka_names(&mut text, &source.view());
+    let families = parse(&(respond(&source, "/metrics").body + &text.finish()));
+    let of = |name, labels| value(&families, name, labels);
+    assert_eq!(of("thalweg_remote_copy_bytes_total", &[]), Some(1111.0));
+    assert_eq!(of("thalweg_remote_copy_lag_seconds", &[]), Some(1.5));
+    assert_eq!(of("thalweg_topic_remote_copy_lag_seconds", &[("topic", "late")]), Some(1.5));
+    assert_eq!(of("thalweg_topic_remote_copy_lag_seconds", &[("topic", "busy")]), None);
+    let kafkas = "kafka_server_brokertopicmetrics_remotecopybytes_total";
+    assert_eq!(
+        [&[][..], &[("topic", "late")], &[("topic", "busy")]].map(|labels| of(kafkas, labels)),
+        [Some(1111.0), Some(110.0), None]
+    );
+    let status: serde_json::Value = serde_json::from_str(&respond(&source, "/status.json").body).unwrap();
+    assert_eq!(
+        (&status["tiered"]["count"], &status["tiered"]["topics"][0]["error"]),
+        (&3.into(), &"<b>denied".into())
+    );
+}
+
+#[test]
+fn deleted_topics_count_in_the_remote_totals_and_have_no_series() {
+    let source = tiered_source(&[], vec![vec![uploads("t", 3, 0), uploads("", 120, 0)]]);
+    let families = parse(&respond(&source, "/metrics").body);
+    assert_eq!(value(&families, "thalweg_remote_copy_bytes_total", &[]), Some(123.0));
+    assert_eq!(families["thalweg_topic_remote_size_bytes"].samples.len(), 1);
 }
 
 #[test]

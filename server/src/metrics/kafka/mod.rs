@@ -29,6 +29,7 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     controller::write(out, view);
     replicas::write(out, view);
     topics::write(out, view);
+    super::tiered::write_kafka_names(out, view);
     requests::write(out, view);
     process::write_shards(out, view);
 }
