@@ -3,6 +3,7 @@
 //! It gets its own TLS configuration, because the default one needs a process-wide provider, and that choice belongs to
 //! the program that embeds the broker. It follows no redirect, so it contacts only the hosts that are configured.
 
+use std::error::Error;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-use thalweg_security::trust::TrustStore;
+use thalweg_security::trust::{TrustStore, Untrusted};
 
 use super::bounds;
 
@@ -61,6 +62,14 @@ pub(super) fn is_loopback(url: &Url) -> bool {
         || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
 }
 
+/// Why the server's certificate was refused, if that is the error. The `source` of an I/O error skips what it wraps.
+pub(super) fn untrusted<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Untrusted> {
+    match error.downcast_ref::<std::io::Error>() {
+        Some(outer) => untrusted(outer.get_ref()?),
+        None => Untrusted::within(error.downcast_ref()?),
+    }
+}
+
 fn tls(options: &Options) -> Result<ClientConfig, String> {
     let provider = thalweg_security::provider();
     let verifier = match (options.is_https, options.checks_certificate) {
@@ -70,7 +79,7 @@ fn tls(options: &Options) -> Result<ClientConfig, String> {
             .map_err(|error| {
                 format!(
                     "Failed to load the CA certificates for S3: {error}. Install the system's CA certificates, or add \
-                     -Djavax.net.ssl.trustStore=FILE to KAFKA_OPTS"
+                     -Djavax.net.ssl.trustStore=FILE.p12 to KAFKA_OPTS"
                 )
             })?
             .server_verifier(true),

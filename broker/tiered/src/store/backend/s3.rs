@@ -227,6 +227,12 @@ fn explain(error: &object_store::Error, config: &S3Config) -> Failure {
             "the credentials cannot be obtained: {before_body:.300}. Check {keys}"
         ));
     }
+    if let Some(why) = chain.iter().find_map(|error| http::untrusted(*error)) {
+        return Failure::Other(format!(
+            "the server's certificate is not trusted: {why}. Check {ENDPOINT}. Add a private CA to the system's \
+             certificates, or to a PKCS#12 file that -Djavax.net.ssl.trustStore names in KAFKA_OPTS"
+        ));
+    }
     if let Some(error) = chain.iter().find_map(|error| error.downcast_ref::<HttpError>()) {
         return Failure::Other(match error.kind() {
             HttpErrorKind::Connect => {

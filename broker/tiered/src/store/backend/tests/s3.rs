@@ -204,6 +204,34 @@ fn a_failed_handshake_names_the_endpoint_and_no_tls_provider_is_installed() {
 }
 
 #[test]
+fn an_untrusted_certificate_is_refused_unless_the_check_is_off() {
+    use rustls::pki_types::pem::PemObject;
+    let fixture = |name| format!("{}/tests/fixtures/aiven/{name}", env!("CARGO_MANIFEST_DIR"));
+    let certificate = PemObject::from_pem_file(fixture("certificate.pem")).unwrap();
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(thalweg_security::provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate], PemObject::from_pem_file(fixture("private.pem")).unwrap());
+    let (tls, listener) = (Arc::new(tls.unwrap()), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let server = std::thread::spawn(move || {
+        for socket in listener.incoming() {
+            let session = rustls::ServerConnection::new(Arc::clone(&tls)).unwrap();
+            let mut stream = rustls::StreamOwned::new(session, socket.unwrap());
+            if stream.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0) {
+                return stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").unwrap();
+            }
+        }
+    });
+    let message = failure(block_on(store(config(&url)).get("a", 9)));
+    assert!(message.contains("javax.net.ssl.trustStore"), "{message}");
+    let unchecked = store(S3Config { checks_certificate: false, ..config(&url) });
+    assert_eq!(block_on(unchecked.get("a", 9)).unwrap(), "ok");
+    server.join().unwrap();
+}
+
+#[test]
 fn credentials_come_from_the_configured_source_or_no_request_is_sent() {
     let (mock, directory) = (Mock::fixed("200 OK", ""), tempfile::tempdir().unwrap());
     let path = directory.path().join("keys");
