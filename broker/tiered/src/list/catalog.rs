@@ -9,12 +9,16 @@ use uuid::Uuid;
 
 use super::bounds::DELETED_IDS_MAX;
 use super::record::{DeletionState, Record, SegmentUpdate};
+use super::routing::Routing;
 use super::segments::PartitionSegments;
 use crate::segment::{RemoteSegment, SegmentState};
 
 /// A broker's snapshots of the list, by the partition of the list's topic that they were read from.
 #[derive(Default)]
-pub struct Catalog(Mutex<BTreeMap<PartitionId, Arc<Snapshot>>>);
+pub struct Catalog {
+    snapshots: Mutex<BTreeMap<PartitionId, Arc<Snapshot>>>,
+    pub(super) routing: Routing,
+}
 
 /// What one partition of the list's topic says.
 #[derive(Clone, Default)]
@@ -54,8 +58,15 @@ impl Catalog {
         deleted
     }
 
+    /// For each loaded partition of the list's topic with this id: its index, and the partitions that it has had segments of.
+    pub(super) fn contents(&self, topic: Uuid) -> Vec<(i32, Vec<PartitionId>)> {
+        let snapshots = self.lock();
+        let own = snapshots.iter().filter(|(source, _)| source.topic == topic);
+        own.map(|(source, snapshot)| (source.index, snapshot.partitions.keys().copied().collect())).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Arc<Snapshot>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

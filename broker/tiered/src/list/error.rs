@@ -26,6 +26,14 @@ pub enum ListError {
          are neither served nor deleted. If a newer broker has written the batch, upgrade this one; no client may write to the topic"
     )]
     Unreadable { partition: i32, offset: i64, cause: String },
+    #[error("the partitions of {TOPIC} are still being read")]
+    Loading,
+    #[error(
+        "{TOPIC} has {0} partitions, and its records were written with several partition counts. To go on without the remote \
+         segments that were listed before partitions were added, set rlmm.config.remote.log.metadata.topic.num.partitions={0}. \
+         Their objects stay in the store"
+    )]
+    Repartitioned(i32),
     /// Nothing was written.
     #[error("{TOPIC} cannot take this record: {0}")]
     Refused(String),

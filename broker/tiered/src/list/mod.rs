@@ -3,6 +3,7 @@
 //! ```text
 //! service -> loader -> leader (the local log, or Fetch and Produce)
 //!    |         `-> catalog (replay) -> record
+//!    |-> routing (which partition of the topic)
 //!    `-> catalog (snapshots) -> segments (lookups) -> lineage, chunks
 //! ```
 //!
@@ -17,6 +18,7 @@ mod leader;
 mod lineage;
 mod loader;
 pub mod record;
+mod routing;
 #[cfg(test)]
 pub(crate) mod sample;
 mod segments;

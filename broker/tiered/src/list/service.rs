@@ -10,17 +10,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thalweg_config::tiered::TieredConfig;
 use thalweg_engine::id::PartitionId;
+use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_metadata::{ControlPlane, CreationFault, Metadata, REMOTE_LOG_METADATA_TOPIC, Topic};
 use thalweg_net::{Connector, PeerPool};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{Shard, detached_call_on, join_independent};
 
+use super::bounds::TIMEOUT;
 use super::catalog::Catalog;
 use super::error::ListError;
 use super::leader::Leaders;
 use super::loader::{Loader, retry};
 use super::record::{DeletionState, PartitionDeletion, Record, SegmentUpdate, decode, encode, partition_for};
+use super::routing::Shape;
 use super::segments::PartitionSegments;
 use crate::segment::{RemoteSegment, SegmentState};
 
@@ -45,6 +48,8 @@ pub struct SegmentList {
     catalog: Arc<Catalog>,
     leaders: Rc<Leaders>,
     loaders: RefCell<BTreeMap<PartitionId, Rc<Loader>>>,
+    /// Held while the whole topic is read to find its routing.
+    surveying: Semaphore,
 }
 
 impl Deref for SegmentList {
@@ -70,6 +75,7 @@ impl SegmentList {
             catalog,
             leaders,
             loaders,
+            surveying: Semaphore::new(1),
         })
     }
 
@@ -96,7 +102,7 @@ impl SegmentList {
     /// # Errors
     /// See [`ListError`]. If only the leader is unavailable, [`segments`](Self::segments) keeps its last snapshot.
     pub async fn refresh(self: &Rc<Self>, id: PartitionId) -> Result<(), ListError> {
-        self.load(self.source_of(id)?).await
+        self.load(self.find_source(id).await?).await
     }
 
     /// As [`refresh`](Self::refresh), for all partitions.
@@ -104,8 +110,12 @@ impl SegmentList {
     /// # Errors
     /// The first error. The other partitions of the list's topic are refreshed all the same.
     pub async fn refresh_all(self: &Rc<Self>) -> Result<(), ListError> {
-        let loads = self.topic()?.partition_ids().map(|source| self.load(source)).collect();
-        join_independent(loads).await.into_iter().collect()
+        let topic = self.topic()?;
+        let loads = topic.partition_ids().map(|source| self.load(source)).collect();
+        let outcomes = join_independent(loads).await;
+        let contents = self.catalog.contents(topic.id);
+        self.catalog.routing.decide(shape(&topic), self.config.list_topic.partitions, &contents);
+        outcomes.into_iter().collect()
     }
 
     /// The segments of `id` as of the last refresh on any shard. None until its partition of the list's topic has been read to the
@@ -171,7 +181,7 @@ impl SegmentList {
 
     /// Appends `record`, and reads the list back. A retry may store it twice, which changes nothing.
     async fn write(self: &Rc<Self>, record: &Record) -> Result<(), ListError> {
-        let (source, value) = (self.source_of(record.partition())?, encode(record));
+        let (source, value) = (self.find_source(record.partition()).await?, encode(record));
         // One invalid record would make the partition unreadable for all brokers.
         decode(&value).map_err(|error| ListError::Refused(error.to_string()))?;
         let batch =
@@ -213,11 +223,29 @@ impl SegmentList {
     /// The partition of the list's topic that has the records about `id`.
     fn source_of(&self, id: PartitionId) -> Result<PartitionId, ListError> {
         let topic = self.topic()?;
-        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        topic.partition(partition_for(id, partitions)).ok_or(ListError::TopicMissing)
+        let count = self.catalog.routing.count(shape(&topic))?;
+        topic.partition(partition_for(id, count)).ok_or(ListError::TopicMissing)
+    }
+
+    /// As [`source_of`](Self::source_of). After a start, and after partitions were added, it first reads the whole topic.
+    async fn find_source(self: &Rc<Self>, id: PartitionId) -> Result<PartitionId, ListError> {
+        let is_unknown = || self.source_of(id) == Err(ListError::Loading);
+        if is_unknown()
+            && let Ok(_one) = self.io.timeout(TIMEOUT, self.surveying.acquire(1)).await
+            && is_unknown()
+            && let Err(error) = self.refresh_all().await
+            && is_unknown()
+        {
+            return Err(error);
+        }
+        self.source_of(id)
     }
 
     fn topic(&self) -> Result<Arc<Topic>, ListError> {
         self.metadata.image().topic(REMOTE_LOG_METADATA_TOPIC).cloned().ok_or(ListError::TopicMissing)
     }
+}
+
+fn shape(topic: &Topic) -> Shape {
+    Shape { topic: topic.id, partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX) }
 }
