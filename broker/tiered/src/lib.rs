@@ -18,6 +18,7 @@
 pub mod layout;
 pub mod list;
 mod plan;
+pub mod quota;
 pub mod reader;
 pub mod restore;
 pub mod segment;

@@ -55,7 +55,7 @@ use self::job::{Job, JobKey};
 use self::partition::{Partition, TieredLog};
 use crate::layout::Objects;
 use crate::list::SegmentList;
-use crate::service::Quota;
+use crate::quota::Quota;
 
 /// Rate-limits the log messages of all shards, because failed reads are repeated.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();

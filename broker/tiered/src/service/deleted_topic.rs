@@ -106,6 +106,9 @@ impl RemoteLogs {
     }
 
     async fn sweep_partition(&self, id: PartitionId) -> Result<(), String> {
+        // A leader that was interrupted may have left this object.
+        let deleted = self.shared.objects.store().delete(&self.write_check_key(id)).await;
+        deleted.map_err(|error| error.to_string())?;
         // Another broker may have done the work.
         self.list.refresh(id).await.map_err(|error| error.to_string())?;
         let segments: Vec<_> = self.list.segments(id).iter().flat_map(|all| all.iter().cloned()).collect();

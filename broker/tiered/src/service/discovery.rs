@@ -9,7 +9,7 @@ use thalweg_config::TopicConfig;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::Tiering;
 use thalweg_engine::reactor::Task;
-use thalweg_metadata::{MetadataImage, Topic};
+use thalweg_metadata::{MetadataImage, Partition as PartitionState, Topic};
 use uuid::Uuid;
 
 use super::bounds::DISCOVERY_INTERVAL;
@@ -131,7 +131,11 @@ impl RemoteLogs {
     fn track(self: &Rc<Self>, known: &mut Known, image: &MetadataImage, id: PartitionId) {
         let Some(KnownTopic { counters, .. }) = known.topics.get(&id.topic) else { return };
         let before = known.partitions.remove(&id);
-        let (Some(topic), Some(log)) = (image.topic_by_id(id.topic), self.storage.log(id)) else {
+        // The log of a replica that has been reassigned is removed later, without a new image.
+        let is_assigned = |state: &PartitionState| state.placement.replicas.contains(&image.broker.id);
+        let is_hosted = !self.replicas.replicates() || image.partition_state(id).is_some_and(is_assigned);
+        let log = self.storage.log(id).filter(|_| is_hosted);
+        let (Some(topic), Some(log)) = (image.topic_by_id(id.topic), log) else {
             if before.is_some() {
                 self.reader.forget(id);
             }

@@ -49,7 +49,17 @@ impl RemoteTier for RemoteLogs {
             let segments = self.list.segments(id).unwrap_or_default();
             let segment = segments.iter().find(|listed| listed.id.uuid == segment);
             let segment = segment.ok_or("the remote segment was deleted")?;
-            self.download_state(segment).await.map_err(|error| error.to_string())
+            // Neither the manifest nor the leader epochs have a checksum, and the follower keeps what it gets for good.
+            let download = async || self.download_state(segment).await.map_err(|error| error.to_string());
+            let (one, other) = (download().await?, download().await?);
+            match one.leader_epochs == other.leader_epochs && one.producer_snapshot == other.producer_snapshot
+            {
+                true => Ok(one),
+                false => Err(format!(
+                    "two downloads of the indexes of the remote segment at offset {} differ",
+                    segment.start_offset
+                )),
+            }
         })
     }
 

@@ -18,7 +18,6 @@ mod discovery;
 mod follower;
 mod pacing;
 mod partition;
-mod quota;
 mod round;
 mod statistics;
 mod upload;
@@ -30,6 +29,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::tiered::{RemoteQuota, TieredConfig};
+use thalweg_engine::format::topic_id;
+use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
 use thalweg_metadata::{ControlPlane, Metadata, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_net::Connector;
@@ -38,10 +39,10 @@ use thalweg_runtime::{LogLimiter, Shard, first_of};
 
 use self::discovery::Known;
 use self::pacing::{Pool, Slots};
-pub use self::quota::Quota;
 pub use self::statistics::TopicStatistics;
 use crate::layout::Objects;
 use crate::list::{self, Catalog, SegmentList};
+use crate::quota::Quota;
 use crate::reader::RemoteReader;
 use crate::store::{self, Store};
 
@@ -196,6 +197,11 @@ impl RemoteLogs {
     /// The current settings, with dynamic changes.
     fn config(&self) -> Arc<TieredConfig> {
         Arc::clone(self.metadata.image().config.tiered.config().unwrap_or(&self.shared.config))
+    }
+
+    /// The object with which a partition's leader checks whether the store takes writes again.
+    fn write_check_key(&self, id: PartitionId) -> String {
+        format!("{}write-check-{}-{}", self.shared.config.key_prefix, topic_id::format(id.topic), id.index)
     }
 
     fn has_list_topic(&self) -> bool {

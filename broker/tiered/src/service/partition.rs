@@ -25,6 +25,8 @@ pub(super) struct Partition {
     pub counters: Rc<RefCell<TopicStatistics>>,
     /// Starts the next round early.
     pub wake: Notify,
+    /// The uploads in progress. They are not deleted, because they would store objects after that.
+    pub running: RefCell<Vec<Uuid>>,
     /// This process's uploads that have failed or were cancelled before "copy finished" was sent. Nobody can finish them.
     pub failed: RefCell<Vec<Uuid>>,
     pub status: RefCell<Status>,
@@ -52,6 +54,7 @@ impl Partition {
             log,
             counters: Rc::clone(counters),
             wake: Notify::new(),
+            running: RefCell::default(),
             failed: RefCell::default(),
             status: RefCell::default(),
         })

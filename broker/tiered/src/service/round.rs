@@ -258,8 +258,9 @@ impl Rounds {
     }
 
     /// Starts to delete `segments`, unless earlier deletions are still running.
-    fn delete(&mut self, segments: Vec<Arc<RemoteSegment>>) {
+    fn delete(&mut self, mut segments: Vec<Arc<RemoteSegment>>) {
         let tenure = &self.tenure;
+        segments.retain(|segment| !tenure.partition.running.borrow().contains(&segment.id.uuid));
         let mut status = tenure.partition.status.borrow_mut();
         status.expired = (segments.iter().map(|one| u64::from(one.size_bytes)).sum(), segments.len() as u64);
         if segments.is_empty() {

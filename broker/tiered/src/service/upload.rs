@@ -12,7 +12,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use thalweg_engine::error::ReadError;
-use thalweg_engine::format::topic_id;
 use thalweg_engine::log::{LocalSegment, SegmentExport};
 use uuid::Uuid;
 
@@ -32,6 +31,7 @@ struct Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
+        self.partition.running.borrow_mut().retain(|uuid| *uuid != self.segment.id.uuid);
         if !self.may_be_finished {
             self.partition.failed.borrow_mut().push(self.segment.id.uuid);
         }
@@ -78,13 +78,7 @@ impl Tenure {
     /// Each attempt adds records to the list for ever. So after a failure, the next one begins only once the store takes a small
     /// object and the segment can be read.
     async fn retry(self: &Rc<Self>, local: LocalSegment) -> Result<(), String> {
-        let (store, id) = (self.logs.shared.objects.store(), self.partition.id);
-        let key = format!(
-            "{}write-check-{}-{}",
-            self.logs.shared.config.key_prefix,
-            topic_id::format(id.topic),
-            id.index
-        );
+        let (store, key) = (self.logs.shared.objects.store(), self.logs.write_check_key(self.partition.id));
         store.put(&key, vec![Bytes::from_static(b"\n")]).await.map_err(|error| error.to_string())?;
         // A store that refuses deletions may still take uploads.
         let _deleted = store.delete(&key).await;
@@ -148,6 +142,7 @@ impl Tenure {
         let segment = self.describe(&export)?;
         self.check_new(&segment)?;
         self.check_copying()?;
+        self.partition.running.borrow_mut().push(segment.id.uuid);
         let mut attempt = Attempt { partition: Rc::clone(&self.partition), segment, may_be_finished: false };
         logs.list.add(&attempt.segment).await.map_err(|error| error.to_string())?;
         self.check_copying()?;
