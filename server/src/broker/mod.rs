@@ -36,6 +36,8 @@ mod share_tests;
 mod signal;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tiered_tests;
 mod token_expiry;
 
 use std::path::PathBuf;

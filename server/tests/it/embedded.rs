@@ -6,7 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::{
+    CreateTopicsRequest, FindCoordinatorRequest, InitProducerIdRequest, TopicName,
+};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use tempfile::tempdir;
@@ -208,4 +211,56 @@ fn a_shard_panic_stops_the_broker_and_not_the_process() {
     drop(clients);
     assert_resources(&before);
     assert_eq!(Client::of(&Broker::start(config).unwrap()).consume("t", 0), ["a", "a"]);
+}
+
+fn tiered_config(store: &std::path::Path) -> Config {
+    Config::temporary()
+        .set("remote.log.storage.system.enable", true)
+        .set("rsm.config.storage.root", store.display())
+        .set("remote.log.manager.task.interval.ms", 50)
+}
+
+#[test]
+fn a_bad_encryption_key_prevents_the_start_and_a_missing_store_does_not() {
+    let dir = tempdir().unwrap();
+    let (config, key) = (tiered_config(&dir.path().join("missing")), dir.path().join("key.pem"));
+    Broker::start(config.clone()).unwrap().stop().unwrap();
+    fs::write(&key, "no key").unwrap();
+    let config = config
+        .set("rsm.config.encryption.enabled", true)
+        .set("rsm.config.encryption.key.pair.id", "one")
+        .set("rsm.config.encryption.key.pairs", "one")
+        .set("rsm.config.encryption.key.pairs.one.public.key.file", key.display())
+        .set("rsm.config.encryption.key.pairs.one.private.key.file", key.display());
+    assert!(Broker::start(config).unwrap_err().to_string().contains("key.pem"));
+}
+
+#[test]
+fn a_broker_that_has_uploaded_leaks_no_thread_or_descriptor() {
+    if !is_own_process("a_broker_that_has_uploaded_leaks_no_thread_or_descriptor") {
+        return;
+    }
+    let (store, before) = (tempdir().unwrap(), resources());
+    let broker = Broker::start(tiered_config(store.path()).set("num.shards", 2)).unwrap();
+    let settings =
+        [("remote.storage.enable", "true"), ("internal.segment.bytes", "1024"), ("retention.ms", "-1")];
+    let setting = |(name, value): (&'static str, &'static str)| {
+        CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()))
+    };
+    let topic = CreatableTopic::default().with_name(TopicName("t".into())).with_num_partitions(1);
+    let topic = topic.with_replication_factor(1).with_configs(settings.map(setting).to_vec());
+    let mut client = Client::of(&broker);
+    assert_eq!(
+        client.call(4, &CreateTopicsRequest::default().with_topics(vec![topic])).topics[0].error_code,
+        0
+    );
+    let is_empty = || fs::read_dir(store.path()).unwrap().next().is_none();
+    for _ in (0..3000).take_while(|_| is_empty()) {
+        client.produce("t", 0, &"v".repeat(700));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert!(!is_empty());
+    broker.stop().unwrap();
+    drop(client);
+    assert_resources(&before);
 }

@@ -1,0 +1,9 @@
+//! The rules of tiered storage, on whole brokers with a store in memory.
+
+mod consume;
+mod deletion;
+mod list;
+mod read;
+mod replica;
+mod rig;
+mod upload;
