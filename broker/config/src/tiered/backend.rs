@@ -17,7 +17,11 @@ const FORMAT: &str = "rsm.config.segment.format";
 pub(super) const ROOT: &str = "rsm.config.storage.root";
 
 /// Why the settings name no store that Thalweg supports, with the fix. None if they name one.
-pub(super) fn unsupported(reader: &Reader<'_>, plugin: &Plugin<'_>) -> Result<Option<String>, ConfigError> {
+pub(super) fn unsupported(
+    reader: &Reader<'_>,
+    plugin: &Plugin<'_>,
+    variable: s3::Variables<'_>,
+) -> Result<Option<String>, ConfigError> {
     for (key, known) in [
         ("remote.log.storage.manager.class.name", MANAGER),
         ("remote.log.metadata.manager.class.name", TOPIC_BASED_MANAGER),
@@ -30,7 +34,9 @@ pub(super) fn unsupported(reader: &Reader<'_>, plugin: &Plugin<'_>) -> Result<Op
         return Ok(Some(format!("{}=iceberg is not supported. Only kafka is", plugin.name(FORMAT))));
     }
     Ok(match plugin.text(CLASS)?.as_deref() {
-        Some(FILE_SYSTEM | S3) => None,
+        Some(FILE_SYSTEM) => None,
+        // The plugin asks the cloud's metadata address by default, so a file that is valid for Kafka may name no credentials.
+        Some(S3) => super::credentials::missing(plugin, variable)?,
         Some(class) => Some(format!(
             "{}={class} is not supported. Only {S3} and {FILE_SYSTEM} are built in",
             plugin.name(CLASS)

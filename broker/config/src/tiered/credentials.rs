@@ -35,18 +35,31 @@ pub(super) fn resolve(plugin: &Plugin<'_>, variable: Variables<'_>) -> Result<S3
         (false, None, Some(class)) => {
             of_provider(&class, variable).map_err(|fix| plugin.invalid(PROVIDER, &class, fix))
         }
-        (false, None, None) => of_variables(variable).map_or_else(
-            || {
-                refuse(format!(
-                    "The S3 store has no credentials. Set {id} and {secret}, or the environment variables AWS_ACCESS_KEY_ID and \
-                     AWS_SECRET_ACCESS_KEY. To use the role of this instance or pod, set \
-                     {provider}={PACKAGE}DefaultCredentialsProvider"
-                ))
-            },
-            Ok,
-        ),
-        _ => refuse(format!("The S3 store has several sources of credentials. Keep one of {id}, {file} and {provider}")),
+        (false, None, None) => {
+            of_variables(variable).map_or_else(|| refuse(format!("The {}", none_given(plugin))), Ok)
+        }
+        _ => refuse(format!(
+            "The S3 store has several sources of credentials. Keep one of {id}, {file} and {provider}"
+        )),
     }
+}
+
+/// The reason and the fix, if neither a setting nor the environment gives credentials.
+pub(super) fn missing(plugin: &Plugin<'_>, variable: Variables<'_>) -> Result<Option<String>, ConfigError> {
+    for key in [KEY_ID, SECRET_KEY, TOKEN, FILE, PROVIDER] {
+        if plugin.text(key)?.is_some() {
+            return Ok(None);
+        }
+    }
+    Ok(of_variables(variable).is_none().then(|| format!("the {}", none_given(plugin))))
+}
+
+fn none_given(plugin: &Plugin<'_>) -> String {
+    let [id, secret, provider] = [KEY_ID, SECRET_KEY, PROVIDER].map(|key| plugin.name(key));
+    format!(
+        "S3 store has no credentials. Set {id} and {secret}, or the environment variables AWS_ACCESS_KEY_ID and \
+         AWS_SECRET_ACCESS_KEY. To use the role of this instance or pod, set {provider}={PACKAGE}DefaultCredentialsProvider"
+    )
 }
 
 fn of_provider(class: &str, variable: Variables<'_>) -> Result<S3Credentials, String> {

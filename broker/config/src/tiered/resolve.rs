@@ -65,7 +65,7 @@ pub(super) fn resolve(broker: &BrokerConfig, variable: Variables<'_>) -> Result<
 
 fn enabled(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStorage, ConfigError> {
     let (reader, plugin) = (Reader::new(&broker.properties), Plugin::new(&broker.properties));
-    if let Some(reason) = backend::unsupported(&reader, &plugin)? {
+    if let Some(reason) = backend::unsupported(&reader, &plugin, variable)? {
         return Ok(TieredStorage::Unavailable(reason));
     }
     plugin.check()?;

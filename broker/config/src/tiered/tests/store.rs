@@ -112,6 +112,15 @@ fn missing_credentials_prevent_startup_instead_of_falling_back_to_a_metadata_add
 }
 
 #[test]
+fn a_file_for_kafka_that_relies_on_the_instance_role_starts_without_tiered_storage() {
+    let class = ("rsm.config.storage.backend.class", "io.aiven.kafka.tieredstorage.storage.s3.S3Storage");
+    let properties = [BUCKET, &[class]].concat().into_iter().collect();
+    let tiered = resolve::resolve(&BrokerConfig { properties, ..file(&[]) }, &|_| None).unwrap();
+    assert!(tiered.why_not().unwrap().contains(PROVIDER), "{tiered:?}");
+    assert!(s3(&[&[class]], KEY_VARIABLES).is_ok());
+}
+
+#[test]
 fn a_provider_class_chooses_the_source_of_credentials() {
     let web = S3Credentials::WebIdentity {
         token_file: "/token".into(),
