@@ -189,6 +189,10 @@ async fn advertise(listeners: &Listeners, started: &Started, is_running: bool) {
         true => listeners.control_plane.advertise(started.endpoints()).await,
         // Under KRaft controllers the registration comes from the metadata log, and must not be replaced locally.
         false if listeners.control_plane.forwarding().is_some() => {}
+        // A service may already be creating its topic, and that change would publish an image without this registration.
+        false if listeners.control_plane.image_is_authoritative() => {
+            listeners.control_plane.advertise(started.endpoints()).await;
+        }
         false => listeners.metadata.advertise(&started.endpoints()),
     }
 }
