@@ -3,6 +3,7 @@
     tiered [--full] [--keep] [--kind kafka] [SCENARIO...]
 
 A standalone broker on S3:
+    recipe       the first settings and commands of docs/tiered-storage.md
     reads        uploads, both log starts, ListOffsets, consumers, read_committed and a share group, also after restarts
     retention    DeleteRecords, retention by size and time, an idle partition, and turning tiering off
     crash        kill -9 under load and during uploads
@@ -38,15 +39,14 @@ from functools import cache
 from pathlib import Path
 
 os.environ.setdefault("THALWEG_DEADLINE_S", "90")
-from system.harness.broker import ROOT, HarnessError
+from system.harness.broker import ROOT
 from system.harness.node import KAFKA_VERSION, installed
 from system.tiered.stores import SeaweedFs, Unavailable
 
 # Each scenario is a function of this module.
-SCENARIOS = {"reads": "standalone", "retention": "standalone", "crash": "standalone", "outage": "faults", "deletion": "faults",
-             "mistakes": "faults", "unused": "standalone", "restore": "standalone", "cluster": "cluster", "replace": "with_kafka",
-             "replace-transformed": "with_kafka", "replace-compressed": "with_kafka", "replace-encrypted": "with_kafka",
-             "followers": "with_kafka"}
+SCENARIOS = {name: module for module, names in {
+    "standalone": "recipe reads retention crash unused restore", "faults": "outage deletion mistakes", "cluster": "cluster",
+    "with_kafka": "replace replace-transformed replace-compressed replace-encrypted followers"}.items() for name in names.split()}
 ONLY_FULL = ("replace-compressed", "replace-encrypted")
 
 
@@ -93,8 +93,7 @@ def run(options: argparse.Namespace, home: Path, servers: ExitStack) -> list[str
         except Unavailable as reason:
             print(f"skipped {name}: {reason}", flush=True)
         except Exception as error:
-            if not isinstance(error, HarnessError):
-                traceback.print_exc()
+            traceback.print_exc()
             print(f"FAIL {name}: {error}", flush=True)
             failed.append(name)
         else:

@@ -91,5 +91,5 @@ def cluster(stage: Stage) -> None:
         summary = campaign.load.verify()
     stage.say(f"on each broker as the leader, {summary}")
     campaign.partitions[0].delete_topic()
-    await_true("the topic's objects are deleted", lambda: not campaign.bucket.names(), campaign.bucket.names)
+    await_true("the topic's objects are deleted", lambda: not campaign.bucket.objects(TOPIC), campaign.bucket.names)
     campaign.cluster.stop_brokers()

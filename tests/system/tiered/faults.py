@@ -154,6 +154,8 @@ def mistakes(stage: Stage) -> None:
         "key id": ({KEY_ID_SETTING: "misspelled-key-id"}, ("misspelled-key-id", KEY_ID_SETTING)),
         "secret": ({SECRET_SETTING: f"{SECRET}-misspelled"}, (KEY_ID, SECRET_SETTING))}
     broker = stage.broker(bucket, {"metrics.kafka.names.enable": "true"})
+    # The broker stops before it has created `__remote_log_metadata`, and so creates it while it opens its listeners. That
+    # change once replaced the image that had the broker's address, and no client found the broker.
     events = broker.create("events")
     for what, (settings, names) in cases.items():
         broker.stop()

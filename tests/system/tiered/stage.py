@@ -70,10 +70,10 @@ class Stage(ExitStack):
     def say(self, text: str) -> None:
         print(f"{time.monotonic() - self.began:6.1f} s  {text}", flush=True)
 
-    def bucket(self) -> Bucket:
+    def bucket(self, name: str = "") -> Bucket:
         if self.kind == "kafka":
             raise Unavailable("Kafka's plugin is installed without its S3 back end")
-        bucket = Bucket(self.s3(), self.home.name)
+        bucket = Bucket(self.s3(), name or self.home.name)
         self.callback(bucket.proxy.close)
         return bucket
 

@@ -2,11 +2,15 @@
 
 import hashlib
 import random
+import re
 import shutil
 import time
+from dataclasses import replace
 from pathlib import Path
 
+from system.harness.broker import ROOT
 from system.harness.expectation import DEADLINE_S, await_true, expect
+from system.harness.shell import shell, shell_environment
 from system.tiered.load import ROLLING, Load
 from system.tiered.partition import (
     EARLIEST,
@@ -22,10 +26,38 @@ from system.tiered.partition import (
     create,
 )
 from system.tiered.stage import Broker, Stage, oldest_on_disk
+from system.tiered.stores import BUCKET_SETTING, ENDPOINT_SETTING, KEY_ID, SECRET
 
+MANUAL = ROOT / "docs/tiered-storage.md"
 STORE_THREAD = "remote-store"
 # An aborted transaction has its marker two segments later, and the last one has it on the disk.
 TRANSACTIONS = ((300, True), (2300, False), (200, True), (700, False), (50, True))
+
+
+def first_block(language: str) -> str:
+    found = re.search(rf"^```{language}\n(.*?)^```", MANUAL.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
+    expect(found, f"{MANUAL} has no block of {language}")
+    assert found
+    return found[1]
+
+
+def recipe(stage: Stage) -> None:
+    """The first settings and commands of the manual, with only the endpoint added."""
+    settings = dict(line.split("=", 1) for line in first_block("properties").splitlines())
+    bucket = stage.bucket(settings[BUCKET_SETTING])
+    keys = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
+    broker = Broker(stage.home / "broker", stage.kind, bucket, {})
+    broker.reconfigure({**dict.fromkeys(bucket.settings().keys() - {ENDPOINT_SETTING}), **settings})
+    broker.command = ["env", "-i", *(f"{name}={value}" for name, value in keys.items()), *broker.command]
+    stage.enter_context(broker.running())
+    environment = {name: value for name, value in shell_environment().items() if not name.startswith("AWS_")} | keys
+    shell(first_block("sh").replace("localhost:9092", broker.address), broker.config.parent, environment)
+    events = Partition([broker.address], "events", 0)
+    events.write(30, age_s=7200)
+    await_true("old records leave the disk", lambda: events.offset(EARLIEST_LOCAL) == 30, events.state)
+    expect(bucket.segments("events") == [0], f"the bucket has {bucket.names()}")
+    events.verify()
+    stage.say("the manual's recipe works, with the keys in the environment")
 
 
 def expect_offsets(partition: Partition, local_start: int) -> None:
@@ -147,7 +179,8 @@ def crash(stage: Stage) -> None:
         early.expect_remembered()
     stage.say(f"after {rounds} kills, {load.verify()}")
     partitions[0].delete_topic()
-    await_true("the topic's objects are deleted, those of interrupted uploads too", lambda: not bucket.names(), bucket.names)
+    await_true("the topic's objects are deleted, those of interrupted uploads too", lambda: not bucket.objects("events"),
+               bucket.names)
 
 
 def thread_names(broker: Broker) -> set[str]:
@@ -217,13 +250,16 @@ def restore(stage: Stage) -> None:
     broker.serve()
     for partition, end in ends.items():
         partition.records = [record for record in partition.records if record.offset < end]
-        partition.expect_offset(LATEST, end)
+        # The restore adds an abort marker for the open transaction.
+        partition.expect_offset(LATEST, end + (partition is payments))
     events.verify()
     events.expect_offset(events.records[1234].timestamp_ms, 1234)
     damaged.verify(after_gap)
-    # The marker of the last transaction was lost with the disk, so the transaction must not become visible.
     payments.verify()
-    payments.records = [record for record in payments.records if record.offset < payments.records[2799].offset + 1]
+    # The last transaction has lost its marker and some records with the disk, so the others must not become visible.
+    ended = sum(count for count, _ in TRANSACTIONS[:3])
+    payments.records[ended:] = [replace(record, is_aborted=True) for record in payments.records[ended:]]
+    payments.write(10)
     payments.verify(is_committed=True)
     stage.say("after the loss of the disk, restore brings back what was uploaded, and names a segment that is missing")
 

@@ -26,8 +26,8 @@ KEY_ID, SECRET = "broker-key-id", "broker-secret-7c1f09ab"
 # SeaweedFS creates a missing bucket for an administrator, so the broker is none.
 ADMIN_KEY_ID, ADMIN_SECRET = "admin-key-id", "admin-secret"
 PACKAGE, STORAGE = "io.aiven.kafka.tieredstorage", "rsm.config.storage."
-BUCKET_SETTING, KEY_ID_SETTING, SECRET_SETTING = (
-    STORAGE + name for name in ("s3.bucket.name", "aws.access.key.id", "aws.secret.access.key"))
+BUCKET_SETTING, ENDPOINT_SETTING, KEY_ID_SETTING, SECRET_SETTING = (
+    STORAGE + name for name in ("s3.bucket.name", "s3.endpoint.url", "aws.access.key.id", "aws.secret.access.key"))
 MANIFEST = re.compile(r"(.*)-[\w-]{22}/(\d+)/(\d{20})-[\w-]{22}\.rsm-manifest")
 
 
@@ -137,7 +137,7 @@ class Bucket(Store):
     def settings(self) -> Settings:
         return {"remote.log.storage.system.enable": "true", f"{STORAGE}backend.class": f"{PACKAGE}.storage.s3.S3Storage",
                 BUCKET_SETTING: self.name, f"{STORAGE}s3.region": REGION,
-                f"{STORAGE}s3.endpoint.url": f"http://127.0.0.1:{self.proxy.port}",
+                ENDPOINT_SETTING: f"http://127.0.0.1:{self.proxy.port}",
                 f"{STORAGE}s3.path.style.access.enabled": "true", KEY_ID_SETTING: KEY_ID, SECRET_SETTING: SECRET}
 
     def names(self) -> list[str]:
