@@ -63,7 +63,9 @@ impl Directory {
             let first = first_of(&self.stored_epochs(&partition.path).await?);
             return Ok(first.map(|first| first.max(stored.map_or(0, |stored| stored.log_start))));
         }
-        Ok(checkpointed)
+        // Missing segments may have been uploaded, and a higher log start would delete their copies too.
+        let before_loss = self.start_of_missing(seed, plan).filter(|_| self.is_tiered);
+        Ok(checkpointed.or(before_loss))
     }
 
     /// The seed's leader epochs, extended back to offset `start` if they come from the local batches alone.
@@ -82,16 +84,21 @@ impl Directory {
         Ok(epochs.with_exact_from(seed.epochs.exact_from()))
     }
 
-    /// Local retention stores the new local start before it deletes a file, so it explains no missing segment.
+    /// The checkpoint's local start, if the segments from there on are missing. Retention stores the new local start
+    /// before it deletes a file, so it explains no missing segment.
+    fn start_of_missing(&self, seed: &LogSeed, plan: &Plan) -> Option<i64> {
+        let stored = plan.stored.as_ref().filter(|_| plan.trust != Trust::Outdated && !self.has_kafka_run)?;
+        (stored.log_start.max(stored.identity.first_file) < seed.log_start).then_some(stored.log_start)
+    }
+
     fn report_missing_segments(&self, seed: &LogSeed, partition: &Partition, plan: &Plan) {
-        let is_current = plan.trust != Trust::Outdated && !self.has_kafka_run;
-        if let Some(stored) = plan.stored.as_ref().filter(|it| is_current && it.log_start < seed.log_start) {
+        if let Some(start) = self.start_of_missing(seed, plan) {
             tracing::error!(
                 event = "segments_missing",
                 "The segments of {} from offset {} up to {} are missing in {}. Reads of these offsets fail unless they were \
                  uploaded. Stop the broker and put them back, or give them up with kafka-delete-records.sh",
                 partition.name,
-                stored.log_start,
+                start,
                 seed.log_start,
                 partition.path.display()
             );

@@ -123,6 +123,25 @@ fn verify_tells_local_retention_from_a_lost_segment() {
     assert_eq!(start(world).starts(), (0, 10), "so that no consumer skips the lost records");
 }
 
+/// An operator frees a full disk before local retention has deleted anything.
+#[test]
+fn removing_uploaded_segments_by_hand_does_not_raise_the_log_start() {
+    for is_clean in [true, false] {
+        let without_first_segment = || {
+            let replica = tiered(0);
+            replica.export(10);
+            let world = if is_clean { after_clean_stop(replica) } else { replica.world.power_loss() };
+            world.remove(file(0, "log")).unwrap();
+            world
+        };
+        let replica = after_power_loss(start(without_first_segment()));
+        assert_eq!((replica.starts(), replica.epochs()), ((0, 5), EPOCHS.to_vec()), "{is_clean}");
+        assert_eq!(replica.aborted_at(3), [(3, 12)]);
+        let untiered = Replica::start(without_first_segment(), keeping());
+        assert_eq!(untiered.starts(), (5, 5), "without tiered storage");
+    }
+}
+
 #[test]
 fn only_a_directory_with_a_remote_part_is_refused_without_tiered_storage() {
     let is_refused = |world: &SimWorld| {
