@@ -89,3 +89,6 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How many leader epochs a restore with tiered storage skips. The lost broker may have used some after its last upload or backup: one
 /// for each crash.
 pub const RESTORE_EPOCH_SKIP: i32 = 1000;
+
+/// The time in which the leader epoch of a restore grows by one. Epochs last for centuries at this rate.
+pub const RESTORE_EPOCH_CLOCK_MS: i64 = 30_000;

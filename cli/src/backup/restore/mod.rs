@@ -25,7 +25,7 @@ use super::log_dir::{self, LogDirs};
 use super::manifest::Manifest;
 use super::source::{Partition, Source};
 use super::{CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, copier, paths, stopped};
-use crate::bounds::RESTORE_EPOCH_SKIP;
+use crate::bounds::{RESTORE_EPOCH_CLOCK_MS, RESTORE_EPOCH_SKIP};
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
@@ -202,8 +202,28 @@ fn skip_epochs(partitions: &mut [Partition]) {
     let (mut starts, start_offset) = (epochs(list), list.cut.log_end);
     starts.retain(|start| start.start_offset < start_offset);
     starts.push(epoch_checkpoint::EpochStart {
-        epoch: highest.saturating_add(RESTORE_EPOCH_SKIP),
+        epoch: epoch_after(highest, jiff::Timestamp::now().as_millisecond()),
         start_offset,
     });
     list.cut.epochs = epoch_checkpoint::encode(&starts);
+}
+
+/// The leader epoch in which a restored broker with tiered storage goes on. It also grows with the time, because two restores of the same
+/// state must not upload different records in the same epoch.
+fn epoch_after(highest: i32, now_ms: i64) -> i32 {
+    let by_time = i32::try_from(now_ms / RESTORE_EPOCH_CLOCK_MS).unwrap_or(0);
+    highest.saturating_add(RESTORE_EPOCH_SKIP).max(by_time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_restore_gets_a_higher_epoch_also_with_a_clock_that_is_behind() {
+        let now_ms = 1_800_000_000_000;
+        let first = epoch_after(3, now_ms);
+        assert!(epoch_after(3, now_ms + RESTORE_EPOCH_CLOCK_MS) > first);
+        assert!(epoch_after(first, 0) > first);
+    }
 }

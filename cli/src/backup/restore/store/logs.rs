@@ -5,8 +5,7 @@ use thalweg_config::tiered::TieredConfig;
 use thalweg_engine::format::metadata_record::{MetadataRecord, ProducerIdsRecord};
 use thalweg_engine::format::{epoch_checkpoint, snapshot};
 use thalweg_engine::id::METADATA_TOPIC_ID;
-use thalweg_metadata::internal_topic::remote_log_metadata_spec;
-use thalweg_metadata::{METADATA_TOPIC, creation};
+use thalweg_metadata::{METADATA_TOPIC, creation, remote_log_metadata_spec};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_tiered::list::record::{self, Record, SegmentUpdate};
 use thalweg_tiered::segment::{RemoteSegment, SegmentState};
@@ -14,10 +13,9 @@ use thalweg_tiered::segment::{RemoteSegment, SegmentState};
 use super::survey::{Topic, Uploaded};
 use crate::backup::files::Access;
 use crate::backup::restore::topics::empty_log;
-use crate::backup::restore::transactions;
+use crate::backup::restore::{epoch_after, transactions};
 use crate::backup::source::Partition;
 use crate::backup::{Result, batches};
-use crate::bounds::RESTORE_EPOCH_SKIP;
 use crate::failure::Failure;
 
 /// The settings of a restored topic. Its own are lost, and no default may delete or compact its history.
@@ -91,7 +89,7 @@ fn append_metadata(log: &mut Partition, records: &[MetadataRecord], now_ms: i64)
 /// neither a client nor a later restore takes its records for the lost ones with the same offsets.
 fn continue_behind(log: &mut Partition, uploaded: &Uploaded, now_ms: i64) -> Result<()> {
     let (offsets, mut epochs) = (&uploaded.history.offsets, uploaded.epochs.clone());
-    epochs.assign(epochs.latest().map_or(0, |epoch| epoch.saturating_add(RESTORE_EPOCH_SKIP)), offsets.end);
+    epochs.assign(epoch_after(epochs.latest().unwrap_or(0), now_ms), offsets.end);
     let starts = epochs.starts().iter();
     let starts = starts
         .map(|start| epoch_checkpoint::EpochStart { epoch: start.epoch, start_offset: start.start_offset });

@@ -151,8 +151,12 @@ impl Survey {
         let manifest = block_on(objects.manifest(newest)).map_err(|error| failed(&error))?;
         let index = |kind| block_on(objects.index(newest, &manifest, kind)).map_err(|error| failed(&error));
         let end = newest.end_offset + 1;
-        let starts =
-            epoch_checkpoint::decode(&index(IndexKind::LeaderEpochs)?).map_err(|fault| failed(&fault))?;
+        // The epochs have no checksum, and become the log's history for good.
+        let stored = index(IndexKind::LeaderEpochs)?;
+        if stored != index(IndexKind::LeaderEpochs)? {
+            return Err(failed(&"two downloads of its leader epochs differ"));
+        }
+        let starts = epoch_checkpoint::decode(&stored).map_err(|fault| failed(&fault))?;
         let starts =
             starts.iter().map(|start| EpochStart { epoch: start.epoch, start_offset: start.start_offset });
         let mut epochs = EpochHistory::from_starts(starts);
@@ -203,7 +207,7 @@ impl Survey {
             );
         }
         if unlisted > 0 {
-            let why = "of other leader epochs, below the log start, or uploaded twice";
+            let why = "that are below the log start, of another history, or uploaded twice";
             self.say(
                 "skipped",
                 &format!("{name}: {unlisted} segments {why}. They stay in the store until you delete them"),
