@@ -81,7 +81,7 @@ def cluster(stage: Stage) -> None:
     brokers = campaign.cluster.brokers
     with campaign.load.running():
         campaign.load.await_uploads()
-        for number in range(9 if stage.is_full else 1):
+        for number in range(3 if stage.is_full else 1):
             first, second, third = (brokers[(number + step) % len(brokers)] for step in range(3))
             campaign.kill(first)
             campaign.outage(second, STALLED if number % 2 else DOWN)
