@@ -4,7 +4,7 @@
 use thalweg_engine::format::index::OffsetIndexView;
 
 use super::Shared;
-use super::bounds::{AHEAD_GROWTH, AHEAD_SEGMENTS_MAX};
+use super::bounds::{AHEAD_GROWTH, AHEAD_MANIFEST_REACH, AHEAD_SEGMENTS_MAX};
 use super::cursor::Streak;
 use super::download::Opened;
 use super::partition::View;
@@ -22,9 +22,10 @@ impl Shared {
         let share =
             self.downloads.blocks.capacity.get() / 2 / self.cursors.active(self.io.cached_now()).max(1);
         let mut left = streak.bytes.saturating_mul(AHEAD_GROWTH).min(self.prefetch_bytes).min(share);
+        let mut reach = (position + left * AHEAD_MANIFEST_REACH).saturating_sub(opened.size());
         left = self.blocks_ahead(opened, position, left);
         for _ in 0..AHEAD_SEGMENTS_MAX {
-            let is_wanted = left > 0 && end < view.partition.local_start();
+            let is_wanted = left.max(reach) > 0 && end < view.partition.local_start();
             let Some(next) = is_wanted.then(|| view.find(end)).flatten() else { return };
             let opened = self.downloads.open_ahead(&next.segment);
             if let Some(opened) = &opened
@@ -37,6 +38,7 @@ impl Shared {
                 Some((position, opened)) => self.blocks_ahead(&opened, position, left),
                 None => left.saturating_sub(next.segment.size_bytes as usize),
             };
+            reach = reach.saturating_sub(next.segment.size_bytes as usize);
             end = next.end;
         }
     }

@@ -34,7 +34,13 @@ pub(super) const AHEAD_SEGMENTS_MAX: usize = 16;
 /// The read-ahead of a sequential reader is this multiple of what it has read, so that a short read wastes little.
 pub(super) const AHEAD_GROWTH: usize = 8;
 
-/// A reader that has been silent for this long loses its prepared read and its claim on read-ahead.
+/// Manifests are read this many times as far ahead as blocks, because a segment's blocks cannot be requested without it.
+pub(super) const AHEAD_MANIFEST_REACH: usize = 3;
+
+/// A reader that has been silent for this long loses its read-ahead to others, and begins again with none.
+pub(super) const AHEAD_IDLE: Duration = Duration::from_secs(2);
+
+/// A reader that has been silent for this long loses its prepared read.
 pub(super) const READER_IDLE: Duration = Duration::from_secs(10);
 
 /// As [`READER_IDLE`] while reads wait for memory, so that a slow consumer does not set the pace of the others. A Fetch that

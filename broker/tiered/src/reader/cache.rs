@@ -18,7 +18,7 @@ use thalweg_engine::reactor::sync::Latch;
 use uuid::Uuid;
 
 use super::RemoteError;
-use super::bounds::{AHEAD_DOWNLOADS_MAX, ENTRY_OVERHEAD_BYTES, READER_IDLE};
+use super::bounds::{AHEAD_DOWNLOADS_MAX, AHEAD_IDLE, ENTRY_OVERHEAD_BYTES};
 
 /// A segment, and the number of one of its parts.
 pub(super) type Key = (PartitionId, Uuid, u32);
@@ -102,7 +102,7 @@ impl<T> Entries<T> {
     /// Evicts the oldest read-ahead if its reader has gone away.
     fn evict_abandoned(&mut self, now: Monotonic) -> bool {
         let oldest = self.by_rank.range((Class::Ahead, 0)..).next().map(|(_, key)| *key);
-        let is_abandoned = |entry: &Entry<T>| !entry.is_held() && now.since(entry.used) >= READER_IDLE;
+        let is_abandoned = |entry: &Entry<T>| !entry.is_held() && now.since(entry.used) >= AHEAD_IDLE;
         oldest.filter(|key| is_abandoned(&self.by_key[key])).and_then(|key| self.remove(&key)).is_some()
     }
 }
@@ -156,7 +156,11 @@ impl<T: 'static> Cache<T> {
     ) -> bool {
         let (bytes, capacity) = (bytes + ENTRY_OVERHEAD_BYTES, self.capacity.get());
         let mut entries = self.entries.borrow_mut();
-        if entries.by_key.contains_key(&key) {
+        if let Some(entry) = entries.by_key.get(&key) {
+            // It is still wanted. Otherwise a slow reader would evict its own next block for a later one.
+            if entry.rank.0 == Class::Ahead {
+                entries.touch(key, Class::Ahead, self.io.cached_now());
+            }
             return true;
         }
         while entries.ahead_bytes + bytes > capacity / 2 {

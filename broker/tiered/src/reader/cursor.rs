@@ -9,7 +9,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::LogRole;
 use uuid::Uuid;
 
-use super::bounds::{CURSORS_MAX, READER_IDLE};
+use super::bounds::{AHEAD_IDLE, CURSORS_MAX};
 use super::scan::Anchor;
 
 /// What a reader carries from one read to the next.
@@ -38,6 +38,12 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
+    /// What a read that began at `started` inherits. Read-ahead for a reader with long pauses would be evicted unread.
+    pub(super) fn streak_at(&self, started: Monotonic) -> Streak {
+        let bytes = if started < self.used.after(AHEAD_IDLE) { self.streak.bytes } else { 0 };
+        Streak { bytes, ..self.streak.clone() }
+    }
+
     /// Where to look for `offset` in this segment.
     pub(super) fn anchor(&self, segment: Uuid, offset: i64) -> Option<Anchor> {
         let anchor = if offset < self.next_offset { Some(self.first) } else { self.next };
@@ -72,7 +78,7 @@ impl Cursors {
 
     /// The number of readers that share the room for read-ahead.
     pub(super) fn active(&self, now: Monotonic) -> usize {
-        self.0.borrow().values().filter(|cursor| now.since(cursor.used) < READER_IDLE).count()
+        self.0.borrow().values().filter(|cursor| now.since(cursor.used) < AHEAD_IDLE).count()
     }
 
     pub(super) fn forget(&self, id: PartitionId) {

@@ -31,7 +31,7 @@ pub(super) struct Job {
     pub offset: i64,
     pub isolation: Isolation,
     pub bytes_max: usize,
-    started: Monotonic,
+    pub started: Monotonic,
     asked: Cell<Monotonic>,
     waiters: WaitGroup,
     is_prompt: Cell<bool>,

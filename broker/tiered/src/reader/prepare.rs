@@ -64,7 +64,8 @@ impl Shared {
             let opened = self.downloads.open(&located.segment).await?;
             let Some(memory) = self.admit(job, &opened).await else { return Ok(None) };
             let anchor = cursor.as_ref().and_then(|cursor| cursor.anchor(opened.segment.id.uuid, offset));
-            let mut streak = cursor.as_ref().map_or_else(Streak::default, |cursor| cursor.streak.clone());
+            let mut streak =
+                cursor.as_ref().map_or_else(Streak::default, |cursor| cursor.streak_at(job.started));
             let known =
                 anchor.map(|anchor| anchor.position).or((offset == opened.segment.start_offset).then_some(0));
             if let Some(position) = known.filter(|_| !job.has_failed()) {
@@ -76,7 +77,13 @@ impl Shared {
                 offset = located.end;
                 continue;
             };
-            let (ends, next, witnessed) = self.collect(job, &mut scan, &located).await?;
+            // A lagging replica may lack the marker of a remote transaction. What the search for aborted transactions cannot
+            // know must not be served when it becomes visible later.
+            let visible_end = job.partition.visible_end(job.isolation);
+            if first.last_offset >= visible_end {
+                return Ok(None);
+            }
+            let (ends, next, witnessed) = self.collect(job, &mut scan, &located, visible_end).await?;
             let (end, next_offset) = ends[ends.len() - 1];
             streak.bytes = streak.bytes.saturating_add(end - first.start);
             streak.has_transactions = witnessed.needs_index();
@@ -109,7 +116,12 @@ impl Shared {
         }
         job.mark_slow();
         let memory = self.memory.acquire(bytes).await;
-        (!self.is_abandoned(job)).then_some(memory)
+        if self.is_abandoned(job) {
+            // A reader that returns must find a new read, not one that pauses before its next attempt.
+            self.end(job);
+            return None;
+        }
+        Some(memory)
     }
 
     /// The size of the blocks that a read of `bytes` holds, unless its first batch is larger.
@@ -125,10 +137,11 @@ impl Shared {
         job: &Job,
         scan: &mut Scan<'_>,
         located: &Located,
+        visible_end: i64,
     ) -> Result<(Vec<(usize, i64)>, Option<Header>, Witnessed), RemoteError> {
         let (mut ends, mut next, mut witnessed) = (Vec::new(), scan.next, Witnessed::default());
         let end_max = next.map_or(0, |first| first.start + job.bytes_max);
-        while let Some(batch) = next {
+        while let Some(batch) = next.filter(|batch| batch.last_offset < visible_end) {
             let is_valid = batch.last_offset < located.end;
             let fits =
                 is_valid && batch.end <= end_max && ends.len() < READ_BATCHES_MAX && scan.is_cached(&batch);

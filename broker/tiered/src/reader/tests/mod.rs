@@ -1,5 +1,6 @@
 //! Remote reads from a store that works, stalls or is down.
 
+mod pace;
 mod rig;
 mod wrong_bytes;
 
@@ -277,6 +278,19 @@ fn records_and_aborted_transactions_come_from_the_same_view_of_the_tiers() {
     rig.log.local_start.set(6);
     rig.store.set_paused(false);
     assert_eq!(rig.read_as(0, MIB, Isolation::Committed).unwrap().aborted, [abort(1, 0, 5)]);
+}
+
+#[test]
+fn a_transaction_that_is_aborted_after_the_read_was_prepared_is_not_served_as_committed() {
+    let rig = Rig::new();
+    rig.upload(0..4, &[batches(0..2, 10).concat(), transactional(2, 1)], &[]);
+    rig.log.visible_end.set(Some(2));
+    rig.shared.poll(rig.partition(), &request(0, MIB), Isolation::Committed);
+    rig.pass_ms(1);
+    rig.log.aborted.replace(vec![abort(1, 2, 9)]);
+    rig.log.visible_end.set(None);
+    assert_eq!(rig.read_as(0, MIB, Isolation::Committed).unwrap().next_offset, 2);
+    assert_eq!(rig.read_as(2, MIB, Isolation::Committed).unwrap().aborted, [abort(1, 2, 9)]);
 }
 
 #[test]

@@ -21,10 +21,10 @@ use uuid::Uuid;
 
 use crate::layout::{Objects, Source};
 use crate::list::PartitionSegments;
+use crate::quota::Quota;
 use crate::reader::partition::{Lookup, Partition};
 use crate::reader::{RemoteError, RemoteRecords, Shared};
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
-use crate::service::Quota;
 use crate::store::{MemoryStore, Operation};
 
 pub(super) const ID: PartitionId = PartitionId { topic: Uuid::from_u128(7), index: 0 };
@@ -70,6 +70,7 @@ fn view(batch: &[u8]) -> BatchView<'_> {
 pub(super) struct FakeLog {
     pub log_start: Cell<i64>,
     pub local_start: Cell<i64>,
+    pub visible_end: Cell<Option<i64>>,
     pub local: RefCell<Vec<Vec<u8>>>,
     pub aborted: RefCell<Vec<AbortedTransaction>>,
     pub listed: RefCell<Vec<RemoteSegment>>,
@@ -101,7 +102,7 @@ impl Partition for FakeLog {
     }
 
     fn visible_end(&self, _: Isolation) -> i64 {
-        i64::MAX
+        self.visible_end.get().unwrap_or(i64::MAX)
     }
 
     fn epoch_history(&self) -> EpochHistory {

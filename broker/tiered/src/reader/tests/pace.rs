@@ -1,0 +1,56 @@
+//! What readers of different speeds download, and what they wait for.
+
+use super::rig::Rig;
+use super::{MIB, fill, poll};
+use crate::reader::Progress;
+use crate::store::Operation;
+
+/// Each segment has 12 batches of half a megabyte, in three blocks.
+fn with_segments(segments: i64) -> Rig {
+    let rig = Rig::new();
+    fill(&rig, segments, 24, 500_000);
+    rig
+}
+
+#[test]
+fn a_slow_consumer_downloads_each_block_once() {
+    for pause_ms in [1500, 20_000] {
+        let rig = Rig::new();
+        let blocks = fill(&rig, 1, 64, 500_000).len().div_ceil(2 * MIB);
+        for offset in (0..64).step_by(2) {
+            rig.read(offset, 1).unwrap();
+            rig.pass_ms(pause_ms);
+        }
+        assert_eq!(rig.store.requests(Operation::GetRange), blocks as u64, "pauses of {pause_ms} ms");
+    }
+}
+
+#[test]
+fn a_consumer_with_long_pauses_gets_no_read_ahead() {
+    let rig = with_segments(1);
+    for offset in [0, 2, 4] {
+        rig.read(offset, 1).unwrap();
+        rig.pass_ms(5000);
+    }
+    assert_eq!(rig.store.requests(Operation::GetRange), 1);
+}
+
+#[test]
+fn manifests_are_there_before_the_read_ahead_reaches_their_segments() {
+    let rig = with_segments(3);
+    [0, 4, 8].into_iter().for_each(|offset| drop(rig.read(offset, MIB).unwrap()));
+    rig.pass_ms(1);
+    assert_eq!(rig.store.requests(Operation::Get), 3);
+}
+
+#[test]
+fn a_consumer_that_returns_to_a_dropped_read_waits_for_no_retry() {
+    let rig = Rig::new();
+    fill(&rig, 5, 12, 500_000);
+    // The memory suffices for two reads. The third gets its turn when nobody waits for it.
+    (0..5).for_each(|segment| assert_ne!(poll(&rig, segment * 12), Progress::Ready));
+    rig.pass_ms(70);
+    poll(&rig, 24);
+    rig.pass_ms(130);
+    assert_eq!(poll(&rig, 24), Progress::Ready);
+}
