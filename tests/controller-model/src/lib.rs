@@ -7,7 +7,7 @@
 //! Everything below `server` is pure. There is one log and no consensus: the test decides which voter leads,
 //! and which uncommitted batches survive. The model shares only codecs with the broker, so that a bug in the
 //! broker's image cannot hide on both sides. `conformance` runs the same scripts against this model and
-//! against real controllers.
+//! against real controllers, except for the settings of tiered storage.
 //!
 //! Deliberately absent: TLS, SASL, ACLs, quotas, SCRAM, tokens, dynamic voters, racks, cordoned directories, automatic
 //! leader balancing, `unclean.leader.election.enable`, and the default settings in a CreateTopics response.

@@ -31,6 +31,8 @@ pub struct Settings {
     pub default_partitions: i32,
     /// The controllers' own `min.insync.replicas`.
     pub min_isr: usize,
+    /// The controllers' own `remote.log.storage.system.enable`.
+    pub has_tiered_storage: bool,
     /// The smallest `segment.bytes` of a topic.
     pub segment_bytes_min: i64,
     /// A snapshot is taken after this many bytes of records.
@@ -50,6 +52,7 @@ impl Settings {
             session_timeout: Duration::from_secs(9),
             default_partitions: 1,
             min_isr: 1,
+            has_tiered_storage: false,
             segment_bytes_min: 1 << 20,
             snapshot_interval_bytes: 20 << 20,
             response_bytes_max: 1 << 20,

@@ -6,7 +6,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::*;
 use thalweg_messages::metadata::ClearElrRecord;
 
-use super::{Controller, Records, Refusal, outcome, refuse};
+use super::{Controller, Records, Refusal, outcome, refuse, tiering};
 use crate::settings::ELR_VERSION;
 use crate::state::{self, BROKER, MIN_ISR, TOPIC};
 use crate::wire::text;
@@ -14,13 +14,20 @@ use crate::wire::text;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// The topic settings that tests use, and the type of the numeric ones.
-const TOPIC_KEYS: [(&str, Option<&str>); 10] = [
+/// The topic settings that tests use, and the type of those that are no text.
+const TOPIC_KEYS: [(&str, Option<&str>); 17] = [
     ("cleanup.policy", None),
     ("compression.type", None),
     ("delete.retention.ms", Some("LONG")),
+    ("local.retention.bytes", Some("LONG")),
+    ("local.retention.ms", Some("LONG")),
     ("max.message.bytes", Some("INT")),
     (MIN_ISR, Some("INT")),
+    ("remote.copy.lag.bytes", Some("LONG")),
+    ("remote.copy.lag.ms", Some("LONG")),
+    (tiering::COPY_DISABLE, Some("BOOLEAN")),
+    (tiering::DELETE_ON_DISABLE, Some("BOOLEAN")),
+    (tiering::ENABLE, Some("BOOLEAN")),
     ("retention.bytes", Some("LONG")),
     ("retention.ms", Some("LONG")),
     ("segment.bytes", Some("INT")),
@@ -82,6 +89,12 @@ impl Controller {
                 .map_or(Ok(()), |value| check_topic_setting(key, value, self.settings.segment_bytes_min))?;
             records.push(state::config(kind, name, key, value));
         }
+        if kind == TOPIC {
+            let before = |key: &str| self.state.setting(TOPIC, name, key);
+            let changed = |key: &str| changes.iter().find(|(changed, _)| *changed == key);
+            let after = |key: &str| changed(key).map_or_else(|| before(key), |(_, value)| *value);
+            tiering::check(self.settings.has_tiered_storage, &before, &after)?;
+        }
         let topic_name = text(if kind == TOPIC { name } else { "" });
         records.extend(clears_elr.then(|| ClearElrRecord { topic_name }.into()));
         Ok(records)
@@ -121,7 +134,13 @@ fn check_topic_setting(key: &str, value: &str, segment_bytes_min: i64) -> Result
         |why: &str| refuse(InvalidConfig, format!("Invalid value {value} for configuration {key}: {why}"));
     match (TOPIC_KEYS.iter().find(|(known, _)| *known == key), value.parse::<i64>()) {
         (None, _) => refuse(InvalidConfig, format!("Unknown topic config name: {key}")),
+        (Some((_, Some("BOOLEAN"))), _) => match value.to_lowercase().parse::<bool>() {
+            Ok(_) => Ok(()),
+            Err(_) => invalid("Expected value to be either true or false"),
+        },
         (Some((_, Some(kind))), Err(_)) => invalid(&format!("Not a number of type {kind}")),
+        (_, Ok(..-2)) if key.starts_with("local.retention.") => invalid("Value must be at least -2"),
+        (_, Ok(..-1)) if key.starts_with("remote.copy.lag.") => invalid("Value must be at least -1"),
         (Some(("segment.bytes", _)), Ok(bytes)) if bytes < segment_bytes_min => {
             invalid(&format!("Value must be at least {segment_bytes_min}"))
         }

@@ -10,6 +10,7 @@ mod partition;
 mod reassignment;
 mod replica;
 mod session;
+mod tiering;
 mod topic;
 
 use std::collections::BTreeMap;
