@@ -6,9 +6,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use thalweg_engine::canary::Canary;
-
-use crate::plan::ControlPlane;
+use crate::canary::Canary;
+use crate::plan::Selection;
 
 /// A run of many seeds.
 pub struct Campaign {
@@ -18,7 +17,7 @@ pub struct Campaign {
     pub jobs: usize,
     pub keeps_going: bool,
     pub canary: Option<Canary>,
-    pub control_plane: Option<ControlPlane>,
+    pub selection: Selection,
 }
 
 /// The seeds that ran, and those that failed with their messages.
@@ -53,19 +52,22 @@ impl Campaign {
     }
 
     fn option(&self) -> Option<String> {
-        self.control_plane.map(|plane| format!("--control-plane={plane}"))
+        match self.selection {
+            Selection::BySeed => None,
+            Selection::Only(plane) => Some(format!("--control-plane={plane}")),
+            Selection::Tiered => Some("--tiered".to_owned()),
+        }
     }
 
     fn replay_command(&self, seed: u64) -> String {
-        let options =
-            self.option().into_iter().chain(self.canary.map(|canary| format!("--canary={canary:?}")));
+        let options = self.option().into_iter().chain(self.canary.map(|canary| format!("--canary={canary}")));
         let options: String = options.map(|option| format!(" {option}")).collect();
         format!("cargo run --profile checked -p thalweg-simulation -- --seed {seed}{options}")
     }
 
-    /// Runs the seeds. The first seed of each control plane runs twice, to check that it is deterministic.
+    /// Runs the seeds. The first seed of each kind of cluster runs twice, to check that it is deterministic.
     pub fn report(&self) -> ExitCode {
-        for seed in self.seeds.clone().take(if self.control_plane.is_some() { 1 } else { 2 }) {
+        for seed in self.selection.first_of_each_kind(self.seeds.clone()) {
             let run = || run_child(seed, self.option(), None);
             let runs = std::thread::scope(|scope| {
                 [scope.spawn(run), scope.spawn(run)].map(|run| run.join().expect("no worker panics"))
@@ -91,7 +93,7 @@ impl Campaign {
 pub fn run_child(seed: u64, option: Option<String>, canary: Option<Canary>) -> Result<String, String> {
     let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
     command.args(["--quiet", "--seed", &seed.to_string()]).env("RUST_BACKTRACE", "0");
-    command.args(canary.map(|canary| format!("--canary={canary:?}")));
+    command.args(canary.map(|canary| format!("--canary={canary}")));
     command.args(option);
     let output = command.output().expect("this program can be started");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();

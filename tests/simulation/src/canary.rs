@@ -1,11 +1,13 @@
 //! Runs every scenario, and proves that the simulation can fail: a scenario must fail when its canary
 //! disables a safety rule.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use thalweg_engine::canary::Canary;
+pub use thalweg_engine::canary::Canary as Rule;
 
 use crate::campaign::run_child;
 use crate::plan::ControlPlane;
@@ -17,10 +19,51 @@ const PASSING_SEEDS: u64 = 2;
 /// The most seeds to try for a failure, because some bugs show only if a race goes one way.
 const FAILING_SEEDS_MAX: u64 = 20;
 
+/// A fault that the checks must find.
+#[derive(Clone, Copy)]
+pub enum Canary {
+    Disabled(Rule),
+    /// The store acknowledges the records of a segment and drops them, as if a broker deleted segments before their upload.
+    StoreLosesWrites,
+}
+
+thread_local! {
+    static STORE_LOSES_WRITES: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Canary {
+    pub const fn disabling(rule: Option<Rule>) -> Option<Canary> {
+        match rule {
+            Some(rule) => Some(Canary::Disabled(rule)),
+            None => None,
+        }
+    }
+
+    pub fn activate(self) {
+        match self {
+            Canary::Disabled(rule) => rule.activate(),
+            Canary::StoreLosesWrites => STORE_LOSES_WRITES.set(true),
+        }
+    }
+
+    pub fn store_loses_writes() -> bool {
+        STORE_LOSES_WRITES.get()
+    }
+}
+
+impl fmt::Display for Canary {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Canary::Disabled(rule) => write!(out, "{rule:?}"),
+            Canary::StoreLosesWrites => out.write_str("StoreLosesWrites"),
+        }
+    }
+}
+
 pub fn parse(name: &str) -> Result<Canary, String> {
     let all = || scenario::ALL.iter().filter_map(|scenario| scenario.canary);
-    let names = || Vec::from_iter(BTreeSet::from_iter(all().map(|canary| format!("{canary:?}")))).join(", ");
-    all().find(|canary| format!("{canary:?}") == name).ok_or_else(|| format!("the canaries are {}", names()))
+    let names = || Vec::from_iter(BTreeSet::from_iter(all().map(|canary| canary.to_string()))).join(", ");
+    all().find(|canary| canary.to_string() == name).ok_or_else(|| format!("the canaries are {}", names()))
 }
 
 pub fn report(control_plane: Option<ControlPlane>, jobs: usize) -> ExitCode {
@@ -51,9 +94,9 @@ fn verify(scenario: &Scenario) -> Result<String, String> {
     (0..PASSING_SEEDS).try_for_each(|seed| passes(seed).map(drop))?;
     let Some(canary) = scenario.canary else { return Ok(String::new()) };
     let caught = (0..FAILING_SEEDS_MAX).find_map(|seed| Some((seed, run(seed, Some(canary)).err()?)));
-    let (seed, message) = caught.ok_or_else(|| format!("canary {canary:?} is not caught"))?;
+    let (seed, message) = caught.ok_or_else(|| format!("canary {canary} is not caught"))?;
     if seed >= PASSING_SEEDS {
         passes(seed)?;
     }
-    Ok(format!("; canary {canary:?} fails: {}", message.replace('\n', " ")))
+    Ok(format!("; canary {canary} fails: {}", message.replace('\n', " ")))
 }

@@ -16,10 +16,12 @@ use thalweg_engine::log::{Isolation, Log};
 use thalweg_engine::reactor::Io;
 use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
 
+use crate::check;
 use crate::control::{Control, Observer, Znodes};
 use crate::history::{History, Partition};
 use crate::machine::{BrokerProcess, Exit, Host, Network, Process};
 use crate::plan::{Plan, disk_options};
+use crate::store::SimulatedStore;
 
 /// No run takes this much virtual time unless it hangs.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
@@ -29,6 +31,7 @@ struct Machine {
     disk: SimWorld,
     session: SessionStore,
     process: Option<BrokerProcess>,
+    started_at: Monotonic,
     last_exit: Option<Exit>,
 }
 
@@ -47,6 +50,7 @@ pub struct Cluster {
     /// The reactor of the test and its clients.
     pub io: Io,
     pub network: Rc<RefCell<Network>>,
+    pub store: SimulatedStore,
     pub history: RefCell<History>,
     pub observer: Observer,
     pub early: EarlyCounts,
@@ -82,7 +86,10 @@ impl Cluster {
         let (control, control_process) = Control::start(&plan, &network, disk());
         let client_process = Process::start(&network, Host::CLIENTS, disk());
         let machines = (0..plan.brokers).map(|_| RefCell::new(Machine::new(&mut prng))).collect();
+        network.borrow_mut().has_tiered_storage = plan.tiering.is_some();
+        let store_latency = plan.tiering.as_ref().map_or(Duration::ZERO, |tiering| tiering.latency_max);
         Cluster {
+            store: SimulatedStore::new(Prng::new(!plan.seed).fork().fork(), store_latency),
             io: client_process.spawn_reactor(),
             history: RefCell::default(),
             observer: control.observer(),
@@ -100,12 +107,19 @@ impl Cluster {
     /// Advances time to the next event, and runs the affected processes.
     fn step(&self) {
         let of_broker = |machine: &RefCell<Machine>| machine.borrow().process.as_ref()?.process.due();
-        let others =
-            [self.control_process.due(), self.client_process.due(), self.network.borrow().next_due()];
+        let others = [
+            self.control_process.due(),
+            self.client_process.due(),
+            self.network.borrow().next_due(),
+            self.store.state().next_due(),
+        ];
         let next = self.machines.iter().map(of_broker).chain(others).flatten().min();
         self.network.borrow_mut().advance(next.expect("the control plane always has a timer"));
         let now = self.now();
         assert!(now.since(Monotonic(0)) < RUN_TIME_MAX, "the run hangs");
+        for id in self.store.state().advance(now) {
+            self.machine(id).borrow().process.iter().for_each(|broker| broker.process.wake());
+        }
         let is_due = |process: &Process| process.due().is_some_and(|due| due <= now);
         for (id, machine) in self.brokers().zip(&self.machines) {
             let mut machine = machine.borrow_mut();
@@ -115,6 +129,9 @@ impl Cluster {
                 machine.end(SimWorld::process_kill);
                 machine.last_exit = Some(exit);
             }
+        }
+        if std::mem::take(&mut self.store.state().has_new_deletion) {
+            check::remote_records(self);
         }
         if is_due(&self.control_process) {
             self.control_process.run(now);
@@ -201,13 +218,19 @@ impl Cluster {
         tracing::info!("Starting broker {id}");
         self.network.borrow_mut().set_power(Host::broker(id), true);
         let process = Process::start(&self.network, Host::broker(id), machine.disk.clone());
-        let session = machine.session.clone();
-        machine.process = Some(BrokerProcess::start(process, &machine.disk, &self.plan, id, session));
+        let (session, store) = (machine.session.clone(), self.store.connect(id));
+        machine.process = Some(BrokerProcess::start(process, &machine.disk, &self.plan, id, session, store));
+        machine.started_at = self.now();
         machine.last_exit = None;
     }
 
     pub fn is_running(&self, id: i32) -> bool {
         self.machine(id).borrow().process.is_some()
+    }
+
+    /// When the broker's process has started; `None` if it is not running.
+    pub fn started_at(&self, id: i32) -> Option<Monotonic> {
+        self.is_running(id).then(|| self.machine(id).borrow().started_at)
     }
 
     /// The broker's exit result, if it exited by itself.
@@ -306,7 +329,13 @@ impl Cluster {
 impl Machine {
     fn new(prng: &mut Prng) -> Machine {
         let session = SessionStore::Memory(Arc::default());
-        Machine { disk: SimWorld::new(disk_options(prng)), session, process: None, last_exit: None }
+        Machine {
+            disk: SimWorld::new(disk_options(prng)),
+            session,
+            process: None,
+            started_at: Monotonic(0),
+            last_exit: None,
+        }
     }
 
     /// Ends the process. The disk stops first, so that the process's destructors cannot change it.

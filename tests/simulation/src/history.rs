@@ -2,9 +2,14 @@
 //! checked against the earlier ones.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 pub use thalweg_engine::id::TopicPartition as Partition;
+use thalweg_engine::io::Monotonic;
+use uuid::Uuid;
 
+use crate::client::{Isolation, Read};
+use crate::cluster::Cluster;
 use crate::deletion::Deletions;
 
 /// The number that a record carries as its value; no two records have the same.
@@ -41,6 +46,33 @@ pub struct Guarantees {
     /// Records below this offset may be deleted, because a client requested it or retention allows it.
     pub deletable_below: i64,
     pub deletions: Deletions,
+    /// The highest log start offset that any replica has stored.
+    pub highest_log_start: i64,
+}
+
+/// A tiered topic whose deletion was acknowledged.
+#[derive(Clone, Debug)]
+pub struct DeletedTopic {
+    pub name: String,
+    pub id: Uuid,
+    /// The brokers that were tiering it, each with the start of its process.
+    pub replicas: Vec<(i32, Monotonic)>,
+}
+
+impl DeletedTopic {
+    /// `None` without tiered storage, or if the topic does not exist.
+    pub fn before_deletion(cluster: &Cluster, name: &str) -> Option<DeletedTopic> {
+        let partition = Partition { topic: name.to_owned(), partition: 0 };
+        cluster.plan.tiering.as_ref()?;
+        let id = cluster.quorum().state().topics.get(name)?.id;
+        let is_tiering = |broker: &i32| {
+            let log = cluster.log(*broker, &partition);
+            log.is_some_and(|log| log.id().topic == id && log.tiering().is_some())
+        };
+        let replicas =
+            cluster.brokers().filter(is_tiering).filter_map(|id| Some((id, cluster.started_at(id)?)));
+        Some(DeletedTopic { name: name.to_owned(), id, replicas: replicas.collect() })
+    }
 }
 
 /// The last acknowledged value, and values whose requests may still take effect.
@@ -59,6 +91,7 @@ pub struct History {
     pub settings: BTreeMap<(String, &'static str), Setting>,
     /// Whether a topic has to exist, for those whose last creation or deletion was acknowledged.
     pub topics: BTreeMap<String, bool>,
+    pub deleted_topics: Vec<DeletedTopic>,
 }
 
 impl History {
@@ -89,6 +122,28 @@ impl History {
             known == record,
             "{partition}: offset {offset} was committed with record {known}, and now has record {record}"
         );
+    }
+
+    /// Checks that a consumer has received all that it must see of these offsets.
+    pub fn check_complete(
+        &self,
+        partition: &Partition,
+        offsets: Range<i64>,
+        read: &Read,
+        isolation: Isolation,
+    ) {
+        let must_be_seen = |record: RecordId| match self.fate(record) {
+            Fate::InTransaction(number) if isolation == Isolation::Committed => {
+                self.transactions[number] == Outcome::Committed
+            }
+            _ => true,
+        };
+        for (offset, record) in self.partitions[partition].committed.range(offsets) {
+            assert!(
+                !must_be_seen(*record) || read.records.contains(&(*offset, *record)),
+                "{partition}: a consumer ({isolation:?}) does not get record {record} at offset {offset}"
+            );
+        }
     }
 
     /// Checks that a `read_committed` consumer may see `record`, which it has just received.

@@ -1,7 +1,7 @@
 //! Deterministic simulation of a cluster: three to five whole brokers, their control plane and model clients on one thread.
 //!
 //! ```text
-//! seed -> plan -> cluster (machines, network, clock) <- faults
+//! seed -> plan -> cluster (machines, network, object store, clock) <- faults
 //!                    ^ workload -> history -> checks
 //! ```
 //! Brokers run the server's and the engine's own code; only the driver below them is simulated. Everything that happens
@@ -23,6 +23,7 @@ mod missed_restart;
 mod plan;
 mod run;
 mod scenario;
+mod store;
 mod workload;
 
 use std::process::ExitCode;
@@ -30,10 +31,10 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Parser};
 use nix::sys::resource::{Resource, setrlimit};
-use thalweg_engine::canary::Canary;
 
 use crate::campaign::Campaign;
-use crate::plan::ControlPlane;
+use crate::canary::Canary;
+use crate::plan::{ControlPlane, Selection};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -72,6 +73,9 @@ struct Arguments {
     /// Runs on this control plane only [default: KRaft for odd seeds, and ZooKeeper for even ones]
     #[arg(long, conflicts_with = "scenario")]
     control_plane: Option<ControlPlane>,
+    /// Runs with tiered storage, under KRaft [default: KRaft seeds that are multiples of 3]
+    #[arg(long, conflicts_with_all = ["scenario", "control_plane", "canaries"])]
+    tiered: bool,
     /// Disables this safety rule
     #[arg(long, conflicts_with = "canaries", value_parser = canary::parse)]
     canary: Option<Canary>,
@@ -80,9 +84,19 @@ struct Arguments {
     quiet: bool,
 }
 
+impl Arguments {
+    fn selection(&self) -> Selection {
+        match self.control_plane {
+            _ if self.tiered => Selection::Tiered,
+            Some(plane) => Selection::Only(plane),
+            None => Selection::BySeed,
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if (arguments.canaries || arguments.canary.is_some()) && !Canary::ARE_BUILT_IN {
+    if (arguments.canaries || arguments.canary.is_some()) && !canary::Rule::ARE_BUILT_IN {
         eprintln!("A release build has no canaries. Build with --profile checked or --profile simulation.");
         return ExitCode::FAILURE;
     }
@@ -100,8 +114,8 @@ fn main() -> ExitCode {
     };
     let seeds = first..first.saturating_add(arguments.seeds.unwrap_or(u64::MAX));
     let time = arguments.seconds.map(Duration::from_secs);
-    let Arguments { keep_going: keeps_going, canary, control_plane, .. } = arguments;
-    Campaign { seeds, time, jobs, keeps_going, canary, control_plane }.report()
+    let Arguments { keep_going: keeps_going, canary, .. } = arguments;
+    Campaign { seeds, time, jobs, keeps_going, canary, selection: arguments.selection() }.report()
 }
 
 fn replay(seed: u64, arguments: &Arguments) -> ExitCode {
@@ -119,7 +133,7 @@ fn replay(seed: u64, arguments: &Arguments) -> ExitCode {
     }));
     match arguments.scenario {
         Some(scenario) => scenario.run(seed),
-        None => println!("seed {seed}: {}", run::run(seed, arguments.control_plane)),
+        None => println!("seed {seed}: {}", run::run(seed, arguments.selection())),
     }
     ExitCode::SUCCESS
 }

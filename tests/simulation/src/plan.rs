@@ -3,6 +3,7 @@
 //! Each seed enables only some kinds of faults, so that rare combinations are not drowned by common ones.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use thalweg_controller_model::Settings as QuorumSettings;
@@ -10,6 +11,7 @@ use thalweg_engine::io::sim::{Delay, Prng, SimOptions};
 
 use crate::fault::Fault;
 use crate::machine::Host;
+use crate::store::StoreFault;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,6 +31,49 @@ impl fmt::Display for ControlPlane {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&format!("{self:?}").to_lowercase())
     }
+}
+
+/// The kind of cluster that the command line asks for.
+#[derive(Clone, Copy)]
+pub enum Selection {
+    BySeed,
+    Only(ControlPlane),
+    Tiered,
+}
+
+impl Selection {
+    pub fn plan(self, seed: u64) -> Plan {
+        let (control_plane, is_tiered) = self.kind(seed);
+        let plan = Plan::of_seed(seed, control_plane);
+        if is_tiered { plan.tiered() } else { plan }
+    }
+
+    /// The control plane, and whether the cluster has tiered storage.
+    fn kind(self, seed: u64) -> (ControlPlane, bool) {
+        let plane = match self {
+            Selection::BySeed => ControlPlane::of_seed(seed),
+            Selection::Only(plane) => plane,
+            Selection::Tiered => return (ControlPlane::Kraft, true),
+        };
+        (plane, plane == ControlPlane::Kraft && seed.is_multiple_of(3))
+    }
+
+    pub fn first_of_each_kind(self, seeds: Range<u64>) -> Vec<u64> {
+        let is_first = |seed: &u64| (seeds.start..*seed).all(|other| self.kind(other) != self.kind(*seed));
+        // The kinds repeat after six seeds.
+        seeds.clone().take(6).filter(is_first).collect()
+    }
+}
+
+/// The part of a plan that is about tiered storage.
+#[derive(Clone, Debug)]
+pub struct Tiering {
+    pub task_interval_ms: u64,
+    /// The time limit for one way to or from the store.
+    pub latency_max: Duration,
+    pub faults: Vec<StoreFault>,
+    /// The setting of the workload's topics that limits their local part.
+    pub local_retention: (&'static str, &'static str),
 }
 
 /// The configuration of one simulated run.
@@ -54,6 +99,7 @@ pub struct Plan {
     /// Whether the workload has members of a consumer group (KIP-848).
     pub has_consumer_group: bool,
     pub has_share_group: bool,
+    pub tiering: Option<Tiering>,
 }
 
 /// Timeouts are short so that little virtual time holds many failovers. Default retention is short so that a log which
@@ -122,10 +168,11 @@ impl Plan {
             .to_vec(),
             has_consumer_group: false,
             has_share_group: false,
+            tiering: None,
         }
     }
 
-    pub fn of_seed(seed: u64, control_plane: ControlPlane) -> Plan {
+    fn of_seed(seed: u64, control_plane: ControlPlane) -> Plan {
         let mut prng = Prng::new(seed);
         let is_durable = prng.chance(0.7);
         let share = prng.pick(&[0.2, 0.4, 0.8]);
@@ -152,6 +199,7 @@ impl Plan {
             ],
             has_consumer_group: prng.chance(0.4),
             has_share_group: prng.chance(0.4),
+            tiering: None,
             quorum: is_kraft.then(|| QuorumSettings {
                 has_elr: prng.chance(0.6),
                 snapshot_interval_bytes: prng.pick(&[1_000, 5_000, usize::MAX]),
@@ -159,6 +207,50 @@ impl Plan {
                 ..quorum(seed)
             }),
         }
+    }
+
+    /// Adds tiered storage to a plan with KRaft controllers.
+    pub fn tiered(mut self) -> Plan {
+        let mut prng = Prng::new(self.seed).fork();
+        let mut faults: Vec<StoreFault> = StoreFault::ALL.into_iter().filter(|_| prng.chance(0.5)).collect();
+        faults.push(prng.pick(&StoreFault::ALL));
+        let tiering = Tiering {
+            task_interval_ms: prng.pick(&[250, 500, 1_000]),
+            latency_max: Duration::from_millis(prng.pick(&[1, 10, 50])),
+            faults,
+            local_retention: prng.pick(&[
+                ("local.retention.ms", "100"),
+                ("local.retention.ms", "1000"),
+                ("local.retention.bytes", "1"),
+                ("local.retention.bytes", "1500"),
+            ]),
+        };
+        // With a short time in the caches, reads meet the store's faults.
+        let cache_ms = prng.pick(&["200", "200", "600000"]);
+        let settings = [
+            ("remote.log.storage.system.enable", "true"),
+            ("rsm.config.storage.root", "/store"),
+            ("rsm.config.chunk.size", prng.pick(&["500", "4194304"])),
+            ("rsm.config.compression.enabled", prng.pick(&["false", "false", "true"])),
+            ("rsm.config.fetch.chunk.cache.retention.ms", cache_ms),
+            ("remote.log.index.file.cache.ttl.ms", cache_ms),
+            ("remote.log.manager.task.interval.ms", &tiering.task_interval_ms.to_string()),
+            ("remote.log.manager.task.retry.backoff.ms", "100"),
+            ("remote.log.manager.task.retry.backoff.max.ms", "2000"),
+            ("rlmm.config.remote.log.metadata.topic.num.partitions", "2"),
+            ("follower.fetch.last.tiered.offset.enable", prng.pick(&["false", "true"])),
+            ("log.segment.bytes", prng.pick(&["1000", "2000"])),
+        ];
+        self.settings.extend(settings.map(|(key, value)| (key, value.to_owned())));
+        self.quorum.as_mut().expect("tiered storage needs KRaft").has_tiered_storage = true;
+        Plan { tiering: Some(tiering), ..self }
+    }
+
+    /// The settings of a topic of the workload: `own`, and those that make it tiered.
+    pub fn topic_settings(&self, own: &[(&'static str, &'static str)]) -> Vec<(&'static str, &'static str)> {
+        let tiered =
+            self.tiering.iter().map(|tiering| [("remote.storage.enable", "true"), tiering.local_retention]);
+        own.iter().copied().chain(tiered.flatten()).collect()
     }
 
     pub fn control_plane(&self) -> ControlPlane {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::cluster::Cluster;
-use crate::plan::{ControlPlane, Plan};
+use crate::plan::Selection;
 use crate::workload::{ConsumerGroup, KEPT, ShareGroup, Workload};
 use crate::{check, fault};
 
@@ -11,8 +11,8 @@ use crate::{check, fault};
 ///
 /// # Panics
 /// When an invariant is violated, or a broker panics.
-pub fn run(seed: u64, control_plane: Option<ControlPlane>) -> String {
-    let plan = Plan::of_seed(seed, control_plane.unwrap_or(ControlPlane::of_seed(seed)));
+pub fn run(seed: u64, selection: Selection) -> String {
+    let plan = selection.plan(seed);
     tracing::info!("{plan:?}");
     Cluster::run(plan, simulate)
 }
@@ -41,9 +41,10 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
         groups += &(sharers.finish().await + ", ");
     }
     check::audit(&cluster).await;
-    let history = cluster.history.borrow();
+    let remote = plan.tiering.as_ref().map(|_| format!("{}, ", cluster.store.state().bucket.counts));
+    let (history, remote) = (cluster.history.borrow(), remote.unwrap_or_default());
     format!(
-        "{} records committed, {} transactions, {groups}a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
+        "{} records committed, {} transactions, {groups}{remote}a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
         history.partitions.values().map(|promises| promises.committed.len()).sum::<usize>(),
         history.transactions.len(),
         cluster.early.sampled.get(),

@@ -9,7 +9,7 @@ use super::RECOVERY_TIME_MAX;
 use crate::client::{Acks, Client, Isolation, Reply, Resource, Route, check};
 use crate::cluster::Cluster;
 use crate::history::{Fate, Outcome, Partition, RecordId};
-use crate::workload::{eventually, producer};
+use crate::workload::{consumer, eventually, producer};
 
 const IDLE_TIME_MS: u64 = 3_000;
 
@@ -20,6 +20,9 @@ const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
 /// Under KRaft there are two NoOps a second, and each takes one fetch for the record and one for the high
 /// watermark. Heartbeats come on top.
 const IDLE_METADATA_FETCHES_PER_SECOND_MAX: u64 = 4;
+
+/// With tiered storage, each replica asks for the end of the list once in a task interval.
+const IDLE_REQUESTS_PER_TIERED_ROUND_MAX: u64 = 1;
 
 /// Waits until every broker is registered and every partition has a leader and a full ISR.
 pub async fn settle(cluster: &Cluster) {
@@ -49,6 +52,12 @@ pub async fn audit(cluster: &Rc<Cluster>) {
     for partition in &partitions {
         records(client, partition, &mut transactions).await;
     }
+    if cluster.plan.tiering.is_some() {
+        for partition in &partitions {
+            super::tiered::log_starts(client, partition).await;
+        }
+        super::tiered::deleted_topics(client).await;
+    }
     offsets(client).await;
     settings(client).await;
     topics(client).await;
@@ -72,7 +81,7 @@ async fn read(
 ) -> Reply<(BTreeMap<i64, RecordId>, Vec<u8>)> {
     let (mut offset, mut records, mut bytes) = (range.0, BTreeMap::new(), Vec::new());
     while offset < range.1 {
-        let read = client.fetch(Route::to(broker), partition, offset, isolation).await?;
+        let read = consumer::fetch(client, Route::to(broker), partition, offset, isolation).await?;
         // A late transaction marker may still arrive.
         if read.next_offset == offset || read.high_watermark > range.1 {
             return Err(ResponseError::OffsetNotAvailable);
@@ -224,6 +233,10 @@ async fn idle_traffic(cluster: &Cluster) {
     let per_broker =
         per_broker + cluster.plan.quorum.as_ref().map_or(0, |_| IDLE_METADATA_FETCHES_PER_SECOND_MAX);
     let limit = IDLE_TIME_MS / 1_000 * brokers * (shards * (brokers - 1) * per_leader + per_broker);
+    let tiered = cluster.brokers().flat_map(|id| cluster.logs(id)).filter(|log| log.tiering().is_some());
+    let rounds =
+        cluster.plan.tiering.as_ref().map_or(0, |tiering| IDLE_TIME_MS / tiering.task_interval_ms + 1);
+    let limit = limit + tiered.count() as u64 * rounds * IDLE_REQUESTS_PER_TIERED_ROUND_MAX;
     assert!(
         sent <= limit,
         "the idle cluster sent {sent} requests in {IDLE_TIME_MS} ms; the limit is {limit}"

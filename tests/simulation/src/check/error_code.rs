@@ -19,10 +19,17 @@ type Codes = Vec<(&'static str, RangeInclusive<i16>)>;
 static TABLE: LazyLock<BTreeMap<i16, (&str, Codes)>> =
     LazyLock::new(|| parse(include_str!("../../error-codes.txt")));
 
+/// The API keys that read the store, and what Kafka returns to them if it fails or the list of remote segments is not loaded.
+const OF_REMOTE_READS: ([i16; 2], [&str; 2]) = ([1, 2], ["UNKNOWN_SERVER_ERROR", "REPLICA_NOT_AVAILABLE"]);
+
 /// Checks a response, given without its length.
-pub fn response(key: i16, version: i16, response: Bytes) {
+pub fn response(key: i16, version: i16, response: Bytes, has_tiered_storage: bool) {
     for code in codes(key, version, response).into_iter().filter(|code| *code != 0) {
         let ((api, listed), name) = (&TABLE[&key], name(code));
+        let (keys, of_store) = OF_REMOTE_READS;
+        if has_tiered_storage && keys.contains(&key) && of_store.contains(&name.as_str()) {
+            continue;
+        }
         assert!(
             listed.iter().any(|(listed, versions)| *listed == name && versions.contains(&version)),
             "{api} version {version} is answered with {name}, which Kafka never returns to it"

@@ -34,6 +34,7 @@ pub async fn watch_replicas(cluster: Rc<Cluster>) {
     loop {
         cluster.sleep_ms(WATCH_INTERVAL_MS).await;
         cluster.observer.states().iter().for_each(|(partition, state)| replicas(&cluster, partition, state));
+        super::remote_records(&cluster);
         let early: usize = cluster.brokers().map(|id| cluster.partitions_replicated_early(id)).sum();
         cluster.early.sampled.update(|count| count + early);
     }

@@ -24,7 +24,7 @@ use thalweg_engine::reactor::Socket;
 
 pub use admin::Resource;
 pub use group::{Identity, JOIN_EPOCH, LEAVE_EPOCH, Topic};
-pub use records::{Acks, Batch, Isolation, Producer, Sequence};
+pub use records::{Acks, Batch, Isolation, Producer, Read, Sequence};
 pub use share::{AcknowledgeType, Acknowledgements, ShareSession, Shared};
 
 use crate::cluster::Cluster;

@@ -2,6 +2,7 @@
 
 mod control;
 mod stale_elr;
+mod store;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -147,9 +148,12 @@ pub async fn inject(cluster: &Rc<Cluster>) {
     let second = cluster
         .random(|prng| prng.chance(0.7))
         .then(|| cluster.io.spawn("faults", Rc::clone(&schedule).run()));
+    let of_store = cluster.plan.tiering.as_ref().map(|tiering| {
+        cluster.io.spawn("store faults", Rc::clone(&schedule).disturb_store(tiering.faults.clone()))
+    });
     schedule.run().await;
-    if let Some(second) = second {
-        second.await;
+    for other in second.into_iter().chain(of_store) {
+        other.await;
     }
 }
 

@@ -23,6 +23,7 @@ use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_runtime::Shard;
 use thalweg_server::broker::BrokerInstance;
 use thalweg_server::broker::ShardServices;
+use thalweg_tiered::store::Store;
 use thalweg_zookeeper::testing::SessionStore;
 use uuid::Uuid;
 
@@ -60,6 +61,7 @@ impl BrokerProcess {
         plan: &Plan,
         id: i32,
         session: SessionStore,
+        store: Arc<dyn Store>,
     ) -> BrokerProcess {
         let settings = plan.properties(id);
         let properties = settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
@@ -84,6 +86,7 @@ impl BrokerProcess {
         };
         let stop = StopRequest::default();
         let broker = BrokerInstance::new(config, identity, control_plane, stop.clone());
+        let broker = broker.with_store(store).expect("the simulation has no encryption keys");
         let options = broker.engine_options();
         let recovery = RecoveryOptions {
             dirs: options.dirs,

@@ -130,6 +130,8 @@ pub struct Network {
     pub broker_requests: u64,
     /// A hash of the traffic. It is equal in two runs only if they sent the same numbers of bytes at the same times.
     pub fingerprint: u64,
+    /// Whether responses may have the error codes of a failing store.
+    pub has_tiered_storage: bool,
 }
 
 impl Network {
@@ -148,6 +150,7 @@ impl Network {
             recent_requests: VecDeque::new(),
             broker_requests: 0,
             fingerprint: 0,
+            has_tiered_storage: false,
         }
     }
 
@@ -263,7 +266,7 @@ impl Network {
         if let Some(Err(errno)) = endpoint.closed {
             return Err(errno);
         }
-        endpoint.tap.iter_mut().for_each(|tap| tap.response_bytes(&data));
+        endpoint.tap.iter_mut().for_each(|tap| tap.response_bytes(&data, self.has_tiered_storage));
         let (peer, peer_host) = (endpoint.peer, endpoint.peer_host);
         let count = data.len();
         self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);

@@ -23,11 +23,11 @@ impl Tap {
         }
     }
 
-    pub fn response_bytes(&mut self, data: &[u8]) {
+    pub fn response_bytes(&mut self, data: &[u8], has_tiered_storage: bool) {
         self.responses.extend_from_slice(data);
         while let Some(response) = next_frame(&mut self.responses) {
             let (key, version) = self.pending.pop_front().expect("a response has a request");
-            check::response(key, version, response);
+            check::response(key, version, response, has_tiered_storage);
         }
     }
 }

@@ -9,6 +9,7 @@ mod kraft;
 mod late;
 mod older_copy;
 mod replication;
+mod tiered;
 
 use std::fmt;
 use std::future::Future;
@@ -18,6 +19,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::canary::Canary;
 
+use crate::canary;
 use crate::check;
 use crate::client::{Acks, Client, Producer};
 use crate::cluster::Cluster;
@@ -30,18 +32,26 @@ use crate::workload::{create_topic, eventually, producer};
 pub struct Scenario {
     name: &'static str,
     pub control_plane: ControlPlane,
-    pub canary: Option<Canary>,
+    is_tiered: bool,
+    pub canary: Option<canary::Canary>,
     script: fn(Stage) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
 macro_rules! scenarios {
-    ($($plane:ident { $($module:ident::$name:ident => $canary:expr,)* })*) => {
+    ($($plane:ident { $($module:ident::$name:ident => $canary:expr,)* })* + Tiered { $($tiered:ident => $of_tiered:expr,)* }) => {
         pub const ALL: &[Scenario] = &[$($(Scenario {
             name: stringify!($name),
             control_plane: ControlPlane::$plane,
-            canary: $canary,
+            is_tiered: false,
+            canary: canary::Canary::disabling($canary),
             script: |stage| Box::pin($module::$name(stage)),
-        },)*)*];
+        },)*)* $(Scenario {
+            name: stringify!($tiered),
+            control_plane: ControlPlane::Kraft,
+            is_tiered: true,
+            canary: $of_tiered,
+            script: |stage| Box::pin(tiered::$tiered(stage)),
+        },)*];
     };
 }
 
@@ -118,6 +128,10 @@ scenarios! {
         older_copy::an_older_copy_in_the_elr_is_not_elected_before_it_has_caught_up => None,
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
+    + Tiered {
+        a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
+        a_topic_that_is_deleted_during_an_outage_leaves_no_objects => None,
+    }
 }
 
 pub fn find(name: &str) -> Result<&'static Scenario, String> {
@@ -145,7 +159,8 @@ impl Scenario {
     /// # Panics
     /// If the scenario fails.
     pub fn run(&'static self, seed: u64) {
-        Cluster::run(Plan::calm(seed, self.control_plane), async |cluster| {
+        let plan = Plan::calm(seed, self.control_plane);
+        Cluster::run(if self.is_tiered { plan.tiered() } else { plan }, async |cluster| {
             let mut stage = Stage { client: Client::new(&cluster), cluster: Rc::clone(&cluster) };
             cluster.start(3);
             stage.transactional_producer().await;

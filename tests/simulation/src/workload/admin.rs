@@ -6,8 +6,8 @@ use thalweg_zookeeper::testing::Op;
 
 use super::{KEPT, Workload, random_replicas};
 use crate::check;
-use crate::client::{Client, Reply, Resource};
-use crate::history::Partition;
+use crate::client::{Acks, Batch, Client, Reply, Resource};
+use crate::history::{DeletedTopic, Partition};
 
 /// Settings that have no effect at the values that the workload uses.
 const HARMLESS_KEYS: [&str; 3] = ["delete.retention.ms", "max.message.bytes", "segment.ms"];
@@ -64,6 +64,8 @@ pub async fn alter_settings(workload: Rc<Workload>) {
 /// A topic name is reused only if every request about it got a response.
 pub async fn create_and_delete_topics(workload: Rc<Workload>) {
     let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    let is_tiered = cluster.plan.tiering.is_some();
+    let settings = cluster.plan.topic_settings(if is_tiered { &[("retention.ms", "-1")] } else { &[] });
     let mut number = 0;
     while workload.continues_after(4_000).await {
         let name = format!("passing-{number}");
@@ -77,17 +79,35 @@ pub async fn create_and_delete_topics(workload: Rc<Workload>) {
             cluster.zookeeper().change(&[Op::create(format!("/admin/delete_topics/{name}"), "")]);
             cluster.sleep_ms(500).await;
         }
+        let deleted = DeletedTopic::before_deletion(cluster, &name).filter(|_| existed == Some(true));
         let reply = match existed {
             Some(true) => client.delete_topic(&name).await,
-            _ => client.create_topic(&name, &[random_replicas(cluster)], &[]).await,
+            _ => client.create_topic(&name, &[random_replicas(cluster)], &settings).await,
         };
         tracing::debug!("Topic {name}, which existed: {existed:?}, is created or deleted: {reply:?}");
         if reply.is_ok() {
-            cluster.history.borrow_mut().topics.insert(name, existed != Some(true));
+            cluster.history.borrow_mut().topics.insert(name.clone(), existed != Some(true));
+            cluster.history.borrow_mut().deleted_topics.extend(deleted);
+            if is_tiered && existed != Some(true) {
+                fill(&mut client, name).await;
+            }
         }
         if reply.is_err() || cluster.random(|prng| prng.chance(0.3)) {
             number += 1;
         }
+    }
+}
+
+/// Writes a few segments, so that the topic has objects when it is deleted. Nothing checks these records.
+async fn fill(client: &mut Client, topic: String) {
+    let partition = Partition { topic, partition: 0 };
+    for _ in 0..6 {
+        client.cluster.sleep_ms(50).await;
+        let Some(state) = client.cluster.observer.state(&partition).filter(|state| state.leader >= 0) else {
+            return;
+        };
+        let batch = Batch::new(&[0; 7], None, client.cluster.io.wall_clock_ms());
+        let _unknown = client.produce(state.leader, &partition, Acks::Leader, &batch).await;
     }
 }
 

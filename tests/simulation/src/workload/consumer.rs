@@ -6,7 +6,8 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 
 use super::Workload;
-use crate::client::{Client, Isolation, Reply, Route};
+use crate::check;
+use crate::client::{Client, Isolation, Read, Reply, Route};
 use crate::history::Partition;
 
 const LATEST: i64 = -1;
@@ -32,7 +33,7 @@ async fn poll(
     let leader = client.leader(partition).await?;
     let route =
         if cluster.random(|prng| prng.chance(0.3)) { Route::to(cluster.any_broker()) } else { leader };
-    let read = match client.fetch(route, partition, *position, isolation).await {
+    let read = match fetch(client, route, partition, *position, isolation).await {
         Err(ResponseError::OffsetOutOfRange) => {
             *position = client.list_offset(leader, partition, EARLIEST, isolation).await?;
             return Ok(());
@@ -40,6 +41,7 @@ async fn poll(
         read => read?,
     };
     let mut history = cluster.history.borrow_mut();
+    history.check_complete(partition, *position..read.next_offset, &read, isolation);
     for (offset, record) in read.records {
         history.commit(partition, offset, record);
         if isolation == Isolation::Committed {
@@ -49,7 +51,27 @@ async fn poll(
     let promises = history.of(partition);
     promises.high_watermark = promises.high_watermark.max(read.high_watermark);
     *position = if cluster.random(|prng| prng.chance(0.05)) { 0 } else { read.next_offset };
+    // A consumer that keeps up would never read from the store.
+    if cluster.plan.tiering.is_some() && cluster.random(|prng| prng.chance(0.6)) {
+        *position = cluster.random(|prng| prng.below(read.high_watermark as u64)) as i64;
+    }
     Ok(())
+}
+
+/// Sends one Fetch, and checks that an offset in the store is not out of range.
+pub async fn fetch(
+    client: &mut Client,
+    route: Route,
+    partition: &Partition,
+    offset: i64,
+    isolation: Isolation,
+) -> Reply<Read> {
+    let check_out_of_range = check::watch_range(&client.cluster, route.broker, partition, offset);
+    let reply = client.fetch(route, partition, offset, isolation).await;
+    if matches!(reply, Err(ResponseError::OffsetOutOfRange)) {
+        check_out_of_range();
+    }
+    reply
 }
 
 /// Checks that neither the earliest nor the latest offset of a log decreases.

@@ -2,7 +2,7 @@
 //! [`History`](crate::history::History).
 
 pub mod admin;
-mod consumer;
+pub mod consumer;
 mod consumer_group;
 mod probe;
 pub mod producer;
@@ -40,8 +40,10 @@ impl Workload {
     /// Creates the topics, with a few records in each partition.
     pub async fn prepare(cluster: &Rc<Cluster>) -> Rc<Workload> {
         let assignments = |count| (0..count).map(|_| random_replicas(cluster)).collect::<Vec<_>>();
-        let mut partitions = create_topic(cluster, KEPT, &assignments(5), &[("retention.ms", "-1")]).await;
-        partitions.extend(create_topic(cluster, EXPIRING, &assignments(1), &[]).await);
+        let [kept, expiring] =
+            [&[("retention.ms", "-1")], &[][..]].map(|own| cluster.plan.topic_settings(own));
+        let mut partitions = create_topic(cluster, KEPT, &assignments(5), &kept).await;
+        partitions.extend(create_topic(cluster, EXPIRING, &assignments(1), &expiring).await);
         cluster.history.borrow_mut().of(&partitions[5]).deletable_below = i64::MAX;
         let mut client = Client::new(cluster);
         for partition in partitions.iter().cycle().take(3 * partitions.len()) {
