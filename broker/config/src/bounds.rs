@@ -21,3 +21,12 @@ pub const CLUSTER_ID_BYTES_MAX: usize = 255;
 
 /// The size limit of a password file that an environment variable names, in bytes.
 pub(crate) const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
+
+/// The largest chunk of new objects in tiered storage. A reader holds whole chunks in memory.
+pub(crate) const CHUNK_BYTES_MAX: i64 = 16 << 20;
+
+/// The most memory for the manifests and indexes of remote segments. Kafka accepts more, but keeps them on disk.
+pub(crate) const INDEX_CACHE_BYTES_MAX: i64 = 64 << 20;
+
+/// The most sample windows of a rate limit of tiered storage.
+pub(crate) const QUOTA_WINDOWS_MAX: i64 = 1000;

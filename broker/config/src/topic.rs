@@ -1,17 +1,19 @@
 //! A topic's configuration: its overrides on top of the broker's defaults, and the engine options that follow from them.
 
+pub(crate) mod tiering;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_engine::log::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 use thalweg_protocol::batch::Codec;
 
+use self::tiering::TopicTiering;
 use crate::keys::kafka4_keys::TIMESTAMP_AFTER_MAX_MS;
 use crate::keys::key::{Key, RECORD_BYTES_MAX};
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
 use crate::throttle::ThrottledReplicas;
-use crate::tiered::TopicTiering;
 
 /// Why a topic configuration is invalid. The messages are Kafka's, because clients display them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

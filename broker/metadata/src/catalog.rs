@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::dialect::ErrorMessage;
 use crate::image::{MetadataImage, Topic};
-use crate::tiering;
+use crate::internal_topic::is_never_tiered;
 
 /// The brokers and topics that exist.
 pub trait Catalog {
@@ -138,7 +138,7 @@ impl Catalog for MetadataImage {
     /// Also while tiered storage is off, because it may have been on before.
     fn tiered_topic(&self) -> Option<String> {
         let may_be_tiered =
-            |topic: &&Arc<Topic>| topic.config.tiering.is_requested && !tiering::is_exempt(&topic.name);
+            |topic: &&Arc<Topic>| topic.config.tiering.is_requested && !is_never_tiered(&topic.name);
         self.topics().find(may_be_tiered).map(|topic| topic.name.clone())
     }
 

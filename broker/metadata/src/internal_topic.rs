@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine::log::{Durability, LogOptions};
-
-use crate::creation::TopicSpec;
 
 /// The topic that holds all groups and their committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -80,24 +77,9 @@ impl InternalTopic {
     }
 }
 
-/// How [`REMOTE_LOG_METADATA_TOPIC`] is created. It has only settings that a Kafka controller knows, and states its retention, so
-/// that the defaults of a Kafka broker do not apply either. Unless it `is_replicated`, it has one replica.
-pub fn remote_log_metadata_spec(config: &ListTopicConfig, is_replicated: bool) -> TopicSpec {
-    let (replication_factor, min_isr) =
-        if is_replicated { (config.replication_factor, config.min_isr) } else { (1, 1) };
-    let settings = [
-        ("cleanup.policy", "delete".to_owned()),
-        ("min.insync.replicas", min_isr.to_string()),
-        ("retention.bytes", "-1".to_owned()),
-        ("retention.ms", config.retention_ms.to_string()),
-    ];
-    TopicSpec {
-        name: REMOTE_LOG_METADATA_TOPIC.to_owned(),
-        partitions: config.partitions,
-        replication_factor,
-        configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).into(),
-        ..TopicSpec::default()
-    }
+/// Whether `topic` is never tiered, whatever its settings say.
+pub(crate) fn is_never_tiered(topic: &str) -> bool {
+    topic == REMOTE_LOG_METADATA_TOPIC || InternalTopic::named(topic).is_some()
 }
 
 /// Adjusts the `configured` log options of `topic`. A coordinator's records are acknowledged only on stable

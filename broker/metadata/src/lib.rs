@@ -51,6 +51,7 @@ pub use control_plane::{
     Admin, Caller, ControlPlane, ControllerStatistics, Election, ElectionResult, FeatureRange, Forwarding,
     InterBroker, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, Reassignment,
     ReassignmentError, ReassignmentTarget, SubscriptionChange, TokenUpdate, UserSetting,
+    remote_log_metadata_spec,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,

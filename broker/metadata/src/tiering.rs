@@ -15,7 +15,7 @@ use thalweg_config::{BrokerConfig, InvalidValue, Key, TopicConfig, broker_key, t
 use crate::bounds::WARNED_TOPICS_MAX;
 use crate::catalog::Catalog;
 use crate::image::{MetadataImage, Topic};
-use crate::internal_topic::{InternalTopic, REMOTE_LOG_METADATA_TOPIC};
+use crate::internal_topic::{REMOTE_LOG_METADATA_TOPIC, is_never_tiered};
 
 const ENABLE: &str = "remote.storage.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
@@ -55,16 +55,11 @@ pub enum TieringError {
 )]
 pub struct ListInUse(String);
 
-/// Whether `topic` is never tiered, whatever its settings say.
-pub(crate) fn is_exempt(topic: &str) -> bool {
-    topic == REMOTE_LOG_METADATA_TOPIC || InternalTopic::named(topic).is_some()
-}
-
 /// Applies what follows from a topic's name to its resolved `config`.
 ///
 /// The list of remote segments must outlive them, so only its own settings of retention apply to it, never the broker's defaults.
 pub(crate) fn restrict(topic: &str, config: &mut Arc<TopicConfig>) {
-    if config.tiering.enabled && is_exempt(topic) {
+    if config.tiering.enabled && is_never_tiered(topic) {
         Arc::make_mut(config).tiering.enabled = false;
     }
     if topic == REMOTE_LOG_METADATA_TOPIC {
@@ -84,7 +79,7 @@ pub(crate) fn check_topic(
     after: &TopicConfig,
 ) -> Result<(), TieringError> {
     check_effect(broker, topic, before, after.stored())?;
-    if is_exempt(topic) {
+    if is_never_tiered(topic) {
         return Ok(());
     }
     let was_requested = before.is_some_and(|before| before.tiering.is_requested);
@@ -112,7 +107,7 @@ pub fn check_effect<'a>(
     settings: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), TieringError> {
     let reason = broker.tiered.why_not();
-    if reason.is_none() && !is_exempt(topic) {
+    if reason.is_none() && !is_never_tiered(topic) {
         return Ok(());
     }
     // This setting is the only way to turn tiered storage off.
@@ -203,7 +198,7 @@ fn ignored<'b, 't>(
         let reason = match broker.tiered.why_not() {
             Some(reason) if stored.any(is_set) => reason,
             _ if tiering.enabled || !tiering.is_requested => continue,
-            _ if is_exempt(&topic.name) => EXEMPT,
+            _ if is_never_tiered(&topic.name) => EXEMPT,
             _ => "compacted topics cannot be tiered. Set cleanup.policy=delete",
         };
         ignored.entry(reason).or_default().push(topic.name.as_str());

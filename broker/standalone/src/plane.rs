@@ -180,7 +180,7 @@ impl ControlPlane for StandalonePlane {
     }
 
     fn remote_log_metadata_spec(&self, config: &ListTopicConfig) -> TopicSpec {
-        thalweg_metadata::internal_topic::remote_log_metadata_spec(config, false)
+        thalweg_metadata::remote_log_metadata_spec(config, false)
     }
 
     fn metadata_high_watermark(&self) -> Pending<'_, Option<i64>> {

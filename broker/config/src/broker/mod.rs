@@ -11,6 +11,7 @@ pub(crate) mod provided;
 pub(crate) mod resolve;
 pub(crate) mod security_check;
 pub(crate) mod stored_listeners;
+pub(crate) mod tiered;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -23,7 +24,7 @@ use thalweg_engine::io::DriverChoice;
 
 use self::dynamic::DynamicConfig;
 use self::listener_limits::ListenerLimits;
-use crate::tiered::TieredStorage;
+use self::tiered::TieredStorage;
 use crate::{
     AuthorizerConfig, ClusterConfig, ConfigError, DelegationConfig, FollowerConfig, GroupConfig,
     InvalidTopicConfig, Key, Listener, MetricsConfig, PasswordEncoder, Properties, QuotaConfig,

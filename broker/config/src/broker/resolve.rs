@@ -11,6 +11,7 @@ use thalweg_engine::clean::CleanerOptions;
 use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
+use super::tiered::{self, TieredStorage};
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
 use crate::broker::{cordon, kraft_node, security_check};
 use crate::error::ConfigError;
@@ -23,7 +24,6 @@ use crate::listener::security;
 use crate::properties::Properties;
 use crate::reader::Reader;
 use crate::suspicious_values;
-use crate::tiered::{self, TieredStorage};
 use crate::topic::BrokerWide;
 use crate::{
     BrokerConfig, TopicConfig, authorizer, cluster, delegation, follower, group, listener, metrics,

@@ -3,10 +3,10 @@
 //! They are not among the broker keys: their prefixes can be changed, they are validated only if tiered storage is enabled, and
 //! DescribeConfigs hides all their values, as Kafka does.
 
+use crate::bounds::CHUNK_BYTES_MAX;
 use crate::keys::key::{Check, Key, Kind};
 use crate::keys::tiered_keys::INTER_BROKER;
 use crate::keys::unsupported_keys::{METRICS, THREADS};
-use crate::tiered::bounds::CHUNK_BYTES_MAX;
 
 /// The default of `remote.log.storage.manager.impl.prefix`.
 pub(crate) const STORE_PREFIX: &str = "rsm.config.";

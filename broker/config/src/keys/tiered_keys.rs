@@ -1,8 +1,8 @@
 //! Kafka's broker keys of tiered storage, with the types, defaults and bounds of Kafka 4.4.0.
 
+use crate::bounds::{INDEX_CACHE_BYTES_MAX, QUOTA_WINDOWS_MAX};
 use crate::keys::key::{Check, Key, Kind};
 use crate::keys::unsupported_keys::THREADS;
-use crate::tiered::bounds::{INDEX_CACHE_BYTES_MAX, QUOTA_WINDOWS_MAX};
 
 /// The only implementation of the list of remote segments.
 pub(crate) const TOPIC_BASED_MANAGER: &str =

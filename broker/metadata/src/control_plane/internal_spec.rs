@@ -1,13 +1,34 @@
-//! How the coordinators' internal topics are replicated in a cluster.
+//! How the internal topics are replicated in a cluster.
 
 use thalweg_config::BrokerConfig;
+use thalweg_config::tiered::ListTopicConfig;
 
 use crate::creation::TopicSpec;
-use crate::internal_topic::InternalTopic;
+use crate::internal_topic::{InternalTopic, REMOTE_LOG_METADATA_TOPIC};
 
 /// Kafka's default replication factor and minimum ISR of these topics.
 const COORDINATOR_REPLICAS: usize = 3;
 const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
+
+/// How [`REMOTE_LOG_METADATA_TOPIC`] is created. It has only settings that a Kafka controller knows, and states its retention, so
+/// that the defaults of a Kafka broker do not apply either. Unless it `is_replicated`, it has one replica.
+pub fn remote_log_metadata_spec(config: &ListTopicConfig, is_replicated: bool) -> TopicSpec {
+    let (replication_factor, min_isr) =
+        if is_replicated { (config.replication_factor, config.min_isr) } else { (1, 1) };
+    let settings = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("min.insync.replicas", min_isr.to_string()),
+        ("retention.bytes", "-1".to_owned()),
+        ("retention.ms", config.retention_ms.to_string()),
+    ];
+    TopicSpec {
+        name: REMOTE_LOG_METADATA_TOPIC.to_owned(),
+        partitions: config.partitions,
+        replication_factor,
+        configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).into(),
+        ..TopicSpec::default()
+    }
+}
 
 impl InternalTopic {
     /// The replication factor is the configured one. Otherwise it is three, or the number of `brokers` if that is smaller.

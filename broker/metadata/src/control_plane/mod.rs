@@ -28,6 +28,7 @@ use thalweg_engine::id::TopicPartition;
 pub use admin::{Admin, TokenUpdate, UserSetting};
 pub use forwarding::{Caller, FeatureRange, Forwarding, SubscriptionChange};
 pub use inter_broker::InterBroker;
+pub use internal_spec::remote_log_metadata_spec;
 pub use placement::{
     Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
 };
@@ -35,7 +36,7 @@ pub use placement::{
 use crate::broker::AdvertisedListener;
 use crate::creation::{Creation, CreationError, CreationFault, TopicSpec};
 use crate::error::ChangeError;
-use crate::internal_topic::{self, InternalTopic};
+use crate::internal_topic::InternalTopic;
 
 /// The result of a control plane's method. Nothing happens until it is awaited.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -78,7 +79,7 @@ pub trait ControlPlane: Admin + InterBroker {
     /// The partitions, replicas and settings with which the list of remote segments is to be created, by
     /// [`auto_create_topics`](Self::auto_create_topics). In a cluster that fails until there are enough brokers.
     fn remote_log_metadata_spec(&self, config: &ListTopicConfig) -> TopicSpec {
-        internal_topic::remote_log_metadata_spec(config, true)
+        remote_log_metadata_spec(config, true)
     }
 
     /// Creates an internal topic that the image does not have. Returns whether it exists now; a failure is logged.

@@ -3,7 +3,7 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 use thalweg_engine::log::Durability;
 
 use super::*;
-use crate::internal_topic::remote_log_metadata_spec;
+use crate::remote_log_metadata_spec;
 use crate::{
     Alteration, ConfigEdit, ConfigResource, EditKind, Expansion, MetricNames, OFFSETS_TOPIC, TopicRef,
     TopicSpec, alteration, log_options, validate_creation, validate_deletion, validate_expansion,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{DynamicConfig, is_dynamic, is_per_broker};
+use crate::broker::tiered::plugin::Plugin;
 use crate::error::ConfigError;
 use crate::keys::listener_keys::{base_key, is_security_setting, is_store_key, split_prefix};
-use crate::tiered::plugin::Plugin;
 use crate::{BrokerConfig, Properties};
 
 /// Keys that Kafka lets change by at most a factor of two at a time.

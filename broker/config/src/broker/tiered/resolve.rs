@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bounds::INDEX_CACHE_BYTES_MAX;
 use super::plugin::Plugin;
 use super::s3::Variables;
 use super::{
     Backend, CustomMetadataFields, EncryptionConfig, KeyPairFiles, ListTopicConfig, RemoteQuota,
     TieredConfig, TieredStorage, WITH_ZOOKEEPER, backend,
 };
+use crate::bounds::INDEX_CACHE_BYTES_MAX;
 use crate::reader::Reader;
 use crate::{BrokerConfig, ConfigError, Properties, Windows};
 

@@ -7,14 +7,12 @@
 //! [`Secret`](crate::Secret)s, so no `Debug` output has them.
 
 mod backend;
-pub(crate) mod bounds;
 mod credentials;
 pub(crate) mod plugin;
 pub(crate) mod resolve;
 mod s3;
 #[cfg(test)]
 mod tests;
-mod topic;
 pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
@@ -23,7 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::s3::{S3Config, S3Credentials, S3Keys};
-pub use self::topic::{InvalidTiering, TopicTiering, is_broker_key, is_topic_key};
 pub use self::warnings::unavailable as unavailable_warning;
 use crate::Windows;
 

@@ -2,6 +2,7 @@ mod store;
 mod topic;
 
 use super::*;
+use crate::tiered::TopicTiering;
 use crate::{BrokerConfig, DynamicConfig, Environment, Properties, describe_broker, describe_topic};
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
