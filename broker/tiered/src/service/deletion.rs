@@ -70,8 +70,10 @@ impl RemoteLogs {
         counters: &RefCell<TopicStatistics>,
         check: &dyn Fn() -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut outcome = Ok(());
-        for some in segments.chunks(DELETIONS_PER_PARTITION) {
+        let (mut outcome, mut left) = (Ok(()), segments.chunks(DELETIONS_PER_PARTITION));
+        // If the oldest cannot be deleted, the newest show whether that is their own fault or the store's.
+        let mut is_reversed = false;
+        while let Some(some) = if is_reversed { left.next_back() } else { left.next() } {
             let deletions = some.iter().map(async |segment| {
                 let _slot = self.deletions.acquire(self.config().deletions_max).await;
                 check()?;
@@ -81,7 +83,7 @@ impl RemoteLogs {
             let outcomes = join_all(deletions.collect()).await;
             let have_all_failed = outcomes.iter().all(Result::is_err);
             outcome = outcome.and(outcomes.into_iter().collect());
-            if have_all_failed {
+            if have_all_failed && std::mem::replace(&mut is_reversed, true) {
                 break;
             }
         }
