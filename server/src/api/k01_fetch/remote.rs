@@ -99,7 +99,6 @@ impl RemoteWait {
             Tier::Remote { progress: Progress::Waiting { prompt_since, .. }, .. } => {
                 Some(prompt_since.map_or(Monotonic(0), |since| since.min(received).after(REMOTE_READ_GRACE)))
             }
-            Tier::Unreachable => Some(Monotonic(0)),
             _ => None,
         };
         let (grace, deadline) = (tiers.filter_map(grace).max()?, deadline());
