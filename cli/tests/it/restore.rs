@@ -148,6 +148,13 @@ fn records_before_a_hole_are_served_only_on_request() {
 }
 
 #[test]
+fn a_crash_during_parallel_uploads_does_not_cost_the_history_before_them() {
+    let home = with_uploads(&[0, 10, 30]);
+    assert!(home.restores(&[]) && home.has_log_start(0));
+    assert!(home.path("data/t-0/00000000000000000020.log").exists());
+}
+
+#[test]
 fn the_topic_id_of_the_last_upload_is_restored_unless_another_is_named() {
     let older = format!("t={}", topic_id::format(Uuid::from_u128(500)));
     for (arguments, id) in [(&[][..], 600), (&["--topic-id", &older], 500)] {

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::bounds::{EPOCH_MAX, OFFSET_MAX, PARTITIONS_MAX};
 use crate::list::PartitionSegments;
 use crate::segment::{RemoteSegment, SegmentState};
+use crate::service::PIPELINE_SEGMENTS;
 
 /// The uploads of one topic id.
 #[derive(Debug, Default)]
@@ -123,5 +124,17 @@ impl History {
             history.segments.push(Arc::clone(segment));
         }
         (next == end && !history.segments.is_empty()).then_some(history)
+    }
+
+    /// Where the log should end instead, for a history that includes its holes. Several segments are uploaded at a time, so a crash
+    /// can leave holes among the last ones. They must not cost the longer history before them.
+    pub fn interrupted_at(&self) -> Option<i64> {
+        let below = |offset| self.segments.partition_point(|segment| segment.start_offset < offset);
+        let mut run_start = 0;
+        self.holes.iter().map(|hole| hole.start).find(|&hole| {
+            let (before, after) = (below(hole) - run_start, self.segments.len() - below(hole));
+            run_start = below(hole);
+            after < PIPELINE_SEGMENTS && after < before
+        })
     }
 }

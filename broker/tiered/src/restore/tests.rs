@@ -134,3 +134,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_hole_among_the_last_uploads_ends_the_log_if_that_keeps_more() {
+    let interrupted_at = |count: i64, lost: &[i64]| {
+        let kept = (0..count).filter(|offset| !lost.contains(offset));
+        let segments: Vec<_> = kept.map(|offset| segment(offset..offset + 1, &[(0, offset)])).collect();
+        choose(&segments, &[(0, 0)], Holes::Include).unwrap().interrupted_at()
+    };
+    assert_eq!(interrupted_at(100, &[]), None);
+    assert_eq!(interrupted_at(100, &[10, 92, 97]), Some(92));
+    assert_eq!(interrupted_at(100, &[60]), None);
+    assert_eq!(interrupted_at(4, &[1]), None);
+}

@@ -9,7 +9,7 @@ pub(super) const DISCOVERY_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const PIPELINE_BYTES: u64 = 128 << 20;
 
 /// The most uploads of one partition that are in flight or wait for their "copy finished".
-pub(super) const PIPELINE_SEGMENTS: usize = 16;
+pub(crate) const PIPELINE_SEGMENTS: usize = 16;
 
 /// How much of a segment an upload reads at a time.
 pub(super) const READ_BYTES: usize = 1 << 20;

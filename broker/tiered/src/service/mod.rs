@@ -37,6 +37,7 @@ use thalweg_net::Connector;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{LogLimiter, Shard, first_of};
 
+pub(crate) use self::bounds::PIPELINE_SEGMENTS;
 use self::discovery::Known;
 use self::pacing::{Pool, Slots};
 pub use self::statistics::TopicStatistics;

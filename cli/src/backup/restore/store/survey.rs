@@ -161,6 +161,22 @@ impl Survey {
             starts.iter().map(|start| EpochStart { epoch: start.epoch, start_offset: start.start_offset });
         let mut epochs = EpochHistory::from_starts(starts);
         epochs.truncate_from_end(end);
+        if holes == Holes::StartBehind
+            && let Some(whole) = History::choose(segments, end, &epochs, Holes::Include)
+            && let Some(hole) = whole.interrupted_at()
+        {
+            let before = whole.segments.iter().filter(|segment| segment.start_offset < hole);
+            let before: Vec<_> = before.map(|segment| (**segment).clone()).collect();
+            if let Some(last) = restore::newest(&before) {
+                let text = format!(
+                    "{name}: no segment has the offset {hole}, so the log ends there. To serve the later records up to offset {} \
+                     too, add --across-holes",
+                    end - 1
+                );
+                self.say("missing", &text);
+                return self.read_partition(objects, name, &before, last, holes);
+            }
+        }
         let history = History::choose(segments, end, &epochs, holes)
             .ok_or_else(|| failed(&"its leader epochs contradict its manifest"))?;
         epochs.truncate_from_start(history.offsets.start);
