@@ -20,7 +20,7 @@ pub(super) const BATCH_BYTES: usize = 1 << 20;
 pub(super) const PART_BYTES: usize = 8 << 20;
 /// The parts that one upload may have in flight.
 pub(super) const PARTS_IN_FLIGHT_MAX: usize = 4;
-/// Beyond this many bytes in flight, each upload has only one part in flight.
+/// Beyond this many bytes in flight, each upload holds only one part, which it either reads or sends.
 pub(super) const UPLOAD_BYTES_IN_FLIGHT: usize = 64 << 20;
 /// The manifests that a scan reads at the same time.
 pub(super) const SCAN_REQUESTS: usize = 32;

@@ -99,12 +99,6 @@ impl<'a> PartWriter<'a> {
     async fn send_part(&mut self) -> Result<(), StoreError> {
         let (total, bytes) =
             (&self.objects.bytes_in_flight, self.pending.bytes().min(self.objects.part_bytes));
-        while (self.in_flight.len() >= PARTS_IN_FLIGHT_MAX
-            || total.load(Ordering::Relaxed) + bytes > UPLOAD_BYTES_IN_FLIGHT)
-            && let Some((oldest, _counted)) = self.in_flight.pop_front()
-        {
-            oldest.await?;
-        }
         let upload = match &mut self.upload {
             Some(upload) => upload,
             none => none.insert(self.objects.store.start_upload(&self.key).await?),
@@ -112,6 +106,13 @@ impl<'a> PartWriter<'a> {
         total.fetch_add(bytes, Ordering::Relaxed);
         self.sent_bytes += bytes as u64;
         self.in_flight.push_back((upload.put_part(self.pending.take(bytes)), Counted { total, bytes }));
+        // Before the next part is read, or each upload would hold two parts beyond the budget.
+        while (self.in_flight.len() >= PARTS_IN_FLIGHT_MAX
+            || total.load(Ordering::Relaxed) > UPLOAD_BYTES_IN_FLIGHT)
+            && let Some((oldest, _counted)) = self.in_flight.pop_front()
+        {
+            oldest.await?;
+        }
         Ok(())
     }
 }

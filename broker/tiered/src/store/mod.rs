@@ -1,7 +1,7 @@
 //! The object store: one trait, behind which are S3, a directory, or the simulation.
 
 mod backend;
-mod memory;
+mod testing;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use thalweg_config::tiered::TieredConfig;
 
-pub use self::memory::{MemoryStore, Operation};
+#[doc(hidden)]
+pub use self::testing::{MemoryStore, Operation};
 
 /// The result of a request. Dropping the future cancels the request, which may still take effect.
 pub type Request<T> = LocalBoxFuture<'static, Result<T, StoreError>>;

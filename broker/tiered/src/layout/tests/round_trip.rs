@@ -82,15 +82,24 @@ fn whichever_request_fails_the_upload_fails_without_a_manifest() {
 }
 
 #[test]
-fn several_parts_are_in_flight_unless_other_uploads_have_used_up_the_budget() {
-    for (others, expected) in [(0, bounds::PARTS_IN_FLIGHT_MAX), (bounds::UPLOAD_BYTES_IN_FLIGHT, 1)] {
-        let (store, mut objects) = open(&config("plain"));
+fn several_parts_are_in_flight() {
+    let (store, mut objects) = open(&config("plain"));
+    objects.part_bytes = 100;
+    let mut writer = parts::PartWriter::new(&objects, "key".to_owned());
+    block_on(writer.write(vec![content(101, 0)])).unwrap();
+    store.set_paused(true);
+    assert!(futures_util::FutureExt::now_or_never(writer.write(vec![content(2000, 0)])).is_none());
+    assert_eq!(store.requests(Operation::Put), 1 + bounds::PARTS_IN_FLIGHT_MAX as u64);
+}
+
+#[test]
+fn beyond_the_budget_an_upload_reads_no_part_while_it_sends_one() {
+    for (others, own) in [(0, 100), (bounds::UPLOAD_BYTES_IN_FLIGHT, 0)] {
+        let (_, mut objects) = open(&config("plain"));
         (objects.part_bytes, objects.bytes_in_flight) = (100, others.into());
         let mut writer = parts::PartWriter::new(&objects, "key".to_owned());
         block_on(writer.write(vec![content(101, 0)])).unwrap();
-        store.set_paused(true);
-        assert!(futures_util::FutureExt::now_or_never(writer.write(vec![content(2000, 0)])).is_none());
-        assert_eq!(store.requests(Operation::Put), 1 + expected as u64);
+        assert_eq!(objects.bytes_in_flight.load(Ordering::Relaxed), others + own);
     }
 }
 

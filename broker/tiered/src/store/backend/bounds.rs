@@ -10,6 +10,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Callers try again with their own backoff, so retries only cover a closed connection or a single failure.
 pub(super) const RETRIES_MAX: usize = 2;
+/// The largest response that is not an object. A page of a listing has up to 1,000 keys of 1,024 bytes.
+pub(super) const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 
 /// What may be in flight in one lane.
 #[derive(Clone, Copy)]

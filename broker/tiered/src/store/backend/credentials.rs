@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 use thalweg_config::tiered::{S3Config, S3Credentials, S3Keys};
+use thalweg_security::Secret;
 use tokio::sync::Mutex;
 
 use super::bounds;
@@ -45,6 +46,7 @@ pub(super) fn provider(config: &S3Config) -> Result<AwsCredentialProvider, Strin
         S3Credentials::WebIdentity { token_file, role_arn, session_name } => builder
             .with_config(Key::WebIdentityTokenFile, token_file)
             .with_config(Key::RoleArn, role_arn)
+            .with_config(Key::StsEndpoint, super::s3::aws_url("sts", &config.region))
             .with_config(Key::RoleSessionName, session_name.as_deref().unwrap_or("thalweg")),
     };
     // STS is on the internet. The other sources are on this machine's link, where a proxy cannot reach them.
@@ -66,7 +68,7 @@ pub(super) fn provider(config: &S3Config) -> Result<AwsCredentialProvider, Strin
 pub(super) fn settings(credentials: &S3Credentials) -> String {
     match credentials {
         S3Credentials::Static(keys) => {
-            let id = &keys.access_key_id.0;
+            let id = keys.access_key_id.0.trim();
             let end = id.len().checked_sub(4).filter(|start| *start >= 4).and_then(|start| id.get(start..));
             let end = end.map(|end| format!(" (it ends with {end})")).unwrap_or_default();
             format!("rsm.config.storage.aws.access.key.id{end} and rsm.config.storage.aws.secret.access.key")
@@ -76,9 +78,11 @@ pub(super) fn settings(credentials: &S3Credentials) -> String {
     }
 }
 
+/// A variable that was filled from a file often ends with a line break, which AWS's SDK ignores too.
 fn credential(keys: S3Keys) -> AwsCredential {
-    let token = keys.session_token.map(|token| token.0);
-    AwsCredential { key_id: keys.access_key_id.0, secret_key: keys.secret_access_key.0, token }
+    let text = |secret: Secret| secret.0.trim().to_owned();
+    let token = keys.session_token.map(text);
+    AwsCredential { key_id: text(keys.access_key_id), secret_key: text(keys.secret_access_key), token }
 }
 
 /// A file of keys that may be replaced while the broker runs.

@@ -74,14 +74,31 @@ impl Store for Directory {
         lane.request(format!("delete {key}"), 0, lane.blocking(move || root.delete(&owned)))
     }
 
+    /// Each directory is a request with its own deadline, because a large store on a network file system takes minutes.
     fn list(&self, prefix: &str) -> Request<Vec<(String, u64)>> {
-        let (root, owned, lane) = (Arc::clone(&self.root), prefix.to_owned(), &self.lanes.reads);
-        lane.request(format!("list {prefix}*"), 0, lane.blocking(move || root.list(&owned)))
+        let (root, lane, prefix) = (Arc::clone(&self.root), Arc::clone(&self.lanes.reads), prefix.to_owned());
+        Box::pin(async move {
+            let mut listing = Listing { prefix, keys: Vec::new(), directories: vec![String::new()] };
+            while let Some(directory) = listing.directories.pop() {
+                let (root, what) = (Arc::clone(&root), format!("list {directory}*"));
+                listing =
+                    lane.request(what, 0, lane.blocking(move || root.list(&directory, listing))).await?;
+            }
+            listing.keys.sort_unstable();
+            Ok(listing.keys)
+        })
     }
 
     fn offload(&self, work: Box<dyn FnOnce() + Send>) -> Request<()> {
         self.lanes.offload(work)
     }
+}
+
+struct Listing {
+    prefix: String,
+    keys: Vec<(String, u64)>,
+    /// Those that are still to be read.
+    directories: Vec<String>,
 }
 
 /// The root directory. Its methods block.
@@ -170,32 +187,27 @@ impl Root {
         }
     }
 
-    fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Failure> {
+    fn list(&self, directory: &str, mut listing: Listing) -> Result<Listing, Failure> {
         self.check()?;
-        let (mut keys, mut directories) = (Vec::new(), vec![String::new()]);
-        while let Some(directory) = directories.pop() {
-            for entry in self.found(fs::read_dir(self.0.join(&directory)))?.into_iter().flatten() {
-                let entry = entry?;
-                let Some(key) = entry.file_name().to_str().map(|name| format!("{directory}{name}")) else {
-                    continue;
-                };
-                // The root of a file system has `lost+found`, which only the superuser may read.
-                if key == "lost+found" || !(key.starts_with(prefix) || prefix.starts_with(&format!("{key}/")))
-                {
-                    continue;
-                }
-                match self.found(fs::metadata(entry.path()))? {
-                    Some(metadata) if metadata.is_dir() => directories.push(key + "/"),
-                    Some(metadata) if key.starts_with(prefix) && !key.ends_with(PARTIAL) => {
-                        keys.push((key, metadata.len()));
-                    }
-                    _ => {}
-                }
-                check_listed(keys.len())?;
+        let Listing { prefix, keys, directories } = &mut listing;
+        for entry in self.found(fs::read_dir(self.0.join(directory)))?.into_iter().flatten() {
+            let entry = entry?;
+            let Some(key) = entry.file_name().to_str().map(|name| format!("{directory}{name}")) else {
+                continue;
+            };
+            let has_prefix = key.starts_with(prefix.as_str());
+            // The root of a file system has `lost+found`, which only the superuser may read.
+            if key == "lost+found" || !(has_prefix || prefix.starts_with(&format!("{key}/"))) {
+                continue;
             }
+            match self.found(fs::metadata(entry.path()))? {
+                Some(metadata) if metadata.is_dir() => directories.push(key + "/"),
+                Some(metadata) if has_prefix && !key.ends_with(PARTIAL) => keys.push((key, metadata.len())),
+                _ => {}
+            }
+            check_listed(keys.len())?;
         }
-        keys.sort_unstable();
-        Ok(keys)
+        Ok(listing)
     }
 }
 

@@ -8,8 +8,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
 use object_store::ClientOptions;
-use object_store::client::{HttpClient, HttpConnector};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
 use reqwest::Url;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -19,8 +23,12 @@ use thalweg_security::trust::{TrustStore, Untrusted};
 
 use super::bounds;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Connector(reqwest::Client);
+
+/// Marks a request for an object, whose caller bounds the response as it arrives.
+#[derive(Clone)]
+pub(super) struct Streamed;
 
 pub(super) struct Options {
     pub(super) is_https: bool,
@@ -51,7 +59,39 @@ impl Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+/// `object_store` reads errors, listings and credentials whole, into a buffer of whatever size the server announces.
+impl HttpService for Connector {
+    // The signature that `async_trait` generates.
+    fn call<'own, 'call>(
+        &'own self,
+        request: HttpRequest,
+    ) -> BoxFuture<'call, Result<HttpResponse, HttpError>>
+    where
+        'own: 'call,
+        Self: 'call,
+    {
+        Box::pin(async move {
+            let is_streamed = request.extensions().get::<Streamed>().is_some();
+            let response = self.0.call(request).await?;
+            if is_streamed && response.status().is_success() {
+                return Ok(response);
+            }
+            let (head, body) = response.into_parts();
+            let (mut body, mut content, limit) =
+                (body.bytes_stream(), Vec::new(), bounds::DOCUMENT_BYTES_MAX);
+            while let Some(piece) = body.try_next().await? {
+                if content.len() + piece.len() > limit {
+                    let why = format!("the server responded {} with more than {limit} bytes", head.status);
+                    return Err(HttpError::new_boxed(HttpErrorKind::Decode, why.into()));
+                }
+                content.extend_from_slice(&piece);
+            }
+            Ok(HttpResponse::from_parts(head, content.into()))
+        })
     }
 }
 

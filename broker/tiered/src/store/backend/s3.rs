@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -77,9 +78,7 @@ impl S3 {
 
 /// The URL of the server, with the bucket in its host name unless the path style is used.
 pub(super) fn endpoint(config: &S3Config) -> Result<Url, String> {
-    let domain = if config.region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-    let mut text =
-        config.endpoint.clone().unwrap_or_else(|| format!("https://s3.{}.{domain}", config.region));
+    let mut text = config.endpoint.clone().unwrap_or_else(|| aws_url("s3", &config.region));
     if !config.path_style {
         text = text.replacen("://", &format!("://{}.", config.bucket), 1);
     }
@@ -89,6 +88,10 @@ pub(super) fn endpoint(config: &S3Config) -> Result<Url, String> {
              rsm.config.storage.s3.region and rsm.config.storage.s3.path.style.access.enabled"
         )
     })
+}
+
+pub(super) fn aws_url(service: &str, region: &str) -> String {
+    format!("https://{service}.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
 }
 
 pub(super) fn retries(config: &S3Config) -> RetryConfig {
@@ -103,6 +106,17 @@ pub(super) fn retries(config: &S3Config) -> RetryConfig {
 fn path(key: &str) -> Result<Path, Failure> {
     check_key(key)?;
     Path::parse(key).map_err(|error| Failure::Other(error.to_string()))
+}
+
+/// Starts a request that has a body.
+fn send(
+    lane: &Arc<Lane>,
+    what: String,
+    bytes: u64,
+    put: BoxFuture<'static, Result<(), Failure>>,
+) -> Request<()> {
+    let workers = Arc::clone(lane);
+    lane.request(what, bytes, async move { workers.begin_on_worker(put).await? })
 }
 
 impl Store for S3 {
@@ -121,10 +135,12 @@ impl Store for S3 {
 
     fn put(&self, key: &str, content: Vec<Bytes>) -> Request<()> {
         let (bucket, path) = (Arc::clone(&self.bucket), path(key));
-        self.lanes.writes.request(format!("write {key}"), total_bytes(&content), async move {
+        let bytes = total_bytes(&content);
+        let put = async move {
             let (payload, options) = (content.into_iter().collect(), bucket.attributes.clone().into());
             bucket.explained(bucket.client.put_opts(&path?, payload, options).await).map(drop)
-        })
+        };
+        send(&self.lanes.writes, format!("write {key}"), bytes, Box::pin(put))
     }
 
     fn start_upload(&self, key: &str) -> Request<Box<dyn Upload>> {
@@ -172,7 +188,8 @@ impl Store for S3 {
 
 impl Bucket {
     async fn read(&self, path: &Path, range: Option<Range<u64>>, bytes_max: u64) -> Result<Bytes, Failure> {
-        let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
+        let mut options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
+        options.extensions.insert(http::Streamed);
         let response = self.explained(self.client.get_opts(path, options).await)?;
         let size = response.meta.size;
         let bytes = check_size(&range.unwrap_or(0..size), size, bytes_max)?;
@@ -238,6 +255,7 @@ fn explain(error: &object_store::Error, config: &S3Config) -> Failure {
             HttpErrorKind::Connect => {
                 format!("the connection failed: {cause}. Check {ENDPOINT} and {region}")
             }
+            HttpErrorKind::Decode => format!("{cause}. Check that {ENDPOINT} is an S3 server"),
             _ => format!("the request failed: {cause}"),
         });
     }
@@ -298,7 +316,7 @@ impl Upload for PartUpload {
         let (bucket, bytes) = (Arc::clone(&self.bucket), total_bytes(&content));
         let parts = self.parts.as_mut().expect("only `finish` takes the parts, and it consumes the upload");
         let part = parts.put_part(content.into_iter().collect());
-        self.lane.request(self.what.clone(), bytes, async move { bucket.explained(part.await) })
+        send(&self.lane, self.what.clone(), bytes, Box::pin(async move { bucket.explained(part.await) }))
     }
 
     fn finish(mut self: Box<Self>) -> Request<()> {

@@ -4,6 +4,7 @@
 //! offloaded work have separate lanes, so that none starves another.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -152,6 +153,19 @@ impl Lane {
                 work()
             });
             AbortOnDrop(task).join().await
+        }
+    }
+
+    /// Polls `work` for the first time on a worker thread. That is when `object_store` computes the SHA-256 of a body,
+    /// which would stop all other requests for tens of milliseconds.
+    pub(super) async fn begin_on_worker<T: Send + 'static>(
+        &self,
+        mut work: BoxFuture<'static, T>,
+    ) -> Result<T, Failure> {
+        let begin = move || Ok((work.as_mut().poll(&mut Context::from_waker(Waker::noop())), work));
+        match self.blocking(begin).await? {
+            (Poll::Ready(value), _) => Ok(value),
+            (Poll::Pending, work) => Ok(work.await),
         }
     }
 

@@ -146,3 +146,16 @@ fn file_operations_that_hang_time_out_and_leave_threads_for_other_lanes() {
     }
     block_on(lanes.offload(Box::new(|| {}))).unwrap();
 }
+
+#[test]
+fn the_first_step_of_a_write_runs_on_a_worker_and_the_write_is_still_woken() {
+    let lane = Lanes::new("test", LONG).writes;
+    let workers = std::sync::Arc::clone(&lane);
+    let write = Box::pin(async {
+        let name = std::thread::current().name().map(str::to_owned);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        name
+    });
+    let name = block_on(lane.request(String::new(), 0, async move { workers.begin_on_worker(write).await }));
+    assert_eq!(name.unwrap().as_deref(), Some("remote-worker"));
+}

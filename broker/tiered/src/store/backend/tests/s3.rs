@@ -122,6 +122,34 @@ fn a_response_of_another_range_or_length_is_refused() {
 }
 
 #[test]
+fn only_an_object_may_be_a_large_response() {
+    let size = bounds::DOCUMENT_BYTES_MAX + 1;
+    let endless = |status: &'static str| {
+        Mock::start(move |_, stream| {
+            let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n", 1_u64 << 60);
+            let _closed = stream.write_all((head + &" ".repeat(size)).as_bytes());
+        })
+    };
+    let (refusing, accepting) = (endless("404 Not Found"), endless("200 OK"));
+    for message in [
+        failure(block_on(store(config(&refusing.url)).get("a", usize::MAX))),
+        failure(block_on(store(config(&accepting.url)).list("a"))),
+        failure(block_on(store(config(&accepting.url)).start_upload("a"))),
+    ] {
+        assert!(message.contains(&bounds::DOCUMENT_BYTES_MAX.to_string()), "{message}");
+    }
+    let mock = Mock::fixed("200 OK", &" ".repeat(size));
+    assert_eq!(block_on(store(config(&mock.url)).get("a", size)).unwrap().len(), size);
+}
+
+#[test]
+fn a_line_break_behind_a_key_is_ignored() {
+    let mock = Mock::fixed("200 OK", "");
+    block_on(store(S3Config::for_endpoint(&mock.url, "history", "ID\n", "secret\n")).get("a", 9)).unwrap();
+    assert!(mock.requests()[0].contains("Credential=ID/"));
+}
+
+#[test]
 fn a_key_is_encoded_once_and_the_settings_reach_the_request() {
     let mock = Mock::fixed("200 OK", "");
     let settings = S3Config {
@@ -281,6 +309,7 @@ fn the_url_has_the_bucket_in_its_host_unless_the_path_style_is_used() {
         s3::endpoint(&config).map(String::from)
     };
     assert_eq!(url(None, false).unwrap(), "https://history.s3.eu-north-1.amazonaws.com/");
+    assert_eq!(s3::aws_url("sts", "cn-north-1"), "https://sts.cn-north-1.amazonaws.com.cn");
     assert_eq!(url(None, true).unwrap(), "https://s3.eu-north-1.amazonaws.com/");
     assert_eq!(url(Some("http://store.example:9000"), false).unwrap(), "http://history.store.example:9000/");
     assert!(url(Some("http://127.0.0.1:9000"), false).unwrap_err().contains("path.style.access.enabled"));
