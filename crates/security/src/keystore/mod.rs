@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 pub use self::keys::Keys;
-pub use self::rsa_pem::{rsa_private_key, rsa_public_key};
 use self::pbe::Failure;
+pub use self::rsa_pem::{rsa_private_key, rsa_public_key};
 use crate::Secret;
 use crate::ber::{Element, SEQUENCE};
 use crate::java_options::JavaOptions;
