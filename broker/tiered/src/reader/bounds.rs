@@ -34,6 +34,9 @@ pub(super) const AHEAD_SEGMENTS_MAX: usize = 16;
 /// The read-ahead of a sequential reader is this multiple of what it has read, so that a short read wastes little.
 pub(super) const AHEAD_GROWTH: usize = 8;
 
+/// Once a reader has read this much in sequence, its next read is prepared before it asks.
+pub(super) const PREPARE_AHEAD_BYTES: usize = 8 << 20;
+
 /// Manifests are read this many times as far ahead as blocks, because a segment's blocks cannot be requested without it.
 pub(super) const AHEAD_MANIFEST_REACH: usize = 3;
 

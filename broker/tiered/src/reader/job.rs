@@ -11,7 +11,8 @@ use thalweg_engine::reactor::sync::{Latch, Notify, WaitGroup};
 use thalweg_runtime::first_of;
 
 use super::bounds::{
-    JOBS_MAX, READ_BYTES_MAX, READER_IDLE, READER_IDLE_CONTENDED, READER_IDLE_SHORT, RETRY_INTERVAL,
+    JOBS_MAX, PREPARE_AHEAD_BYTES, READ_BYTES_MAX, READER_IDLE, READER_IDLE_CONTENDED, READER_IDLE_SHORT,
+    RETRY_INTERVAL,
 };
 use super::partition::Partition;
 use super::prepare::Prepared;
@@ -93,7 +94,28 @@ impl Shared {
         self.end(&job);
         self.quota.record(self.io.wall_clock_ms(), records.total_bytes as u64);
         self.count(job.partition.id(), |counts| counts.bytes += records.total_bytes as u64);
+        self.prepare_next(&job, ReadRequest { offset: records.next_offset, ..*request });
         Ok(records)
+    }
+
+    /// Starts the next read of a sequential reader, so that it is validated while this response is sent.
+    fn prepare_next(self: &Rc<Self>, taken: &Job, next: ReadRequest) {
+        let partition = &taken.partition;
+        let is_sequential =
+            self.cursors.find(partition.id(), taken.role, next.offset).is_some_and(|cursor| {
+                cursor.next_offset == next.offset && cursor.streak.bytes >= PREPARE_AHEAD_BYTES
+            });
+        if is_sequential
+            && self.prefetch_bytes > 0
+            && next.offset < partition.local_start().min(partition.visible_end(taken.isolation))
+            && !self.memory.has_waiters()
+        {
+            self.job(
+                Rc::clone(partition),
+                &ReadRequest { max_bytes: taken.bytes_max, ..next },
+                taken.isolation,
+            );
+        }
     }
 
     /// Resolves when a read is no longer in the state `seen`, or has ended.

@@ -54,3 +54,14 @@ fn a_consumer_that_returns_to_a_dropped_read_waits_for_no_retry() {
     rig.pass_ms(130);
     assert_eq!(poll(&rig, 24), Progress::Ready);
 }
+
+#[test]
+fn only_a_long_replay_finds_its_next_read_prepared() {
+    for (reads, is_prepared) in [(2, false), (20, true)] {
+        let rig = Rig::new();
+        fill(&rig, 1, 128, 500_000);
+        let next = (0..reads).fold(0, |offset, _| rig.read(offset, MIB).unwrap().next_offset);
+        rig.pass_ms(500);
+        assert_eq!(poll(&rig, next) == Progress::Ready, is_prepared, "after {reads} reads");
+    }
+}

@@ -1,5 +1,6 @@
 //! The bounds of the real stores.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// How long a request may take, including its retries and its body, unless the configuration says otherwise. It may wait
@@ -13,6 +14,10 @@ pub(super) const RETRIES_MAX: usize = 2;
 /// The largest response that is not an object. A page of a listing has up to 1,000 keys of 1,024 bytes.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 
+/// The sizes of downloads whose memory is reused, and how many free buffers a store keeps.
+pub(super) const REUSED_BUFFER_BYTES: RangeInclusive<usize> = 1 << 20..=5 << 20;
+pub(super) const REUSED_BUFFERS_MAX: usize = 8;
+
 /// What may be in flight in one lane.
 #[derive(Clone, Copy)]
 pub(super) struct LaneBounds {
@@ -22,7 +27,8 @@ pub(super) struct LaneBounds {
     pub(super) threads: usize,
 }
 
-pub(super) const READS: LaneBounds = LaneBounds { requests: 64, bytes: 128 << 20, threads: 4 };
+/// A read of a directory occupies a thread, so a network file system needs one for each block of the read-ahead.
+pub(super) const READS: LaneBounds = LaneBounds { requests: 64, bytes: 128 << 20, threads: 16 };
 pub(super) const WRITES: LaneBounds = LaneBounds { requests: 32, bytes: 128 << 20, threads: 4 };
 pub(super) const OFFLOADS: LaneBounds = LaneBounds { requests: 4, bytes: 1, threads: 4 };
 /// The lanes never wait for each other's threads. The rest is for DNS lookups.

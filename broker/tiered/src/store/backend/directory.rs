@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
+use super::buffers::Buffers;
 use super::thread::{Failure, Lane};
 use super::{Lanes, bounds, check_key, check_listed, check_size, total_bytes};
 use crate::store::{Request, Store, Upload};
@@ -24,20 +25,22 @@ const PARTIAL: &str = ".partial";
 pub(super) struct Directory {
     root: Arc<Root>,
     lanes: Lanes,
+    buffers: Arc<Buffers>,
 }
 
 impl Directory {
     pub(super) fn new(root: &Path) -> Directory {
         let lanes = Lanes::new(&format!("the directory {}", root.display()), bounds::REQUEST_TIMEOUT);
-        Directory { root: Arc::new(Root(root.to_owned())), lanes }
+        Directory { root: Arc::new(Root(root.to_owned())), lanes, buffers: Arc::default() }
     }
 
     fn read(&self, key: &str, range: Option<Range<u64>>, bytes_max: u64) -> Request<Bytes> {
         let (root, owned, lane) = (Arc::clone(&self.root), key.to_owned(), &self.lanes.reads);
+        let buffers = Arc::clone(&self.buffers);
         lane.request(
             format!("read {key}"),
             bytes_max,
-            lane.blocking(move || root.read(&owned, range, bytes_max)),
+            lane.blocking(move || root.read(&owned, range, bytes_max, &buffers)),
         )
     }
 }
@@ -136,17 +139,23 @@ impl Root {
         path.ancestors().skip(1).take_while(|parent| *parent != self.0).collect()
     }
 
-    fn read(&self, key: &str, range: Option<Range<u64>>, bytes_max: u64) -> Result<Bytes, Failure> {
+    fn read(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        bytes_max: u64,
+        buffers: &Arc<Buffers>,
+    ) -> Result<Bytes, Failure> {
         let mut file = self.found(File::open(self.path(key)?))?.ok_or(Failure::NotFound)?;
         let size = file.metadata()?.len();
         let range = range.unwrap_or(0..size);
         let bytes = check_size(&range, size, bytes_max)?;
         file.seek(SeekFrom::Start(range.start))?;
-        let mut content = Vec::with_capacity(bytes);
+        let mut content = buffers.take(bytes);
         if file.take(bytes as u64).read_to_end(&mut content)? != bytes {
             return Err(Failure::Other("the file was truncated during the read".to_owned()));
         }
-        Ok(content.into())
+        Ok(buffers.share(content))
     }
 
     fn create(&self, path: &Path) -> Result<File, Failure> {

@@ -1,6 +1,7 @@
 //! The real stores. Only this module uses `object_store`, `reqwest` and `tokio`, and only [`open`] leads into it.
 
 mod bounds;
+mod buffers;
 mod credentials;
 mod directory;
 mod http;

@@ -17,6 +17,7 @@ use object_store::{
 use reqwest::Url;
 use thalweg_config::tiered::{S3Config, S3Credentials};
 
+use super::buffers::Buffers;
 use super::http::{self, Connector};
 use super::thread::{Failure, Lane};
 use super::{Lanes, bounds, check_key, check_listed, check_size, credentials, total_bytes};
@@ -31,6 +32,7 @@ struct Bucket {
     client: AmazonS3,
     attributes: Attributes,
     config: S3Config,
+    buffers: Arc<Buffers>,
 }
 
 impl S3 {
@@ -64,7 +66,7 @@ impl S3 {
         let client = builder.build().map_err(|error| format!("Failed to set up {place}: {error}"))?;
         let attributes =
             config.storage_class.iter().map(|class| (Attribute::StorageClass, class.clone())).collect();
-        let bucket = Arc::new(Bucket { client, attributes, config: config.clone() });
+        let bucket = Arc::new(Bucket { client, attributes, config: config.clone(), buffers: Arc::default() });
         Ok(S3 { bucket, lanes: Lanes::new(&place, config.call_timeout) })
     }
 
@@ -193,7 +195,7 @@ impl Bucket {
         let response = self.explained(self.client.get_opts(path, options).await)?;
         let size = response.meta.size;
         let bytes = check_size(&range.unwrap_or(0..size), size, bytes_max)?;
-        let (mut body, mut content) = (response.into_stream(), Vec::with_capacity(bytes));
+        let (mut body, mut content) = (response.into_stream(), self.buffers.take(bytes));
         while let Some(piece) = self.explained(body.try_next().await)? {
             if piece.len() > bytes - content.len() {
                 return Err(Failure::Other(format!("the response has more than {bytes} bytes")));
@@ -201,7 +203,7 @@ impl Bucket {
             content.extend_from_slice(&piece);
         }
         match content.len() {
-            received if received == bytes => Ok(content.into()),
+            received if received == bytes => Ok(self.buffers.share(content)),
             received => Err(Failure::Other(format!("the response has {received} of {bytes} bytes"))),
         }
     }
