@@ -63,9 +63,10 @@ mod tests {
         let buffers = Arc::new(Buffers::default());
         let slice = buffers.share(vec![7; BYTES]).slice(..1);
         let address = slice.as_ptr();
-        assert_ne!(buffers.take(BYTES).as_ptr(), address);
+        let while_shared = buffers.take(BYTES);
         drop(slice);
-        assert_ne!(buffers.take(BYTES - 1).as_ptr(), address);
+        let smaller = buffers.take(BYTES - 1);
+        assert!(while_shared.as_ptr() != address && smaller.as_ptr() != address);
         let reused = buffers.take(BYTES);
         assert_eq!((reused.as_ptr(), reused.len()), (address, 0));
     }
