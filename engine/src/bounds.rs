@@ -78,6 +78,10 @@ pub(crate) const EMBEDDED_CREATIONS_MAX: usize = 16;
 /// The memory that an append in flight takes besides its batch: its task, its queue entries and its result.
 pub(crate) const EMBEDDED_APPEND_OVERHEAD_BYTES: usize = 1 << 10;
 
+/// Batches of up to this size reach an embedded engine's shard in shared blocks of [`EMBEDDED_STAGING_BYTES`].
+pub(crate) const EMBEDDED_STAGED_BATCH_BYTES_MAX: usize = 4 << 10;
+pub(crate) const EMBEDDED_STAGING_BYTES: usize = 64 << 10;
+
 /// How often a wait for new records checks whether the log directory has failed.
 pub(crate) const EMBEDDED_FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -85,7 +85,8 @@ fn durable_appends(criterion: &mut Criterion) {
     for (name, writers) in [("one_writer", Writers::One), ("64_writers", Writers::Threads)] {
         let mut group = criterion.benchmark_group(name);
         group.sampling_mode(SamplingMode::Flat).sample_size(10);
-        group.warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(3));
+        // In its first seconds, a new engine still creates its journal files and fills its cache.
+        group.warm_up_time(Duration::from_secs(5)).measurement_time(Duration::from_secs(3));
         group.throughput(Throughput::Elements(WINDOW as u64));
         // The floor does not depend on the number of logs or of writers.
         measure::<floor::Floor>(&mut group, "floor", 1, Writers::One);

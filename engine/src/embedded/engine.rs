@@ -84,7 +84,7 @@ impl Engine {
         };
         // The shard must not own the handle. If that were the last one, nobody would wait for the close.
         let result = prepared(LogHandle { engine: self.clone(), name: name.clone(), id });
-        self.shared().queue_of(id).submit_for(result, 0, move |shard, reply| {
+        self.shared().queue_of(id).submit_for(result, move |shard, reply| {
             shard.spawn(async move |shard| reply.confirm(shard.open(&name, id).await));
         })
     }

@@ -3,13 +3,10 @@
 use std::borrow::Borrow;
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use super::pending::Pending;
 use super::record::encode;
 use super::shard::Shard;
 use super::{Engine, Error, Record, Records, Retention};
-use crate::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
 use crate::id::{PartitionId, TopicPartition};
 
 /// One log of an [`Engine`]: a sequence of records, each with an offset that counts up from 0.
@@ -47,17 +44,9 @@ impl LogHandle {
     /// records. [`Error`] says which errors leave the outcome unknown.
     pub fn append(&self, records: impl IntoIterator<Item = impl Borrow<Record>>) -> Pending<u64> {
         match encode(records, self.engine.shared().options.batch_bytes_max) {
-            Ok(batch) => self.append_batch(batch),
+            Ok(batch) => self.engine.shared().queue_of(self.id).append(self.id, batch),
             Err(error) => Pending::failed(error),
         }
-    }
-
-    fn append_batch(&self, batch: Vec<u8>) -> Pending<u64> {
-        let (id, bytes) = (self.id, batch.len() + EMBEDDED_APPEND_OVERHEAD_BYTES);
-        let batch = Bytes::from(batch);
-        self.engine.shared().queue_of(id).submit(bytes, move |shard, reply| {
-            shard.spawn(async move |shard| reply.send(shard.append(id, batch, bytes).await));
-        })
     }
 
     /// Reads the records from `offset` on, about `max_bytes` of them. The result is empty only at the end of the log, because the
@@ -80,7 +69,7 @@ impl LogHandle {
     /// [`Error::Closed`] when the engine is closed, and [`Error::Fenced`] if no record can be appended any more.
     pub fn wait_for(&self, offset: u64) -> Pending<u64> {
         let id = self.id;
-        self.engine.shared().queue_of(id).submit(0, move |shard, reply| {
+        self.engine.shared().queue_of(id).submit(move |shard, reply| {
             shard.spawn(async move |shard| {
                 let end = shard.wait_for(id, offset, &reply).await;
                 reply.send(end);
@@ -115,7 +104,7 @@ impl LogHandle {
         operation: impl AsyncFnOnce(&Shard, PartitionId) -> Result<T, Error> + Send + 'static,
     ) -> Pending<T> {
         let id = self.id;
-        self.engine.shared().queue_of(id).submit(0, move |shard, reply| {
+        self.engine.shared().queue_of(id).submit(move |shard, reply| {
             shard.spawn(async move |shard| reply.send(operation(shard, id).await));
         })
     }

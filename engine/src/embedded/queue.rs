@@ -5,15 +5,26 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
+
+use bytes::{Bytes, BytesMut};
 
 use super::pending::{Pending, Reply, pending};
 use super::shard::Shard;
 use super::{Error, lock};
+use crate::bounds::{
+    EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_STAGED_BATCH_BYTES_MAX, EMBEDDED_STAGING_BYTES,
+};
+use crate::id::PartitionId;
 
 /// Starts an operation on its shard.
-pub(super) type Operation = Box<dyn FnOnce(&Rc<Shard>) + Send>;
+type Start = Box<dyn FnOnce(&Rc<Shard>) + Send>;
+
+pub(super) enum Operation {
+    Append { id: PartitionId, batch: Bytes, reply: Reply<u64> },
+    Other(Start),
+}
 
 pub(super) struct Queue {
     state: Mutex<State>,
@@ -26,10 +37,34 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct State {
     operations: Vec<Operation>,
+    /// The unused rest of the block that small batches share.
+    staging: BytesMut,
     /// Set while the shard waits for operations.
     shard: Option<Waker>,
     /// The error for new operations, once the queue is closed.
     closed: Option<Error>,
+}
+
+impl State {
+    /// The batch as the shard gets it. A small one is copied, because the shard would contend for the caller's allocator
+    /// if it freed each.
+    fn stage(&mut self, batch: &mut Vec<u8>) -> Bytes {
+        if batch.len() > EMBEDDED_STAGED_BATCH_BYTES_MAX {
+            return std::mem::take(batch).into();
+        }
+        if self.staging.capacity() < batch.len() {
+            self.staging = BytesMut::with_capacity(EMBEDDED_STAGING_BYTES);
+        }
+        self.staging.extend_from_slice(batch);
+        self.staging.split().freeze()
+    }
+}
+
+fn push(mut state: MutexGuard<'_, State>, operation: Operation) {
+    state.operations.push(operation);
+    let shard = state.shard.take();
+    drop(state);
+    shard.into_iter().for_each(Waker::wake);
 }
 
 impl Queue {
@@ -38,43 +73,49 @@ impl Queue {
         Queue { state, buffered_bytes, buffered_bytes_max, has_room }
     }
 
-    /// Queues an operation. One with `bytes` above 0 blocks while the buffer is full, and must [`release`](Self::release) them.
+    /// Queues an operation.
     pub fn submit<T: Send + 'static>(
         &self,
-        bytes: usize,
         start: impl FnOnce(&Rc<Shard>, Reply<T>) + Send + 'static,
     ) -> Pending<T> {
-        self.submit_for(pending(), bytes, start)
+        self.submit_for(pending(), start)
     }
 
     /// Like [`submit`](Self::submit), with a result that the caller has created.
     pub fn submit_for<T: Send + 'static>(
         &self,
         (reply, pending): (Reply<T>, Pending<T>),
-        bytes: usize,
         start: impl FnOnce(&Rc<Shard>, Reply<T>) + Send + 'static,
     ) -> Pending<T> {
-        let operation: Operation = Box::new(move |shard| start(shard, reply));
+        let operation = Operation::Other(Box::new(move |shard| start(shard, reply)));
+        let state = lock(&self.state);
+        if let Some(error) = &state.closed {
+            return Pending::failed(error.clone());
+        }
+        push(state, operation);
+        pending
+    }
+
+    /// Queues an append, and blocks while the buffer is full. The shard must [`release`](Self::release) it.
+    pub fn append(&self, id: PartitionId, mut batch: Vec<u8>) -> Pending<u64> {
+        let (reply, pending) = pending();
         let must_wait = |state: &mut State| {
-            bytes > 0
-                && state.closed.is_none()
-                && self.buffered_bytes.load(Ordering::Relaxed) >= self.buffered_bytes_max
+            state.closed.is_none() && self.buffered_bytes.load(Ordering::Relaxed) >= self.buffered_bytes_max
         };
         let state = self.has_room.wait_while(lock(&self.state), must_wait);
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
         if let Some(error) = &state.closed {
             return Pending::failed(error.clone());
         }
-        self.buffered_bytes.fetch_add(bytes, Ordering::Relaxed);
-        state.operations.push(operation);
-        let shard = state.shard.take();
-        drop(state);
-        shard.into_iter().for_each(Waker::wake);
+        self.buffered_bytes.fetch_add(batch.len() + EMBEDDED_APPEND_OVERHEAD_BYTES, Ordering::Relaxed);
+        let batch = state.stage(&mut batch);
+        push(state, Operation::Append { id, batch, reply });
         pending
     }
 
     /// Frees the buffer space of an append that has ended.
-    pub fn release(&self, bytes: usize) {
+    pub fn release(&self, batch_bytes: usize) {
+        let bytes = batch_bytes + EMBEDDED_APPEND_OVERHEAD_BYTES;
         let before = self.buffered_bytes.fetch_sub(bytes, Ordering::Relaxed);
         if before >= self.buffered_bytes_max && before - bytes < self.buffered_bytes_max {
             // A thread that has just seen a full buffer holds the lock until it waits, so it cannot miss the notification.

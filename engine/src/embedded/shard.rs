@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::catalog::Catalog;
 use super::pending::Reply;
-use super::queue::Queue;
+use super::queue::{Operation, Queue};
 use super::read::{self, check_no_open_transaction, error_at, signed};
 use super::{Error, Options, Records, Retention, lock};
 use crate::bounds::{EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL};
@@ -77,7 +77,12 @@ impl Shard {
     pub async fn serve(self: Rc<Self>) {
         let mut operations = Vec::new();
         while self.queue().take(&mut operations).await {
-            operations.drain(..).for_each(|start| start(&self));
+            for operation in operations.drain(..) {
+                match operation {
+                    Operation::Append { id, batch, reply } => self.start_append(id, batch, reply),
+                    Operation::Other(start) => start(&self),
+                }
+            }
         }
         self.closing.set();
         self.running.wait().await;
@@ -128,18 +133,23 @@ impl Shard {
         self.log(id).map(drop)
     }
 
-    /// Appends durably, and releases the `buffered_bytes` that the append was submitted with.
-    pub async fn append(&self, id: PartitionId, batch: Bytes, buffered_bytes: usize) -> Result<u64, Error> {
-        let appended = async {
-            let log = self.log(id)?;
-            check_no_open_transaction(&log)?;
-            // The append that meets the failure reports it like all later ones.
-            let failed = |error| self.check_not_fenced().err().unwrap_or_else(|| Error::of_append(error));
-            Ok(log.append(batch).await.map_err(failed)?.base_offset.cast_unsigned())
+    /// Like [`spawn`](Self::spawn) for a durable append. Its future is large, and each layer around it would copy it.
+    fn start_append(self: &Rc<Self>, id: PartitionId, batch: Bytes, reply: Reply<u64>) {
+        let (shard, running, bytes) = (Rc::clone(self), self.running.enter(), batch.len());
+        let task = async move {
+            let appended = match shard.log(id).and_then(|log| check_no_open_transaction(&log).map(|()| log)) {
+                Ok(log) => match log.append(batch).await {
+                    Ok(appended) => Ok(appended.base_offset.cast_unsigned()),
+                    // The append that meets the failure reports it like all later ones.
+                    Err(error) => shard.check_not_fenced().and(Err(Error::of_append(error))),
+                },
+                Err(error) => Err(error),
+            };
+            shard.queue().release(bytes);
+            reply.send(appended);
+            drop(running);
         };
-        let appended = appended.await;
-        self.queue().release(buffered_bytes);
-        appended
+        self.io.spawn("append", task).detach();
     }
 
     pub async fn read(&self, id: PartitionId, offset: u64, max_bytes: usize) -> Result<Records, Error> {
