@@ -224,7 +224,9 @@ pub(crate) async fn recover_as(
     report.clean =
         directories.iter().all(|it| it.checkpoints.clean && !it.has_rewound && it.applied.is_empty());
     let known = directories.iter().map(|directory| directory.leader_epoch).max().unwrap_or(-1);
-    let leader_epoch = if report.clean { known.max(0) } else { known + 1 };
+    // A log that was lost during a clean stop starts again at offset 0. In the same epoch, its old remote segments would pass
+    // for copies of the new records.
+    let leader_epoch = if report.clean && !is_tiered { known.max(0) } else { known + 1 };
     let mut recovered = Recovered {
         volumes: Vec::new(),
         logs: Vec::new(),

@@ -79,6 +79,14 @@ fn a_standalone_broker_opens_an_empty_segment_after_a_remote_part() {
 }
 
 #[test]
+fn a_standalone_broker_with_tiered_storage_has_a_new_leader_epoch_after_a_clean_stop() {
+    let replica = start_with(SimWorld::new(SimOptions::new(1)), &engine_options(1), keeping());
+    let before = replica.log.leader_epoch();
+    let replica = start_with(after_clean_stop(replica), &engine_options(1), keeping());
+    assert!(replica.log.leader_epoch() > before);
+}
+
+#[test]
 fn a_clean_shutdown_leaves_kafka_the_log_start_and_the_epochs_of_both_tiers() {
     let replica = tiered(10);
     replica.delete_records(2);
