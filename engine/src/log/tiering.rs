@@ -12,7 +12,8 @@
 
 use std::rc::Rc;
 
-use super::{EpochHistory, FileKind, Log, LogState};
+use super::{EpochHistory, FileKind, Log, LogState, cold_throttle};
+use crate::bounds::{COLD_CHUNK_BYTES, COLD_WAIT_MAX};
 use crate::error::{IoFailure, ReadError};
 use crate::format::epoch_checkpoint;
 use crate::small_file::replace_file;
@@ -45,6 +46,17 @@ impl Log {
     pub fn is_remote(&self, offset: i64) -> bool {
         let offsets = &self.state.borrow().offsets;
         (offsets.log_start()..offsets.local_start()).contains(&offset)
+    }
+
+    /// Delays a read of `bytes` from the remote part while the shard has producers, like a cold read from the disk.
+    pub async fn throttle_remote_read(&self, bytes: usize) {
+        let now = self.io.now();
+        let per_chunk = cold_throttle::max_delay(self.state.borrow().tail.growth_rate(now));
+        let max_delay = per_chunk.mul_f64(bytes as f64 / COLD_CHUNK_BYTES as f64).min(COLD_WAIT_MAX);
+        let wait = self.cold.pace.reserve_slot(bytes, max_delay, now);
+        if !wait.is_zero() {
+            self.io.sleep(wait).await;
+        }
     }
 
     /// Turns tiering on or off. While it is on, these limits replace `retention.ms` and `retention.bytes`. They apply only below

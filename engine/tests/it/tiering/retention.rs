@@ -41,6 +41,28 @@ fn a_remote_offset_is_not_read_or_found_locally() {
 }
 
 #[test]
+fn remote_reads_are_throttled_only_while_the_shard_has_producers() {
+    let replica = start_with(SimWorld::new(SimOptions::new(1)), &engine_options(1), keeping());
+    let delay_ms = |has_producer: bool| {
+        replica.run(async move |log| {
+            let (io, appending) = (log.io().clone(), Rc::clone(&log));
+            if has_producer {
+                io.spawn("producer", async move { appending.append(idempotent(2, 0).bytes().into()).await })
+                    .detach();
+                io.yield_now().await;
+            }
+            let began = io.now();
+            for _ in 0..2 {
+                log.throttle_remote_read(8 << 20).await;
+            }
+            io.now().since(began).as_millis()
+        })
+    };
+    // 8 MiB at 256 MiB/s.
+    assert_eq!((delay_ms(false), delay_ms(true)), (0, 31));
+}
+
+#[test]
 fn a_restart_never_raises_the_log_start_to_the_disks() {
     let mut replica = tiered(10);
     for round in 0..4 {
