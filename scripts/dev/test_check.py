@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TOOL = runpy.run_path(str(ROOT / "scripts/dev/slow-steps"))
 Checkout, TABLE = TOOL["Checkout"], TOOL["TABLE"]
 SLOW = list(Checkout(ROOT).steps)
-FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "test", "api", "doc", "benches", "simulation-short"]
+FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "test", "api", "doc", "simulation-short"]
 STAND_INS = ["target/checked/thalweg-simulation",
              *(f"bin/{name}" for name in ("cc", "c++", "make", "kcat", "openssl", "shellcheck")),
              *(f"scripts/dev/{name}" for name in ("crates", "doc", "features", "links", "lint-scripts", "public-api"))]
