@@ -10,8 +10,8 @@ use std::thread::Thread;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use thalweg_config::tiered::TieredConfig;
 
+pub use self::backend::open;
 #[doc(hidden)]
 pub use self::testing::{MemoryStore, Operation};
 
@@ -60,14 +60,6 @@ pub trait Upload: Send {
 
     /// Makes the object visible and durable, after all parts have completed.
     fn finish(self: Box<Self>) -> Request<()>;
-}
-
-/// Opens the configured store. No thread starts and no request is sent before the first use.
-///
-/// # Errors
-/// Names the setting that cannot work.
-pub fn open(config: &TieredConfig) -> Result<Arc<dyn Store>, String> {
-    backend::open(config)
 }
 
 /// Waits for `future` on this thread. It is for tools and tests, and never for a shard.

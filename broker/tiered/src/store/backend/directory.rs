@@ -22,6 +22,10 @@ use crate::store::{Request, Store, Upload};
 /// Ends the name of a file that is being written. Deleting an object also deletes this file, which a crash may leave.
 const PARTIAL: &str = ".partial";
 
+/// The plugin fails in the same way, and would not find the objects under any other name.
+const NAME_TOO_LONG: &str = "a name is too long for the file system. Most allow 232 bytes for the topic's name and the \
+    part of rsm.config.key.prefix after its last slash. Use a shorter topic name, or an S3 store";
+
 pub(super) struct Directory {
     root: Arc<Root>,
     lanes: Lanes,
@@ -125,11 +129,13 @@ impl Root {
         Ok(self.0.join(key))
     }
 
-    /// None for a missing file, unless the root has gone with it.
+    /// None for a missing file, unless the root has gone with it. No file has a name that is too long.
     fn found<T>(&self, result: io::Result<T>) -> Result<Option<T>, Failure> {
         match result {
             Ok(value) => Ok(Some(value)),
-            Err(error) if error.kind() == ErrorKind::NotFound => self.check().map(|()| None),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidFilename) => {
+                self.check().map(|()| None)
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -169,7 +175,11 @@ impl Root {
             File::create(partial(path))
         };
         for _ in 0..bounds::CREATE_ATTEMPTS {
-            if let Some(file) = self.found(create())? {
+            let created = create();
+            if created.as_ref().is_err_and(|error| error.kind() == ErrorKind::InvalidFilename) {
+                return Err(Failure::Other(NAME_TOO_LONG.to_owned()));
+            }
+            if let Some(file) = self.found(created)? {
                 return Ok(file);
             }
         }

@@ -20,7 +20,11 @@ use thalweg_config::tiered::{Backend, TieredConfig};
 use self::thread::{Failure, Lane, StoreThread};
 use super::{Request, Store};
 
-pub(super) fn open(config: &TieredConfig) -> Result<Arc<dyn Store>, String> {
+/// Opens the configured store. No thread starts and no request is sent before the first use.
+///
+/// # Errors
+/// Names the setting that cannot work.
+pub fn open(config: &TieredConfig) -> Result<Arc<dyn Store>, String> {
     if check_key(&format!("{}topic", config.key_prefix)).is_err() {
         return Err(format!("rsm.config.key.prefix={:?} is not supported: {KEY_RULE}", config.key_prefix));
     }

@@ -73,6 +73,20 @@ fn no_key_leaves_the_root() {
     assert_eq!(fs::read(outside).unwrap(), b"kept");
 }
 
+/// Such an upload failed with only the system's error, and so did its cleanup, for ever.
+#[test]
+fn a_name_that_is_too_long_is_refused_with_the_limit_and_its_upload_can_be_cleaned_up() {
+    let root = tempdir().unwrap();
+    let store = store(root.path());
+    let key = |length| format!("{}-ASNFZ4mrze_7_7_-3LqYdg/0/a.log", "t".repeat(length));
+    let message = failure(block_on(store.put(&key(233), Vec::new())));
+    assert!(message.contains("232") && message.contains("rsm.config.key.prefix"), "{message}");
+    assert!(matches!(block_on(store.get(&key(233), 9)), Err(StoreError::NotFound(_))));
+    block_on(store.delete(&key(233))).unwrap();
+    assert!(is_empty(root.path()));
+    block_on(store.put(&key(232), Vec::new())).unwrap();
+}
+
 #[test]
 fn an_abandoned_upload_leaves_nothing() {
     let root = tempdir().unwrap();
