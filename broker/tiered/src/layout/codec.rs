@@ -1,12 +1,9 @@
 //! Compression and encryption of chunks and indexes. All of it runs through [`Store::offload`](crate::store::Store::offload).
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-
-use super::manifest::Manifest;
 
 const TAG_BYTES: usize = 16;
 /// What encryption adds: the nonce in front, and the tag behind.
@@ -28,32 +25,21 @@ impl Codec {
         self.cipher.as_ref().map_or(0, |cipher| size_of::<Cipher>() + cipher.aad.len())
     }
 
-    /// Encodes chunks, each of which is given in pieces.
-    pub(super) fn encode(&self, chunks: &[Vec<Bytes>]) -> std::io::Result<Vec<Bytes>> {
+    /// Splits `original` into chunks, and encodes each.
+    pub(super) fn encode(&self, original: &[u8], chunk_bytes: usize) -> std::io::Result<Vec<Bytes>> {
         let mut compressor = self.is_compressed.then(compressor).transpose()?;
-        let encode = |pieces: &Vec<Bytes>| {
-            let frame;
-            let mut pieces = pieces.as_slice();
-            if let Some(compressor) = &mut compressor {
-                let mut compressed = match pieces {
-                    [whole] => compressor.compress(whole)?,
-                    _ => compressor.compress(&pieces.concat())?,
-                };
-                // It has room for the worst case, and waits until its part is full.
-                compressed.shrink_to_fit();
-                frame = [Bytes::from(compressed)];
-                pieces = &frame;
-            }
-            match (&self.cipher, pieces) {
-                (Some(cipher), _) => cipher.seal(pieces),
-                (None, [whole]) => Ok(whole.clone()),
-                (None, _) => Ok(pieces.concat().into()),
-            }
+        let encode = |chunk: &[u8]| {
+            let frame = compressor.as_mut().map(|compressor| compressor.compress(chunk)).transpose()?;
+            let chunk = frame.as_deref().unwrap_or(chunk);
+            // A frame is copied, because it has room for the worst case, and waits until its part is full.
+            self.cipher
+                .as_ref()
+                .map_or_else(|| Ok(Bytes::copy_from_slice(chunk)), |cipher| cipher.seal(chunk))
         };
-        chunks.iter().map(encode).collect()
+        original.chunks(chunk_bytes).map(encode).collect()
     }
 
-    fn decode(&self, mut stored: Bytes, original_bytes: usize) -> Result<Bytes, String> {
+    pub(super) fn decode(&self, mut stored: Bytes, original_bytes: usize) -> Result<Bytes, String> {
         if let Some(cipher) = &self.cipher {
             stored = cipher.open(stored)?;
         }
@@ -77,29 +63,6 @@ fn compressor() -> std::io::Result<zstd::bulk::Compressor<'static>> {
     Ok(compressor)
 }
 
-/// Decodes `range` of the original file from `stored`, which has exactly the chunks that cover it.
-pub(super) fn decode_range(
-    manifest: &Manifest,
-    mut stored: Bytes,
-    range: Range<u32>,
-) -> Result<Bytes, String> {
-    let mut out = Vec::new();
-    for chunk in manifest.chunks.covering(&range) {
-        let (original, extent) = (manifest.chunks.original(chunk), manifest.chunks.stored(chunk..chunk + 1));
-        let encoded = stored.split_to((extent.end - extent.start) as usize);
-        let decoded =
-            manifest.codec.decode(encoded, original.len()).map_err(|why| format!("chunk {chunk}: {why}"))?;
-        // A part of a chunk is copied, so that a cache does not hold more memory than it counts.
-        if original == range {
-            return Ok(decoded);
-        }
-        let (start, end) = (range.start.max(original.start), range.end.min(original.end));
-        out.reserve_exact(range.len() - out.len());
-        out.extend_from_slice(&decoded[(start - original.start) as usize..(end - original.start) as usize]);
-    }
-    Ok(out.into())
-}
-
 /// AES-256-GCM with a segment's data key.
 pub(super) struct Cipher {
     key: LessSafeKey,
@@ -112,21 +75,15 @@ impl Cipher {
         Some(Cipher { key: LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).ok()?), aad })
     }
 
-    pub(super) fn seal(&self, pieces: &[Bytes]) -> std::io::Result<Bytes> {
+    pub(super) fn seal(&self, plain: &[u8]) -> std::io::Result<Bytes> {
         let mut nonce = [0; NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(|error| std::io::Error::other(error.to_string()))?;
-        let mut out =
-            Vec::with_capacity(pieces.iter().map(Bytes::len).sum::<usize>() + ENCRYPTION_BYTES as usize);
+        let mut out = Vec::with_capacity(plain.len() + ENCRYPTION_BYTES as usize);
         out.extend(nonce);
-        pieces.iter().for_each(|piece| out.extend_from_slice(piece));
-        let tag = self
-            .key
-            .seal_in_place_separate_tag(
-                Nonce::assume_unique_for_key(nonce),
-                Aad::from(&self.aad),
-                &mut out[NONCE_LEN..],
-            )
-            .map_err(|_unspecified| std::io::Error::other("the chunk is too large for AES-GCM"))?;
+        out.extend_from_slice(plain);
+        let (nonce, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(&self.aad));
+        let tag = self.key.seal_in_place_separate_tag(nonce, aad, &mut out[NONCE_LEN..]);
+        let tag = tag.map_err(|_unspecified| std::io::Error::other("the chunk is too large for AES-GCM"))?;
         out.extend(tag.as_ref());
         Ok(out.into())
     }

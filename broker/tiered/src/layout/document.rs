@@ -28,7 +28,7 @@ pub(super) struct Document {
     pub(super) remote_log_segment_metadata: Option<Description>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ChunkIndex {
     #[serde(rename = "type")]

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use super::bounds::{CHUNKS_MAX, INDEX_BYTES_MAX, MANIFEST_BYTES_MAX, READ_CHUNK_BYTES_MAX};
 use super::codec::{Codec, ENCRYPTION_BYTES};
 use super::document::{self, ChunkIndex, Document, Encryption, Extent};
@@ -11,36 +13,33 @@ use crate::segment::RemoteSegment;
 /// What is needed to read a segment's objects.
 #[derive(Debug)]
 pub struct Manifest {
-    pub(super) chunks: Chunks,
+    /// The size of the original file.
+    pub(crate) size_bytes: u32,
+    /// The size of all chunks but the last, in the original file. At least 1.
+    pub(crate) chunk_bytes: u32,
+    /// What encryption adds to each chunk.
+    overhead: u32,
+    /// Where each chunk ends in the object. Empty if that can be computed.
+    ends: Vec<u64>,
     /// In the order of [`IndexKind`].
-    indexes: [Extent; 5],
+    pub(super) indexes: [Extent; 5],
     pub(super) codec: Codec,
 }
 
 impl Manifest {
-    /// The size of all chunks but the last, in the original file. At least 1.
-    pub fn chunk_bytes(&self) -> u32 {
-        self.chunks.chunk_bytes
-    }
-
-    /// The size of the original file.
-    pub fn size_bytes(&self) -> u32 {
-        self.chunks.size_bytes
-    }
-
     /// Whether the segment is compressed or encrypted, so that only whole chunks can be downloaded.
-    pub fn is_transformed(&self) -> bool {
+    pub(crate) fn is_transformed(&self) -> bool {
         self.codec.is_transforming()
     }
 
     /// The stored size of an index; 0 if the segment has none.
-    pub fn index_bytes(&self, kind: IndexKind) -> u32 {
-        self.indexes[kind as usize].size
+    pub(crate) fn index_bytes(&self, kind: IndexKind) -> usize {
+        self.indexes[kind as usize].size as usize
     }
 
     /// An estimate of the memory that this value occupies.
-    pub fn memory_bytes(&self) -> usize {
-        size_of::<Manifest>() + size_of_val(self.chunks.ends.as_slice()) + self.codec.memory_bytes()
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of::<Manifest>() + size_of_val(self.ends.as_slice()) + self.codec.memory_bytes()
     }
 
     pub(super) fn stored_index(&self, kind: IndexKind) -> Range<u64> {
@@ -48,9 +47,81 @@ impl Manifest {
         u64::from(position)..u64::from(position) + u64::from(size)
     }
 
-    /// The size of the object of the indexes.
-    pub(super) fn indexes_bytes(&self) -> u64 {
-        self.indexes.iter().map(|extent| u64::from(extent.size)).sum()
+    /// The number of chunks.
+    pub(super) fn count(&self) -> u32 {
+        self.size_bytes.div_ceil(self.chunk_bytes)
+    }
+
+    /// The chunks that have the bytes of `range`, which is not empty.
+    pub(super) fn covering(&self, range: &Range<u32>) -> Range<u32> {
+        range.start / self.chunk_bytes..range.end.div_ceil(self.chunk_bytes)
+    }
+
+    /// A chunk's bytes in the original file.
+    pub(super) fn original(&self, chunk: u32) -> Range<u32> {
+        let start = chunk * self.chunk_bytes;
+        start..(start + self.chunk_bytes).min(self.size_bytes)
+    }
+
+    /// The bytes of `chunks` in the object.
+    pub(super) fn stored(&self, chunks: Range<u32>) -> Range<u64> {
+        let start = |chunk: u32| match chunk.checked_sub(1) {
+            None => 0,
+            Some(previous) => self.ends.get(previous as usize).copied().unwrap_or_else(|| {
+                u64::from(self.original(previous).end) + u64::from(chunk) * u64::from(self.overhead)
+            }),
+        };
+        start(chunks.start)..start(chunks.end)
+    }
+
+    /// Decodes `range` of the original file from `stored`, which has exactly the chunks that cover it.
+    pub(super) fn decode(&self, mut stored: Bytes, range: Range<u32>) -> Result<Bytes, String> {
+        let mut out = Vec::new();
+        for chunk in self.covering(&range) {
+            let (original, extent) = (self.original(chunk), self.stored(chunk..chunk + 1));
+            let encoded = stored.split_to((extent.end - extent.start) as usize);
+            let decoded =
+                self.codec.decode(encoded, original.len()).map_err(|why| format!("chunk {chunk}: {why}"))?;
+            // A part of a chunk is copied, so that a cache does not hold more memory than it counts.
+            if original == range {
+                return Ok(decoded);
+            }
+            let (start, end) = (range.start.max(original.start), range.end.min(original.end));
+            out.reserve_exact(range.len() - out.len());
+            out.extend_from_slice(
+                &decoded[(start - original.start) as usize..(end - original.start) as usize],
+            );
+        }
+        Ok(out.into())
+    }
+
+    /// Checks the chunk index against the sizes, and returns the value for `ends`.
+    fn parse_ends(&self, index: &ChunkIndex) -> Result<Vec<u64>, String> {
+        let (count, is_compressed) = (self.count(), self.codec.is_compressed);
+        let Some(last) = count.checked_sub(1) else { return Ok(Vec::new()) };
+        let stored = |chunk| Some(self.original(chunk).len() as u32 + self.overhead);
+        let is_right = index.final_transformed_chunk_size == stored(last)
+            && (last == 0 || index.transformed_chunk_size == stored(0));
+        let text = match (index.kind.as_str(), is_compressed, &index.transformed_chunks) {
+            (document::FIXED, false, None) if is_right => return Ok(Vec::new()),
+            (document::VARIABLE, true, Some(text)) => text,
+            (kind, ..) => {
+                return Err(format!("its {kind:.20} chunk index does not fit its size or compression"));
+            }
+        };
+        if count > CHUNKS_MAX {
+            return Err(format!("it has {count} compressed chunks, and the limit is {CHUNKS_MAX}"));
+        }
+        let (mut ends, mut end) = (Vec::with_capacity(count as usize), 0);
+        for (chunk, size) in (0..).zip(chunk_sizes::decode(text, count as usize)?) {
+            let frame_bytes_max = zstd::zstd_safe::compress_bound(self.original(chunk).len());
+            if size <= self.overhead || (size - self.overhead) as usize > frame_bytes_max {
+                return Err(format!("chunk {chunk} cannot have {size} bytes"));
+            }
+            end += u64::from(size);
+            ends.push(end);
+        }
+        Ok(ends)
     }
 }
 
@@ -73,17 +144,27 @@ impl Parsed {
             return Err(format!("its version is {:.20}, and only 1 is supported", document.version));
         }
         let overhead = if document.encryption.is_some() { ENCRYPTION_BYTES } else { 0 };
-        let chunks = Chunks::parse(&document.chunk_index, document.compression, overhead)?;
+        let (index, size_bytes) = (&document.chunk_index, document.chunk_index.original_file_size);
+        if index.original_chunk_size == 0 || size_bytes > i32::MAX as u32 {
+            return Err("its chunk size or file size is out of range".to_owned());
+        }
+        let chunk_bytes = index.original_chunk_size.min(size_bytes).max(1);
+        if (document.compression || overhead > 0) && chunk_bytes > READ_CHUNK_BYTES_MAX {
+            return Err(format!(
+                "its chunks have {chunk_bytes} bytes, and compressed or encrypted ones may have {READ_CHUNK_BYTES_MAX}"
+            ));
+        }
         let indexes = parse_indexes(&document.segment_indexes, overhead)?;
-        let description = document.remote_log_segment_metadata;
-        let segment = description.map(|description| description.segment(chunks.size_bytes)).transpose()?;
         let codec = Codec { is_compressed: document.compression, cipher: None };
-        Ok(Parsed { manifest: Manifest { chunks, indexes, codec }, encryption: document.encryption, segment })
+        let mut manifest = Manifest { size_bytes, chunk_bytes, overhead, ends: Vec::new(), indexes, codec };
+        manifest.ends = manifest.parse_ends(index)?;
+        let segment = document.remote_log_segment_metadata.map(|own| own.segment(size_bytes)).transpose()?;
+        Ok(Parsed { manifest, encryption: document.encryption, segment })
     }
 
     /// Checks that this is the manifest of `listed`.
     pub(super) fn check(&self, listed: &RemoteSegment) -> Result<(), String> {
-        let size = self.manifest.size_bytes();
+        let size = self.manifest.size_bytes;
         if size != listed.size_bytes {
             return Err(format!("it describes {size} bytes, but the segment has {}", listed.size_bytes));
         }
@@ -114,92 +195,4 @@ fn parse_indexes(indexes: &document::Indexes, overhead: u32) -> Result<[Extent; 
         end += size;
     }
     Ok(all)
-}
-
-/// Maps positions in the original file to those in the object.
-#[derive(Debug)]
-pub(super) struct Chunks {
-    chunk_bytes: u32,
-    size_bytes: u32,
-    /// What encryption adds to each chunk.
-    overhead: u32,
-    /// Where each chunk ends in the object. Empty if that can be computed.
-    ends: Vec<u64>,
-}
-
-impl Chunks {
-    fn parse(index: &ChunkIndex, is_compressed: bool, overhead: u32) -> Result<Chunks, String> {
-        let size_bytes = index.original_file_size;
-        if index.original_chunk_size == 0 || size_bytes > i32::MAX as u32 {
-            return Err("its chunk size or file size is out of range".to_owned());
-        }
-        let chunk_bytes = index.original_chunk_size.min(size_bytes).max(1);
-        if (is_compressed || overhead > 0) && chunk_bytes > READ_CHUNK_BYTES_MAX {
-            return Err(format!(
-                "its chunks have {chunk_bytes} bytes, and compressed or encrypted ones may have {READ_CHUNK_BYTES_MAX}"
-            ));
-        }
-        let mut chunks = Chunks { chunk_bytes, size_bytes, overhead, ends: Vec::new() };
-        let Some(last) = chunks.count().checked_sub(1) else { return Ok(chunks) };
-        match (index.kind.as_str(), is_compressed, &index.transformed_chunks) {
-            (document::FIXED, false, None) => {
-                let stored = |chunk| Some(chunks.original(chunk).len() as u32 + overhead);
-                if index.final_transformed_chunk_size != stored(last)
-                    || (last > 0 && index.transformed_chunk_size != stored(0))
-                {
-                    return Err("its stored chunk sizes do not fit the original ones".to_owned());
-                }
-            }
-            (document::VARIABLE, true, Some(text)) => chunks.ends = chunks.parse_ends(text)?,
-            (kind, ..) => {
-                return Err(format!(
-                    "a chunk index of type {kind:.20} does not fit compression={is_compressed}"
-                ));
-            }
-        }
-        Ok(chunks)
-    }
-
-    fn parse_ends(&self, text: &str) -> Result<Vec<u64>, String> {
-        let count = self.count();
-        if count > CHUNKS_MAX {
-            return Err(format!("it has {count} compressed chunks, and the limit is {CHUNKS_MAX}"));
-        }
-        let (mut ends, mut end) = (Vec::with_capacity(count as usize), 0);
-        for (chunk, size) in (0..).zip(chunk_sizes::decode(text, count as usize)?) {
-            let frame_bytes_max = zstd::zstd_safe::compress_bound(self.original(chunk).len());
-            if size <= self.overhead || (size - self.overhead) as usize > frame_bytes_max {
-                return Err(format!("chunk {chunk} cannot have {size} bytes"));
-            }
-            end += u64::from(size);
-            ends.push(end);
-        }
-        Ok(ends)
-    }
-
-    pub(super) fn count(&self) -> u32 {
-        self.size_bytes.div_ceil(self.chunk_bytes)
-    }
-
-    /// The chunks that have the bytes of `range`, which is not empty.
-    pub(super) fn covering(&self, range: &Range<u32>) -> Range<u32> {
-        range.start / self.chunk_bytes..range.end.div_ceil(self.chunk_bytes)
-    }
-
-    /// A chunk's bytes in the original file.
-    pub(super) fn original(&self, chunk: u32) -> Range<u32> {
-        let start = chunk * self.chunk_bytes;
-        start..(start + self.chunk_bytes).min(self.size_bytes)
-    }
-
-    /// The bytes of `chunks` in the object.
-    pub(super) fn stored(&self, chunks: Range<u32>) -> Range<u64> {
-        let start = |chunk: u32| match chunk.checked_sub(1) {
-            None => 0,
-            Some(previous) => self.ends.get(previous as usize).copied().unwrap_or_else(|| {
-                u64::from(self.original(previous).end) + u64::from(chunk) * u64::from(self.overhead)
-            }),
-        };
-        start(chunks.start)..start(chunks.end)
-    }
 }

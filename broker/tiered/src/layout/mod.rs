@@ -20,6 +20,7 @@ mod manifest;
 mod name;
 mod parts;
 mod scan;
+mod tally;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -27,11 +28,10 @@ mod upload;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use thalweg_config::tiered::{Backend, CustomMetadataFields, TieredConfig};
+use thalweg_config::tiered::{Backend, TieredConfig};
 use thalweg_engine::format::topic_id;
 
 use self::keyring::Keyring;
@@ -39,6 +39,7 @@ pub use self::manifest::Manifest;
 use self::manifest::Parsed;
 use self::name::Custom;
 pub use self::scan::Scan;
+pub(crate) use self::tally::{Counted, Tally};
 use crate::segment::RemoteSegment;
 use crate::store::{Store, StoreError};
 
@@ -56,13 +57,6 @@ pub enum ObjectError {
     /// An encryption key is missing or wrong.
     #[error("{0}")]
     Key(String),
-}
-
-impl ObjectError {
-    /// Whether the store is reachable, and does not have the object.
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, ObjectError::Store(StoreError::NotFound(_)))
-    }
 }
 
 /// The bytes of a segment that is being uploaded.
@@ -84,16 +78,13 @@ pub enum IndexKind {
 /// Writes, reads and deletes the objects of segments. All shards share one.
 pub struct Objects {
     store: Arc<dyn Store>,
-    prefix: String,
-    chunk_bytes: u32,
+    config: TieredConfig,
     part_bytes: usize,
-    compression: bool,
-    compression_heuristic: bool,
     keyring: Arc<Keyring>,
-    custom_fields: CustomMetadataFields,
-    custom_bytes_max: usize,
     /// The size of the parts that all uploads have in flight.
-    bytes_in_flight: AtomicUsize,
+    in_flight: Tally,
+    /// The read-ahead that the shards have beyond their own shares of the cache.
+    pub(crate) borrowed_ahead: Tally,
 }
 
 impl Objects {
@@ -104,18 +95,14 @@ impl Objects {
     pub fn new(store: Arc<dyn Store>, config: &TieredConfig) -> Result<Objects, String> {
         Ok(Objects {
             store,
-            prefix: config.key_prefix.clone(),
-            chunk_bytes: config.chunk_bytes,
+            config: config.clone(),
             part_bytes: match &config.backend {
                 Backend::S3(s3) => s3.part_bytes,
                 Backend::Directory(_) => bounds::PART_BYTES,
             },
-            compression: config.compression,
-            compression_heuristic: config.compression_heuristic,
             keyring: Arc::new(config.encryption.as_ref().map(Keyring::load).transpose()?.unwrap_or_default()),
-            custom_fields: config.custom_metadata,
-            custom_bytes_max: config.custom_metadata_bytes_max,
-            bytes_in_flight: AtomicUsize::new(0),
+            in_flight: Tally::default(),
+            borrowed_ahead: Tally::default(),
         })
     }
 
@@ -181,20 +168,15 @@ impl Objects {
         range: Range<u32>,
     ) -> Result<Bytes, ObjectError> {
         let key = self.listed_key(segment)? + name::LOG;
-        if range.start > range.end || range.end > manifest.size_bytes() {
-            let size = manifest.size_bytes();
-            return Err(ObjectError::Invalid(format!(
-                "Failed to read the range {range:?} of {key}: the segment has {size} bytes"
-            )));
+        if range.start > range.end || range.end > manifest.size_bytes {
+            return Err(invalid(&key, &format!("it lacks the range {range:?}")));
         }
         if range.is_empty() || !manifest.is_transformed() {
             return self.download(&key, range.start.into()..range.end.into()).await;
         }
-        let stored = self.download(&key, manifest.chunks.stored(manifest.chunks.covering(&range))).await?;
+        let stored = self.download(&key, manifest.stored(manifest.covering(&range))).await?;
         let manifest = Arc::clone(manifest);
-        self.offload(move || codec::decode_range(&manifest, stored, range))
-            .await?
-            .map_err(|why| invalid(&key, &why))
+        self.offload(move || manifest.decode(stored, range)).await?.map_err(|why| invalid(&key, &why))
     }
 
     /// Reads an index, in Kafka's format. It is empty if the segment has none.
@@ -229,7 +211,7 @@ impl Objects {
 
     /// The key under which `segment` is uploaded now, without its suffix.
     fn key(&self, segment: &RemoteSegment) -> String {
-        format!("{}{}", self.prefix, name::main_key(segment))
+        format!("{}{}", self.config.key_prefix, name::main_key(segment))
     }
 
     /// The key of the log and the indexes, which the custom metadata may override.
@@ -241,14 +223,14 @@ impl Objects {
             )));
         };
         let main_key = custom.main_key.unwrap_or_else(|| name::main_key(segment));
-        Ok(format!("{}{main_key}", custom.prefix.as_ref().unwrap_or(&self.prefix)))
+        Ok(format!("{}{main_key}", custom.prefix.as_ref().unwrap_or(&self.config.key_prefix)))
     }
 
     fn custom(&self, segment: &RemoteSegment, stored_bytes: u64) -> Option<Bytes> {
-        let fields = self.custom_fields;
+        let fields = self.config.custom_metadata;
         let custom = Custom {
             remote_size: fields.remote_size.then_some(stored_bytes as i64),
-            prefix: fields.object_prefix.then(|| self.prefix.clone()),
+            prefix: fields.object_prefix.then(|| self.config.key_prefix.clone()),
             main_key: fields.object_key.then(|| name::main_key(segment)),
         };
         custom.encode()

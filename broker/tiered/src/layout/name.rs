@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use thalweg_engine::format::topic_id;
 use thalweg_protocol::varint;
+use thalweg_protocol::wire::{Reader, WireError};
 
 use super::bounds::CUSTOM_BYTES_MAX;
 use crate::segment::RemoteSegment;
@@ -54,35 +55,23 @@ impl Custom {
     }
 
     /// None if the bytes are not the plugin's. Like the plugin, it skips unknown tags.
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Custom> {
-        let mut custom = Custom::default();
-        if bytes.is_empty() {
-            return Some(custom);
-        }
-        if bytes.len() > CUSTOM_BYTES_MAX {
-            return None;
-        }
-        for _ in 0..unsigned(&mut bytes)? {
-            let (tag, size) = (unsigned(&mut bytes)?, unsigned(&mut bytes)?);
-            let field = bytes.split_off(..size)?;
+    pub(super) fn decode(bytes: &[u8]) -> Option<Custom> {
+        let (mut custom, mut reader) = (Custom::default(), Reader::new(bytes, true));
+        let read = reader.tags(|tag, field| {
             match tag {
-                0 => custom.remote_size = Some(varint::read_zigzag_long(field).ok()?.0),
-                1 => custom.prefix = Some(string(field)?),
-                2 => custom.main_key = Some(string(field)?),
+                0 => {
+                    let (position, size) =
+                        (field.position(), varint::read_zigzag_long(field.take(field.left())?));
+                    custom.remote_size =
+                        Some(size.map_err(|source| WireError::Varint { position, source })?.0);
+                }
+                1 => custom.prefix = Some(field.string()?.to_owned()),
+                2 => custom.main_key = Some(field.string()?.to_owned()),
                 _ => {}
             }
-        }
-        bytes.is_empty().then_some(custom)
+            Ok(())
+        });
+        let is_valid = read.is_ok() && reader.left() == 0 && bytes.len() <= CUSTOM_BYTES_MAX;
+        (is_valid || bytes.is_empty()).then_some(custom)
     }
-}
-
-fn unsigned(bytes: &mut &[u8]) -> Option<usize> {
-    let (value, size) = varint::read_unsigned(bytes).ok()?;
-    *bytes = bytes.get(size..)?;
-    Some(value as usize)
-}
-
-fn string(mut field: &[u8]) -> Option<String> {
-    (unsigned(&mut field)? == field.len() + 1).then_some(())?;
-    String::from_utf8(field.to_vec()).ok()
 }

@@ -1,12 +1,11 @@
 //! Writes one object from a stream of bytes: with one request if it is small, else in parts. It copies nothing.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use super::Objects;
 use super::bounds::{PARTS_IN_FLIGHT_MAX, UPLOAD_BYTES_IN_FLIGHT};
+use super::{Counted, Objects};
 use crate::store::{Request, StoreError, Upload};
 
 /// Bytes in pieces.
@@ -54,21 +53,13 @@ pub(super) struct PartWriter<'a> {
     objects: &'a Objects,
     key: String,
     pending: Pieces,
-    sent_bytes: u64,
-    in_flight: VecDeque<(Request<()>, Counted<'a>)>,
+    in_flight: VecDeque<(Request<()>, Counted)>,
     upload: Option<Box<dyn Upload>>,
 }
 
 impl<'a> PartWriter<'a> {
     pub(super) fn new(objects: &'a Objects, key: String) -> PartWriter<'a> {
-        PartWriter {
-            objects,
-            key,
-            pending: Pieces::default(),
-            sent_bytes: 0,
-            in_flight: VecDeque::new(),
-            upload: None,
-        }
+        PartWriter { objects, key, pending: Pieces::default(), in_flight: VecDeque::new(), upload: None }
     }
 
     pub(super) async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError> {
@@ -80,9 +71,8 @@ impl<'a> PartWriter<'a> {
         Ok(())
     }
 
-    /// Makes the object durable, and returns its size.
-    pub(super) async fn finish(mut self) -> Result<u64, StoreError> {
-        let size = self.sent_bytes + self.pending.bytes() as u64;
+    /// Makes the object durable.
+    pub(super) async fn finish(mut self) -> Result<(), StoreError> {
         if self.upload.is_some() {
             self.send_part().await?;
         }
@@ -90,41 +80,24 @@ impl<'a> PartWriter<'a> {
             part.await?;
         }
         match self.upload {
-            Some(upload) => upload.finish().await?,
-            None => self.objects.store.put(&self.key, self.pending.take(usize::MAX)).await?,
+            Some(upload) => upload.finish().await,
+            None => self.objects.store.put(&self.key, self.pending.take(usize::MAX)).await,
         }
-        Ok(size)
     }
 
     async fn send_part(&mut self) -> Result<(), StoreError> {
-        let (total, bytes) =
-            (&self.objects.bytes_in_flight, self.pending.bytes().min(self.objects.part_bytes));
+        let (total, bytes) = (&self.objects.in_flight, self.pending.bytes().min(self.objects.part_bytes));
         let upload = match &mut self.upload {
             Some(upload) => upload,
             none => none.insert(self.objects.store.start_upload(&self.key).await?),
         };
-        total.fetch_add(bytes, Ordering::Relaxed);
-        self.sent_bytes += bytes as u64;
-        self.in_flight.push_back((upload.put_part(self.pending.take(bytes)), Counted { total, bytes }));
+        self.in_flight.push_back((upload.put_part(self.pending.take(bytes)), total.add(bytes)));
         // Before the next part is read, or each upload would hold two parts beyond the budget.
-        while (self.in_flight.len() >= PARTS_IN_FLIGHT_MAX
-            || total.load(Ordering::Relaxed) > UPLOAD_BYTES_IN_FLIGHT)
+        while (self.in_flight.len() >= PARTS_IN_FLIGHT_MAX || total.bytes() > UPLOAD_BYTES_IN_FLIGHT)
             && let Some((oldest, _counted)) = self.in_flight.pop_front()
         {
             oldest.await?;
         }
         Ok(())
-    }
-}
-
-/// A part's share of the bytes that all uploads have in flight.
-struct Counted<'a> {
-    total: &'a AtomicUsize,
-    bytes: usize,
-}
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::bounds::{MANIFEST_BYTES_MAX, SCAN_REQUESTS};
@@ -33,7 +32,8 @@ impl Objects {
     /// # Errors
     /// If a request fails, because a partial picture would look like lost data.
     pub async fn scan(&self) -> Result<Scan, ObjectError> {
-        let sizes: BTreeMap<String, u64> = self.store.list(&self.prefix).await?.into_iter().collect();
+        let sizes: BTreeMap<String, u64> =
+            self.store.list(&self.config.key_prefix).await?.into_iter().collect();
         let keys = sizes.keys().filter_map(|key| key.strip_suffix(name::MANIFEST));
         let mut results = stream::iter(keys).map(|key| self.examine(key, &sizes)).buffered(SCAN_REQUESTS);
         let (mut scan, mut others) = (Scan::default(), BTreeMap::<String, usize>::new());
@@ -66,7 +66,7 @@ impl Objects {
             Some(size) => match self.store.get(&manifest_key, *size as usize).await {
                 Err(StoreError::NotFound(_)) => Err("it was deleted during the scan".to_owned()),
                 json => {
-                    let json: Bytes = json?;
+                    let json = json?;
                     let parsed = self.offload(move || Parsed::parse(&json)).await?;
                     parsed
                         .map_err(|why| format!("its manifest is invalid: {why}"))
@@ -82,20 +82,20 @@ impl Objects {
         let mut segment = segment.ok_or("its manifest does not describe the segment")?;
         let prefix =
             key.strip_suffix(&name::main_key(&segment)).ok_or("its manifest describes another segment")?;
-        if prefix != self.prefix {
+        if prefix != self.config.key_prefix {
             return Ok(Found::OtherPrefix(prefix.to_owned()));
         }
         let size = |suffix: &str| sizes.get(&format!("{key}{suffix}")).copied();
-        let log_bytes = manifest.chunks.stored(0..manifest.chunks.count()).end;
-        for (suffix, expected) in [(name::LOG, log_bytes), (name::INDEXES, manifest.indexes_bytes())] {
+        let log_bytes = manifest.stored(0..manifest.count()).end;
+        let indexes_bytes = manifest.indexes.iter().map(|extent| u64::from(extent.size)).sum();
+        for (suffix, expected) in [(name::LOG, log_bytes), (name::INDEXES, indexes_bytes)] {
             let found = size(suffix).ok_or_else(|| format!("its {suffix} object is missing"))?;
             if found != expected {
                 return Err(format!("its {suffix} object has {found} bytes instead of {expected}"));
             }
         }
         segment.is_transaction_index_empty = manifest.index_bytes(IndexKind::Transactions) == 0;
-        segment.custom =
-            self.custom(&segment, log_bytes + manifest.indexes_bytes() + size(name::MANIFEST).unwrap_or(0));
+        segment.custom = self.custom(&segment, log_bytes + indexes_bytes + size(name::MANIFEST).unwrap_or(0));
         Ok(Found::Segment(segment))
     }
 }

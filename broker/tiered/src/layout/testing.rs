@@ -7,12 +7,12 @@ use super::name::Custom;
 /// The chunks of an accepted manifest cover the file and the object without a gap.
 pub fn check_manifest(json: &[u8]) {
     let Ok(Parsed { manifest, .. }) = Parsed::parse(json) else { return };
-    let (chunks, count) = (&manifest.chunks, manifest.chunks.count());
+    let count = manifest.count();
     for chunk in (0..count).take(100).chain(count.checked_sub(1)) {
-        assert_eq!(chunks.covering(&chunks.original(chunk)), chunk..chunk + 1);
-        assert!(!chunks.stored(chunk..chunk + 1).is_empty());
+        assert_eq!(manifest.covering(&manifest.original(chunk)), chunk..chunk + 1);
+        assert!(!manifest.stored(chunk..chunk + 1).is_empty());
     }
-    assert_eq!(count.checked_sub(1).map_or(0, |last| chunks.original(last).end), manifest.size_bytes());
+    assert_eq!(count.checked_sub(1).map_or(0, |last| manifest.original(last).end), manifest.size_bytes);
 }
 
 /// Accepted chunk sizes survive a round trip. The bytes are tried with and without their outer encodings.

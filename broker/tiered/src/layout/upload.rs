@@ -46,7 +46,7 @@ impl Objects {
             return Err(refuse(format!("it exceeds 2 GiB, or an index exceeds {INDEX_BYTES_MAX} bytes")));
         }
         let custom_bytes = self.custom(segment, u64::from(u32::MAX)).map_or(0, |custom| custom.len());
-        if custom_bytes > self.custom_bytes_max {
+        if custom_bytes > self.config.custom_metadata_bytes_max {
             return Err(refuse(format!(
                 "its custom metadata needs {custom_bytes} bytes. Raise remote.log.metadata.custom.metadata.max.bytes, or \
                  remove fields from rsm.config.custom.metadata.fields.include"
@@ -87,8 +87,8 @@ impl Objects {
 
     async fn choose_codec(&self, input: &mut Input<'_>) -> Result<(Codec, Option<Encryption>), ObjectError> {
         // The plugin cannot read a variable chunk index without chunks.
-        let mut is_compressed = self.compression && input.missing > 0;
-        if is_compressed && self.compression_heuristic {
+        let mut is_compressed = self.config.compression && input.missing > 0;
+        if is_compressed && self.config.compression_heuristic {
             input.fill(COMPRESSION_POSITION + 1).await?;
             let is_old = input.pending.byte_at(MAGIC_POSITION).is_some_and(|magic| magic < 2);
             let attributes =
@@ -111,34 +111,35 @@ impl Objects {
         size: u32,
         codec: &Codec,
     ) -> Result<(ChunkIndex, u64), ObjectError> {
-        let chunk_bytes = match codec.is_transforming() {
-            true => self.chunk_bytes.clamp(size.div_ceil(CHUNKS_MAX).max(1), WRITTEN_CHUNK_BYTES_MAX),
-            false => self.chunk_bytes,
-        };
+        let (mut chunk_bytes, mut batch_bytes) = (self.config.chunk_bytes, BATCH_BYTES);
+        if codec.is_transforming() {
+            chunk_bytes = chunk_bytes.clamp(size.div_ceil(CHUNKS_MAX).max(1), WRITTEN_CHUNK_BYTES_MAX);
+            batch_bytes = batch_bytes.next_multiple_of(chunk_bytes as usize);
+        }
         let mut writer = PartWriter::new(self, format!("{}{}", input.key, name::LOG));
-        let mut sizes = Vec::new();
+        let (mut sizes, mut stored_bytes) = (Vec::new(), 0);
         while !input.has_ended || input.pending.bytes() > 0 {
-            let pieces = if codec.is_transforming() {
-                let (chunks, codec) = (input.chunks(chunk_bytes as usize).await?, codec.clone());
-                self.encode(input.key, move || codec.encode(&chunks)).await?
-            } else {
-                input.fill(1).await?;
-                input.pending.take(usize::MAX)
-            };
+            input.fill(batch_bytes).await?;
+            let mut pieces = input.pending.take(batch_bytes);
+            if codec.is_transforming() {
+                let codec = codec.clone();
+                pieces = self
+                    .encode(input.key, move || codec.encode(&pieces.concat(), chunk_bytes as usize))
+                    .await?;
+            }
+            stored_bytes += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
             if codec.is_compressed {
                 sizes.extend(pieces.iter().map(|chunk| chunk.len() as u32));
             }
             writer.write(pieces).await?;
         }
-        let stored_bytes = writer.finish().await?;
+        writer.finish().await?;
 
         let mut index = ChunkIndex {
             kind: if codec.is_compressed { document::VARIABLE } else { document::FIXED }.to_owned(),
             original_chunk_size: chunk_bytes,
             original_file_size: size,
-            transformed_chunk_size: None,
-            final_transformed_chunk_size: None,
-            transformed_chunks: None,
+            ..ChunkIndex::default()
         };
         if codec.is_compressed {
             index.transformed_chunks =
@@ -161,7 +162,7 @@ impl Objects {
         if let Some(cipher) = codec.cipher.clone() {
             let seal = move || {
                 for index in indexes.iter_mut().filter(|index| !index.is_empty()) {
-                    *index = cipher.seal(std::slice::from_ref(index))?;
+                    *index = cipher.seal(index)?;
                 }
                 Ok(indexes)
             };
@@ -175,7 +176,8 @@ impl Objects {
         });
         let mut writer = PartWriter::new(self, format!("{key}{}", name::INDEXES));
         writer.write(indexes.into()).await?;
-        Ok((extents, writer.finish().await?))
+        writer.finish().await?;
+        Ok((extents, end.into()))
     }
 
     async fn encode<T: Send + 'static>(
@@ -216,12 +218,5 @@ impl Input<'_> {
             self.pending.extend(pieces);
         }
         Ok(())
-    }
-
-    /// The next batch of chunks. Only the segment's last chunk may be short.
-    async fn chunks(&mut self, chunk_bytes: usize) -> Result<Vec<Vec<Bytes>>, ObjectError> {
-        let count = BATCH_BYTES.div_ceil(chunk_bytes);
-        self.fill(count * chunk_bytes).await?;
-        Ok((0..count).map(|_| self.pending.take(chunk_bytes)).take_while(|chunk| !chunk.is_empty()).collect())
     }
 }

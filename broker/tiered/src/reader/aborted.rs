@@ -15,7 +15,7 @@ use super::bounds::{TURN_ENTRIES, TURN_SEGMENTS};
 use super::header::Header;
 use super::partition::View;
 use super::scan::Scan;
-use super::{RemoteError, Shared};
+use super::{RemoteError, RemoteReader};
 use crate::segment::RemoteSegment;
 
 const ENTRY_BYTES: usize = 34;
@@ -98,7 +98,7 @@ fn aborts(batch: &[u8]) -> Option<bool> {
     }
 }
 
-impl Shared {
+impl RemoteReader {
     /// The aborted transactions that have records in `offsets`, in the order of their markers.
     pub(super) async fn aborted_in(
         &self,
@@ -111,16 +111,17 @@ impl Shared {
             if without_aborts.contains(&from) {
                 from = without_aborts.end;
             }
-            if from >= view.partition.local_start() {
-                let local = view.partition.aborted_in(offsets.clone());
+            if from >= view.log.local_start() {
+                let local = view.log.aborted_in(offsets.clone());
                 found.extend(local.into_iter().filter(|entry| entry.last_offset >= from));
                 break;
             }
             let located = view.locate(from).await?;
-            let index = match located.segment.is_transaction_index_empty {
-                true => None,
-                false => Some(self.downloads.aborted(&self.downloads.open(&located.segment).await?).await?),
-            };
+            let mut index = None;
+            if !located.segment.is_transaction_index_empty {
+                let opened = self.downloads.open(&located.segment).get().await?;
+                index = Some(self.downloads.aborted(&opened).get().await?);
+            }
             let entries = index.as_ref().map_or(&[][..], |index| index.as_slice());
             if entries.is_empty() {
                 *without_aborts =

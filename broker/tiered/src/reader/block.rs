@@ -3,14 +3,16 @@
 //! A slice in an unsent response keeps its whole block in memory, also after the cache has evicted it. So only a bounded
 //! number of blocks is lent at a time. Beyond that, responses get copies, which the server's response budget counts in full.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
+use crate::layout::{Counted, Tally};
+
+#[derive(Default)]
 pub(super) struct Block {
     /// The position of the first byte in the segment.
     pub start: usize,
@@ -19,18 +21,13 @@ pub(super) struct Block {
     validated: Cell<(usize, usize)>,
     /// Whether a second download has returned the same bytes.
     pub is_confirmed: Cell<bool>,
-    loan: RefCell<Weak<Loan>>,
+    /// It lives as long as a response has a slice of the block.
+    loan: Cell<Weak<Counted>>,
 }
 
 impl Block {
     pub(super) fn new(start: usize, bytes: Bytes) -> Block {
-        Block {
-            start,
-            bytes,
-            validated: Cell::new((0, 0)),
-            is_confirmed: Cell::new(false),
-            loan: RefCell::default(),
-        }
+        Block { start, bytes, ..Block::default() }
     }
 
     pub(super) fn end(&self) -> usize {
@@ -62,59 +59,37 @@ pub(super) fn parts(
     })
 }
 
-/// Lives as long as a response has a slice of its block. Any thread may drop it.
-struct Loan {
+/// A block in a response. Any thread may drop it.
+struct Lent {
     bytes: Bytes,
-    lent: Arc<AtomicUsize>,
+    _loan: Arc<Counted>,
 }
 
-impl Drop for Loan {
-    fn drop(&mut self) {
-        self.lent.fetch_sub(self.bytes.len(), Ordering::Relaxed);
-    }
-}
-
-struct Borrower(Arc<Loan>);
-
-impl AsRef<[u8]> for Borrower {
+impl AsRef<[u8]> for Lent {
     fn as_ref(&self) -> &[u8] {
-        &self.0.bytes
+        &self.bytes
     }
 }
 
 /// Counts the blocks that responses refer to.
 pub(super) struct Lender {
-    lent: Arc<AtomicUsize>,
-    bytes_max: usize,
+    pub lent: Tally,
+    pub bytes_max: usize,
 }
 
 impl Lender {
-    pub(super) fn new(bytes_max: usize) -> Lender {
-        Lender { lent: Arc::default(), bytes_max }
-    }
-
-    pub(super) fn lent_bytes(&self) -> usize {
-        self.lent.load(Ordering::Relaxed)
-    }
-
     /// Whether another block may be lent. The last one may exceed the limit.
     pub(super) fn has_room(&self) -> bool {
-        self.lent_bytes() < self.bytes_max
+        self.lent.bytes() < self.bytes_max
     }
 
     /// A part of a block for a response: a slice if possible, otherwise a copy.
     pub(super) fn lend(&self, block: &Block, part: Range<usize>) -> Bytes {
-        let current = block.loan.borrow().upgrade();
-        let loan = match current {
-            Some(loan) => loan,
-            None if !self.has_room() => return Bytes::copy_from_slice(&block.bytes[part]),
-            None => {
-                self.lent.fetch_add(block.bytes.len(), Ordering::Relaxed);
-                let loan = Arc::new(Loan { bytes: block.bytes.clone(), lent: Arc::clone(&self.lent) });
-                block.loan.replace(Arc::downgrade(&loan));
-                loan
-            }
+        let new = || self.has_room().then(|| Arc::new(self.lent.add(block.bytes.len())));
+        let Some(loan) = block.loan.take().upgrade().or_else(new) else {
+            return Bytes::copy_from_slice(&block.bytes[part]);
         };
-        Bytes::from_owner(Borrower(loan)).slice(part)
+        block.loan.set(Arc::downgrade(&loan));
+        Bytes::from_owner(Lent { bytes: block.bytes.clone(), _loan: loan }).slice(part)
     }
 }

@@ -27,8 +27,8 @@ pub(super) const JOBS_MAX: usize = 4096;
 /// The most positions that are remembered for sequential readers. Other readers use the offset index.
 pub(super) const CURSORS_MAX: usize = 4096;
 
-/// The most downloads that one cache runs for read-ahead, and the most segments that one reader looks ahead.
-pub(super) const AHEAD_DOWNLOADS_MAX: usize = 32;
+/// The most downloads that run for read-ahead, and the most segments that one reader looks ahead.
+pub(super) const AHEAD_DOWNLOADS_MAX: usize = 48;
 pub(super) const AHEAD_SEGMENTS_MAX: usize = 16;
 
 /// The read-ahead of a sequential reader is this multiple of what it has read, so that a short read wastes little.

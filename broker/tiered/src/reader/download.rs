@@ -1,39 +1,46 @@
-//! The cached parts of remote segments: manifests, indexes, and blocks of records.
+//! Downloads the parts of remote segments into the caches: manifests, indexes, and blocks of records.
+//!
+//! Invariants: space is reserved before a download starts. A download is a task of its own, so it outlives its readers,
+//! who share it. A failure is never cached.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::try_join;
+use futures_util::future::{LocalBoxFuture, try_join};
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Semaphore;
-use uuid::Uuid;
+use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 
 use super::RemoteError;
 use super::aborted::decode_index;
 use super::block::Block;
-use super::bounds::{BLOCK_BYTES, INDEX_MEMORY_MIN};
-use super::cache::{Cache, Download, Key};
+use super::bounds::{AHEAD_DOWNLOADS_MAX, BLOCK_BYTES};
+use super::cache::{Cache, Class, Key, Part, Slot};
 use crate::layout::{IndexKind, Manifest, Objects};
 use crate::segment::RemoteSegment;
 
 /// A segment with its manifest.
-#[derive(Clone)]
 pub(super) struct Opened {
+    objects: Arc<Objects>,
     pub segment: Arc<RemoteSegment>,
     manifest: Arc<Manifest>,
     pub block_bytes: usize,
 }
 
 impl Opened {
-    fn new(segment: &Arc<RemoteSegment>, manifest: &Arc<Manifest>) -> Opened {
-        let unit = if manifest.is_transformed() { manifest.chunk_bytes().max(1) } else { 1 };
-        let block_bytes = ((BLOCK_BYTES / unit).max(1) * unit) as usize;
-        Opened { segment: Arc::clone(segment), manifest: Arc::clone(manifest), block_bytes }
+    async fn download(objects: Arc<Objects>, segment: Arc<RemoteSegment>) -> Result<Opened, RemoteError> {
+        let manifest = objects.manifest(&segment).await?;
+        let unit = if manifest.is_transformed() { manifest.chunk_bytes } else { 1 };
+        Ok(Opened { objects, segment, manifest, block_bytes: ((BLOCK_BYTES / unit).max(1) * unit) as usize })
+    }
+
+    async fn index(&self, kind: IndexKind) -> Result<Bytes, RemoteError> {
+        Ok(self.objects.index(&self.segment, &self.manifest, kind).await?)
     }
 
     pub(super) fn size(&self) -> usize {
@@ -47,110 +54,91 @@ impl Opened {
     }
 
     pub(super) fn block_key(&self, position: usize) -> Key {
-        key(&self.segment, (position / self.block_bytes) as u32)
-    }
-
-    fn index_key(&self, kind: IndexKind) -> Key {
-        key(&self.segment, kind as u32)
-    }
-
-    fn index_bytes(&self, kind: IndexKind) -> usize {
-        self.manifest.index_bytes(kind) as usize
+        key(&self.segment, Part::Block(position / self.block_bytes))
     }
 }
 
-fn key(segment: &RemoteSegment, part: u32) -> Key {
+fn key(segment: &RemoteSegment, part: Part) -> Key {
     (segment.id.partition, segment.id.uuid, part)
 }
 
-/// One shard's caches.
+/// One shard's downloads and caches.
 pub(super) struct Downloads {
     io: Io,
     objects: Arc<Objects>,
-    pub manifests: Rc<Cache<Arc<Manifest>>>,
-    pub indexes: Rc<Cache<Bytes>>,
-    pub transactions: Rc<Cache<Vec<AbortedTransaction>>>,
-    pub blocks: Rc<Cache<Block>>,
+    /// It has the manifests too.
+    pub indexes: Rc<RefCell<Cache>>,
+    pub blocks: Rc<RefCell<Cache>>,
     /// Limits the downloads that a reader waits for. Read-ahead has a limit of its own, so it never delays them.
     demand: RefCell<Semaphore>,
     demand_max: Cell<usize>,
+    ahead: Semaphore,
 }
 
 impl Downloads {
-    /// Call [`set_limits`](Self::set_limits) before the first use.
-    pub(super) fn new(io: &Io, objects: Arc<Objects>, block_memory: usize) -> Downloads {
+    /// The caches have no capacity yet.
+    pub(super) fn new(io: &Io, objects: Arc<Objects>) -> Downloads {
         Downloads {
             io: io.clone(),
             objects,
-            manifests: Cache::new(io, 0),
-            indexes: Cache::new(io, 0),
-            transactions: Cache::new(io, 0),
-            blocks: Cache::new(io, block_memory),
+            indexes: Rc::default(),
+            blocks: Rc::default(),
             demand: RefCell::new(Semaphore::new(1)),
             demand_max: Cell::new(1),
+            ahead: Semaphore::new(AHEAD_DOWNLOADS_MAX),
         }
     }
 
-    pub(super) fn set_limits(&self, index_memory: usize, demand_max: usize) {
-        let quarter = index_memory.max(INDEX_MEMORY_MIN) / 4;
-        self.manifests.capacity.set(quarter);
-        self.transactions.capacity.set(quarter);
-        self.indexes.capacity.set(2 * quarter);
+    pub(super) fn limit_demand(&self, demand_max: usize) {
         if self.demand_max.replace(demand_max) != demand_max {
             self.demand.replace(Semaphore::new(demand_max));
         }
     }
 
-    pub(super) async fn open(&self, segment: &Arc<RemoteSegment>) -> Result<Opened, RemoteError> {
-        let manifest =
-            self.manifests.get(key(segment, 0), 0, || self.limited(self.get_manifest(segment))).await?;
-        Ok(Opened::new(segment, &manifest))
-    }
-
-    /// The segment if its manifest is cached. Otherwise this starts its download.
-    pub(super) fn open_ahead(&self, segment: &Arc<RemoteSegment>) -> Option<Opened> {
-        self.manifests.prefetch(key(segment, 0), 0, || self.get_manifest(segment));
-        self.manifests.peek(&key(segment, 0)).map(|manifest| Opened::new(segment, &manifest))
+    pub(super) fn open(&self, segment: &Arc<RemoteSegment>) -> Wanted<'_, Opened> {
+        let download = Opened::download(Arc::clone(&self.objects), Arc::clone(segment));
+        self.wanted(key(segment, Part::Manifest), 0, async move {
+            download.await.map(|opened| (opened.manifest.memory_bytes(), opened))
+        })
     }
 
     /// The offset index or the time index. Their entries are only hints.
-    pub(super) async fn index(&self, opened: &Opened, kind: IndexKind) -> Result<Rc<Bytes>, RemoteError> {
-        let download = || self.limited(self.get_index(opened, kind));
-        self.indexes.get(opened.index_key(kind), opened.index_bytes(kind), download).await
+    pub(super) async fn index(&self, opened: &Rc<Opened>, kind: IndexKind) -> Result<Rc<Bytes>, RemoteError> {
+        let (opened, bytes) = (Rc::clone(opened), opened.manifest.index_bytes(kind));
+        let key = key(&opened.segment, Part::Index(kind));
+        self.wanted(key, bytes, async move { Ok((bytes, opened.index(kind).await?)) }).get().await
     }
 
-    pub(super) fn offset_index_ahead(&self, opened: &Opened) -> Option<Rc<Bytes>> {
-        let kind = IndexKind::Offset;
-        self.indexes
-            .prefetch(opened.index_key(kind), opened.index_bytes(kind), || self.get_index(opened, kind));
-        self.indexes.peek(&opened.index_key(kind))
+    /// A transaction index has no checksum, and a wrong entry would show aborted records or hide committed ones. So it is
+    /// downloaded twice, the second time with a second copy of the manifest.
+    pub(super) fn aborted(&self, opened: &Rc<Opened>) -> Wanted<'_, Vec<AbortedTransaction>> {
+        let (io, opened, kind) = (self.io.clone(), Rc::clone(opened), IndexKind::Transactions);
+        self.wanted(key(&opened.segment, Part::Aborted), opened.manifest.index_bytes(kind), async move {
+            let reopened = Opened::download(Arc::clone(&opened.objects), Arc::clone(&opened.segment));
+            let (index, again) =
+                try_join(opened.index(kind), async { reopened.await?.index(kind).await }).await?;
+            if index != again {
+                let what = "two downloads of its transaction index differ";
+                return Err(RemoteError::damaged(&opened.segment, what));
+            }
+            Ok((index.len(), decode_index(&io, &opened.segment, &index).await?))
+        })
     }
 
-    pub(super) async fn aborted(&self, opened: &Opened) -> Result<Rc<Vec<AbortedTransaction>>, RemoteError> {
-        let bytes = opened.index_bytes(IndexKind::Transactions);
-        self.transactions.get(key(&opened.segment, 0), bytes, || self.limited(self.get_aborted(opened))).await
-    }
-
-    pub(super) fn aborted_ahead(&self, opened: &Opened) {
-        let bytes = opened.index_bytes(IndexKind::Transactions);
-        self.transactions.prefetch(key(&opened.segment, 0), bytes, || self.get_aborted(opened));
-    }
-
-    pub(super) async fn block(&self, opened: &Opened, position: usize) -> Result<Rc<Block>, RemoteError> {
-        let download = || self.limited(self.get_block(opened, position));
-        self.blocks.get(opened.block_key(position), opened.block_at(position).len(), download).await
-    }
-
-    /// Returns false if there is no room for the block.
-    pub(super) fn block_ahead(&self, opened: &Opened, position: usize) -> bool {
-        let bytes = opened.block_at(position).len();
-        self.blocks.prefetch(opened.block_key(position), bytes, || self.get_block(opened, position))
+    pub(super) fn block(&self, opened: &Rc<Opened>, position: usize) -> Wanted<'_, Block> {
+        let (opened, Range { start, end }) = (Rc::clone(opened), opened.block_at(position));
+        self.wanted(opened.block_key(position), end - start, async move {
+            let bytes =
+                opened.objects.read(&opened.segment, &opened.manifest, start as u32..end as u32).await?;
+            Ok((bytes.len(), Block::new(start, bytes)))
+        })
     }
 
     /// Downloads a block again, for a finding that no checksum covers.
-    pub(super) async fn confirm(&self, opened: &Opened, block: &Block) -> Result<(), RemoteError> {
+    pub(super) async fn confirm(&self, opened: &Rc<Opened>, block: &Block) -> Result<(), RemoteError> {
         if !block.is_confirmed.get() {
-            let (again, _) = self.limited(self.get_block(opened, block.start)).await?;
+            let _turn = self.turn().await;
+            let (_, again) = self.block(opened, block.start).download.await?;
             if again.bytes != block.bytes {
                 let what = format!("two downloads from position {} differ", block.start);
                 return Err(RemoteError::damaged(&opened.segment, what));
@@ -160,73 +148,82 @@ impl Downloads {
         Ok(())
     }
 
-    /// Drops what is cached of a segment, or of all segments of a partition.
-    pub(super) fn discard(&self, id: PartitionId, segment: Option<Uuid>) {
-        self.manifests.discard(id, segment);
-        self.indexes.discard(id, segment);
-        self.transactions.discard(id, segment);
-        self.blocks.discard(id, segment);
+    /// Drops the chosen parts of a partition's segments.
+    pub(super) fn discard(&self, id: PartitionId, is_chosen: &dyn Fn(&Key) -> bool) {
+        self.indexes.borrow_mut().discard(id, is_chosen);
+        self.blocks.borrow_mut().discard(id, is_chosen);
     }
 
-    fn limited<T: 'static>(&self, download: Download<T>) -> Download<T> {
-        let permit = self.demand.borrow().acquire(1);
-        Box::pin(async move {
-            let _permit = permit.await;
-            download.await
-        })
+    fn turn(&self) -> impl Future<Output = OwnedPermit> + use<> {
+        self.demand.borrow().acquire(1)
     }
 
-    fn get_manifest(&self, segment: &Arc<RemoteSegment>) -> Download<Arc<Manifest>> {
-        let (objects, segment) = (Arc::clone(&self.objects), Arc::clone(segment));
-        Box::pin(async move {
-            let manifest = objects.manifest(&segment).await?;
-            let (size, listed, bytes) = (manifest.size_bytes(), segment.size_bytes, manifest.memory_bytes());
-            if size != listed {
-                let what = format!("its manifest has a size of {size} bytes, expected {listed}");
-                return Err(RemoteError::damaged(&segment, what));
-            }
-            Ok((manifest, bytes))
-        })
+    fn wanted<T>(
+        &self,
+        key: Key,
+        bytes: usize,
+        download: impl Future<Output = Result<(usize, T), RemoteError>> + 'static,
+    ) -> Wanted<'_, T> {
+        let cache = if matches!(key, (_, _, Part::Block(_))) { &self.blocks } else { &self.indexes };
+        Wanted { downloads: self, cache, key, bytes, download: Box::pin(download) }
+    }
+}
+
+/// A part of a segment, which may be cached.
+pub(super) struct Wanted<'a, T> {
+    downloads: &'a Downloads,
+    cache: &'a Rc<RefCell<Cache>>,
+    key: Key,
+    /// Its size, as far as that is known before the download.
+    bytes: usize,
+    /// Yields the real size and the value. It does nothing until it is polled.
+    download: LocalBoxFuture<'static, Result<(usize, T), RemoteError>>,
+}
+
+impl<T: 'static> Wanted<'_, T> {
+    /// The cached value, or the result of a running or new download.
+    pub(super) async fn get(self) -> Result<Rc<T>, RemoteError> {
+        let downloads = self.downloads;
+        let known = self.cache.borrow_mut().touch(self.key, Class::Read, downloads.io.cached_now());
+        let slot = known.unwrap_or_else(|| self.start(Class::Read, downloads.turn()));
+        slot.done.wait().await;
+        let value = slot.result.get().expect("the result is set before the latch").clone()?;
+        Ok(value.downcast().expect("each part has one type"))
     }
 
-    fn get_index(&self, opened: &Opened, kind: IndexKind) -> Download<Bytes> {
-        let (objects, Opened { segment, manifest, .. }) = (Arc::clone(&self.objects), opened.clone());
-        Box::pin(async move {
-            let index = objects.index(&segment, &manifest, kind).await?;
-            let bytes = index.len();
-            Ok((index, bytes))
-        })
+    /// Starts a download that will be needed soon. Returns false if there is no room for it.
+    pub(super) fn prefetch(self) -> bool {
+        let (mut cache, now) = (self.cache.borrow_mut(), self.downloads.io.cached_now());
+        if let Some(class) = cache.class(&self.key) {
+            // It is still wanted. Otherwise a slow reader would evict its own next block for a later one.
+            return class != Class::Ahead || cache.touch(self.key, class, now).is_some();
+        }
+        let turn = self.downloads.ahead.try_acquire(1).filter(|_| cache.make_room_ahead(self.bytes, now));
+        drop(cache);
+        turn.map(|turn| self.start(Class::Ahead, std::future::ready(turn))).is_some()
     }
 
-    /// A transaction index has no checksum, and a wrong entry would show aborted records or hide committed ones. So it is
-    /// downloaded twice, the second time with a second copy of the manifest.
-    fn get_aborted(&self, opened: &Opened) -> Download<Vec<AbortedTransaction>> {
-        let (io, objects, segment) =
-            (self.io.clone(), Arc::clone(&self.objects), Arc::clone(&opened.segment));
-        let first = self.get_index(opened, IndexKind::Transactions);
-        Box::pin(async move {
-            let second = async {
-                let manifest = objects.manifest(&segment).await?;
-                Ok(objects.index(&segment, &manifest, IndexKind::Transactions).await?)
-            };
-            let ((index, bytes), again) = try_join(first, second).await?;
-            if index != again {
-                return Err(RemoteError::damaged(&segment, "two downloads of its transaction index differ"));
-            }
-            Ok((decode_index(&io, &segment, &index).await?, bytes))
-        })
+    /// The value if it is cached. Otherwise this starts its download, if there is room.
+    pub(super) fn ahead(self) -> Option<Rc<T>> {
+        let (cache, key) = (self.cache, self.key);
+        self.prefetch();
+        cache.borrow().peek(&key)?.downcast().ok()
     }
 
-    fn get_block(&self, opened: &Opened, position: usize) -> Download<Block> {
-        let range = opened.block_at(position);
-        let (objects, Opened { segment, manifest, .. }) = (Arc::clone(&self.objects), opened.clone());
-        Box::pin(async move {
-            let bytes = objects.read(&segment, &manifest, range.start as u32..range.end as u32).await?;
-            if bytes.len() != range.len() {
-                let what = format!("the store returned {} bytes for positions {range:?}", bytes.len());
-                return Err(RemoteError::damaged(&segment, what));
-            }
-            Ok((Block::new(range.start, bytes), range.len()))
-        })
+    fn start(self, class: Class, turn: impl Future<Output = OwnedPermit> + 'static) -> Rc<Slot> {
+        let Wanted { downloads, cache, key, bytes, download } = self;
+        let slot = Rc::new(Slot::default());
+        cache.borrow_mut().insert(key, &slot, bytes, class, downloads.io.cached_now());
+        let (io, cache, filled) = (downloads.io.clone(), Rc::clone(cache), Rc::clone(&slot));
+        let task = async move {
+            let _turn = turn.await;
+            let result = download.await;
+            let bytes = result.as_ref().ok().map(|(bytes, _)| *bytes);
+            cache.borrow_mut().settle(key, &filled, bytes, io.cached_now());
+            filled.result.get_or_init(|| result.map(|(_, value)| Rc::new(value) as Rc<dyn Any>));
+            filled.done.set();
+        };
+        downloads.io.spawn("remote download", task).detach();
+        slot
     }
 }

@@ -16,16 +16,14 @@ pub enum RemoteError {
         "no remote segment of this log's history has offset {0}. If it is lost, skip it with kafka-delete-records.sh"
     )]
     NoSegment(i64),
+    /// The store has failed, or the local log, in which the read has gone on.
     #[error("{0}")]
-    Store(String),
+    Failed(String),
     #[error(
         "the store returned invalid data for remote segment {start_offset:020} ({uuid}): {what}. If this repeats, the object \
          is damaged: restore it, or skip it with kafka-delete-records.sh"
     )]
     Damaged { start_offset: i64, uuid: Uuid, what: String },
-    /// The read has gone on in the local log, and failed there.
-    #[error("{0}")]
-    Local(String),
 }
 
 /// What a client learns of a [`RemoteError`].
@@ -62,12 +60,12 @@ impl RemoteError {
 
 impl From<ObjectError> for RemoteError {
     fn from(error: ObjectError) -> RemoteError {
-        RemoteError::Store(error.to_string())
+        RemoteError::Failed(error.to_string())
     }
 }
 
 impl From<ReadError> for RemoteError {
     fn from(error: ReadError) -> RemoteError {
-        RemoteError::Local(error.to_string())
+        RemoteError::Failed(error.to_string())
     }
 }

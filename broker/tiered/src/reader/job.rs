@@ -14,19 +14,21 @@ use super::bounds::{
     JOBS_MAX, PREPARE_AHEAD_BYTES, READ_BYTES_MAX, READER_IDLE, READER_IDLE_CONTENDED, READER_IDLE_SHORT,
     RETRY_INTERVAL,
 };
-use super::partition::Partition;
 use super::prepare::Prepared;
-use super::{Progress, RemoteError, RemoteRecords, Shared, Unavailable};
+use super::{Log, Progress, RemoteError, RemoteReader, RemoteRecords, Unavailable};
+
+/// The state of a read while there are [`JOBS_MAX`] others.
+const NOT_STARTED: Progress = Progress::Waiting { prompt_since: None, failure: None };
 
 /// A partition, an offset, and whether the read is for `read_committed`.
 pub(super) type JobKey = (PartitionId, i64, bool);
 
-pub(super) fn key(id: PartitionId, offset: i64, isolation: Isolation) -> JobKey {
+fn key(id: PartitionId, offset: i64, isolation: Isolation) -> JobKey {
     (id, offset, isolation == Isolation::Committed)
 }
 
 pub(super) struct Job {
-    pub partition: Rc<dyn Partition>,
+    pub log: Rc<Log>,
     /// The log's history may differ in another role, and the read is then void.
     pub role: LogRole,
     pub offset: i64,
@@ -43,15 +45,6 @@ pub(super) struct Job {
 }
 
 impl Job {
-    fn progress(&self) -> Progress {
-        if self.prepared.borrow().is_some() {
-            return Progress::Ready;
-        }
-        let loading = self.partition.segments().is_none().then_some(Unavailable::List);
-        let failure = self.failure.borrow().as_ref().map(RemoteError::cause).or(loading);
-        Progress::Waiting { prompt_since: self.is_prompt.get().then_some(self.started), failure }
-    }
-
     pub(super) fn has_failed(&self) -> bool {
         self.failure.borrow().is_some()
     }
@@ -63,64 +56,55 @@ impl Job {
     }
 }
 
-impl Shared {
-    /// The state of the read at the request's offset, which is started if necessary.
-    pub(super) fn poll(
-        self: &Rc<Self>,
-        partition: Rc<dyn Partition>,
-        request: &ReadRequest,
-        isolation: Isolation,
-    ) -> Progress {
-        let job = self.job(partition, request, isolation);
-        job.map_or(Progress::Waiting { prompt_since: None, failure: None }, |job| job.progress())
+impl RemoteReader {
+    /// The state of the read at the request's offset, which is started if necessary. It ends if nobody asks for it.
+    pub fn poll(self: &Rc<Self>, log: &Rc<Log>, request: &ReadRequest, isolation: Isolation) -> Progress {
+        self.job(log, request, isolation).map_or(NOT_STARTED, |job| self.progress(&job))
     }
 
-    /// The prepared batches that fit the request, which may be none, or else the state of their read.
-    pub(super) fn take(
+    /// The prepared batches that fit the request. They stay prepared if not even the first one does.
+    ///
+    /// # Errors
+    /// What [`poll`](Self::poll) returns, if the read is not ready.
+    pub fn take(
         self: &Rc<Self>,
-        partition: Rc<dyn Partition>,
+        log: &Rc<Log>,
         request: &ReadRequest,
         isolation: Isolation,
     ) -> Result<RemoteRecords, Progress> {
-        let job = self.job(partition, request, isolation);
-        let job = job.ok_or(Progress::Waiting { prompt_since: None, failure: None })?;
-        let end_offset = job.partition.visible_end(isolation);
+        let job = self.job(log, request, isolation).ok_or(NOT_STARTED)?;
+        let end_offset = job.log.visible_end(isolation);
         let cut =
             |prepared: &Prepared| prepared.cut(self, request.max_bytes, request.at_least_one, end_offset);
-        let taken = job.prepared.borrow().as_ref().map(cut).ok_or_else(|| job.progress())?;
+        let taken = job.prepared.borrow().as_ref().map(cut).ok_or_else(|| self.progress(&job))?;
         let Some(records) = taken else {
             return Ok(RemoteRecords { next_offset: request.offset, ..RemoteRecords::default() });
         };
         self.end(&job);
         self.quota.record(self.io.wall_clock_ms(), records.total_bytes as u64);
-        self.count(job.partition.id(), |counts| counts.bytes += records.total_bytes as u64);
+        self.count(job.log.id(), |counts| counts.bytes += records.total_bytes as u64);
         self.prepare_next(&job, ReadRequest { offset: records.next_offset, ..*request });
         Ok(records)
     }
 
     /// Starts the next read of a sequential reader, so that it is validated while this response is sent.
     fn prepare_next(self: &Rc<Self>, taken: &Job, next: ReadRequest) {
-        let partition = &taken.partition;
-        let is_sequential =
-            self.cursors.find(partition.id(), taken.role, next.offset).is_some_and(|cursor| {
-                cursor.next_offset == next.offset && cursor.streak.bytes >= PREPARE_AHEAD_BYTES
-            });
+        let log = &taken.log;
+        let is_sequential = self.cursors.find(log.id(), taken.role, next.offset).is_some_and(|cursor| {
+            cursor.next_offset == next.offset && cursor.streak.bytes >= PREPARE_AHEAD_BYTES
+        });
         if is_sequential
             && self.prefetch_bytes > 0
-            && next.offset < partition.local_start().min(partition.visible_end(taken.isolation))
+            && next.offset < log.local_start().min(log.visible_end(taken.isolation))
             && !self.memory.has_waiters()
         {
-            self.job(
-                Rc::clone(partition),
-                &ReadRequest { max_bytes: taken.bytes_max, ..next },
-                taken.isolation,
-            );
+            self.job(log, &ReadRequest { max_bytes: taken.bytes_max, ..next }, taken.isolation);
         }
     }
 
     /// Resolves when a read is no longer in the state `seen`, or has ended.
-    pub(super) async fn changed(&self, key: JobKey, seen: Progress) {
-        let job = self.jobs.borrow().get(&key).cloned();
+    pub async fn changed(&self, id: PartitionId, offset: i64, isolation: Isolation, seen: Progress) {
+        let job = self.jobs.borrow().get(&key(id, offset, isolation)).cloned();
         let Some(job) = job else {
             if self.jobs.borrow().len() >= JOBS_MAX {
                 self.io.sleep(RETRY_INTERVAL).await;
@@ -128,41 +112,47 @@ impl Shared {
             return;
         };
         let _waiter = job.waiters.enter();
-        while !job.ended.is_set() && job.progress() == seen {
+        while !job.ended.is_set() && self.progress(&job) == seen {
             job.changed.notified().await;
         }
         job.asked.set(self.io.cached_now());
     }
 
-    /// Waits for the batches, or for the first failed attempt.
-    pub(super) async fn read(
+    /// As [`take`](Self::take), but waits for the store.
+    ///
+    /// # Errors
+    /// The first failed attempt.
+    pub async fn read(
         self: &Rc<Self>,
-        partition: Rc<dyn Partition>,
+        log: &Rc<Log>,
         request: &ReadRequest,
         isolation: Isolation,
     ) -> Result<RemoteRecords, RemoteError> {
-        let key = key(partition.id(), request.offset, isolation);
-        while request.offset >= partition.log_start() {
-            let progress = match self.take(Rc::clone(&partition), request, isolation) {
+        let key = key(log.id(), request.offset, isolation);
+        while request.offset >= log.log_start() {
+            let progress = match self.take(log, request, isolation) {
                 Ok(records) => return Ok(records),
                 Err(progress) => progress,
             };
             if let Some(error) = self.jobs.borrow().get(&key).and_then(|job| job.failure.borrow().clone()) {
                 return Err(error);
             }
-            self.changed(key, progress).await;
+            self.changed(log.id(), request.offset, isolation, progress).await;
         }
         Err(RemoteError::NoSegment(request.offset))
     }
 
-    fn job(
-        self: &Rc<Self>,
-        partition: Rc<dyn Partition>,
-        request: &ReadRequest,
-        isolation: Isolation,
-    ) -> Option<Rc<Job>> {
-        let (key, role, now) =
-            (key(partition.id(), request.offset, isolation), partition.role(), self.io.cached_now());
+    fn progress(&self, job: &Job) -> Progress {
+        if job.prepared.borrow().is_some() {
+            return Progress::Ready;
+        }
+        let loading = self.list.segments(job.log.id()).is_none().then_some(Unavailable::List);
+        let failure = job.failure.borrow().as_ref().map(RemoteError::cause).or(loading);
+        Progress::Waiting { prompt_since: job.is_prompt.get().then_some(job.started), failure }
+    }
+
+    fn job(self: &Rc<Self>, log: &Rc<Log>, request: &ReadRequest, isolation: Isolation) -> Option<Rc<Job>> {
+        let (key, role, now) = (key(log.id(), request.offset, isolation), log.role(), self.io.cached_now());
         let known = self.jobs.borrow().get(&key).cloned();
         match known {
             Some(job) if job.role == role => {
@@ -176,9 +166,9 @@ impl Shared {
             None if self.jobs.borrow().len() >= JOBS_MAX => return None,
             None => {}
         }
-        self.count(partition.id(), |counts| counts.requests += 1);
+        self.count(log.id(), |counts| counts.requests += 1);
         let job = Rc::new(Job {
-            partition,
+            log: Rc::clone(log),
             role,
             offset: request.offset,
             isolation,
@@ -193,25 +183,22 @@ impl Shared {
             ended: Latch::new(),
         });
         self.jobs.borrow_mut().insert(key, Rc::clone(&job));
-        let (shared, running) = (Rc::clone(self), Rc::clone(&job));
+        let (reader, running) = (Rc::clone(self), Rc::clone(&job));
         let task = async move {
-            first_of(running.ended.wait(), shared.run(&running)).await;
-            shared.end(&running);
+            first_of(running.ended.wait(), reader.run(&running)).await;
+            reader.end(&running);
         };
         self.io.spawn("remote read", task).detach();
         Some(job)
     }
 
     async fn run(&self, job: &Job) {
-        while !self.is_abandoned(job)
-            && job.role == job.partition.role()
-            && job.offset >= job.partition.log_start()
-        {
+        while !self.is_abandoned(job) && job.role == job.log.role() && job.offset >= job.log.log_start() {
             if job.prepared.borrow().is_none() {
                 let delay = self.quota.delay(self.io.wall_clock_ms()).min(RETRY_INTERVAL);
                 if !delay.is_zero() {
                     job.mark_slow();
-                    self.count(job.partition.id(), |counts| counts.throttled_ms += delay.as_millis() as u64);
+                    self.count(job.log.id(), |counts| counts.throttled_ms += delay.as_millis() as u64);
                     self.io.sleep(delay).await;
                     continue;
                 }
@@ -225,10 +212,11 @@ impl Shared {
     async fn attempt(&self, job: &Job) {
         let outcome = self.prepare(job).await;
         // Retention may have deleted the segment during the read. The next probe reports the new log start.
-        let is_deleted = job.offset < job.partition.log_start();
+        let is_deleted = job.offset < job.log.log_start();
         match outcome {
             Ok(prepared) => {
-                if prepared.is_some() {
+                if let Some(prepared) = &prepared {
+                    job.log.throttle_remote_read(prepared.bytes()).await;
                     job.asked.set(self.io.cached_now());
                 }
                 job.prepared.replace(prepared);
@@ -236,7 +224,7 @@ impl Shared {
             }
             Err(_) if is_deleted => return self.end(job),
             Err(error) => {
-                self.report(&*job.partition, job.offset, &error);
+                self.report(&job.log, job.offset, &error);
                 job.failure.replace(Some(error));
             }
         }
@@ -255,7 +243,7 @@ impl Shared {
 
     pub(super) fn end(&self, job: &Job) {
         if !job.ended.is_set() {
-            self.jobs.borrow_mut().remove(&key(job.partition.id(), job.offset, job.isolation));
+            self.jobs.borrow_mut().remove(&key(job.log.id(), job.offset, job.isolation));
             job.prepared.replace(None);
             job.ended.set();
             job.changed.notify_all();

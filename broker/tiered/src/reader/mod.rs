@@ -11,6 +11,7 @@
 //!
 //! Of a shard's memory for blocks, a quarter may be lent to unsent responses, and the rest is the cache. Half of the cache
 //! may be unread read-ahead, and reads may hold the other half. Only a batch or chunk that is larger exceeds that.
+//! With many shards that is too little for a fast replay, so they also share a reserve for read-ahead.
 
 mod aborted;
 mod ahead;
@@ -33,28 +34,31 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_config::tiered::TieredConfig;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Isolation, Log, ReadRequest, TimestampedOffset};
+#[cfg(not(test))]
+use thalweg_engine::log::Log;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_runtime::LogLimiter;
 use uuid::Uuid;
 
 use self::block::Lender;
-use self::bounds::BLOCK_MEMORY_MIN;
+use self::bounds::{BLOCK_MEMORY_MIN, INDEX_MEMORY_MIN};
+use self::cache::Part;
 use self::cursor::Cursors;
 use self::download::Downloads;
 pub use self::error::{RemoteError, Unavailable};
 use self::job::{Job, JobKey};
-use self::partition::{Partition, TieredLog};
+use self::partition::List;
+// The unit tests move a log's offsets at moments that the engine's log does not let them choose.
+#[cfg(test)]
+use self::tests::FakeLog as Log;
 use crate::layout::Objects;
-use crate::list::SegmentList;
 use crate::quota::Quota;
 
 /// Rate-limits the log messages of all shards, because failed reads are repeated.
@@ -98,100 +102,9 @@ pub struct ReadStatistics {
 
 /// Reads the offsets of a log that are [remote](Log::is_remote).
 pub struct RemoteReader {
-    shared: Rc<Shared>,
-    list: Rc<SegmentList>,
-}
-
-impl RemoteReader {
-    /// A reader that has its share of the configured memory. It runs no task until the first read.
-    pub fn new(
-        io: &Io,
-        shards: usize,
-        config: &Arc<TieredConfig>,
-        objects: Arc<Objects>,
-        list: Rc<SegmentList>,
-        quota: Arc<Quota>,
-    ) -> Rc<RemoteReader> {
-        Rc::new(RemoteReader { shared: Shared::new(io, shards, config, objects, quota), list })
-    }
-
-    /// Applies the dynamic settings.
-    pub fn configure(&self, config: &TieredConfig) {
-        self.shared.configure(config);
-    }
-
-    /// The state of the read at the request's offset, which is started if necessary. It ends if nobody asks for it.
-    pub fn poll(&self, log: &Rc<Log>, request: &ReadRequest, isolation: Isolation) -> Progress {
-        self.shared.poll(self.partition(log), request, isolation)
-    }
-
-    /// Resolves when that read is no longer in the state `seen`.
-    pub async fn changed(&self, id: PartitionId, offset: i64, isolation: Isolation, seen: Progress) {
-        self.shared.changed(job::key(id, offset, isolation), seen).await;
-    }
-
-    /// The prepared batches that fit the request. They stay prepared if not even the first one does.
-    ///
-    /// # Errors
-    /// What [`poll`](Self::poll) returns, if the read is not ready.
-    pub fn take(
-        &self,
-        log: &Rc<Log>,
-        request: &ReadRequest,
-        isolation: Isolation,
-    ) -> Result<RemoteRecords, Progress> {
-        self.shared.take(self.partition(log), request, isolation)
-    }
-
-    /// As [`take`](Self::take), but waits for the store.
-    ///
-    /// # Errors
-    /// The first failed attempt.
-    pub async fn read(
-        &self,
-        log: &Rc<Log>,
-        request: &ReadRequest,
-        isolation: Isolation,
-    ) -> Result<RemoteRecords, RemoteError> {
-        self.shared.read(self.partition(log), request, isolation).await
-    }
-
-    /// The first visible record of both tiers with a timestamp at or after `timestamp_ms`. Its downloads outlive the call.
-    ///
-    /// # Errors
-    /// If a segment that may have the record cannot be read.
-    pub async fn offset_for_timestamp(
-        &self,
-        log: &Rc<Log>,
-        timestamp_ms: i64,
-        isolation: Isolation,
-    ) -> Result<Option<TimestampedOffset>, RemoteError> {
-        self.shared.look_up(&*self.partition(log), timestamp_ms, isolation).await
-    }
-
-    pub fn statistics(&self, topic: Uuid) -> ReadStatistics {
-        self.shared.statistics.borrow().get(&topic).map(|(counts, _)| *counts).unwrap_or_default()
-    }
-
-    /// Ends the reads of a partition that this broker no longer has, and drops what is cached of it.
-    pub fn forget(&self, id: PartitionId) {
-        self.shared.forget(id);
-    }
-
-    /// Expires idle cache entries, in the background.
-    pub fn sweep(&self) {
-        self.shared.sweep();
-    }
-
-    fn partition(&self, log: &Rc<Log>) -> Rc<dyn Partition> {
-        Rc::new(TieredLog { log: Rc::clone(log), list: Rc::clone(&self.list) })
-    }
-}
-
-/// What the reads of a shard share.
-struct Shared {
     io: Io,
     shards: usize,
+    list: Rc<dyn List>,
     quota: Arc<Quota>,
     downloads: Downloads,
     lender: Lender,
@@ -201,53 +114,68 @@ struct Shared {
     memory: Semaphore,
     memory_max: usize,
     prefetch_bytes: usize,
-    index_idle_max: Option<Duration>,
-    block_idle_max: Option<Duration>,
     /// Each topic's counters, and the partitions that have added to them.
     statistics: RefCell<BTreeMap<Uuid, (ReadStatistics, BTreeSet<i32>)>>,
 }
 
-impl Shared {
-    fn new(
+impl RemoteReader {
+    /// A reader that has its share of the configured memory. It runs no task until the first read.
+    pub(crate) fn new(
         io: &Io,
         shards: usize,
         config: &TieredConfig,
         objects: Arc<Objects>,
+        list: Rc<impl List + 'static>,
         quota: Arc<Quota>,
-    ) -> Rc<Shared> {
-        let shards = shards.max(1);
-        let quarter = (size(config.chunk_cache_bytes) / shards).max(BLOCK_MEMORY_MIN) / 4;
-        let memory_max = quarter / 2 * 3;
-        let shared = Shared {
+    ) -> Rc<RemoteReader> {
+        let (shards, prefetch_bytes) = (shards.max(1), size(config.prefetch_bytes));
+        // The reserve is what one shard lacks of the read-ahead that it would have if it were the only one.
+        let (total, ahead_total) = (size(config.chunk_cache_bytes), size(config.chunk_cache_bytes) / 8 * 3);
+        let reserve_bytes = prefetch_bytes.min(ahead_total).saturating_sub(ahead_total / shards);
+        let quarter = ((total - reserve_bytes) / shards).max(BLOCK_MEMORY_MIN) / 4;
+        let (reserve, memory_max) = (objects.borrowed_ahead.clone(), quarter / 2 * 3);
+        let downloads = Downloads::new(io, objects);
+        downloads.indexes.borrow_mut().idle_max = config.index_cache_ttl;
+        let mut blocks = downloads.blocks.borrow_mut();
+        (blocks.capacity, blocks.idle_max) = (3 * quarter, config.chunk_cache_ttl);
+        (blocks.reserve, blocks.reserve_bytes) = (reserve, reserve_bytes);
+        drop(blocks);
+        let reader = RemoteReader {
             io: io.clone(),
             shards,
+            list,
             quota,
-            downloads: Downloads::new(io, objects, 3 * quarter),
-            lender: Lender::new(quarter),
+            downloads,
+            lender: Lender { lent: Default::default(), bytes_max: quarter },
             cursors: Cursors::default(),
             jobs: RefCell::default(),
             memory: Semaphore::new(memory_max),
             memory_max,
-            prefetch_bytes: size(config.prefetch_bytes),
-            index_idle_max: config.index_cache_ttl,
-            block_idle_max: config.chunk_cache_ttl,
+            prefetch_bytes,
             statistics: RefCell::default(),
         };
-        shared.configure(config);
-        Rc::new(shared)
+        reader.configure(config);
+        Rc::new(reader)
     }
 
-    fn configure(&self, config: &TieredConfig) {
-        let reads_max = config.reads_max.div_ceil(self.shards).max(1);
-        self.downloads.set_limits(size(config.index_cache_bytes) / self.shards, reads_max);
+    /// Applies the dynamic settings.
+    pub fn configure(&self, config: &TieredConfig) {
+        let index_bytes = size(config.index_cache_bytes) / self.shards;
+        self.downloads.indexes.borrow_mut().capacity = index_bytes.max(INDEX_MEMORY_MIN);
+        self.downloads.limit_demand(config.reads_max.div_ceil(self.shards).max(1));
     }
 
-    fn forget(&self, id: PartitionId) {
+    pub fn statistics(&self, topic: Uuid) -> ReadStatistics {
+        self.statistics.borrow().get(&topic).map(|(counts, _)| *counts).unwrap_or_default()
+    }
+
+    /// Ends the reads of a partition that this broker no longer has, and drops what is cached of it.
+    pub fn forget(&self, id: PartitionId) {
         let range = (id, i64::MIN, false)..=(id, i64::MAX, true);
         let jobs: Vec<_> = self.jobs.borrow().range(range).map(|(_, job)| Rc::clone(job)).collect();
         jobs.iter().for_each(|job| self.end(job));
         self.cursors.forget(id);
-        self.downloads.discard(id, None);
+        self.downloads.discard(id, &|_| true);
         let mut statistics = self.statistics.borrow_mut();
         if statistics
             .get_mut(&id.topic)
@@ -257,19 +185,18 @@ impl Shared {
         }
     }
 
-    fn sweep(self: &Rc<Self>) {
-        let Downloads { manifests, indexes, transactions, blocks, .. } = &self.downloads;
-        if manifests.bytes() + indexes.bytes() + transactions.bytes() + blocks.bytes() == 0 {
-            return;
+    /// Expires idle cache entries. Freeing a block takes a while, so that happens in the background.
+    pub fn sweep(&self) {
+        let caches = [&self.downloads.blocks, &self.downloads.indexes];
+        for cache in caches.into_iter().filter(|cache| cache.borrow().bytes() > 0) {
+            let (io, cache) = (self.io.clone(), Rc::clone(cache));
+            let task = async move {
+                while cache.borrow_mut().expire_one(io.cached_now()) {
+                    io.yield_now().await;
+                }
+            };
+            self.io.spawn("remote cache sweep", task).detach();
         }
-        let shared = Rc::clone(self);
-        let task = async move {
-            shared.downloads.blocks.expire(shared.block_idle_max).await;
-            shared.downloads.manifests.expire(shared.index_idle_max).await;
-            shared.downloads.indexes.expire(shared.index_idle_max).await;
-            shared.downloads.transactions.expire(shared.index_idle_max).await;
-        };
-        self.io.spawn("remote cache sweep", task).detach();
     }
 
     fn count(&self, id: PartitionId, change: impl FnOnce(&mut ReadStatistics)) {
@@ -280,23 +207,23 @@ impl Shared {
     }
 
     /// Counts and logs a failed attempt, and drops what may have caused it. A wrong manifest makes right objects unreadable.
-    fn report(&self, partition: &dyn Partition, offset: i64, error: &RemoteError) {
-        let id = partition.id();
+    fn report(&self, log: &Log, offset: i64, error: &RemoteError) {
+        let id = log.id();
         self.count(id, |counts| counts.errors += 1);
         let event = match error {
             RemoteError::Damaged { uuid, .. } => {
-                self.downloads.discard(id, Some(*uuid));
+                self.downloads.discard(id, &|(_, segment, _)| segment == uuid);
                 self.cursors.forget(id);
                 "remote_segment_corrupt"
             }
             RemoteError::NoSegment(_) => "remote_segment_missing",
             _ => {
-                self.downloads.manifests.discard(id, None);
+                self.downloads.discard(id, &|(_, _, part)| *part == Part::Manifest);
                 "remote_read_failed"
             }
         };
         if let Some(suppressed) = LOG_LIMITER.due(event.to_owned(), self.io.now()) {
-            let partition = partition.name();
+            let partition = log.name();
             tracing::warn!(event, %partition, offset, suppressed, "Error occurred while reading the remote data: {error}");
         }
     }

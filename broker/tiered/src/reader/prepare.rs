@@ -4,19 +4,20 @@ use std::rc::Rc;
 
 use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::log::Isolation;
+use thalweg_engine::log::{Isolation, ReadRequest};
 use thalweg_engine::reactor::sync::OwnedPermit;
 
 use super::aborted::Witnessed;
 use super::block::{Block, parts};
 use super::bounds::{COPY_BYTES_MAX, READ_BATCHES_MAX};
+use super::cache::Class;
 use super::cursor::{Cursor, Streak};
 use super::download::Opened;
 use super::header::Header;
 use super::job::Job;
 use super::partition::{Located, View};
 use super::scan::{Anchor, Scan};
-use super::{RemoteError, RemoteRecords, Shared};
+use super::{RemoteError, RemoteReader, RemoteRecords};
 
 /// Validated batches that wait for their Fetch.
 pub(super) struct Prepared {
@@ -30,20 +31,24 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    pub(super) fn bytes(&self) -> usize {
+        self.ends.last().map_or(0, |(end, _)| end - self.start)
+    }
+
     /// The batches below `end_offset` that fit `bytes_max`. None if there is none.
     pub(super) fn cut(
         &self,
-        shared: &Shared,
+        reader: &RemoteReader,
         bytes_max: usize,
         at_least_one: bool,
         end_offset: i64,
     ) -> Option<RemoteRecords> {
-        let bytes_max = if shared.lender.has_room() { bytes_max } else { bytes_max.min(COPY_BYTES_MAX) };
+        let bytes_max = if reader.lender.has_room() { bytes_max } else { bytes_max.min(COPY_BYTES_MAX) };
         let visible = &self.ends[..self.ends.partition_point(|(_, offset)| *offset <= end_offset)];
         let count =
             visible.partition_point(|(end, _)| end - self.start <= bytes_max).max(at_least_one.into());
         let (end, next_offset) = *visible.get(count.checked_sub(1)?)?;
-        let lent = parts(&self.blocks, self.start..end).map(|(block, part)| shared.lender.lend(block, part));
+        let lent = parts(&self.blocks, self.start..end).map(|(block, part)| reader.lender.lend(block, part));
         Some(RemoteRecords {
             bytes: lent.collect(),
             total_bytes: end - self.start,
@@ -53,15 +58,15 @@ impl Prepared {
     }
 }
 
-impl Shared {
+impl RemoteReader {
     /// None if there is nothing to read at the moment, or nobody waits for it any more.
     pub(super) async fn prepare(&self, job: &Job) -> Result<Option<Prepared>, RemoteError> {
-        let (view, mut offset) = (View::new(&*job.partition), job.offset);
-        let cursor = self.cursors.find(job.partition.id(), job.role, offset);
+        let (view, mut offset) = (View::new(self, &job.log), job.offset);
+        let cursor = self.cursors.find(job.log.id(), job.role, offset);
         // Compaction may have removed the end of a segment, or all of it.
-        while offset < job.partition.local_start() {
+        while offset < job.log.local_start() {
             let located = view.locate(offset).await?;
-            let opened = self.downloads.open(&located.segment).await?;
+            let opened = self.downloads.open(&located.segment).get().await?;
             let Some(memory) = self.admit(job, &opened).await else { return Ok(None) };
             let anchor = cursor.as_ref().and_then(|cursor| cursor.anchor(opened.segment.id.uuid, offset));
             let mut streak =
@@ -79,7 +84,7 @@ impl Shared {
             };
             // A lagging replica may lack the marker of a remote transaction. What the search for aborted transactions cannot
             // know must not be served when it becomes visible later.
-            let visible_end = job.partition.visible_end(job.isolation);
+            let visible_end = job.log.visible_end(job.isolation);
             if first.last_offset >= visible_end {
                 return Ok(None);
             }
@@ -95,13 +100,14 @@ impl Shared {
                 let what = format!("the transaction index contradicts the marker at offset {marker}");
                 return Err(RemoteError::damaged(&opened.segment, what));
             }
-            let passed = scan.blocks.iter().filter(|block| block.end() <= end);
-            passed.for_each(|block| self.downloads.blocks.pass(opened.block_key(block.start)));
-            let at = |batch: Header| Anchor { position: batch.start, base_offset: batch.base_offset };
             let (role, segment, used) = (job.role, opened.segment.id.uuid, self.io.cached_now());
+            for block in scan.blocks.iter().filter(|block| block.end() <= end) {
+                self.downloads.blocks.borrow_mut().touch(opened.block_key(block.start), Class::Passed, used);
+            }
+            let at = |batch: Header| Anchor { position: batch.start, base_offset: batch.base_offset };
             let read =
                 Cursor { role, segment, first: at(first), next: next.map(at), next_offset, streak, used };
-            self.cursors.advance(job.partition.id(), cursor.as_ref(), read);
+            self.cursors.advance(job.log.id(), cursor.as_ref(), read);
             let (blocks, start) = (scan.blocks, first.start);
             return Ok(Some(Prepared { blocks, start, ends, aborted, _memory: Some(memory) }));
         }
@@ -157,7 +163,7 @@ impl Shared {
                 Err(error) if ends.is_empty() => return Err(error),
                 // The batches before the fault are served, and the next read downloads the rest again.
                 Err(error) => {
-                    self.report(&*job.partition, batch.base_offset, &error);
+                    self.report(&job.log, batch.base_offset, &error);
                     break;
                 }
             }
@@ -171,16 +177,16 @@ impl Shared {
 
     /// Reads the first local batch after a gap at the end of the remote segments.
     async fn prepare_local(&self, job: &Job, offset: i64) -> Result<Option<Prepared>, RemoteError> {
-        let read = job.partition.read_batch(offset, job.isolation).await;
-        let slice = match read {
+        let request = ReadRequest { offset, max_bytes: 0, at_least_one: true, once: false };
+        let slice = match job.log.read_isolated(request, job.isolation).await {
             // The batch has left the disk meanwhile, and so have its aborted transactions.
-            _ if offset < job.partition.local_start() => return Ok(None),
+            _ if offset < job.log.local_start() => return Ok(None),
             Ok(slice) if slice.total_bytes > 0 => slice,
             Ok(_) | Err(ReadError::OutOfRange { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         let aborted = match job.isolation {
-            Isolation::Committed => job.partition.aborted_in(offset..slice.next_offset),
+            Isolation::Committed => job.log.aborted_in(offset..slice.next_offset),
             Isolation::Uncommitted | Isolation::Replica => Vec::new(),
         };
         let blocks = vec![Rc::new(Block::new(0, slice.bytes.concat().into()))];

@@ -8,8 +8,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use thalweg_engine::format::index::OffsetIndexView;
+use thalweg_engine::format::index::{OffsetIndexView, OffsetPosition};
 use thalweg_engine::log::EpochHistory;
 use thalweg_protocol::batch::{ATTRIBUTES_AT, HEADER_BYTES, NO_LEADER_EPOCH};
 use thalweg_protocol::checksum::crc32c_append;
@@ -19,7 +18,7 @@ use super::block::{Block, parts};
 use super::bounds::{BATCH_COST_BYTES, TURN_BYTES};
 use super::download::Opened;
 use super::header::Header;
-use super::{RemoteError, Shared};
+use super::{RemoteError, RemoteReader};
 use crate::layout::IndexKind;
 
 /// A validated position in a segment, and the base offset of the batch there.
@@ -30,9 +29,9 @@ pub(super) struct Anchor {
 }
 
 pub(super) struct Scan<'a> {
-    shared: &'a Shared,
+    reader: &'a RemoteReader,
     history: &'a EpochHistory,
-    opened: &'a Opened,
+    opened: &'a Rc<Opened>,
     /// Consecutive blocks. The scan returns the very memory that it has validated, whatever the cache does meanwhile.
     pub blocks: Vec<Rc<Block>>,
     /// The next batch, whose base offset is validated. None at the segment's end.
@@ -42,8 +41,12 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn new(shared: &'a Shared, history: &'a EpochHistory, opened: &'a Opened) -> Scan<'a> {
-        Scan { shared, history, opened, blocks: Vec::new(), next: None, cost: 0 }
+    pub(super) fn new(
+        reader: &'a RemoteReader,
+        history: &'a EpochHistory,
+        opened: &'a Rc<Opened>,
+    ) -> Scan<'a> {
+        Scan { reader, history, opened, blocks: Vec::new(), next: None, cost: 0 }
     }
 
     /// Moves to the first batch that ends at or after `offset`. `anchor` is at or before it.
@@ -59,13 +62,10 @@ impl<'a> Scan<'a> {
 
     async fn resume(&mut self, Anchor { position, base_offset }: Anchor) -> Result<(), RemoteError> {
         self.next = self.header(position).await?;
-        match self.next.filter(|next| next.base_offset != base_offset) {
-            Some(next) => {
-                Err(self
-                    .damaged(position, format!("base offset {}, expected {base_offset}", next.base_offset)))
-            }
-            None => Ok(()),
+        if let Some(found) = self.next.map(|next| next.base_offset).filter(|found| *found != base_offset) {
+            return Err(self.damaged(position, format!("base offset {found}, expected {base_offset}")));
         }
+        Ok(())
     }
 
     async fn rewind(&mut self) -> Result<(), RemoteError> {
@@ -76,7 +76,7 @@ impl<'a> Scan<'a> {
     /// Kafka writes one index entry for a whole append, so the entry's offset may be that of a later batch than the one
     /// at its position.
     async fn jump(&mut self, offset: i64) -> Result<(), RemoteError> {
-        let index = self.shared.downloads.index(self.opened, IndexKind::Offset).await?;
+        let index = self.reader.downloads.index(self.opened, IndexKind::Offset).await?;
         let entry = OffsetIndexView::new(self.opened.segment.start_offset, &index).lookup(offset);
         drop(index);
         if entry.position == 0 {
@@ -115,9 +115,8 @@ impl<'a> Scan<'a> {
     pub(super) fn is_cached(&self, batch: &Header) -> bool {
         let missing =
             self.blocks.last().map_or(0, |last| last.end())..self.opened.size().min(batch.end + HEADER_BYTES);
-        let is_cached =
-            |position| self.shared.downloads.blocks.peek(&self.opened.block_key(position)).is_some();
-        missing.step_by(self.opened.block_bytes).all(is_cached)
+        let cache = self.reader.downloads.blocks.borrow();
+        missing.step_by(self.opened.block_bytes).all(|at| cache.peek(&self.opened.block_key(at)).is_some())
     }
 
     /// Lets go of the blocks before the next batch.
@@ -126,13 +125,10 @@ impl<'a> Scan<'a> {
         self.blocks.retain(|block| block.end() > position);
     }
 
-    /// The bytes of a loaded batch. They are copied only if it spans blocks.
-    pub(super) fn joined(&self, batch: &Header) -> Bytes {
-        let slices = parts(&self.blocks, batch.positions()).map(|(block, part)| block.bytes.slice(part));
-        match <[Bytes; 1]>::try_from(slices.collect::<Vec<_>>()) {
-            Ok([only]) => only,
-            Err(slices) => slices.concat().into(),
-        }
+    /// A copy of a loaded batch.
+    pub(super) fn joined(&self, batch: &Header) -> Vec<u8> {
+        let slices = parts(&self.blocks, batch.positions()).map(|(block, part)| &block.bytes[part]);
+        slices.collect::<Vec<_>>().concat()
     }
 
     pub(super) fn damaged(&self, position: usize, what: impl std::fmt::Display) -> RemoteError {
@@ -169,7 +165,7 @@ impl<'a> Scan<'a> {
     async fn load(&mut self, range: Range<usize>) -> Result<(), RemoteError> {
         let mut position = self.blocks.last().map_or(range.start, |last| last.end());
         while position < range.end {
-            let block = self.shared.downloads.block(self.opened, position).await?;
+            let block = self.reader.downloads.block(self.opened, position).get().await?;
             // Only a manifest with other chunks than the cached one's leads to this.
             if (block.start..block.end()) != self.opened.block_at(position) {
                 return Err(self.damaged(position, "two downloads of its manifest differ"));
@@ -182,22 +178,20 @@ impl<'a> Scan<'a> {
 
     /// A batch is held whole before its CRC is known, so a damaged length must not make it as large as the segment.
     async fn check_length(&self, batch: &Header) -> Result<(), RemoteError> {
-        if batch.positions().len() <= self.opened.block_bytes {
-            return Ok(());
+        if batch.positions().len() > self.opened.block_bytes
+            && let Some(OffsetPosition { position, .. }) = self.indexed_from(batch.start + 1).await?
+            && (position as usize) < batch.end
+        {
+            let what = format!("a batch ends at {}, but the offset index has one at {position}", batch.end);
+            return Err(self.damaged(batch.start, what));
         }
-        let index = self.shared.downloads.index(self.opened, IndexKind::Offset).await?;
-        let later = OffsetIndexView::new(self.opened.segment.start_offset, &index)
-            .upper_bound(batch.start as u32 + 1);
-        match later.filter(|later| (later.position as usize) < batch.end) {
-            Some(later) => {
-                let what = format!(
-                    "a batch ends at {}, but the offset index has one at {}",
-                    batch.end, later.position
-                );
-                Err(self.damaged(batch.start, what))
-            }
-            None => Ok(()),
-        }
+        Ok(())
+    }
+
+    /// The first entry of the offset index at or after `position`.
+    async fn indexed_from(&self, position: usize) -> Result<Option<OffsetPosition>, RemoteError> {
+        let index = self.reader.downloads.index(self.opened, IndexKind::Offset).await?;
+        Ok(OffsetIndexView::new(self.opened.segment.start_offset, &index).upper_bound(position as u32))
     }
 
     async fn check_crc(&mut self, batch: &Header) -> Result<(), RemoteError> {
@@ -244,8 +238,7 @@ impl<'a> Scan<'a> {
 
     /// Checks that the next batch, or the segment's end, follows the batch at `previous`, which ends before `expected`.
     async fn check_link(&self, previous: usize, expected: i64) -> Result<(), RemoteError> {
-        let segment = &self.opened.segment;
-        let end = (self.opened.size(), segment.end_offset.saturating_add(1));
+        let end = (self.opened.size(), self.opened.segment.end_offset.saturating_add(1));
         let (position, found) = self.next.map_or(end, |next| (next.start, next.base_offset));
         if found == expected {
             return Ok(());
@@ -253,23 +246,19 @@ impl<'a> Scan<'a> {
         if found < expected {
             return Err(self.damaged(position, format!("base offset {found}, expected at least {expected}")));
         }
-        if let Some(next) = self.next {
-            let index = self.shared.downloads.index(self.opened, IndexKind::Offset).await?;
-            let bound = OffsetIndexView::new(segment.start_offset, &index).upper_bound(position as u32);
-            if let Some(bound) = bound.filter(|bound| bound.offset < next.base_offset) {
-                let what = format!(
-                    "base offset {found}, but the offset index has {} for a later batch",
-                    bound.offset
-                );
-                return Err(self.damaged(position, what));
-            }
+        if self.next.is_some()
+            && let Some(OffsetPosition { offset, .. }) = self.indexed_from(position).await?
+            && offset < found
+        {
+            let what = format!("base offset {found}, but the offset index has {offset} for a later batch");
+            return Err(self.damaged(position, what));
         }
         self.confirm(previous..position + HEADER_BYTES).await
     }
 
     async fn confirm(&self, range: Range<usize>) -> Result<(), RemoteError> {
         for (block, _) in parts(&self.blocks, range) {
-            self.shared.downloads.confirm(self.opened, block).await?;
+            self.reader.downloads.confirm(self.opened, block).await?;
         }
         Ok(())
     }
@@ -278,7 +267,7 @@ impl<'a> Scan<'a> {
         self.cost += bytes;
         if self.cost >= TURN_BYTES {
             self.cost = 0;
-            self.shared.io.yield_now().await;
+            self.reader.io.yield_in_background().await;
         }
     }
 }

@@ -3,32 +3,38 @@
 //! The search moves from the log start through the remote segments, and then asks the local log. If local retention has
 //! deleted unsearched records by the time that the local log answers, it goes on in their remote segments.
 
+use std::rc::Rc;
+
 use thalweg_engine::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine::log::{Isolation, TimestampedOffset, decompress, first_batch};
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::bounds::{TURN_ENTRIES, TURN_SEGMENTS};
 use super::download::Opened;
-use super::partition::{Located, Partition, View};
+use super::partition::{Located, View};
 use super::scan::Scan;
-use super::{RemoteError, Shared};
+use super::{Log, RemoteError, RemoteReader};
 use crate::layout::IndexKind;
 
 type Found = Result<Option<TimestampedOffset>, RemoteError>;
 
-impl Shared {
-    pub(super) async fn look_up(
+impl RemoteReader {
+    /// The first visible record of both tiers with a timestamp at or after `timestamp_ms`. Its downloads outlive the call.
+    ///
+    /// # Errors
+    /// If a segment that may have the record cannot be read.
+    pub async fn offset_for_timestamp(
         &self,
-        partition: &dyn Partition,
+        log: &Rc<Log>,
         timestamp_ms: i64,
         isolation: Isolation,
     ) -> Found {
-        let (view, mut from, mut visited) = (View::new(partition), 0, 0);
+        let (view, mut from, mut visited) = (View::new(self, log), 0, 0);
         loop {
-            from = from.max(partition.log_start());
-            if from >= partition.local_start() {
-                let found = partition.look_up(timestamp_ms, isolation).await;
-                if from >= partition.local_start() {
+            from = from.max(log.log_start());
+            if from >= log.local_start() {
+                let found = log.look_up_timestamp(Some(timestamp_ms), isolation).await;
+                if from >= log.local_start() {
                     return Ok(found?);
                 }
                 continue;
@@ -38,12 +44,12 @@ impl Shared {
                 Ok((self.search(&view, &located, from, timestamp_ms).await?, located.end))
             };
             match searched.await {
-                Ok((Some(found), _)) if found.offset >= partition.log_start() => {
-                    return Ok(Some(found).filter(|found| found.offset < partition.visible_end(isolation)));
+                Ok((Some(found), _)) if found.offset >= log.log_start() => {
+                    return Ok(Some(found).filter(|found| found.offset < log.visible_end(isolation)));
                 }
                 Ok((None, end)) => from = end,
-                Err(error) if from >= partition.log_start() => {
-                    self.report(partition, from, &error);
+                Err(error) if from >= log.log_start() => {
+                    self.report(log, from, &error);
                     return Err(error);
                 }
                 // The log start has moved meanwhile.
@@ -61,8 +67,8 @@ impl Shared {
         if located.segment.max_timestamp_ms < timestamp_ms {
             return Ok(None);
         }
-        self.count(view.partition.id(), |counts| counts.requests += 1);
-        let opened = self.downloads.open(&located.segment).await?;
+        self.count(view.log.id(), |counts| counts.requests += 1);
+        let opened = self.downloads.open(&located.segment).get().await?;
         let hint = self.hint(&opened, timestamp_ms).await?.filter(|hint| hint.offset > from);
         let _memory = self.memory.acquire(self.reservation(&opened, 1)).await;
         let mut scan = Scan::new(self, &view.history, &opened);
@@ -75,7 +81,7 @@ impl Shared {
                 "no batch has timestamp {} at offset {}, as the time index says",
                 hint.timestamp, hint.offset
             );
-            self.report(view.partition, from, &RemoteError::damaged(&opened.segment, what));
+            self.report(view.log, from, &RemoteError::damaged(&opened.segment, what));
             scan.seek(from, None).await?;
         }
         while let Some(batch) = scan.next.filter(|batch| batch.last_offset < located.end) {
@@ -93,7 +99,11 @@ impl Shared {
 
     /// An entry of the time index up to which all records are earlier than `timestamp_ms`. It is the lower of two, so that
     /// one damaged entry cannot skip records.
-    async fn hint(&self, opened: &Opened, timestamp_ms: i64) -> Result<Option<TimestampOffset>, RemoteError> {
+    async fn hint(
+        &self,
+        opened: &Rc<Opened>,
+        timestamp_ms: i64,
+    ) -> Result<Option<TimestampOffset>, RemoteError> {
         let index = self.downloads.index(opened, IndexKind::Time).await?;
         let index = TimeIndexView::new(opened.segment.start_offset, &index);
         let later = index.lookup(timestamp_ms.saturating_sub(1));

@@ -5,7 +5,7 @@ mod round_trip;
 
 use std::path::PathBuf;
 
-use thalweg_config::tiered::{EncryptionConfig, KeyPairFiles};
+use thalweg_config::tiered::{CustomMetadataFields, EncryptionConfig, KeyPairFiles};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{EpochStart, SegmentIndexes};
 use thalweg_runtime::testing::Seeds;

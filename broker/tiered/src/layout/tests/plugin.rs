@@ -78,7 +78,7 @@ fn an_upload_equals_that_of_the_plugin_but_for_random_keys_and_frames() {
 fn custom_metadata_finds_and_deletes_the_objects_after_a_change_of_the_prefix() {
     let (store, objects) = open(&TieredConfig { key_prefix: "new/".to_owned(), ..config("plain") });
     insert(&store, "plain");
-    assert!(read_all(&objects, &segment(2500)).unwrap_err().is_not_found());
+    assert!(matches!(read_all(&objects, &segment(2500)), Err(ObjectError::Store(StoreError::NotFound(_)))));
     assert_eq!(read_all(&objects, &listed("plain")).unwrap(), intact(2500, true));
     block_on(objects.delete(&listed("plain"))).unwrap();
     assert!(store.keys().is_empty());

@@ -1,5 +1,4 @@
 use std::sync::Mutex;
-use std::sync::atomic::Ordering;
 
 use super::*;
 
@@ -10,7 +9,7 @@ fn any_range_of_any_upload_reads_back() {
         let (random, (store, mut objects)) = (&mut Random(seed), open(&config("plain")));
         let chunk = 1 + random.below(300);
         let size = [0, 1, chunk, 3 * chunk, 3 * chunk + 1, random.below(4000)][(seed / 4 % 6) as usize];
-        (objects.chunk_bytes, objects.part_bytes, objects.compression) =
+        (objects.config.chunk_bytes, objects.part_bytes, objects.config.compression) =
             (chunk as u32, 1 + random.below(2000), seed % 2 == 1);
         if seed % 4 >= 2 {
             objects.keyring = Arc::clone(&keyring);
@@ -34,7 +33,7 @@ fn any_range_of_any_upload_reads_back() {
         }
         assert!(block_on(objects.read(&segment, &manifest, 0..size as u32 + 1)).is_err());
         assert_eq!(block_on(objects.scan()).unwrap(), Scan { segments: vec![segment], problems: Vec::new() });
-        assert_eq!((store.keys().len(), objects.bytes_in_flight.load(Ordering::Relaxed)), (3, 0));
+        assert_eq!((store.keys().len(), objects.in_flight.bytes()), (3, 0));
     });
 }
 
@@ -77,7 +76,7 @@ fn whichever_request_fails_the_upload_fails_without_a_manifest() {
         });
         assert_eq!(upload(&objects, &content(2500, 0)).is_ok(), failing == 9);
         assert_eq!(store.object(&format!("{MAIN_KEY}{}", name::MANIFEST)).is_some(), failing == 9);
-        assert_eq!(objects.bytes_in_flight.load(Ordering::Relaxed), 0);
+        assert_eq!(objects.in_flight.bytes(), 0);
     }
 }
 
@@ -96,10 +95,11 @@ fn several_parts_are_in_flight() {
 fn beyond_the_budget_an_upload_reads_no_part_while_it_sends_one() {
     for (others, own) in [(0, 100), (bounds::UPLOAD_BYTES_IN_FLIGHT, 0)] {
         let (_, mut objects) = open(&config("plain"));
-        (objects.part_bytes, objects.bytes_in_flight) = (100, others.into());
+        objects.part_bytes = 100;
+        let _others = objects.in_flight.add(others);
         let mut writer = parts::PartWriter::new(&objects, "key".to_owned());
         block_on(writer.write(vec![content(101, 0)])).unwrap();
-        assert_eq!(objects.bytes_in_flight.load(Ordering::Relaxed), others + own);
+        assert_eq!(objects.in_flight.bytes(), others + own);
     }
 }
 
@@ -133,7 +133,7 @@ fn a_huge_chunk_size_is_limited_where_chunks_must_be_held_in_memory() {
     let (_, objects) = open(&TieredConfig { chunk_bytes: 1 << 30, ..config("compressed") });
     let segment = upload(&objects, &vec![7; size].into()).unwrap();
     let manifest = block_on(objects.manifest(&segment)).unwrap();
-    assert_eq!(manifest.chunk_bytes(), bounds::WRITTEN_CHUNK_BYTES_MAX);
+    assert_eq!(manifest.chunk_bytes, bounds::WRITTEN_CHUNK_BYTES_MAX);
     assert_eq!(
         block_on(objects.read(&segment, &manifest, size as u32 - 7..size as u32)).unwrap(),
         [7; 7][..]

@@ -12,6 +12,7 @@ use thalweg_protocol::batch::{Codec, TimestampType};
 use thalweg_protocol::message_set::{Message, push_message};
 use thalweg_runtime::join_all;
 
+pub(super) use self::rig::FakeLog;
 use self::rig::{ID, Rig, abort, batches, marker, request, transactional};
 use super::bounds::{BLOCK_BYTES, BLOCK_MEMORY_MIN};
 use super::{Progress, RemoteError, Unavailable};
@@ -31,7 +32,7 @@ fn fill(rig: &Rig, segments: i64, per_segment: i64, value_bytes: usize) -> Vec<u
 }
 
 fn poll(rig: &Rig, offset: i64) -> Progress {
-    rig.shared.poll(rig.partition(), &request(offset, MIB), UNCOMMITTED)
+    rig.reader.poll(&rig.log, &request(offset, MIB), UNCOMMITTED)
 }
 
 #[test]
@@ -56,7 +57,7 @@ fn a_replay_downloads_each_block_once_and_no_index() {
     let all = fill(&rig, 3, 100, 100_000);
     assert!(rig.replay(0, MIB) == all);
     assert_eq!(rig.downloads(), 3 * (1 + 3));
-    assert_eq!(rig.shared.statistics.borrow()[&ID.topic].0.bytes, all.len() as u64);
+    assert_eq!(rig.reader.statistics.borrow()[&ID.topic].0.bytes, all.len() as u64);
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn remote_reads_obey_max_bytes_and_only_the_first_batch_may_exceed_it() {
     rig.pass_ms(1);
     let take = |max_bytes, at_least_one| {
         let request = ReadRequest { at_least_one, ..request(6, max_bytes) };
-        rig.shared.take(rig.partition(), &request, UNCOMMITTED).unwrap().total_bytes
+        rig.reader.take(&rig.log, &request, UNCOMMITTED).unwrap().total_bytes
     };
     assert_eq!([take(batch_bytes - 1, false), take(0, true)], [0, batch_bytes]);
 }
@@ -149,7 +150,7 @@ fn a_download_outlives_its_fetch_and_readers_share_it() {
     rig.pass_ms(1);
     assert_eq!((poll(&rig, 0), rig.downloads()), (Progress::Ready, 2));
     rig.pass_ms(60_000);
-    assert!(rig.shared.jobs.borrow().is_empty(), "nobody has taken it");
+    assert!(rig.reader.jobs.borrow().is_empty(), "nobody has taken it");
 }
 
 #[test]
@@ -184,13 +185,13 @@ fn a_hole_in_the_list_fails_the_read_and_skips_nothing() {
 fn the_fetch_quota_delays_reads_and_fails_none() {
     let rig = Rig::new();
     fill(&rig, 1, 20, 1000);
-    rig.shared.quota.set_limit(100);
+    rig.reader.quota.set_limit(100);
     rig.read(0, 5000).unwrap();
     poll(&rig, 10);
     rig.pass_ms(1000);
     assert_eq!(poll(&rig, 10), Progress::Waiting { prompt_since: None, failure: None });
     rig.read(10, 1).unwrap();
-    assert!(rig.shared.statistics.borrow()[&ID.topic].0.throttled_ms > 0);
+    assert!(rig.reader.statistics.borrow()[&ID.topic].0.throttled_ms > 0);
 }
 
 #[test]
@@ -198,14 +199,13 @@ fn cache_space_is_reserved_first_and_many_consumers_all_make_progress() {
     let rig = Rig::new();
     let segment_bytes = fill(&rig, 12, 12, 500_000).len() / 12;
     let consumers = (0..12).map(|number| {
-        let (shared, partition) = (Rc::clone(&rig.shared), rig.partition());
+        let (reader, log) = (Rc::clone(&rig.reader), Rc::clone(&rig.log));
         async move {
             let (mut offset, mut unsent) = (number * 12, Vec::new());
             while offset < (number + 1) * 12 {
-                let records =
-                    shared.read(Rc::clone(&partition), &request(offset, MIB), UNCOMMITTED).await.unwrap();
-                assert!(shared.downloads.blocks.bytes() <= shared.downloads.blocks.capacity.get());
-                assert!(shared.lender.lent_bytes() < BLOCK_MEMORY_MIN / 4 + BLOCK_BYTES as usize);
+                let records = reader.read(&log, &request(offset, MIB), UNCOMMITTED).await.unwrap();
+                assert!(reader.downloads.blocks.borrow().bytes() <= BLOCK_MEMORY_MIN / 4 * 3);
+                assert!(reader.lender.lent.bytes() < BLOCK_MEMORY_MIN / 4 + BLOCK_BYTES as usize);
                 offset = records.next_offset;
                 unsent.push(records);
             }
@@ -216,9 +216,9 @@ fn cache_space_is_reserved_first_and_many_consumers_all_make_progress() {
     assert!(
         unsent.iter().all(|reads| reads.iter().map(|read| read.total_bytes).sum::<usize>() == segment_bytes)
     );
-    assert!(rig.shared.lender.lent_bytes() > 0);
+    assert!(rig.reader.lender.lent.bytes() > 0);
     drop(unsent);
-    assert_eq!(rig.shared.lender.lent_bytes(), 0);
+    assert_eq!(rig.reader.lender.lent.bytes(), 0);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn reads_that_nobody_takes_give_way_to_others() {
     [0, 12].into_iter().for_each(|offset| assert_ne!(poll(&rig, offset), Progress::Ready));
     rig.pass_ms(1);
     rig.read(24, MIB).unwrap();
-    assert!(rig.shared.jobs.borrow().len() < 2);
+    assert!(rig.reader.jobs.borrow().len() < 2);
 }
 
 #[test]
@@ -239,12 +239,12 @@ fn idle_entries_are_evicted_in_the_background() {
     rig.read(11, 1).unwrap();
     let cached_after = |ms| {
         rig.pass_ms(ms);
-        rig.shared.sweep();
+        rig.reader.sweep();
         rig.pass_ms(1);
-        let caches = &rig.shared.downloads;
-        [caches.blocks.bytes(), caches.indexes.bytes(), caches.manifests.bytes()].map(|bytes| bytes > 0)
+        let caches = &rig.reader.downloads;
+        [&caches.blocks, &caches.indexes].map(|cache| cache.borrow().bytes() > 0)
     };
-    assert_eq!([cached_after(50_000), cached_after(20_000)], [[true; 3], [false; 3]]);
+    assert_eq!([cached_after(50_000), cached_after(20_000)], [[true; 2], [false; 2]]);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn records_and_aborted_transactions_come_from_the_same_view_of_the_tiers() {
     rig.read(0, MIB).unwrap();
     // The search waits for the second segment's index while the marker leaves the disk.
     rig.store.set_paused(true);
-    rig.shared.poll(rig.partition(), &request(0, MIB), Isolation::Committed);
+    rig.reader.poll(&rig.log, &request(0, MIB), Isolation::Committed);
     rig.pass_ms(1);
     rig.log.local_start.set(6);
     rig.store.set_paused(false);
@@ -285,7 +285,7 @@ fn a_transaction_that_is_aborted_after_the_read_was_prepared_is_not_served_as_co
     let rig = Rig::new();
     rig.upload(0..4, &[batches(0..2, 10).concat(), transactional(2, 1)], &[]);
     rig.log.visible_end.set(Some(2));
-    rig.shared.poll(rig.partition(), &request(0, MIB), Isolation::Committed);
+    rig.reader.poll(&rig.log, &request(0, MIB), Isolation::Committed);
     rig.pass_ms(1);
     rig.log.aborted.replace(vec![abort(1, 2, 9)]);
     rig.log.visible_end.set(None);

@@ -1,5 +1,7 @@
 //! What readers of different speeds download, and what they wait for.
 
+use std::rc::Rc;
+
 use super::rig::Rig;
 use super::{MIB, fill, poll};
 use crate::reader::Progress;
@@ -64,4 +66,36 @@ fn only_a_long_replay_finds_its_next_read_prepared() {
         rig.pass_ms(500);
         assert_eq!(poll(&rig, next) == Progress::Ready, is_prepared, "after {reads} reads");
     }
+}
+
+/// With eight shards, a replay had 4 MiB of read-ahead while the other seven shares of the cache were empty.
+#[test]
+fn a_replay_among_many_shards_borrows_read_ahead_within_a_bound_and_gives_it_back() {
+    let mut rig = Rig::new();
+    fill(&rig, 1, 240, 500_000);
+    let shards = [(); 3].map(|()| rig.reader_among(8));
+    let blocks_ahead = |shard: usize| {
+        rig.reader = Rc::clone(&shards[shard]);
+        let before = rig.store.requests(Operation::GetRange);
+        // Seven reads take 7 MB, which is in four blocks.
+        (0..7).fold(0, |offset, _| rig.read(offset, MIB).unwrap().next_offset);
+        rig.pass_ms(1);
+        let blocks = rig.store.requests(Operation::GetRange) - before - 4;
+        if shard == 1 {
+            rig.pass_ms(3000);
+            shards[0].sweep();
+            rig.pass_ms(1);
+        }
+        blocks
+    };
+    let [first, meanwhile, later] = [0, 1, 2].map(blocks_ahead);
+    assert!(first >= 14 && later >= 14, "{first} and {later} blocks");
+    assert!((2..=3).contains(&meanwhile), "{meanwhile} blocks while the reserve is taken");
+}
+
+#[test]
+fn a_replay_is_charged_once_to_the_throttle_that_protects_producers() {
+    let rig = with_segments(2);
+    let bytes = rig.replay(0, MIB).len();
+    assert_eq!(rig.log.throttled_bytes.get(), bytes);
 }

@@ -22,8 +22,8 @@ use uuid::Uuid;
 use crate::layout::{Objects, Source};
 use crate::list::PartitionSegments;
 use crate::quota::Quota;
-use crate::reader::partition::{Lookup, Partition};
-use crate::reader::{RemoteError, RemoteRecords, Shared};
+use crate::reader::partition::List;
+use crate::reader::{RemoteError, RemoteReader, RemoteRecords};
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
 use crate::store::{MemoryStore, Operation};
 
@@ -66,8 +66,9 @@ fn view(batch: &[u8]) -> BatchView<'_> {
     BatchView::parse(batch).unwrap()
 }
 
+/// Stands in for the engine's log, whose methods it has, and for the list.
 #[derive(Default)]
-pub(super) struct FakeLog {
+pub struct FakeLog {
     pub log_start: Cell<i64>,
     pub local_start: Cell<i64>,
     pub visible_end: Cell<Option<i64>>,
@@ -78,68 +79,85 @@ pub(super) struct FakeLog {
     pub history: RefCell<EpochHistory>,
     /// The local start that local retention sets during the next local lookup.
     pub retained_from: Cell<Option<i64>>,
+    /// The bytes that were charged to the throttle of cold reads.
+    pub throttled_bytes: Cell<usize>,
 }
 
-impl Partition for FakeLog {
-    fn id(&self) -> PartitionId {
+impl FakeLog {
+    pub(crate) fn id(&self) -> PartitionId {
         ID
     }
 
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         "events-0".into()
     }
 
-    fn role(&self) -> LogRole {
+    pub(crate) fn role(&self) -> LogRole {
         LogRole::default()
     }
 
-    fn log_start(&self) -> i64 {
+    pub(crate) fn log_start(&self) -> i64 {
         self.log_start.get()
     }
 
-    fn local_start(&self) -> i64 {
+    pub(crate) fn local_start(&self) -> i64 {
         self.local_start.get()
     }
 
-    fn visible_end(&self, _: Isolation) -> i64 {
+    pub(crate) fn visible_end(&self, _: Isolation) -> i64 {
         self.visible_end.get().unwrap_or(i64::MAX)
     }
 
-    fn epoch_history(&self) -> EpochHistory {
+    pub(crate) fn epoch_history(&self) -> EpochHistory {
         self.history.borrow().clone()
     }
 
-    fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
+    pub(crate) fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
         let is_kept = |one: &AbortedTransaction| {
             one.last_offset >= self.local_start() && one.first_offset < offsets.end
         };
         self.aborted.borrow().iter().copied().filter(is_kept).collect()
     }
 
-    fn read_batch(&self, offset: i64, _: Isolation) -> LocalBoxFuture<'_, Result<LogSlice, ReadError>> {
-        let batch =
-            self.local.borrow().iter().find(|batch| view(batch).last_offset() >= offset).unwrap().clone();
+    pub(crate) async fn throttle_remote_read(&self, bytes: usize) {
+        self.throttled_bytes.set(self.throttled_bytes.get() + bytes);
+    }
+
+    pub(crate) async fn read_isolated(
+        &self,
+        request: ReadRequest,
+        _: Isolation,
+    ) -> Result<LogSlice, ReadError> {
+        let batch = self
+            .local
+            .borrow()
+            .iter()
+            .find(|batch| view(batch).last_offset() >= request.offset)
+            .unwrap()
+            .clone();
         let (total_bytes, next_offset) = (batch.len(), view(&batch).last_offset() + 1);
-        Box::pin(async move {
-            Ok(LogSlice { bytes: vec![batch.into()], total_bytes, next_offset, ..LogSlice::default() })
-        })
+        Ok(LogSlice { bytes: vec![batch.into()], total_bytes, next_offset, ..LogSlice::default() })
     }
 
-    fn look_up(&self, timestamp_ms: i64, _: Isolation) -> LocalBoxFuture<'_, Lookup> {
+    pub(crate) async fn look_up_timestamp(
+        &self,
+        timestamp_ms: Option<i64>,
+        _: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         self.local_start.set(self.retained_from.take().unwrap_or(self.local_start()));
-        let offset = ((timestamp_ms + 9) / 10).max(self.local_start());
-        Box::pin(async move {
-            Ok(Some(TimestampedOffset { offset, timestamp_ms: offset * 10, leader_epoch: EPOCH }))
-        })
+        let offset = ((timestamp_ms.unwrap() + 9) / 10).max(self.local_start());
+        Ok(Some(TimestampedOffset { offset, timestamp_ms: offset * 10, leader_epoch: EPOCH }))
     }
+}
 
-    fn segments(&self) -> Option<Arc<PartitionSegments>> {
+impl List for FakeLog {
+    fn segments(&self, _: PartitionId) -> Option<Arc<PartitionSegments>> {
         (!self.is_list_down.get())
             .then(|| Arc::new(PartitionSegments::from_segments(self.listed.borrow().clone())))
     }
 
-    fn refresh(&self) -> LocalBoxFuture<'_, Result<(), String>> {
-        Box::pin(async { if self.is_list_down.get() { Err("no leader".into()) } else { Ok(()) } })
+    fn refresh(self: Rc<Self>, _: PartitionId) -> LocalBoxFuture<'static, Result<(), String>> {
+        Box::pin(async move { if self.is_list_down.get() { Err("no leader".into()) } else { Ok(()) } })
     }
 }
 
@@ -155,7 +173,7 @@ pub(super) struct Rig {
     pub runner: SimRunner,
     pub store: Arc<MemoryStore>,
     pub log: Rc<FakeLog>,
-    pub shared: Rc<Shared>,
+    pub reader: Rc<RemoteReader>,
     objects: Arc<Objects>,
 }
 
@@ -171,10 +189,25 @@ impl Rig {
         change(&mut config);
         let (runner, store) = (SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1), MemoryStore::new());
         let objects = Arc::new(Objects::new(Arc::clone(&store) as _, &config).unwrap());
-        let shared = Shared::new(runner.io(0), 1, &config, Arc::clone(&objects), Arc::new(Quota::default()));
         let history = EpochHistory::from_starts([EpochStart { epoch: EPOCH, start_offset: 0 }]);
         let log = Rc::new(FakeLog { history: RefCell::new(history), ..FakeLog::default() });
-        Rig { runner, store, log, shared, objects }
+        let quota = Arc::new(Quota::default());
+        let reader =
+            RemoteReader::new(runner.io(0), 1, &config, Arc::clone(&objects), Rc::clone(&log), quota);
+        Rig { runner, store, log, reader, objects }
+    }
+
+    /// The reader of one of a broker's shards, with the default settings.
+    pub(super) fn reader_among(&self, shards: usize) -> Rc<RemoteReader> {
+        let (config, quota) = (TieredConfig::for_directory("/store".into()), Arc::clone(&self.reader.quota));
+        RemoteReader::new(
+            self.runner.io(0),
+            shards,
+            &config,
+            Arc::clone(&self.objects),
+            Rc::clone(&self.log),
+            quota,
+        )
     }
 
     /// Uploads a segment with an index entry for every fourth batch, and moves the local start to its end.
@@ -224,18 +257,14 @@ impl Rig {
         self.runner.run_for(Duration::from_millis(ms)).unwrap();
     }
 
-    pub(super) fn partition(&self) -> Rc<dyn Partition> {
-        Rc::clone(&self.log) as _
-    }
-
     pub(super) fn read_as(
         &self,
         offset: i64,
         max_bytes: usize,
         isolation: Isolation,
     ) -> Result<RemoteRecords, RemoteError> {
-        let (shared, partition) = (Rc::clone(&self.shared), self.partition());
-        self.run(async move { shared.read(partition, &request(offset, max_bytes), isolation).await })
+        let (reader, log) = (Rc::clone(&self.reader), Rc::clone(&self.log));
+        self.run(async move { reader.read(&log, &request(offset, max_bytes), isolation).await })
     }
 
     pub(super) fn read(&self, offset: i64, max_bytes: usize) -> Result<RemoteRecords, RemoteError> {
@@ -254,9 +283,11 @@ impl Rig {
     }
 
     pub(super) fn look_up(&self, timestamp_ms: i64) -> Result<Option<i64>, RemoteError> {
-        let (shared, partition) = (Rc::clone(&self.shared), self.partition());
+        let (reader, log) = (Rc::clone(&self.reader), Rc::clone(&self.log));
         let found =
-            self.run(async move { shared.look_up(&*partition, timestamp_ms, Isolation::Uncommitted).await });
+            self.run(
+                async move { reader.offset_for_timestamp(&log, timestamp_ms, Isolation::Uncommitted).await },
+            );
         Ok(found?.map(|found| found.offset))
     }
 
@@ -270,6 +301,6 @@ impl Rig {
         let mut object = self.store.object(&key).unwrap().to_vec();
         change(&mut object);
         self.store.insert(&key, object);
-        self.shared.forget(ID);
+        self.reader.forget(ID);
     }
 }
