@@ -58,7 +58,7 @@ pub(crate) static PLUGIN_KEYS: &[Key] = &[
     Key::new("rsm.config.fetch.chunk.cache.class", Kind::Class, None, "Optional: the plugin's MemoryChunkCache or DiskChunkCache. Chunks are always cached in memory; the size of a disk cache is replaced by the default."),
     Key::new("rsm.config.fetch.chunk.cache.get.timeout.ms", Kind::Long, None, WAITS),
     Key::new("rsm.config.fetch.chunk.cache.path", Kind::String, None, "No effect: chunks are cached in memory."),
-    Key::new("rsm.config.fetch.chunk.cache.prefetch.max.size", Kind::Int, Some("33554432"), "How many bytes are read ahead of a consumer, also across segments; at most 3/8 of a shard's share of the cache. 0 disables read-ahead.").check(Check::Min(0)),
+    Key::new("rsm.config.fetch.chunk.cache.prefetch.max.size", Kind::Int, Some("33554432"), "How many bytes are read ahead of a consumer, also across segments; at most 3/8 of the cache. 0 disables read-ahead.").check(Check::Min(0)),
     Key::new("rsm.config.fetch.chunk.cache.retention.ms", Kind::Long, Some("600000"), "How long an unused chunk stays cached. -1 disables the limit.").check(Check::Min(-1)),
     Key::new("rsm.config.fetch.chunk.cache.size", Kind::Long, Some("134217728"), "Memory for chunks, in total for all shards. The cache is always bounded, so -1 stands for the default.").check(Check::Min(-1)),
     Key::new("rsm.config.fetch.chunk.cache.thread.pool.size", Kind::Int, None, THREADS),
