@@ -1,4 +1,4 @@
-//! Connections: plaintext and TLS transports, and the client side of requests to other brokers.
+//! Connections: plaintext and TLS transports, and the client side of requests to other brokers. Also the [`rate`] of traffic, for quotas.
 //!
 //! ```text
 //! PeerPool -> Peer (one request at a time) -> Connector (inter-broker TLS and SASL) -> Transport -> socket
@@ -16,14 +16,17 @@ pub mod bounds;
 mod connector;
 mod endpoint;
 mod lookup;
+mod partition;
 mod peer;
 mod pool;
+pub mod rate;
 pub mod token;
 mod transport;
 
 pub use connector::{Connector, ConnectorError};
 pub use endpoint::Endpoint;
 pub use lookup::look_up;
+pub use partition::{NamedPartition, listed_offset};
 pub use peer::Peer;
 pub use pool::{BrokerDirectory, PeerPool};
 pub use thalweg_runtime::LogLimiter;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use thalweg_config::Windows;
-
-use super::rate::as_millis;
+use thalweg_net::rate::as_millis;
 
 /// One client's token bucket. It starts full.
 #[derive(Debug, Default)]

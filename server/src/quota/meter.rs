@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use thalweg_config::Windows;
 use thalweg_engine::io::Monotonic;
+use thalweg_net::rate::Rate;
 use thalweg_runtime::occupancy;
 
 use super::bucket::Bucket;
 use super::limit::Owner;
-use super::rate::Rate;
 use crate::bounds::METERS_MAX;
 
 /// The usage of one quota owner.

@@ -13,10 +13,9 @@ mod change;
 mod limit;
 mod meter;
 mod quota_state;
-mod rate;
 
 pub(crate) use change::change;
 pub(crate) use meter::Meters;
 pub(crate) use quota_state::{ClientQuotas, QuotaManager, QuotaState, Usage};
-pub(crate) use rate::Rate;
 pub(crate) use thalweg_metadata::quota::{Entity, InvalidQuota, Kind, check_address, value_of};
+pub(crate) use thalweg_net::rate::Rate;

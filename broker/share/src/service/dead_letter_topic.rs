@@ -7,20 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
-use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::error::{AppendError, ReadError};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::Origin;
 use thalweg_metadata::{CreationError, CreationFault, Topic, TopicSpec};
+use thalweg_net::NamedPartition;
 use thalweg_runtime::detached_call_on;
 
 use super::SharePartitions;
 use crate::bounds::DEAD_LETTER_TIMEOUT_MS;
-
-/// Produce in its first flexible version, which Kafka 3.2.0 has too.
-const PRODUCE: (i16, i16) = (0, 9);
 
 /// Why dead letters were not stored.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +94,8 @@ impl SharePartitions {
     ) -> Result<(), DeadLetterError> {
         let leader = destination.topic.state(destination.id.index).map_or(-1, |state| state.leader);
         if self.replicas.membership().is_some() && leader != self.metadata.image().broker.id {
-            return self.produce_on(leader, &destination, batch).await;
+            let to = NamedPartition { topic: &destination.topic.name, index: destination.id.index };
+            return Ok(self.leaders.produce(self, leader, to, batch, DEAD_LETTER_TIMEOUT_MS).await??);
         }
         let owner = self.owning_shard(destination.id);
         let appended = detached_call_on(self, owner, move |there| there.append(destination, batch)).await;
@@ -131,25 +127,5 @@ impl SharePartitions {
         let appended = log.append_with(Origin::Producer(None), batch, &options).await;
         let appended = appended.map_err(|failure| DeadLetterError::Append(failure.error))?;
         Ok(self.replicas.wait_for_followers(id, appended.last_offset).await?)
-    }
-
-    async fn produce_on(
-        &self,
-        leader: i32,
-        destination: &Destination,
-        batch: Bytes,
-    ) -> Result<(), DeadLetterError> {
-        let partition =
-            PartitionProduceData::default().with_index(destination.id.index).with_records(Some(batch));
-        let name = TopicName(StrBytes::from_string(destination.topic.name.clone()));
-        let topic = TopicProduceData::default().with_name(name).with_partition_data(vec![partition]);
-        let request = ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(DEAD_LETTER_TIMEOUT_MS)
-            .with_topic_data(vec![topic]);
-        let response: ProduceResponse = self.leaders.request(self, leader, PRODUCE, &request).await?;
-        let result = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
-        let code = result.ok_or(ResponseError::UnknownServerError)?.error_code;
-        ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(error.into()))
     }
 }

@@ -10,13 +10,13 @@ struct Sample {
 
 /// The usage in the latest samples. A sample begins with the first use after the previous one has ended.
 #[derive(Debug, Default)]
-pub(crate) struct Rate {
+pub struct Rate {
     samples: Vec<Sample>,
     current: usize,
 }
 
 impl Rate {
-    pub(crate) fn record(&mut self, windows: Windows, amount: i64, now_ms: u64) {
+    pub fn record(&mut self, windows: Windows, amount: i64, now_ms: u64) {
         let is_complete = |sample: &Sample| now_ms.saturating_sub(sample.start_ms) >= windows.size_ms;
         let fresh = Sample { start_ms: now_ms, sum: 0 };
         if self.samples.get(self.current).is_some_and(is_complete) {
@@ -34,7 +34,7 @@ impl Rate {
 
     /// The throttle time in ms after which the rate has fallen to `limit` per second; 0 if it is not above.
     /// As in Kafka, a limit of 0 or less means no limit.
-    pub(crate) fn throttle_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
+    pub fn throttle_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
         if limit <= 0.0 {
             return 0;
         }
@@ -51,19 +51,20 @@ impl Rate {
     }
 
     /// Whether all samples have expired, so that this rate is equivalent to a new one.
-    pub(crate) fn is_expired(&self, windows: Windows, now_ms: u64) -> bool {
+    pub fn is_expired(&self, windows: Windows, now_ms: u64) -> bool {
         self.samples.iter().all(|sample| now_ms.saturating_sub(sample.start_ms) >= windows.span_ms())
     }
 
     /// Whether nothing was used in the current samples.
-    pub(crate) fn is_quiet(&mut self, windows: Windows, now_ms: u64) -> bool {
+    pub fn is_quiet(&mut self, windows: Windows, now_ms: u64) -> bool {
         self.forget(windows, now_ms);
         self.samples.iter().all(|sample| sample.sum == 0)
     }
 
+    /// Drops the expired samples, and those that lie far in the future because the clock was set back.
     fn forget(&mut self, windows: Windows, now_ms: u64) {
         for sample in &mut self.samples {
-            if now_ms.saturating_sub(sample.start_ms) >= windows.span_ms() {
+            if now_ms.abs_diff(sample.start_ms) >= windows.span_ms() {
                 *sample = Sample { start_ms: now_ms, sum: 0 };
             }
         }
@@ -82,7 +83,7 @@ fn millis(ms: u64) -> f64 {
 
 /// Rounds to whole milliseconds, within the range of `throttle_time_ms`.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is clamped first")]
-pub(super) fn as_millis(ms: f64) -> u64 {
+pub fn as_millis(ms: f64) -> u64 {
     (ms + 0.5).floor().clamp(0.0, f64::from(i32::MAX)) as u64
 }
 
