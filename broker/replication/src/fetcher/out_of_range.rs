@@ -2,10 +2,9 @@
 
 use std::io;
 
-use kafka_protocol::messages::ListOffsetsResponse;
 use thalweg_net::Peer;
 
-use super::request::{self, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS, PartitionFetch};
+use super::request::{LOG_END, LOG_START, PartitionFetch, leader_offset};
 use super::response::Next;
 use super::{Context, remote};
 
@@ -18,10 +17,10 @@ pub(super) async fn reset_offset(
 ) -> io::Result<Next> {
     let (replica, log) = (&fetch.replica, &fetch.replica.log);
     // Query the leader before taking the lock: an unresponsive leader must not block the role change that replaces it.
-    let Some(end) = leader_offset(context, peer, fetch, LATEST_TIMESTAMP).await? else {
+    let Ok(end) = leader_offset(context, peer, fetch, LOG_END).await? else {
         return Ok(Next::BackOff);
     };
-    let Some(start) = leader_offset(context, peer, fetch, EARLIEST_TIMESTAMP).await? else {
+    let Ok(start) = leader_offset(context, peer, fetch, LOG_START).await? else {
         return Ok(Next::BackOff);
     };
     let _lock = replica.lock.acquire(1).await;
@@ -49,17 +48,4 @@ pub(super) async fn reset_offset(
             Next::BackOff
         }
     })
-}
-
-/// Fetches an offset from the leader with ListOffsets. None if the leader responds with an error.
-async fn leader_offset(
-    context: &Context,
-    peer: &mut Peer,
-    fetch: &PartitionFetch,
-    timestamp: i64,
-) -> io::Result<Option<i64>> {
-    let request = request::list_offsets(context, fetch, timestamp);
-    let response: ListOffsetsResponse = peer.client_request(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
-    let found = response.topics.first().and_then(|topic| topic.partitions.first());
-    Ok(found.filter(|found| found.error_code == 0).map(|found| found.offset))
 }

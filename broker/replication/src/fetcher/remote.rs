@@ -7,26 +7,18 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
+use kafka_protocol::messages::OffsetForLeaderEpochResponse;
 use thalweg_engine::error::AppendError;
 use thalweg_engine::log::Log;
 use thalweg_net::Peer;
 use thalweg_runtime::first_of;
 
-use super::request::{self, EARLIEST_TIMESTAMP, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, PartitionFetch};
+use super::request::{
+    self, LOCAL_START, LOG_START, OFFSET_FOR_LEADER_EPOCH, PENDING_UPLOAD, PartitionFetch, Query,
+};
 use super::{Context, Fetcher, task};
 use crate::bounds::REMOTE_RESTART_BACKOFF;
 use crate::tier::{RemoteState, RemoteTier, SegmentEnd};
-
-/// A ListOffsets timestamp, with the first version that has it.
-type Query = (i64, i16);
-
-const LOG_START: Query = (EARLIEST_TIMESTAMP, LIST_OFFSETS.1);
-const LOCAL_START: Query = (-4, 8);
-/// The first offset that is not uploaded yet (KIP-1023).
-const PENDING_UPLOAD: Query = (-6, 11);
-/// The codec's last version of ListOffsets. Version 11 has the same fields.
-const LIST_OFFSETS_LAYOUT_MAX: i16 = 10;
 
 /// Where the log restarts.
 struct Restart {
@@ -48,6 +40,10 @@ pub(super) fn skips_uploaded(context: &Context, fetch: &PartitionFetch) -> bool 
 /// Below the local start, the log cannot tell which transactions were open at `end`. It then restarts at its log start, from
 /// where the leader sends either records or OFFSET_MOVED_TO_TIERED_STORAGE. Both lead to the exact producer state.
 pub(super) async fn truncate(log: &Rc<Log>, end: i64) -> Result<(), AppendError> {
+    // The truncation waits for the disk, and local retention must not move the local start past `end` meanwhile.
+    if log.uploaded_end().is_some() {
+        log.set_uploaded_end(log.log_start());
+    }
     match log.is_remote(end) {
         true => log.truncate_fully_and_start_at(log.log_start()).await,
         false => log.truncate_to(end).await.map(drop),
@@ -124,22 +120,31 @@ async fn find(
     tier: &dyn RemoteTier,
 ) -> Result<Option<Restart>, String> {
     let _permit = fetcher.restarts.acquire(1).await;
-    // The second query helps if the leader lacks the first, or if no segment of its history ends there.
-    let (first, second) = match skips_uploaded(context, fetch) {
-        true => (PENDING_UPLOAD, LOCAL_START),
-        false => (LOCAL_START, PENDING_UPLOAD),
-    };
     let attempt = async |query| {
         let peer = task::connect(context, fetcher).await.map_err(|error| error.to_string())?;
         Leader { context, fetch, peer }.find_segment(tier, query).await
     };
-    let found = match attempt(first).await {
-        Ok(found) => found,
-        Err(error) => attempt(second).await.map_err(|_second| error)?,
-    };
+    let found = query_in_turn(skips_uploaded(context, fetch), attempt).await?;
     let Some((log_start, end)) = found else { return Ok(None) };
     let state = tier.state_after(fetch.replica.id, end.segment).await?;
     Ok(Some(Restart { log_start, next_offset: end.next_offset, state }))
+}
+
+/// Looks for a segment at both offsets, because the leader may lack the one, or no segment of its history may end there.
+///
+/// Only the local start shows that no restart is needed. Kafka's upload position can be stale, and a follower that believed it
+/// would fetch and be refused again without a pause.
+async fn query_in_turn<T>(
+    skips_uploaded: bool,
+    attempt: impl AsyncFn(Query) -> Result<Option<T>, String>,
+) -> Result<Option<T>, String> {
+    if skips_uploaded && let Ok(Some(found)) = attempt(PENDING_UPLOAD).await {
+        return Ok(Some(found));
+    }
+    match attempt(LOCAL_START).await {
+        Err(error) if !skips_uploaded => attempt(PENDING_UPLOAD).await.ok().flatten().map(Some).ok_or(error),
+        outcome => outcome,
+    }
 }
 
 /// A connection to the partition's leader.
@@ -169,18 +174,10 @@ impl Leader<'_> {
         Err(format!("the list of remote segments has none of the leader's that reaches offset {offset}"))
     }
 
-    async fn offset(&mut self, (timestamp, version): Query) -> Result<i64, String> {
-        let request = request::list_offsets(self.context, self.fetch, timestamp);
-        let versions = (version, version.min(LIST_OFFSETS_LAYOUT_MAX));
-        let response = self.peer.client_request_as(LIST_OFFSETS.0, versions, &request).await;
-        let failed = |cause: String| format!("ListOffsets for timestamp {timestamp} failed: {cause}");
-        let response: ListOffsetsResponse = response.map_err(|error| failed(error.to_string()))?;
-        let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        match found.map(|found| (ResponseError::try_from_code(found.error_code), found.offset)) {
-            Some((None, offset @ 0..)) => Ok(offset),
-            Some((Some(error), _)) => Err(failed(error.to_string())),
-            _ => Err(failed("the leader does not know that offset".to_owned())),
-        }
+    async fn offset(&mut self, query: Query) -> Result<i64, String> {
+        let failed = |cause: String| format!("ListOffsets for timestamp {} failed: {cause}", query.0);
+        let listed = request::leader_offset(self.context, &mut self.peer, self.fetch, query).await;
+        listed.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
     }
 
     /// Whether the leader's log has the segment's last record, and so all before it. After an unclean election, a segment may
@@ -200,5 +197,107 @@ impl Leader<'_> {
             Some(error) => Err(failed(error.to_string())),
             None => Ok(found.leader_epoch == end.last_epoch && found.end_offset >= end.next_offset),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::task::{Poll, Waker};
+    use std::time::Duration;
+
+    use thalweg_engine::id::{PartitionId, TopicPartition};
+    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_engine::recovery::{RecoveryOptions, recover};
+    use thalweg_engine::runtime::{EngineOptions, seeds};
+    use thalweg_engine::storage::Storage;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(600);
+
+    type Outcome = Result<Option<i64>, String>;
+
+    fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
+        pin!(future).poll(&mut std::task::Context::from_waker(Waker::noop()))
+    }
+
+    fn chosen(skips_uploaded: bool, local_start: &Outcome, pending_upload: &Outcome) -> Poll<Outcome> {
+        let attempt = async |query| if query == LOCAL_START { local_start } else { pending_upload }.clone();
+        poll_once(query_in_turn(skips_uploaded, attempt))
+    }
+
+    #[test]
+    fn a_stale_upload_position_of_the_leader_does_not_cancel_a_restart() {
+        for local_start in [Ok(Some(4)), Ok(None), Err("no segment".to_owned())] {
+            for skips_uploaded in [false, true] {
+                assert_eq!(chosen(skips_uploaded, &local_start, &Ok(None)), Poll::Ready(local_start.clone()));
+            }
+        }
+    }
+
+    #[test]
+    fn the_setting_picks_the_first_offset_and_the_other_serves_if_that_fails() {
+        let (early, late, failed) = (Ok(Some(4)), Ok(Some(7)), Err("no segment".to_owned()));
+        assert_eq!(chosen(false, &early, &late), Poll::Ready(Ok(Some(4))));
+        assert_eq!(chosen(true, &early, &late), Poll::Ready(Ok(Some(7))));
+        assert_eq!(chosen(false, &failed, &late), Poll::Ready(Ok(Some(7))));
+        assert_eq!(chosen(true, &early, &failed), Poll::Ready(Ok(Some(4))));
+    }
+
+    /// Runs `test` with a log whose offsets from 2 to 9 are in the store.
+    fn with_remote_part(test: impl AsyncFnOnce(Rc<Log>) + 'static) {
+        let world = SimWorld::new(SimOptions::new(1));
+        world.make_dirs("/data").unwrap();
+        let engine = EngineOptions {
+            dirs: vec!["/data".into()],
+            shards: 1,
+            journal_bytes_max: 64 << 20,
+            write_behind_bytes: None,
+            direct_bytes_min: thalweg_engine::bounds::DIRECT_BYTES_MIN,
+            shared_syncs: Default::default(),
+            cache_bytes: 16 << 20,
+            cold_read_rate: None,
+            in_cluster: true,
+            idle_poll: Duration::ZERO,
+            default_log_options: Default::default(),
+            retention_check_interval: LIMIT,
+            cleaner: Default::default(),
+        };
+        let (dirs, failed_dirs, memory_bytes_max) = (engine.dirs.clone(), Vec::new(), engine.cache_bytes);
+        let recovery =
+            RecoveryOptions { dirs, failed_dirs, shards: 1, options: Arc::default(), memory_bytes_max };
+        let runner = SimRunner::new(&world, 1);
+        let io = runner.io(0).clone();
+        let run = async move {
+            let seed = seeds(&engine, &recover(&io, &recovery).await.unwrap()).remove(0);
+            let storage = Storage::open(&io, seed).await.unwrap();
+            let name = TopicPartition { topic: "t".to_owned(), partition: 0 };
+            let id = PartitionId { topic: Uuid::from_u128(7), index: 0 };
+            let log = storage.create(&name, id, Arc::default()).await.unwrap();
+            log.restart_after_remote(2, 10, b"0\n1\n0 0\n", b"").await.unwrap();
+            test(log).await;
+        };
+        runner.run(0, LIMIT, run).unwrap();
+        runner.io(0).shutdown();
+    }
+
+    #[test]
+    fn a_truncation_between_the_two_starts_restarts_the_log_at_its_log_start() {
+        with_remote_part(async |log| {
+            truncate(&log, 6).await.unwrap();
+            assert_eq!((log.log_start(), log.end()), (2, 2));
+        });
+    }
+
+    #[test]
+    fn local_retention_stops_before_a_truncation_first_waits() {
+        with_remote_part(async |log| {
+            log.set_uploaded_end(10);
+            let _maybe_pending = poll_once(truncate(&log, 10));
+            assert_eq!(log.uploaded_end(), Some(2));
+        });
     }
 }

@@ -1,16 +1,16 @@
 //! The requests that a follower sends to its leader.
 
+use std::io;
 use std::rc::Rc;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use kafka_protocol::messages::{
-    BrokerId, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, TopicName,
-};
+use kafka_protocol::messages::{BrokerId, FetchRequest, OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_net::{NamedPartition, Peer, listed_offset};
 
 use super::Context;
 use super::schedule::Class;
@@ -26,8 +26,17 @@ pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
 pub(super) const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (23, 4);
 /// The ListOffsets timestamp that selects the log end offset.
 pub(crate) const LATEST_TIMESTAMP: i64 = -1;
-/// The ListOffsets timestamp that selects the log start offset.
-pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
+/// The codec's last version of ListOffsets. Version 11 has the same fields.
+const LIST_OFFSETS_LAYOUT_MAX: i16 = 10;
+
+/// A ListOffsets timestamp, and the version in which it is sent.
+pub(super) type Query = (i64, i16);
+
+pub(super) const LOG_END: Query = (LATEST_TIMESTAMP, LIST_OFFSETS.1);
+pub(super) const LOG_START: Query = (-2, LIST_OFFSETS.1);
+pub(super) const LOCAL_START: Query = (-4, 8);
+/// The first offset that is not uploaded yet (KIP-1023).
+pub(super) const PENDING_UPLOAD: Query = (-6, 11);
 
 /// One partition of a Fetch request.
 pub(super) struct PartitionFetch {
@@ -109,14 +118,17 @@ fn anonymous_fetch(context: &Context, fetches: &[PartitionFetch], class: Class) 
         .with_topics(topics)
 }
 
-pub(super) fn list_offsets(context: &Context, fetch: &PartitionFetch, timestamp: i64) -> ListOffsetsRequest {
-    let name = TopicName(StrBytes::from_string(fetch.replica.name.topic.clone()));
-    let partition = ListOffsetsPartition::default()
-        .with_partition_index(fetch.replica.id.index)
-        .with_current_leader_epoch(fetch.leader_epoch)
-        .with_timestamp(timestamp);
-    let topic = ListOffsetsTopic::default().with_name(name).with_partitions(vec![partition]);
-    ListOffsetsRequest::default().with_replica_id(BrokerId(context.broker_id())).with_topics(vec![topic])
+/// Asks the leader for an offset. The outer error is the connection's.
+pub(super) async fn leader_offset(
+    context: &Context,
+    peer: &mut Peer,
+    fetch: &PartitionFetch,
+    (timestamp, version): Query,
+) -> io::Result<Result<i64, ResponseError>> {
+    let partition = NamedPartition { topic: &fetch.replica.name.topic, index: fetch.replica.id.index };
+    let request = partition.list_offsets(BrokerId(context.broker_id()), fetch.leader_epoch, timestamp);
+    let versions = (version, version.min(LIST_OFFSETS_LAYOUT_MAX));
+    Ok(listed_offset(&peer.client_request_as(LIST_OFFSETS.0, versions, &request).await?))
 }
 
 /// Asks where `epoch` ends in the leader's log.
