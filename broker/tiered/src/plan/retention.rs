@@ -149,9 +149,11 @@ fn is_unneeded(
     let is_below_start = end <= start && (epoch_order().is_le() || lineage.contains(segment));
     match segment.state {
         SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
+        // A log that starts at 0 in a later epoch was lost and begun again. The store has the only copy of its former records,
+        // so they stay until the new log deletes its first.
         SegmentState::CopyFinished => {
-            is_below_start
-                || (epoch_order().is_lt() && lineage.valid_end(segment) <= start.max(segment.start_offset))
+            let is_foreign = || lineage.valid_end(segment) <= start.max(segment.start_offset);
+            is_below_start || (start > 0 && epoch_order().is_lt() && is_foreign())
         }
         // Its leader may still finish it, and then delete the local records. So others must have them all.
         SegmentState::CopyStarted => {

@@ -221,6 +221,14 @@ fn another_history_goes_once_all_its_epochs_are_below_the_leaders_first() {
     assert_eq!(retention(&log.view(), until(10), &[]).delete[1].end_offset, 89);
 }
 
+/// The only replica has lost its disk. Its operator may yet put the log back, or restore it from the store.
+#[test]
+fn a_log_that_was_lost_and_begun_again_keeps_the_former_history_until_its_own_start_moves() {
+    let log = log([remote(0..50), remote(50..90)], &[0, 10, 15]).with_history(&[(1, 0)]);
+    assert_eq!((log.plan(KEEP), log.uploads()), ((None, vec![]), vec![0]));
+    assert_eq!(log.plan(until(10)), (Some(10), vec![0, 50]));
+}
+
 /// A message of an old format clears the epoch cache, and so does the loss of its file.
 #[test]
 fn an_epoch_cache_that_does_not_reach_the_log_start_deletes_nothing_live() {
