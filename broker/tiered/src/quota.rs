@@ -1,85 +1,45 @@
 //! A byte rate for one direction of a broker's traffic with the store (KIP-956). All shards share it.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Kafka's default for "no limit".
-const UNLIMITED: u64 = i64::MAX as u64;
+use thalweg_config::Windows;
+use thalweg_net::rate::Rate;
 
-/// Measures a rate over several windows, as Kafka does, so an idle broker may transfer all but one window's bytes at once.
-#[derive(Debug)]
+/// Measures a rate as client quotas do, so an idle broker may transfer all but one window's bytes at once.
 pub struct Quota {
+    /// 0 for no limit. Then no lock is taken.
     bytes_per_second: AtomicU64,
-    window_ms: i64,
-    windows: i64,
-    /// The start and the bytes of each window, oldest first.
-    samples: Mutex<VecDeque<(i64, u64)>>,
-}
-
-impl Default for Quota {
-    /// No limit, and Kafka's windows.
-    fn default() -> Quota {
-        Quota::new(UNLIMITED, 11, Duration::from_secs(1))
-    }
+    windows: Windows,
+    rate: Mutex<Rate>,
 }
 
 impl Quota {
-    pub fn new(bytes_per_second: u64, windows: u32, window: Duration) -> Quota {
-        Quota {
-            bytes_per_second: AtomicU64::new(bytes_per_second.max(1)),
-            window_ms: i64::from(u32::try_from(window.as_millis()).unwrap_or(u32::MAX).max(1)),
-            windows: i64::from(windows.clamp(1, u32::from(u16::MAX))),
-            samples: Mutex::default(),
-        }
+    pub fn new(bytes_per_second: u64, windows: Windows) -> Quota {
+        Quota { bytes_per_second: bytes_per_second.into(), windows, rate: Mutex::default() }
     }
 
     pub fn set_limit(&self, bytes_per_second: u64) {
-        self.bytes_per_second.store(bytes_per_second.max(1), Ordering::Relaxed);
+        self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
     }
 
-    /// Counts a transfer. Without a limit, this takes no lock.
     pub fn record(&self, now_ms: i64, bytes: u64) {
-        if self.limit().is_none() {
-            return;
-        }
-        let mut samples = self.current(now_ms);
-        match samples.back_mut().filter(|(start_ms, _)| now_ms - *start_ms < self.window_ms) {
-            Some((_, sum)) => *sum = sum.saturating_add(bytes),
-            None => samples.push_back((now_ms, bytes)),
+        if let Some((mut rate, _)) = self.limited() {
+            rate.record(self.windows, bytes.cast_signed(), now_ms.unsigned_abs());
         }
     }
 
-    /// How long to wait before the next transfer. Zero while the rate is within the limit.
+    /// Zero if a transfer may start. Otherwise how long to wait before asking again: the rate also falls when a window expires.
     pub fn delay(&self, now_ms: i64) -> Duration {
-        let Some(limit) = self.limit() else { return Duration::ZERO };
-        let samples = self.current(now_ms);
-        let Some(age_ms) = samples.front().map(|(start_ms, _)| now_ms - start_ms) else {
-            return Duration::ZERO;
-        };
-        let bytes: u128 = samples.iter().map(|(_, bytes)| u128::from(*bytes)).sum();
-        let needed_ms = i64::try_from(bytes * 1000 / u128::from(limit)).unwrap_or(i64::MAX);
-        if needed_ms <= age_ms.max((self.windows - 1) * self.window_ms) {
-            return Duration::ZERO;
-        }
-        // The rate also falls when the oldest window expires.
-        let wait_ms = needed_ms.min(self.windows * self.window_ms) - age_ms;
-        Duration::from_millis(wait_ms.unsigned_abs())
+        let Some((mut rate, limit)) = self.limited() else { return Duration::ZERO };
+        let throttle_ms = rate.throttle_ms(self.windows, limit as f64, now_ms.unsigned_abs());
+        Duration::from_millis(throttle_ms.min(self.windows.size_ms))
     }
 
-    fn limit(&self) -> Option<u64> {
-        Some(self.bytes_per_second.load(Ordering::Relaxed)).filter(|limit| *limit < UNLIMITED)
-    }
-
-    /// The windows that have not expired. After the clock was set back, none begins in the future.
-    fn current(&self, now_ms: i64) -> MutexGuard<'_, VecDeque<(i64, u64)>> {
-        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        samples.retain_mut(|(start_ms, _)| {
-            *start_ms = now_ms.min(*start_ms);
-            now_ms - *start_ms < self.windows * self.window_ms
-        });
-        samples
+    fn limited(&self) -> Option<(MutexGuard<'_, Rate>, u64)> {
+        let limit = self.bytes_per_second.load(Ordering::Relaxed);
+        (limit > 0).then(|| (self.rate.lock().unwrap_or_else(PoisonError::into_inner), limit))
     }
 }
 
@@ -87,18 +47,24 @@ impl Quota {
 mod tests {
     use super::*;
 
+    impl Default for Quota {
+        /// No limit, and Kafka's windows.
+        fn default() -> Quota {
+            quota(0)
+        }
+    }
+
     fn quota(bytes_per_second: u64) -> Quota {
-        Quota::new(bytes_per_second, 11, Duration::from_secs(1))
+        Quota::new(bytes_per_second, Windows { samples: 11, size_ms: 1000 })
     }
 
     #[test]
-    fn a_burst_of_ten_windows_passes_and_more_waits() {
+    fn a_burst_of_ten_windows_passes_and_more_waits_until_it_has_expired() {
         let quota = quota(1000);
         quota.record(5000, 10_000);
         assert_eq!(quota.delay(5000), Duration::ZERO);
-        quota.record(5000, 500);
-        assert_eq!(quota.delay(5000), Duration::from_millis(10_500));
-        assert_eq!(quota.delay(15_500), Duration::ZERO);
+        quota.record(5000, 50_000);
+        assert_eq!([5000, 15_999, 16_000].map(|now_ms| quota.delay(now_ms).as_millis()), [1000, 1000, 0]);
     }
 
     #[test]
@@ -120,8 +86,9 @@ mod tests {
     fn a_changed_limit_applies_at_once_and_a_clock_that_is_set_back_does_not_block() {
         let quota = quota(1);
         quota.record(1_000_000, 1000);
-        assert_eq!(quota.delay(0), Duration::from_secs(11));
-        quota.set_limit(UNLIMITED);
-        assert_eq!(quota.delay(0), Duration::ZERO);
+        quota.set_limit(0);
+        assert!(quota.delay(1_000_000).is_zero());
+        quota.set_limit(1);
+        assert_eq!([1_000_000, 0].map(|now_ms| quota.delay(now_ms).is_zero()), [false, true]);
     }
 }

@@ -11,9 +11,6 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 /// How many records the loader applies before it yields to the shard's other tasks.
 pub(super) const RECORDS_PER_TURN: usize = 256;
 
-/// The most segments in one chunk of a snapshot. A change copies one chunk, and one pointer for each of the others.
-pub(super) const CHUNK_SEGMENTS_MAX: usize = 128;
-
 /// How many deleted segments each partition of the topic remembers, so that late duplicates of their records are dropped.
 pub(super) const DELETED_IDS_MAX: usize = 8192;
 

@@ -44,3 +44,9 @@ pub enum ListError {
     #[error("the broker is shutting down")]
     Closing,
 }
+
+impl From<ListError> for String {
+    fn from(error: ListError) -> String {
+        error.to_string()
+    }
+}

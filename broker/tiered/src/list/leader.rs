@@ -1,31 +1,26 @@
 //! The leader of a partition of the list's topic: this broker, or another one, which may be Apache Kafka.
 
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, ProduceRequest,
-    ProduceResponse, TopicName,
-};
+use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{Log, Origin, ReadRequest};
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::{Metadata, REMOTE_LOG_METADATA_TOPIC, Topic};
-use thalweg_net::{BrokerDirectory, Connector, Endpoint, PeerPool};
+use thalweg_net::{BrokerDirectory, Connector, Endpoint, NamedPartition, PeerPool, listed_offset};
 use thalweg_replication::ReplicaManager;
 
 use super::bounds::{PRODUCE_TIMEOUT_MS, READ_BYTES};
 use super::loader::{Leader, Response};
 
 /// The API keys, each with its first flexible version.
-const PRODUCE: (i16, i16) = (0, 9);
 const FETCH: (i16, i16) = (1, 12);
 const LIST_OFFSETS: (i16, i16) = (2, 6);
 
@@ -35,7 +30,7 @@ const CONSUMER: BrokerId = BrokerId(-1);
 const TOPIC: TopicName = TopicName(StrBytes::from_static_str(REMOTE_LOG_METADATA_TOPIC));
 
 /// Reaches the leaders of the partitions that one shard owns.
-pub(super) struct Leaders {
+pub(crate) struct Leaders {
     pub io: Io,
     pub metadata: Arc<Metadata>,
     pub connector: Arc<Connector>,
@@ -58,7 +53,8 @@ impl Leaders {
         if broker < 0 {
             return Err("it has no leader".to_owned());
         }
-        Ok(Box::new(RemoteLeader { leaders: Rc::clone(self), index: id.index, broker, epoch }))
+        let partition = NamedPartition { topic: REMOTE_LOG_METADATA_TOPIC, index: id.index };
+        Ok(Box::new(RemoteLeader { leaders: Rc::clone(self), partition, broker, epoch }))
     }
 }
 
@@ -144,7 +140,7 @@ impl Leader for LocalLeader {
 
 struct RemoteLeader {
     leaders: Rc<Leaders>,
-    index: i32,
+    partition: NamedPartition<'static>,
     broker: i32,
     epoch: i32,
 }
@@ -152,20 +148,16 @@ struct RemoteLeader {
 impl RemoteLeader {
     async fn request<A: Decodable>(&self, api: (i16, i16), request: &impl Encodable) -> Result<A, String> {
         let response = self.leaders.pool.request(&self.leaders, self.broker, api, request).await;
-        response.map_err(|error| format!("cannot reach its leader, broker {}: {error}", self.broker))
+        response.map_err(|error| self.unreachable(&error))
     }
 
     async fn list_offset(&self, timestamp: i64) -> Result<i64, String> {
-        let partition = ListOffsetsPartition::default()
-            .with_partition_index(self.index)
-            .with_current_leader_epoch(self.epoch)
-            .with_timestamp(timestamp);
-        let topic = ListOffsetsTopic::default().with_name(TOPIC).with_partitions(vec![partition]);
-        let request = ListOffsetsRequest::default().with_replica_id(CONSUMER).with_topics(vec![topic]);
-        let response: ListOffsetsResponse = self.request(LIST_OFFSETS, &request).await?;
-        let found = response.topics.iter().flat_map(|topic| &topic.partitions).next().ok_or(NO_PARTITION)?;
-        check(found.error_code)?;
-        if found.offset < 0 { Err(refusal(ResponseError::OffsetNotAvailable)) } else { Ok(found.offset) }
+        let request = self.partition.list_offsets(CONSUMER, self.epoch, timestamp);
+        listed_offset(&self.request(LIST_OFFSETS, &request).await?).map_err(refusal)
+    }
+
+    fn unreachable(&self, error: &io::Error) -> String {
+        format!("cannot reach its leader, broker {}: {error}", self.broker)
     }
 }
 
@@ -182,7 +174,7 @@ impl Leader for RemoteLeader {
     fn read(&self, offset: i64) -> Response<'_, Option<Bytes>> {
         Box::pin(async move {
             let partition = FetchPartition::default()
-                .with_partition(self.index)
+                .with_partition(self.partition.index)
                 .with_current_leader_epoch(self.epoch)
                 .with_fetch_offset(offset)
                 .with_partition_max_bytes(READ_BYTES as i32);
@@ -190,12 +182,8 @@ impl Leader for RemoteLeader {
             let request = FetchRequest::default().with_replica_id(CONSUMER).with_topics(vec![topic]);
             let response: FetchResponse = self.request(FETCH, &request).await?;
             check(response.error_code)?;
-            let read = response
-                .responses
-                .into_iter()
-                .flat_map(|topic| topic.partitions)
-                .next()
-                .ok_or(NO_PARTITION)?;
+            let read = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+            let read = read.ok_or("its leader's response lacks the partition, which a quota may cause")?;
             if read.error_code == ResponseError::OffsetOutOfRange.code() {
                 return Ok(None);
             }
@@ -205,20 +193,12 @@ impl Leader for RemoteLeader {
 
     fn append(&self, batch: Bytes) -> Response<'_, ()> {
         Box::pin(async move {
-            let partition = PartitionProduceData::default().with_index(self.index).with_records(Some(batch));
-            let topic = TopicProduceData::default().with_name(TOPIC).with_partition_data(vec![partition]);
-            let request = ProduceRequest::default()
-                .with_acks(-1)
-                .with_timeout_ms(PRODUCE_TIMEOUT_MS)
-                .with_topic_data(vec![topic]);
-            let response: ProduceResponse = self.request(PRODUCE, &request).await?;
-            let result = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
-            check(result.ok_or(NO_PARTITION)?.error_code)
+            let RemoteLeader { leaders, partition, broker, .. } = self;
+            let sent = leaders.pool.produce(leaders, *broker, *partition, batch, PRODUCE_TIMEOUT_MS).await;
+            sent.map_err(|error| self.unreachable(&error))?.map_err(refusal)
         })
     }
 }
-
-const NO_PARTITION: &str = "its leader's response lacks the partition, which a quota may cause";
 
 fn check(code: i16) -> Result<(), String> {
     ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(refusal(error)))

@@ -1,7 +1,7 @@
 //! Reads one partition of the list's topic to its end, on demand, and publishes the result. It runs on that partition's owning shard.
 //!
 //! Each read begins with the last batch that was applied before. If that batch is gone or has changed, the log was truncated or
-//! restored, so the snapshot is withdrawn and the log is read again from its start. A snapshot is published only at the end of the log.
+//! restored, so its state is withdrawn and the log is read again from its start. It is published again only at the end of the log.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::decompress;
 use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, Records, WalkStop};
 use thalweg_runtime::LogLimiter;
@@ -21,7 +21,7 @@ use thalweg_runtime::LogLimiter;
 use super::bounds::{BACKOFF_MAX, BACKOFF_MIN, RECORDS_PER_TURN, TIMEOUT};
 use super::catalog::{Catalog, Replay};
 use super::error::ListError;
-use super::record::{Record, decode};
+use super::record::{Record, decode, is_foreign};
 
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
@@ -70,48 +70,31 @@ pub(super) struct Loader {
     io: Io,
     /// Absent while a task is reading.
     cursor: Cell<Option<Cursor>>,
-    /// Reads are numbered from 1.
-    wanted: Cell<u64>,
-    started: Cell<u64>,
-    finished: RefCell<(u64, Result<(), ListError>)>,
-    progress: Notify,
+    /// The callers that wait for the next read.
+    waiting: RefCell<Vec<OneshotSender<Result<(), ListError>>>>,
 }
 
 impl Loader {
     pub(super) fn new(io: &Io, source: PartitionId, catalog: Arc<Catalog>, leader: FindLeader) -> Rc<Loader> {
         let cursor =
             Cursor { io: io.clone(), source, catalog, leader, replay: Replay::default(), last: None };
-        Rc::new(Loader {
-            io: io.clone(),
-            cursor: Cell::new(Some(cursor)),
-            wanted: Cell::new(0),
-            started: Cell::new(0),
-            finished: RefCell::new((0, Ok(()))),
-            progress: Notify::new(),
-        })
+        Rc::new(Loader { io: io.clone(), cursor: Cell::new(Some(cursor)), waiting: RefCell::default() })
     }
 
     /// Waits for a read that starts after this call. The read is a task of its own, so it outlives an impatient caller.
     pub(super) fn refresh(self: Rc<Self>) -> impl Future<Output = Result<(), ListError>> {
-        let needed = self.started.get() + 1;
-        self.wanted.set(needed);
+        let (caller, outcome) = oneshot();
+        self.waiting.borrow_mut().push(caller);
         if let Some(cursor) = self.cursor.take() {
             self.io.spawn("remote log metadata", Rc::clone(&self).run(cursor)).detach();
         }
-        async move {
-            while self.finished.borrow().0 < needed {
-                self.progress.notified().await;
-            }
-            self.finished.borrow().1.clone()
-        }
+        async { outcome.await.unwrap_or(Err(ListError::Closing)) }
     }
 
     async fn run(self: Rc<Self>, mut cursor: Cursor) {
-        while self.started.get() < self.wanted.get() {
-            self.started.set(self.wanted.get());
-            let outcome = cursor.refresh().await;
-            *self.finished.borrow_mut() = (self.started.get(), outcome);
-            self.progress.notify_all();
+        while !self.waiting.borrow().is_empty() {
+            let (callers, outcome) = (self.waiting.take(), cursor.refresh().await);
+            callers.into_iter().for_each(|caller| caller.send(outcome.clone()));
         }
         self.cursor.set(Some(cursor));
     }
@@ -167,7 +150,7 @@ impl Cursor {
         let outcome =
             retry(&io, attempt).await.map_err(|cause| ListError::Unavailable { partition, cause })?;
         match &outcome {
-            Ok(()) => self.catalog.publish(self.source, self.replay.snapshot()),
+            Ok(()) => self.catalog.publish(self.source, self.replay.state()),
             Err(error) => {
                 self.catalog.withdraw(self.source);
                 if self.may_log("unreadable") {
@@ -284,9 +267,20 @@ impl Cursor {
         let mut decoded = Vec::new();
         for record in records {
             let record = record.map_err(|error| error.to_string())?;
-            if batch.base_offset().saturating_add(i64::from(record.offset_delta)) >= first {
-                let value = record.value.ok_or("a record has no value")?;
+            let offset = batch.base_offset().saturating_add(i64::from(record.offset_delta));
+            if offset < first {
+                continue;
+            }
+            let value = record.value.ok_or("a record has no value")?;
+            if !is_foreign(value) {
                 decoded.push(decode(value).map_err(|error| error.to_string())?);
+            } else if self.may_log("foreign") {
+                tracing::warn!(
+                    event = "remote_log_metadata_skipped",
+                    "Skipped the record at offset {offset} of {REMOTE_LOG_METADATA_TOPIC}-{}, which no broker has written. \
+                     Keep clients from writing to this topic: Apache Kafka stops reading it at such a record.",
+                    self.source.index
+                );
             }
         }
         Ok(decoded)

@@ -4,15 +4,15 @@
 //! service -> loader -> leader (the local log, or Fetch and Produce)
 //!    |         `-> catalog (replay) -> record
 //!    |-> routing (which partition of the topic)
-//!    `-> catalog (snapshots) -> segments (lookups) -> lineage, chunks
+//!    `-> catalog (snapshots) -> segments (lookups) -> lineage
 //! ```
 //!
-//! Invariants: a snapshot holds all that its partition of the topic had at some moment, never a part of it; a record that is not
-//! understood makes that partition unavailable; a write counts only once it has been read back; nothing is read in the background.
+//! Invariants: a partition of the topic is used only once it was read to its end, and never goes back to an earlier state unless its
+//! log does; a broker's record that is not understood makes that partition unavailable; a write counts only once it has been read
+//! back; nothing is read in the background.
 
 mod bounds;
 mod catalog;
-mod chunks;
 mod error;
 mod leader;
 mod lineage;
@@ -28,6 +28,7 @@ mod tests;
 
 pub use catalog::Catalog;
 pub use error::ListError;
+pub(crate) use leader::Leaders;
 pub(crate) use lineage::{Lineage, epoch_in};
 pub use segments::PartitionSegments;
-pub use service::{Dependencies, SegmentList};
+pub use service::SegmentList;

@@ -17,6 +17,8 @@ use super::lineage::NO_EPOCH;
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
 
 const FRAME_VERSION: u32 = 1;
+/// No broker will write a higher frame version. Text begins with a higher byte.
+const FRAME_VERSION_MAX: u8 = 8;
 const VERSION: u32 = 0;
 const SEGMENT: u32 = 0;
 const UPDATE: u32 = 1;
@@ -83,6 +85,14 @@ pub enum RecordError {
 }
 
 impl Record {
+    /// The record that gives `segment` its state.
+    pub fn of(segment: RemoteSegment) -> Record {
+        match segment.state {
+            SegmentState::CopyStarted => Record::Segment(segment),
+            state => Record::Update(SegmentUpdate::of(&segment, state)),
+        }
+    }
+
     /// The tiered partition that the record is about.
     pub fn partition(&self) -> PartitionId {
         match self {
@@ -208,6 +218,11 @@ fn write_custom(out: &mut Writer<'_>, custom: Option<&[u8]>) -> Result<(), Encod
     out.bytes_length(custom.map(<[u8]>::len))?;
     custom.unwrap_or_default().iter().for_each(|byte| out.i8(byte.cast_signed()));
     Ok(())
+}
+
+/// Whether `value` cannot be a record of any broker, also a newer one. A client has written it, and it lists nothing.
+pub(super) fn is_foreign(value: &[u8]) -> bool {
+    !matches!(value.first(), Some(1..=FRAME_VERSION_MAX))
 }
 
 /// Decodes a record's value. As in Kafka, unknown tagged fields are skipped.

@@ -11,7 +11,7 @@ use thalweg_runtime::testing::Seeds;
 use uuid::Uuid;
 
 use super::catalog::{Catalog, Replay};
-use super::record::{Record, SegmentUpdate};
+use super::record::Record;
 use super::segments::PartitionSegments;
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
 
@@ -47,10 +47,7 @@ pub(crate) fn history(epochs: &[(i32, i64)]) -> EpochHistory {
 
 /// The record that gives `segment` this state.
 pub(crate) fn record(segment: &RemoteSegment, state: SegmentState) -> Record {
-    match state {
-        SegmentState::CopyStarted => Record::Segment(in_state(state, segment.clone())),
-        _ => Record::Update(SegmentUpdate::of(segment, state)),
-    }
+    Record::of(in_state(state, segment.clone()))
 }
 
 /// A list that applies records as they are written.
@@ -64,7 +61,7 @@ impl Listed {
 
     pub(crate) fn segments(&self) -> Arc<PartitionSegments> {
         let catalog = Catalog::default();
-        catalog.publish(ORDERS, self.0.snapshot());
+        catalog.publish(ORDERS, self.0.state());
         catalog.segments(ORDERS, ORDERS).unwrap()
     }
 }

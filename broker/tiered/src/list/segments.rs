@@ -1,27 +1,44 @@
 //! The remote segments of one partition, and the lookups by offset and leader epoch. It is pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use thalweg_engine::log::EpochHistory;
+use uuid::Uuid;
 
-use super::chunks::{Chunks, Key, key};
 use super::lineage::{EpochRun, Lineage, epoch_in, runs};
 use super::record::SegmentUpdate;
 use crate::segment::{RemoteSegment, SegmentState};
 
+/// A segment's start offset and UUID.
+type Key = (i64, Uuid);
+
+fn key(segment: &RemoteSegment) -> Key {
+    (segment.start_offset, segment.id.uuid)
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    segment: Arc<RemoteSegment>,
+    /// Neither this segment nor an earlier one ends after this offset. It ascends although segments overlap, which allows a binary
+    /// search.
+    reach: i64,
+}
+
 /// A snapshot of one partition's segments. They may overlap, and may be of different histories.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionSegments {
-    chunks: Chunks,
+    /// In the order of their keys. Uploads add near the back, and retention removes near the front.
+    entries: VecDeque<Entry>,
     /// The offsets of finished segments whose deletion has started: the end of each range by its epoch and start. Ranges of one
     /// epoch that touch are merged, so there is about one for each epoch.
-    deleted: Arc<BTreeMap<(i32, i64), i64>>,
+    deleted: BTreeMap<(i32, i64), i64>,
 }
 
 impl PartitionSegments {
     /// A list of these segments. Those that are deleted, or being deleted, count as having been finished before.
-    pub fn from_segments(segments: Vec<RemoteSegment>) -> PartitionSegments {
+    pub fn from_segments(mut segments: Vec<RemoteSegment>) -> PartitionSegments {
+        segments.sort_by_key(key);
         let mut list = PartitionSegments::default();
         for segment in segments {
             if segment.state >= SegmentState::DeleteStarted {
@@ -36,20 +53,16 @@ impl PartitionSegments {
 
     /// All segments but those whose deletion has finished, by start offset.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<RemoteSegment>> {
-        self.chunks.iter()
-    }
-
-    pub fn len(&self) -> usize {
-        self.chunks.len()
+        self.entries.iter().map(|entry| &entry.segment)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
+        self.entries.is_empty()
     }
 
     /// What this snapshot has for `segment`, whose state may be another by now.
     pub fn get(&self, segment: &RemoteSegment) -> Option<&Arc<RemoteSegment>> {
-        self.chunks.get(key(segment))
+        Some(&self.entries[self.position(key(segment)).ok()?].segment)
     }
 
     /// The finished segment that has `offset` in the epoch that `history` gives it. Of several, it is the one that reaches furthest.
@@ -102,11 +115,21 @@ impl PartitionSegments {
 
     /// The finished segments of any history that end at or after `offset`, by start offset.
     pub(crate) fn finished_from(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        self.chunks.reaching(offset).filter(|segment| segment.state == SegmentState::CopyFinished)
+        self.reaching(offset).filter(|segment| segment.state == SegmentState::CopyFinished)
+    }
+
+    fn reaching(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        let entries = self.entries.range(self.entries.partition_point(|entry| entry.reach < offset)..);
+        entries.map(|entry| &entry.segment).filter(move |segment| segment.end_offset >= offset)
+    }
+
+    /// Where the segment with this key is, or else belongs.
+    fn position(&self, wanted: Key) -> Result<usize, usize> {
+        self.entries.binary_search_by_key(&wanted, |entry| key(&entry.segment))
     }
 
     fn find_in(&self, offset: i64, lineage: Lineage<'_>) -> Option<&Arc<RemoteSegment>> {
-        let around = self.chunks.reaching(offset).take_while(|segment| segment.start_offset <= offset);
+        let around = self.reaching(offset).take_while(|segment| segment.start_offset <= offset);
         let (mut best, mut is_ambiguous) = (None::<((bool, i64), &Arc<RemoteSegment>)>, false);
         for segment in around.filter(|segment| segment.state == SegmentState::CopyFinished) {
             let (epoch, end) = (epoch_in(segment, offset), lineage.valid_end(segment));
@@ -124,21 +147,33 @@ impl PartitionSegments {
         self.get(segment).map_or(wanted >= SegmentState::DeleteStarted, |listed| listed.state == wanted)
     }
 
+    /// Adds `segment`, unless its key is present.
     pub(super) fn insert(&mut self, segment: RemoteSegment) {
-        self.chunks.insert(segment);
+        let Err(at) = self.position(key(&segment)) else { return };
+        let (end, reach) =
+            (segment.end_offset, at.checked_sub(1).map_or(i64::MIN, |before| self.entries[before].reach));
+        self.entries.insert(at, Entry { segment: Arc::new(segment), reach });
+        self.entries
+            .range_mut(at..)
+            .take_while(|entry| entry.reach < end)
+            .for_each(|entry| entry.reach = end);
     }
 
     /// Applies `update` if Kafka allows that change of state, and returns whether it does. A state may be repeated.
     pub(super) fn update(&mut self, key: Key, update: SegmentUpdate) -> bool {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
-        let Some(segment) = self.chunks.get_mut(key) else { return false };
+        let Ok(at) = self.position(key) else { return false };
+        let segment = Arc::make_mut(&mut self.entries[at].segment);
         match (segment.state, update.state) {
             (CopyStarted | CopyFinished, CopyFinished) | (CopyStarted | DeleteStarted, DeleteStarted) => {}
             (CopyFinished, DeleteStarted) => {
                 runs(segment).for_each(|run| note_deleted(&mut self.deleted, run))
             }
             (DeleteStarted, DeleteFinished) => {
-                self.chunks.remove(key);
+                self.entries.remove(at);
+                if self.entries.is_empty() {
+                    self.entries.shrink_to_fit();
+                }
                 return true;
             }
             _ => return false,
@@ -149,8 +184,7 @@ impl PartitionSegments {
     }
 }
 
-fn note_deleted(deleted: &mut Arc<BTreeMap<(i32, i64), i64>>, mut run: EpochRun) {
-    let deleted = Arc::make_mut(deleted);
+fn note_deleted(deleted: &mut BTreeMap<(i32, i64), i64>, mut run: EpochRun) {
     while let Some((&key, &end)) = deleted.range((run.epoch, i64::MIN)..=(run.epoch, run.end)).next_back()
         && end >= run.start
     {

@@ -8,13 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thalweg_config::tiered::TieredConfig;
+use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Semaphore;
-use thalweg_metadata::{ControlPlane, CreationFault, Metadata, REMOTE_LOG_METADATA_TOPIC, Topic};
-use thalweg_net::{Connector, PeerPool};
+use thalweg_metadata::{ControlPlane, CreationFault, REMOTE_LOG_METADATA_TOPIC, Topic};
+use thalweg_net::BrokerDirectory;
 use thalweg_protocol::batch::BatchBuilder;
-use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{Shard, detached_call_on, join_independent};
 
 use super::bounds::TIMEOUT;
@@ -22,34 +21,26 @@ use super::catalog::Catalog;
 use super::error::ListError;
 use super::leader::Leaders;
 use super::loader::{Loader, retry};
-use super::record::{DeletionState, PartitionDeletion, Record, SegmentUpdate, decode, encode, partition_for};
+use super::record::{DeletionState, PartitionDeletion, Record, decode, encode, partition_for};
 use super::routing::Shape;
 use super::segments::PartitionSegments;
 use crate::segment::{RemoteSegment, SegmentState};
 
-/// The services and settings that a [`SegmentList`] needs.
-pub struct Dependencies {
-    pub config: Arc<TieredConfig>,
-    pub metadata: Arc<Metadata>,
-    pub connector: Arc<Connector>,
-    pub replicas: Rc<ReplicaManager>,
-    /// Creates the list's topic.
-    pub control_plane: Rc<dyn ControlPlane>,
-    /// The same for all shards of a broker.
-    pub catalog: Arc<Catalog>,
-}
-
 /// One shard's access to the list. It runs no task unless it is asked to read or write, and every call has a deadline.
 pub struct SegmentList {
     shard: Rc<Shard>,
-    config: Arc<TieredConfig>,
-    metadata: Arc<Metadata>,
+    config: ListTopicConfig,
     control_plane: Rc<dyn ControlPlane>,
+    /// The same for all shards of a broker.
     catalog: Arc<Catalog>,
     leaders: Rc<Leaders>,
     loaders: RefCell<BTreeMap<PartitionId, Rc<Loader>>>,
     /// Held while the whole topic is read to find its routing.
     surveying: Semaphore,
+    /// Held while the topic is created.
+    creating: Semaphore,
+    /// How the last creation has ended.
+    creation: RefCell<Result<(), ListError>>,
 }
 
 impl Deref for SegmentList {
@@ -62,24 +53,28 @@ impl Deref for SegmentList {
 
 impl SegmentList {
     /// Builds the service and registers it with `shard`.
-    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<SegmentList> {
-        let Dependencies { config, metadata, connector, replicas, control_plane, catalog } = dependencies;
-        let (io, pool) = (shard.io.clone(), PeerPool::default());
-        let leaders = Rc::new(Leaders { io, metadata: Arc::clone(&metadata), connector, replicas, pool });
-        let loaders = RefCell::default();
+    pub(crate) fn new(
+        shard: &Rc<Shard>,
+        config: ListTopicConfig,
+        catalog: &Arc<Catalog>,
+        control_plane: Rc<dyn ControlPlane>,
+        leaders: Leaders,
+    ) -> Rc<SegmentList> {
         shard.register(SegmentList {
             shard: Rc::clone(shard),
             config,
-            metadata,
             control_plane,
-            catalog,
-            leaders,
-            loaders,
+            catalog: Arc::clone(catalog),
+            leaders: Rc::new(leaders),
+            loaders: RefCell::default(),
             surveying: Semaphore::new(1),
+            creating: Semaphore::new(1),
+            creation: RefCell::new(Ok(())),
         })
     }
 
-    /// Creates the list's topic if it is missing, and waits until this broker's metadata has it.
+    /// Creates the list's topic if it is missing, and waits until this broker's metadata has it. Concurrent calls share an attempt
+    /// and its outcome, so that a failure reaches all partitions after one deadline.
     ///
     /// # Errors
     /// [`ListError::Creation`].
@@ -88,13 +83,18 @@ impl SegmentList {
             if self.topic().is_ok() {
                 return Ok(());
             }
-            let spec = self.control_plane.remote_log_metadata_spec(&self.config.list_topic);
+            let spec = self.control_plane.remote_log_metadata_spec(&self.config);
             match self.control_plane.auto_create_topics(vec![spec]).await.pop() {
                 Some(Err(error)) if error.fault != CreationFault::Exists => Err(error.to_string()),
                 _ => self.topic().map(drop).map_err(|_missing| "it is not in the metadata yet".to_owned()),
             }
         };
-        retry(&self.io, attempt).await.map_err(ListError::Creation)
+        if let Some(_one) = self.creating.try_acquire(1) {
+            let outcome = retry(&self.io, attempt).await.map_err(ListError::Creation);
+            *self.creation.borrow_mut() = outcome;
+        }
+        let _ended = self.creating.acquire(1).await;
+        self.creation.borrow().clone()
     }
 
     /// Applies all records about `id` that were acknowledged before this call. Concurrent calls share a read.
@@ -114,14 +114,19 @@ impl SegmentList {
         let loads = topic.partition_ids().map(|source| self.load(source)).collect();
         let outcomes = join_independent(loads).await;
         let contents = self.catalog.contents(topic.id);
-        self.catalog.routing.decide(shape(&topic), self.config.list_topic.partitions, &contents);
+        self.catalog.routing.decide(shape(&topic), self.config.partitions, &contents);
         outcomes.into_iter().collect()
     }
 
     /// The segments of `id` as of the last refresh on any shard. None until its partition of the list's topic has been read to the
     /// end, while that partition is read again after a truncation, and while it has a record that is not understood.
     pub fn segments(&self, id: PartitionId) -> Option<Arc<PartitionSegments>> {
-        self.catalog.segments(self.source_of(id).ok()?, id)
+        self.loaded(id).ok()
+    }
+
+    /// As [`segments`](Self::segments), with the reason if there are none.
+    pub(crate) fn loaded(&self, id: PartitionId) -> Result<Arc<PartitionSegments>, ListError> {
+        self.catalog.segments(self.source_of(id)?, id).ok_or(ListError::Loading)
     }
 
     /// The partitions that are marked for deletion and have segments left, as far as the list is loaded.
@@ -129,35 +134,22 @@ impl SegmentList {
         self.topic().map_or_else(|_missing| Vec::new(), |topic| self.catalog.deleted_partitions(topic.id))
     }
 
-    /// Durably records that the copy of `segment` has started, whatever its `state` is.
-    ///
-    /// # Errors
-    /// See [`ListError`].
-    pub async fn add(self: &Rc<Self>, segment: &RemoteSegment) -> Result<(), ListError> {
-        let state = SegmentState::CopyStarted;
-        self.write(&Record::Segment(RemoteSegment { state, ..segment.clone() })).await?;
-        self.confirm(segment, state)
-    }
-
-    /// Durably records the next state of `segment`. Without `custom`, it keeps its custom metadata.
+    /// Durably records the next state of `segment`, with its custom metadata. `CopyStarted` adds it to the list.
     ///
     /// # Errors
     /// See [`ListError`]. Success means that the list was read back and has that state, so the caller may act on it.
-    pub async fn update(
+    pub async fn record(
         self: &Rc<Self>,
         segment: &RemoteSegment,
         state: SegmentState,
-        custom: Option<Bytes>,
     ) -> Result<(), ListError> {
-        let update = SegmentUpdate {
-            id: segment.id.clone(),
-            broker_id: self.metadata.image().broker.id,
-            event_timestamp_ms: self.io.wall_clock_ms(),
-            custom: custom.or_else(|| segment.custom.clone()),
-            state,
-        };
-        self.write(&Record::Update(update)).await?;
-        self.confirm(segment, state)
+        let (broker_id, event_timestamp_ms) = (self.leaders.local_id(), self.io.wall_clock_ms());
+        self.write(&Record::of(RemoteSegment { state, broker_id, event_timestamp_ms, ..segment.clone() }))
+            .await?;
+        match self.loaded(segment.id.partition)?.has_reached(segment, state) {
+            true => Ok(()),
+            false => Err(ListError::Superseded { segment: segment.id.uuid, wanted: state }),
+        }
     }
 
     /// Durably records that the topic of partition `id` has been deleted.
@@ -172,7 +164,7 @@ impl SegmentList {
         let deletion = PartitionDeletion {
             topic: topic.into(),
             partition: id,
-            broker_id: self.metadata.image().broker.id,
+            broker_id: self.leaders.local_id(),
             event_timestamp_ms: self.io.wall_clock_ms(),
             state: DeletionState::Marked,
         };
@@ -193,17 +185,6 @@ impl SegmentList {
             there.loader(source).refresh().await
         };
         detached_call_on(self, self.owning_shard(source), write).await.unwrap_or(Err(ListError::Closing))
-    }
-
-    fn confirm(&self, segment: &RemoteSegment, wanted: SegmentState) -> Result<(), ListError> {
-        let id = segment.id.partition;
-        let (partition, cause) = (self.source_of(id)?.index, "it is being read again");
-        let listed =
-            self.segments(id).ok_or_else(|| ListError::Unavailable { partition, cause: cause.to_owned() })?;
-        match listed.has_reached(segment, wanted) {
-            true => Ok(()),
-            false => Err(ListError::Superseded { segment: segment.id.uuid, wanted }),
-        }
     }
 
     async fn load(self: &Rc<Self>, source: PartitionId) -> Result<(), ListError> {
@@ -242,7 +223,7 @@ impl SegmentList {
     }
 
     fn topic(&self) -> Result<Arc<Topic>, ListError> {
-        self.metadata.image().topic(REMOTE_LOG_METADATA_TOPIC).cloned().ok_or(ListError::TopicMissing)
+        self.leaders.metadata.image().topic(REMOTE_LOG_METADATA_TOPIC).cloned().ok_or(ListError::TopicMissing)
     }
 }
 

@@ -57,12 +57,8 @@ impl RemoteLogs {
                      If the broker stops before that succeeds, the topic's objects may stay in the store."
                 );
             }
-            ids = ids
-                .iter()
-                .zip(&outcomes)
-                .filter(|(_, outcome)| outcome.is_err())
-                .map(|(id, _)| *id)
-                .collect();
+            let mut outcomes = outcomes.iter();
+            ids.retain(|_| outcomes.next().is_some_and(Result::is_err));
             self.io.sleep(backoff.fail(&self.config(), self.io.random())).await;
         }
     }
@@ -110,8 +106,8 @@ impl RemoteLogs {
         let deleted = self.shared.objects.store().delete(&self.write_check_key(id)).await;
         deleted.map_err(|error| error.to_string())?;
         // Another broker may have done the work.
-        self.list.refresh(id).await.map_err(|error| error.to_string())?;
-        let segments: Vec<_> = self.list.segments(id).iter().flat_map(|all| all.iter().cloned()).collect();
+        self.list.refresh(id).await?;
+        let segments: Vec<_> = self.list.loaded(id)?.iter().cloned().collect();
         self.delete_segments(&segments, &self.retired, &|| self.check_deleted(id)).await
     }
 

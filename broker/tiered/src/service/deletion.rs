@@ -10,6 +10,7 @@ use thalweg_runtime::join_all;
 use super::bounds::{DELETIONS_PER_PARTITION, FOLLOWER_START_TIMEOUT};
 use super::partition::{Partition, Tenure};
 use super::{RemoteLogs, TopicStatistics};
+use crate::list::ListError;
 use crate::segment::{RemoteSegment, SegmentState};
 
 impl Tenure {
@@ -93,25 +94,17 @@ impl RemoteLogs {
     async fn delete_segment(&self, segment: &RemoteSegment) -> Result<(), String> {
         let Some(segment) = self.start_deletion(segment).await? else { return Ok(()) };
         self.shared.objects.delete(&segment).await.map_err(|error| error.to_string())?;
-        self.list
-            .update(&segment, SegmentState::DeleteFinished, None)
-            .await
-            .map_err(|error| error.to_string())
+        Ok(self.list.record(&segment, SegmentState::DeleteFinished).await?)
     }
 
     /// Records "deletion started" unless the list has it. Returns the segment as it is listed then; None if it is gone.
     pub(super) async fn start_deletion(
         &self,
         segment: &RemoteSegment,
-    ) -> Result<Option<Arc<RemoteSegment>>, String> {
-        let listed = || {
-            let segments = self.list.segments(segment.id.partition);
-            let segments = segments.ok_or("the list of remote segments is not loaded")?;
-            Ok::<_, String>(segments.get(segment).cloned())
-        };
+    ) -> Result<Option<Arc<RemoteSegment>>, ListError> {
+        let listed = || self.list.loaded(segment.id.partition).map(|all| all.get(segment).cloned());
         if let Some(segment) = listed()?.filter(|segment| segment.state < SegmentState::DeleteStarted) {
-            let started = self.list.update(&segment, SegmentState::DeleteStarted, None).await;
-            started.map_err(|error| error.to_string())?;
+            self.list.record(&segment, SegmentState::DeleteStarted).await?;
         }
         listed()
     }

@@ -123,8 +123,8 @@ impl RemoteLogs {
     fn apply_limits(&self) {
         let config = self.config();
         self.reader.configure(&config);
-        self.shared.copy_quota.set_limit(config.copy_quota.bytes_per_second.unwrap_or(u64::MAX));
-        self.shared.fetch_quota.set_limit(config.fetch_quota.bytes_per_second.unwrap_or(u64::MAX));
+        self.shared.copy_quota.set_limit(config.copy_quota.bytes_per_second.unwrap_or(0));
+        self.shared.fetch_quota.set_limit(config.fetch_quota.bytes_per_second.unwrap_or(0));
     }
 
     /// Starts, replaces or cancels the task of a partition, and gives its log the local limits.

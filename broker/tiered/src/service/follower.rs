@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use super::RemoteLogs;
 use crate::layout::{IndexKind, ObjectError};
-use crate::segment::{RemoteSegment, SegmentState};
+use crate::list::epoch_in;
+use crate::segment::RemoteSegment;
 
 impl RemoteTier for RemoteLogs {
     fn replica_changed(self: Rc<Self>, id: PartitionId) {
@@ -26,17 +27,13 @@ impl RemoteTier for RemoteLogs {
             {
                 return Err("the topic is not tiered in this broker's metadata".to_owned());
             }
-            self.list.refresh(id).await.map_err(|error| error.to_string())?;
-            let segments = self.list.segments(id).unwrap_or_default();
-            let reaching = segments.iter().filter(|segment| {
-                segment.state == SegmentState::CopyFinished
-                    && segment.start_offset <= offset
-                    && segment.end_offset >= offset - 1
-            });
+            self.list.refresh(id).await?;
+            let segments = self.list.loaded(id)?;
+            let reaching = segments.finished_from(offset - 1).take_while(|one| one.start_offset <= offset);
             let end = reaching.map(|segment| SegmentEnd {
                 segment: segment.id.uuid,
                 next_offset: segment.end_offset.saturating_add(1),
-                last_epoch: segment.epochs.last().map_or(-1, |last| last.epoch),
+                last_epoch: epoch_in(segment, segment.end_offset),
             });
             let mut ends: Vec<SegmentEnd> = end.collect();
             ends.sort_by_key(|end| end.next_offset);
@@ -46,7 +43,7 @@ impl RemoteTier for RemoteLogs {
 
     fn state_after(&self, id: PartitionId, segment: Uuid) -> Pending<'_, Result<RemoteState, String>> {
         Box::pin(async move {
-            let segments = self.list.segments(id).unwrap_or_default();
+            let segments = self.list.loaded(id)?;
             let segment = segments.iter().find(|listed| listed.id.uuid == segment);
             let segment = segment.ok_or("the remote segment was deleted")?;
             // Neither the manifest nor the leader epochs have a checksum, and the follower keeps what it gets for good.

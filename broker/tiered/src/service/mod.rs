@@ -26,14 +26,13 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use thalweg_config::tiered::{RemoteQuota, TieredConfig};
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
+use thalweg_engine::reactor::sync::{Latch, Notify, WaitGroup};
 use thalweg_metadata::{ControlPlane, Metadata, REMOTE_LOG_METADATA_TOPIC};
-use thalweg_net::Connector;
+use thalweg_net::{Connector, PeerPool};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{LogLimiter, Shard, first_of};
 
@@ -42,7 +41,7 @@ use self::discovery::Known;
 use self::pacing::{Pool, Slots};
 pub use self::statistics::TopicStatistics;
 use crate::layout::Objects;
-use crate::list::{self, Catalog, SegmentList};
+use crate::list::{Catalog, Leaders, SegmentList};
 use crate::quota::Quota;
 use crate::reader::RemoteReader;
 use crate::store::{self, Store};
@@ -73,10 +72,7 @@ impl SharedTier {
     /// # Errors
     /// If an encryption key cannot be used.
     pub fn with_store(config: &Arc<TieredConfig>, store: Arc<dyn Store>) -> Result<Arc<SharedTier>, String> {
-        let quota = |RemoteQuota { bytes_per_second, windows }| {
-            let window = Duration::from_millis(windows.size_ms);
-            Quota::new(bytes_per_second.unwrap_or(u64::MAX), windows.samples, window)
-        };
+        let quota = |quota: RemoteQuota| Quota::new(quota.bytes_per_second.unwrap_or(0), quota.windows);
         Ok(Arc::new(SharedTier {
             config: Arc::clone(config),
             objects: Arc::new(Objects::new(store, config)?),
@@ -110,11 +106,9 @@ pub struct RemoteLogs {
     /// None before the start and after the stop.
     known: RefCell<Option<Known>>,
     /// The counters of topics that this shard no longer has.
-    retired: Rc<RefCell<TopicStatistics>>,
+    retired: RefCell<TopicStatistics>,
     copies: Rc<Slots>,
     deletions: Rc<Slots>,
-    /// Held while the list's topic is created.
-    creation: Semaphore,
     /// The tasks that are recording the deletion of topics.
     marking: WaitGroup,
     marked: Notify,
@@ -133,24 +127,12 @@ impl RemoteLogs {
     /// Builds the service, and registers it with `shard` and with the replicas.
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<RemoteLogs> {
         let Dependencies { shared, metadata, connector, replicas, control_plane } = dependencies;
-        let dependencies = list::Dependencies {
-            config: Arc::clone(&shared.config),
-            metadata: Arc::clone(&metadata),
-            connector,
-            replicas: Rc::clone(&replicas),
-            control_plane,
-            catalog: Arc::clone(&shared.catalog),
-        };
-        let list = SegmentList::new(shard, dependencies);
-        let (objects, quota) = (Arc::clone(&shared.objects), Arc::clone(&shared.fetch_quota));
-        let reader = RemoteReader::new(
-            &shard.io,
-            shard.shards.into(),
-            &shared.config,
-            objects,
-            Rc::clone(&list),
-            quota,
-        );
+        let (io, pool) = (shard.io.clone(), PeerPool::default());
+        let leaders = Leaders { io, metadata: metadata.clone(), connector, replicas: replicas.clone(), pool };
+        let SharedTier { config, objects, catalog, fetch_quota, .. } = &*shared;
+        let list = SegmentList::new(shard, config.list_topic, catalog, control_plane, leaders);
+        let (objects, quota) = (Arc::clone(objects), Arc::clone(fetch_quota));
+        let reader = RemoteReader::new(&shard.io, shard.shards.into(), config, objects, list.clone(), quota);
         let logs = shard.register(RemoteLogs {
             shard: Rc::clone(shard),
             copies: Slots::new(&shared.copies, shard.shards),
@@ -161,8 +143,7 @@ impl RemoteLogs {
             list,
             reader,
             known: RefCell::default(),
-            retired: Rc::default(),
-            creation: Semaphore::new(1),
+            retired: RefCell::default(),
             marking: WaitGroup::new(),
             marked: Notify::new(),
             stopped: Latch::new(),

@@ -113,8 +113,7 @@ impl Tenure {
 
     /// The partition's part of the list. The first round has loaded it.
     pub(super) fn remote(&self) -> Result<Arc<PartitionSegments>, String> {
-        let segments = self.logs.list.segments(self.partition.id);
-        segments.ok_or_else(|| "the list of remote segments is not loaded".to_owned())
+        Ok(self.logs.list.loaded(self.partition.id)?)
     }
 
     /// Tells the log which of its records it may delete from the disk.
@@ -128,14 +127,16 @@ impl Tenure {
         Ok(())
     }
 
-    /// Calls `decide` with one consistent view of both tiers, the topic's settings, and the segments to upload now.
+    /// Calls `decide` with one consistent view of both tiers, the topic's settings, and the segments to upload now. Without
+    /// the list, it only updates the upload lag, in which everything counts that is not known to be uploaded.
     pub(super) async fn plan<T>(
         &self,
         decide: impl FnOnce(&LogView<'_>, &TopicConfig, Vec<LocalSegment>) -> T,
     ) -> Result<T, String> {
         let log = &self.partition.log;
         let local = log.local_segments().await.map_err(|error| error.to_string())?;
-        let (topic, remote, history) = (self.topic()?, self.remote()?, log.epoch_history());
+        let (topic, listed, history) = (self.topic()?, self.remote(), log.epoch_history());
+        let remote = listed.clone().unwrap_or_default();
         let view = LogView {
             now_ms: self.logs.io.wall_clock_ms(),
             log_start: log.log_start(),
@@ -149,7 +150,7 @@ impl Tenure {
         let due = if copies { plan::uploads(&view, &topic.tiering) } else { Vec::new() };
         let is_due = |segment: &LocalSegment| due.binary_search(&segment.base_offset).is_ok();
         self.note_backlog(if copies { &local } else { &[] }, is_due);
-        Ok(decide(&view, &topic, local.iter().filter(|segment| is_due(segment)).cloned().collect()))
+        listed.map(|_| decide(&view, &topic, local.iter().filter(|one| is_due(one)).cloned().collect()))
     }
 
     fn note_backlog(&self, local: &[LocalSegment], is_due: impl Fn(&LocalSegment) -> bool) {

@@ -91,10 +91,6 @@ impl Tenure {
         }
     }
 
-    async fn refresh(&self) -> Result<(), String> {
-        self.logs.list.refresh(self.partition.id).await.map_err(|error| error.to_string())
-    }
-
     async fn raise_log_start(&self, offset: i64) -> Result<(), String> {
         let log = &self.partition.log;
         if offset > log.log_start() {
@@ -116,7 +112,12 @@ impl Rounds {
         }
         if tiering.enabled {
             self.disabled_at = None;
-            self.tiered().await.map(|()| Next::AfterInterval)
+            let outcome = self.tiered().await;
+            if outcome.is_err() && self.tenure.role.leads {
+                // The disk fills up while the list is unavailable, so the upload lag must show that.
+                let _failed = self.tenure.plan(|_, _, _| ()).await;
+            }
+            outcome.map(|()| Next::AfterInterval)
         } else if !tiering.is_requested && tiering.delete_on_disable {
             self.disabled().await
         } else {
@@ -136,13 +137,12 @@ impl Rounds {
             if !tenure.role.leads {
                 return Ok(());
             }
-            let _one = logs.creation.acquire(1).await;
-            logs.list.ensure_topic().await.map_err(|error| error.to_string())?;
+            logs.list.ensure_topic().await?;
         }
         if !logs.replicas.has_leaders_history(*id) {
             return Ok(());
         }
-        tenure.refresh().await?;
+        logs.list.refresh(*id).await?;
         tenure.note_uploads()?;
         if !tenure.role.leads {
             return Ok(());
@@ -188,7 +188,7 @@ impl Rounds {
         if !tenure.role.leads || !tenure.logs.has_list_topic() {
             return Ok(Next::Never);
         }
-        tenure.refresh().await?;
+        tenure.logs.list.refresh(log.id()).await?;
         tenure.partition.status.borrow_mut().remote = (0, 0);
         let start = match self.disabled_at {
             Some(start) => start,
@@ -239,7 +239,7 @@ impl Rounds {
             return Ok(Next::Never);
         }
         let is_listed = tenure.logs.has_list_topic() && {
-            tenure.refresh().await?;
+            tenure.logs.list.refresh(log.id()).await?;
             tenure.remote()?.iter().any(|segment| {
                 segment.state == SegmentState::CopyFinished
                     && segment.end_offset >= log_start

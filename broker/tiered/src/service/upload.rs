@@ -144,7 +144,7 @@ impl Tenure {
         self.check_copying()?;
         self.partition.running.borrow_mut().push(segment.id.uuid);
         let mut attempt = Attempt { partition: Rc::clone(&self.partition), segment, may_be_finished: false };
-        logs.list.add(&attempt.segment).await.map_err(|error| error.to_string())?;
+        logs.list.record(&attempt.segment, SegmentState::CopyStarted).await?;
         self.check_copying()?;
         attempt.segment.custom = self.store(&attempt.segment, &mut export).await?;
         Ok(attempt)
@@ -233,8 +233,7 @@ impl Tenure {
         loop {
             self.check_copying()?;
             attempt.may_be_finished = true;
-            let segment = &attempt.segment;
-            match self.logs.list.update(segment, SegmentState::CopyFinished, segment.custom.clone()).await {
+            match self.logs.list.record(&attempt.segment, SegmentState::CopyFinished).await {
                 Ok(()) => break,
                 Err(
                     error @ (ListError::Superseded { .. } | ListError::TopicMissing | ListError::Refused(_)),

@@ -127,8 +127,8 @@ fn the_segments_of_a_topic_that_is_merely_absent_are_kept() {
     let absent = PartitionId { topic: Uuid::from_u128(77), index: 0 };
     foreign.id.partition = absent;
     rig.on(1, async move {
-        list.add(&foreign).await.unwrap();
-        list.update(&foreign, SegmentState::CopyFinished, None).await.unwrap();
+        list.record(&foreign, SegmentState::CopyStarted).await.unwrap();
+        list.record(&foreign, SegmentState::CopyFinished).await.unwrap();
     });
     let rig = rig.restart();
     rig.pause(10);

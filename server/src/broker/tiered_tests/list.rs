@@ -32,7 +32,7 @@ fn change_list(rig: &Rig, change: PartitionChangeRecord) {
 fn add(rig: &Rig, broker: usize, mut segment: RemoteSegment) -> Result<(), ListError> {
     (segment.id.uuid, segment.start_offset, segment.end_offset) = (Uuid::from_u128(broker as u128), 90, 99);
     let list = Rc::clone(rig.tiered(broker).list());
-    rig.on(broker, async move { list.add(&segment).await })
+    rig.on(broker, async move { list.record(&segment, SegmentState::CopyStarted).await })
 }
 
 /// The start offsets of the segments of `id` that `broker` finds after a refresh.

@@ -155,3 +155,22 @@ fn nothing_leaves_the_disk_until_enough_brokers_exist_for_the_list() {
     rig.add_broker();
     rig.until_starts(1, "t", (0, 2));
 }
+
+/// Each partition once waited for the attempts of all others, so the first report took half a minute per partition.
+#[test]
+fn every_partition_reports_soon_that_the_list_cannot_be_created() {
+    let rig = Rig::cluster(&[("rlmm.config.remote.log.metadata.topic.replication.factor", "2")]);
+    let topics: Vec<_> = (0..10).map(|number| format!("t{number}")).collect();
+    topics.iter().for_each(|topic| rig.create_tiered(topic, &[1]));
+    rig.until(|| topics.iter().all(|topic| rig.statistics(1, topic).last_error.is_some()));
+}
+
+/// The alert on uploads watches the lag, which once stayed at 0.
+#[test]
+fn the_upload_lag_grows_while_the_list_is_unavailable() {
+    let rig = Rig::cluster(&[("rlmm.config.remote.log.metadata.topic.replication.factor", "2")]);
+    rig.create_tiered("t", &[1]);
+    rig.produce(1, "t", 3);
+    rig.until(|| rig.statistics(1, "t").oldest_waiting_ms > 30_000);
+    assert_eq!(rig.statistics(1, "t").copy_lag_segments, 2);
+}

@@ -238,7 +238,7 @@ fn a_leader_that_hangs_or_returns_nothing_gives_an_error_and_the_snapshot_stays(
 
 #[test]
 fn a_record_that_is_not_understood_makes_the_partition_unavailable_until_it_is_gone() {
-    for value in [None, Some(vec![1, 9, 0]), Some(b"hello".to_vec())] {
+    for value in [None, Some(vec![1, 9, 0]), Some(vec![2, 0, 0]), Some(vec![1])] {
         run(async move |list, topic| {
             topic.list([1]);
             list.refreshed().await;
@@ -253,6 +253,21 @@ fn a_record_that_is_not_understood_makes_the_partition_unavailable_until_it_is_g
             }
             topic.batches.borrow_mut().truncate(1);
             assert_eq!(list.refreshed().await, [1]);
+        });
+    }
+}
+
+/// A console producer with the wrong topic would otherwise end the uploads and remote reads of many partitions for good.
+#[test]
+fn a_record_that_no_broker_can_have_written_is_skipped() {
+    for value in
+        [&b"hello"[..], b"\tindented", b"", &[0, 0, 0, 0, 1], &vec![b'x'; 2 << 20]].map(<[u8]>::to_vec)
+    {
+        run(async move |list, topic| {
+            let [started, ended] = finished(1);
+            topic.push(&[started, Some(value), ended]);
+            topic.list([2]);
+            assert_eq!(list.refreshed().await, [1, 2]);
         });
     }
 }

@@ -1,7 +1,9 @@
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::list::PartitionSegments;
-use crate::list::sample::{history, segment};
+use crate::list::sample::{Listed, Random, history, seeds, segment};
+use crate::segment::SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
 
 type Epochs<'a> = &'a [(i32, i64)];
 
@@ -82,4 +84,28 @@ fn the_next_segment_is_found_across_a_hole() {
     let list = list(&[(0..10, &[(0, 0)]), (12..18, &[(1, 12)]), (20..30, &[(0, 20)])]);
     let next = [5, 10, 30].map(|offset| list.find_next(offset, &history(&[(0, 0)])).map(|(first, _)| first));
     assert_eq!(next, [Some(5), Some(20), None]);
+}
+
+#[test]
+fn overlapping_segments_that_come_and_go_in_any_order_agree_with_a_sorted_map() {
+    seeds("list::tests::lookups", 10).run(|seed| {
+        let (mut random, mut list, mut model) = (Random::new(seed), Listed::default(), BTreeMap::new());
+        for step in 0..1500 {
+            let start = if random.below(2) == 0 { step * 4 } else { random.below(6000) };
+            let length = if random.below(100) == 0 { 2000 } else { 10 };
+            let added = segment(start..start + 1 + random.below(length), &[(0, start)]);
+            list.write(&added, &[CopyStarted, CopyFinished]);
+            model.insert((start, added.id.uuid), added);
+            if step % 4 == 0 {
+                let key = *model.keys().nth(random.below(model.len().min(200) as i64) as usize).unwrap();
+                list.write(&model.remove(&key).unwrap(), &[DeleteStarted, DeleteFinished]);
+            }
+        }
+        let segments = list.segments();
+        assert!(segments.iter().map(|one| &**one).eq(model.values()));
+        for offset in (0..8000).step_by(97) {
+            let expected = model.values().filter(|one| one.end_offset >= offset);
+            assert!(segments.finished_from(offset).map(|one| &**one).eq(expected), "at {offset}");
+        }
+    });
 }

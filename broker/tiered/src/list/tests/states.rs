@@ -58,6 +58,18 @@ fn an_update_replaces_the_custom_metadata_but_changes_no_earlier_snapshot() {
 }
 
 #[test]
+fn a_record_copies_the_segments_only_while_a_snapshot_is_held() {
+    let (mut list, one) = (Listed::default(), segment(0..10, &[(0, 0)]));
+    list.write(&one, &[CopyStarted]);
+    let place = Arc::as_ptr(&list.segments());
+    list.write(&one, &[CopyFinished]);
+    let held = list.segments();
+    assert_eq!(Arc::as_ptr(&held), place);
+    list.write(&one, &[DeleteStarted, DeleteFinished]);
+    assert_eq!((held.get(&one).unwrap().state, list.segments().is_empty()), (CopyFinished, true));
+}
+
+#[test]
 fn segments_share_their_topics_name() {
     let mut list = Listed::default();
     [0, 10]
@@ -71,7 +83,7 @@ fn segments_share_their_topics_name() {
 fn a_partition_counts_as_deleted_from_its_mark_until_its_last_segment_is_gone() {
     let deleted = |list: &Listed| {
         let catalog = Catalog::default();
-        catalog.publish(ORDERS, list.0.snapshot());
+        catalog.publish(ORDERS, list.0.state());
         assert!(catalog.deleted_partitions(uuid::Uuid::nil()).is_empty());
         catalog.deleted_partitions(ORDERS.topic)
     };
