@@ -4,6 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use thalweg_engine::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::{Isolation, LogRole, ReadRequest};
@@ -216,7 +217,10 @@ impl RemoteReader {
         match outcome {
             Ok(prepared) => {
                 if let Some(prepared) = &prepared {
-                    job.log.throttle_remote_read(prepared.bytes()).await;
+                    // In the chunks of a read from the disk, because the throttle limits the delay of each call.
+                    for start in (0..prepared.bytes()).step_by(COLD_CHUNK_BYTES) {
+                        job.log.throttle_remote_read(COLD_CHUNK_BYTES.min(prepared.bytes() - start)).await;
+                    }
                     job.asked.set(self.io.cached_now());
                 }
                 job.prepared.replace(prepared);

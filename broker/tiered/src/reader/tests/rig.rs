@@ -120,6 +120,7 @@ impl FakeLog {
     }
 
     pub(crate) async fn throttle_remote_read(&self, bytes: usize) {
+        assert!(bytes <= thalweg_engine::bounds::COLD_CHUNK_BYTES, "a larger read would escape the throttle");
         self.throttled_bytes.set(self.throttled_bytes.get() + bytes);
     }
 
