@@ -43,12 +43,15 @@ fn a_remote_offset_is_not_read_or_found_locally() {
 #[test]
 fn remote_reads_are_throttled_only_while_the_shard_has_producers() {
     let replica = start_with(SimWorld::new(SimOptions::new(1)), &engine_options(1), keeping());
+    // A log that has just begun would seem to grow fast, and its readers would get more.
+    replica.run(async |log| log.append(idempotent(2, 0).bytes().into()).await).unwrap();
+    replica.wait(1);
     let delay_ms = |has_producer: bool| {
         let io = replica.server.runner.io(0).clone();
         replica.run(async move |log| {
             let appending = Rc::clone(&log);
             if has_producer {
-                io.spawn("producer", async move { appending.append(idempotent(2, 0).bytes().into()).await })
+                io.spawn("producer", async move { appending.append(idempotent(2, 1).bytes().into()).await })
                     .detach();
                 io.yield_now().await;
             }
