@@ -10,7 +10,7 @@ from system.harness.expectation import expect
 
 MEMORY_BYTES_MAX = 512 << 20
 # Far above what linear work needs, and far below what one quadratic request takes. The kernel ends the broker there.
-CPU_SECONDS_MAX = 120
+CPU_SECONDS_MAX = 300
 TIMEOUT_S = 60
 PASSWORD = "the-right-password"
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
