@@ -20,7 +20,7 @@ from system.harness.node import installed
 from system.ktls.machine import Machine, kernel
 
 HERE = Path(__file__).resolve().parent
-LIMIT_S = {"guest.py": 700, "measure.py": 3000}
+LIMIT_S = {"guest.py": 300, "measure.py": 3000}
 
 
 def run(script: str, home: Path) -> None:

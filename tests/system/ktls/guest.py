@@ -266,14 +266,18 @@ def new_keys(guest: Guest) -> None:
         said, heard = pipes(client)
         said.write(QUESTION + b"\n")
         said.flush()
-        time.sleep(1)
+        # The client takes `k` for a command only if it has read the request before.
+        output = b""
+        while ANSWER not in output:
+            more = heard.read(1)
+            expect("no response before the client's key update", bool(more))
+            output += more
         said.write(b"k\n")
         said.flush()
         if not guest.has_tls:
             time.sleep(1)
-            said.write(b"Q\n")
-            said.flush()
-        expect("no response before the client's key update", ANSWER in heard.read())
+            said.close()
+        await_("the connection ends after the key update", lambda: client.poll() is not None)
 
 
 def check(guest: Guest) -> None:
