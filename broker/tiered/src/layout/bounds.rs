@@ -14,6 +14,12 @@ pub(super) const INDEX_BYTES_MAX: u32 = 128 << 20;
 pub(super) const CUSTOM_BYTES_MAX: usize = 4096;
 pub(super) const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// The size of a block, which is downloaded and verified as a whole. It is rounded to whole chunks if they are compressed or
+/// encrypted.
+pub(crate) const BLOCK_BYTES: u32 = 2 << 20;
+/// How much of each download is requested twice, if nothing else shows that it comes from the right object.
+pub(super) const SAMPLE_BYTES: u64 = 64 << 10;
+
 /// Smaller chunks are compressed and encrypted in batches of about this size.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// The size of an upload's parts, unless the configuration has one.

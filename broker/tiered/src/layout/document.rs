@@ -1,4 +1,5 @@
-//! The JSON of a manifest, field by field. The plugin refuses a field that it does not know, so none may be added.
+//! The JSON of a manifest, field by field. The plugin refuses a field that it does not know, so none may be added,
+//! except to the [`Description`], which it never reads.
 //!
 //! An unknown field that could change the meaning of the objects is refused here too.
 
@@ -9,6 +10,7 @@ use thalweg_engine::format::topic_id;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::EpochStart;
 
+use super::checksums::Checksums;
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
 
 pub(super) const VERSION: &str = "1";
@@ -84,6 +86,8 @@ pub(super) struct Description {
     segment_leader_epochs: BTreeMap<i32, i64>,
     #[serde(default)]
     txn_idx_empty: bool,
+    #[serde(rename = "thalwegChecksums", skip_serializing_if = "Option::is_none")]
+    pub(super) checksums: Option<Checksums>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -107,7 +111,7 @@ struct TopicPartition {
 }
 
 impl Description {
-    pub(super) fn of(segment: &RemoteSegment) -> Description {
+    pub(super) fn of(segment: &RemoteSegment, checksums: Option<Checksums>) -> Description {
         let id = &segment.id;
         let topic_partition = TopicPartition { topic: id.topic.to_string(), partition: id.partition.index };
         let topic_id = topic_id::format(id.partition.topic);
@@ -123,6 +127,7 @@ impl Description {
             event_timestamp_ms: segment.event_timestamp_ms,
             segment_leader_epochs: segment.epochs.iter().map(|one| (one.epoch, one.start_offset)).collect(),
             txn_idx_empty: segment.is_transaction_index_empty,
+            checksums,
         }
     }
 

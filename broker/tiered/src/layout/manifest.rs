@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::bounds::{CHUNKS_MAX, INDEX_BYTES_MAX, MANIFEST_BYTES_MAX, READ_CHUNK_BYTES_MAX};
+use super::bounds::{BLOCK_BYTES, CHUNKS_MAX, INDEX_BYTES_MAX, MANIFEST_BYTES_MAX, READ_CHUNK_BYTES_MAX};
+use super::checksums::Checksums;
 use super::codec::{Codec, ENCRYPTION_BYTES};
 use super::document::{self, ChunkIndex, Document, Encryption, Extent};
 use super::{IndexKind, chunk_sizes};
@@ -24,12 +25,21 @@ pub struct Manifest {
     /// In the order of [`IndexKind`].
     pub(super) indexes: [Extent; 5],
     pub(super) codec: Codec,
+    pub(super) checksums: Option<Checksums>,
+}
+
+/// The size of the blocks of a segment with these chunks.
+pub(super) fn block_bytes(codec: &Codec, chunk_bytes: u32) -> u32 {
+    let unit = if codec.is_transforming() { chunk_bytes } else { 1 };
+    (BLOCK_BYTES / unit).max(1) * unit
 }
 
 impl Manifest {
-    /// Whether the segment is compressed or encrypted, so that only whole chunks can be downloaded.
-    pub(crate) fn is_transformed(&self) -> bool {
-        self.codec.is_transforming()
+    /// The size of the parts of the original file that can be read without downloading more.
+    pub(crate) fn block_bytes(&self) -> u32 {
+        self.checksums
+            .as_ref()
+            .map_or_else(|| block_bytes(&self.codec, self.chunk_bytes), |sums| sums.block_size)
     }
 
     /// The stored size of an index; 0 if the segment has none.
@@ -39,7 +49,8 @@ impl Manifest {
 
     /// An estimate of the memory that this value occupies.
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Manifest>() + size_of_val(self.ends.as_slice()) + self.codec.memory_bytes()
+        let checksum_bytes = size_of::<u32>() * (self.size_bytes / self.block_bytes()) as usize;
+        size_of::<Manifest>() + size_of_val(self.ends.as_slice()) + self.codec.memory_bytes() + checksum_bytes
     }
 
     pub(super) fn stored_index(&self, kind: IndexKind) -> Range<u64> {
@@ -74,8 +85,33 @@ impl Manifest {
         start(chunks.start)..start(chunks.end)
     }
 
+    /// The part of the original file that is verified together with `range`.
+    fn verified_with(&self, range: &Range<u32>) -> Range<u32> {
+        let whole = self.checksums.as_ref().map_or(range.clone(), |checksums| checksums.covering(range));
+        whole.start..whole.end.min(self.size_bytes)
+    }
+
+    /// The bytes of the object that are needed for `range` of the original file, which is not empty.
+    pub(super) fn needed(&self, range: &Range<u32>) -> Range<u64> {
+        let whole = self.verified_with(range);
+        match self.codec.is_transforming() {
+            true => self.stored(self.covering(&whole)),
+            false => whole.start.into()..whole.end.into(),
+        }
+    }
+
+    /// Decodes and verifies `range` of the original file from the bytes that are [needed](Self::needed) for it.
+    pub(super) fn extract(&self, stored: Bytes, range: Range<u32>) -> Result<Bytes, String> {
+        let whole = self.verified_with(&range);
+        let bytes = if self.codec.is_transforming() { self.decode(stored, whole.clone())? } else { stored };
+        if let Some(checksums) = &self.checksums {
+            checksums.verify(whole.start, &bytes)?;
+        }
+        Ok(bytes.slice((range.start - whole.start) as usize..(range.end - whole.start) as usize))
+    }
+
     /// Decodes `range` of the original file from `stored`, which has exactly the chunks that cover it.
-    pub(super) fn decode(&self, mut stored: Bytes, range: Range<u32>) -> Result<Bytes, String> {
+    fn decode(&self, mut stored: Bytes, range: Range<u32>) -> Result<Bytes, String> {
         let mut out = Vec::new();
         for chunk in self.covering(&range) {
             let (original, extent) = (self.original(chunk), self.stored(chunk..chunk + 1));
@@ -138,7 +174,7 @@ impl Parsed {
             return Err(format!("it has more than {MANIFEST_BYTES_MAX} bytes"));
         }
         // The parser's message quotes the input, at any length.
-        let document: Document =
+        let mut document: Document =
             serde_json::from_slice(json).map_err(|error| format!("{:.200}", error.to_string()))?;
         if document.version != document::VERSION {
             return Err(format!("its version is {:.20}, and only 1 is supported", document.version));
@@ -156,7 +192,12 @@ impl Parsed {
         }
         let indexes = parse_indexes(&document.segment_indexes, overhead)?;
         let codec = Codec { is_compressed: document.compression, cipher: None };
-        let mut manifest = Manifest { size_bytes, chunk_bytes, overhead, ends: Vec::new(), indexes, codec };
+        let checksums = document.remote_log_segment_metadata.as_mut().and_then(|own| own.checksums.take());
+        if checksums.as_ref().is_some_and(|checksums| !checksums.fit(size_bytes)) {
+            return Err("its checksums do not fit its size".to_owned());
+        }
+        let mut manifest =
+            Manifest { size_bytes, chunk_bytes, overhead, ends: Vec::new(), indexes, codec, checksums };
         manifest.ends = manifest.parse_ends(index)?;
         let segment = document.remote_log_segment_metadata.map(|own| own.segment(size_bytes)).transpose()?;
         Ok(Parsed { manifest, encryption: document.encryption, segment })

@@ -6,12 +6,13 @@
 //! |---|---|
 //! | `.log` | The segment file in chunks, each optionally compressed and then encrypted |
 //! | `.indexes` | The indexes end to end, each optionally encrypted |
-//! | `.rsm-manifest` | JSON that locates the chunks and indexes, and describes the segment |
+//! | `.rsm-manifest` | JSON that locates the chunks and indexes, describes the segment, and has its checksums |
 //!
 //! Invariants: a manifest exists only while the other two objects are complete. What comes from the store is validated
 //! before it sizes an allocation. Compression and cryptography never run on the caller's thread. Nothing is cached here.
 
 mod bounds;
+mod checksums;
 mod chunk_sizes;
 mod codec;
 mod document;
@@ -30,10 +31,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, try_join};
 use thalweg_config::tiered::{Backend, TieredConfig};
 use thalweg_engine::format::topic_id;
 
+pub(crate) use self::bounds::BLOCK_BYTES;
 use self::keyring::Keyring;
 pub use self::manifest::Manifest;
 use self::manifest::Parsed;
@@ -156,8 +158,8 @@ impl Objects {
         self.offload(parse).await?
     }
 
-    /// Reads `range` of the original file. A compressed or encrypted segment is downloaded in whole chunks; of any other,
-    /// the store's response is returned without a copy.
+    /// Reads and verifies `range` of the original file, which should be a whole [block](Manifest::block_bytes). Unless the
+    /// segment is compressed or encrypted, the store's response is returned without a copy.
     ///
     /// # Errors
     /// Also if the range reaches beyond the file.
@@ -171,12 +173,15 @@ impl Objects {
         if range.start > range.end || range.end > manifest.size_bytes {
             return Err(invalid(&key, &format!("it lacks the range {range:?}")));
         }
-        if range.is_empty() || !manifest.is_transformed() {
-            return self.download(&key, range.start.into()..range.end.into()).await;
+        if range.is_empty() {
+            return Ok(Bytes::new());
         }
-        let stored = self.download(&key, manifest.stored(manifest.covering(&range))).await?;
+        let stored = match manifest.checksums.is_some() || manifest.codec.cipher.is_some() {
+            true => self.download(&key, manifest.needed(&range)).await?,
+            false => self.download_with_sample(&key, manifest.needed(&range)).await?,
+        };
         let manifest = Arc::clone(manifest);
-        self.offload(move || manifest.decode(stored, range)).await?.map_err(|why| invalid(&key, &why))
+        self.offload(move || manifest.extract(stored, range)).await?.map_err(|why| invalid(&key, &why))
     }
 
     /// Reads an index, in Kafka's format. It is empty if the segment has none.
@@ -206,6 +211,17 @@ impl Objects {
         match bytes.len() as u64 {
             size if size == expected => Ok(bytes),
             size => Err(invalid(key, &format!("the store returned {size} bytes instead of {expected}"))),
+        }
+    }
+
+    /// Requests the start of `range` a second time, which detects a response that belongs to another object or range.
+    async fn download_with_sample(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let (start, sample_end) = (range.start, range.end.min(range.start + bounds::SAMPLE_BYTES));
+        let (bytes, sample) =
+            try_join(self.download(key, range), self.download(key, start..sample_end)).await?;
+        match bytes.starts_with(&sample) {
+            true => Ok(bytes),
+            false => Err(invalid(key, &format!("two downloads from position {start} differ"))),
         }
     }
 

@@ -4,7 +4,7 @@ use super::chunk_sizes;
 use super::manifest::Parsed;
 use super::name::Custom;
 
-/// The chunks of an accepted manifest cover the file and the object without a gap.
+/// The chunks of an accepted manifest cover the file and the object without a gap, and its last block has a checksum.
 pub fn check_manifest(json: &[u8]) {
     let Ok(Parsed { manifest, .. }) = Parsed::parse(json) else { return };
     let count = manifest.count();
@@ -13,6 +13,9 @@ pub fn check_manifest(json: &[u8]) {
         assert!(!manifest.stored(chunk..chunk + 1).is_empty());
     }
     assert_eq!(count.checked_sub(1).map_or(0, |last| manifest.original(last).end), manifest.size_bytes);
+    if let (Some(checksums), Some(last)) = (&manifest.checksums, manifest.size_bytes.checked_sub(1)) {
+        drop(checksums.verify(checksums.covering(&(last..last + 1)).start, &[0]));
+    }
 }
 
 /// Accepted chunk sizes survive a round trip. The bytes are tried with and without their outer encodings.

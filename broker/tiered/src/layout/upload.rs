@@ -6,10 +6,11 @@ use bytes::Bytes;
 use thalweg_engine::log::SegmentIndexes;
 
 use super::bounds::{BATCH_BYTES, CHUNKS_MAX, INDEX_BYTES_MAX, WRITTEN_CHUNK_BYTES_MAX};
+use super::checksums::Checksums;
 use super::codec::{Codec, ENCRYPTION_BYTES};
 use super::document::{self, ChunkIndex, Description, Document, Encryption, Extent};
 use super::parts::{PartWriter, Pieces};
-use super::{ObjectError, Objects, Source, chunk_sizes, name};
+use super::{ObjectError, Objects, Source, chunk_sizes, manifest, name};
 use crate::segment::RemoteSegment;
 
 /// Where a batch has its magic byte.
@@ -61,7 +62,8 @@ impl Objects {
             has_ended: false,
         };
         let (codec, encryption) = self.choose_codec(&mut input).await?;
-        let (chunk_index, log_bytes) = self.upload_log(&mut input, segment.size_bytes, &codec).await?;
+        let (chunk_index, checksums, log_bytes) =
+            self.upload_log(&mut input, segment.size_bytes, &codec).await?;
         let (extents, indexes_bytes) = self.upload_indexes(&key, all_indexes, &codec).await?;
         let [offset, timestamp, producer_snapshot, leader_epoch, transaction] = extents;
         let transaction = indexes.transactions.is_some().then_some(transaction);
@@ -77,7 +79,7 @@ impl Objects {
             },
             compression: codec.is_compressed,
             encryption,
-            remote_log_segment_metadata: Some(Description::of(segment)),
+            remote_log_segment_metadata: Some(Description::of(segment, checksums)),
         };
         let json = serde_json::to_vec(&document).map_err(|error| refuse(error.to_string()))?;
         let stored_bytes = log_bytes + indexes_bytes + json.len() as u64;
@@ -110,7 +112,7 @@ impl Objects {
         input: &mut Input<'_>,
         size: u32,
         codec: &Codec,
-    ) -> Result<(ChunkIndex, u64), ObjectError> {
+    ) -> Result<(ChunkIndex, Option<Checksums>, u64), ObjectError> {
         let (mut chunk_bytes, mut batch_bytes) = (self.config.chunk_bytes, BATCH_BYTES);
         if codec.is_transforming() {
             chunk_bytes = chunk_bytes.clamp(size.div_ceil(CHUNKS_MAX).max(1), WRITTEN_CHUNK_BYTES_MAX);
@@ -118,9 +120,14 @@ impl Objects {
         }
         let mut writer = PartWriter::new(self, format!("{}{}", input.key, name::LOG));
         let (mut sizes, mut stored_bytes) = (Vec::new(), 0);
+        let mut checksums =
+            codec.cipher.is_none().then(|| Checksums::new(manifest::block_bytes(codec, chunk_bytes)));
         while !input.has_ended || input.pending.bytes() > 0 {
             input.fill(batch_bytes).await?;
             let mut pieces = input.pending.take(batch_bytes);
+            if let Some(checksums) = &mut checksums {
+                pieces.iter().for_each(|piece| checksums.append(piece));
+            }
             if codec.is_transforming() {
                 let codec = codec.clone();
                 pieces = self
@@ -150,7 +157,7 @@ impl Objects {
             (index.transformed_chunk_size, index.final_transformed_chunk_size) =
                 (Some(chunk_bytes + overhead), Some(last));
         }
-        Ok((index, stored_bytes))
+        Ok((index, checksums, stored_bytes))
     }
 
     async fn upload_indexes(

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-/// The size of a download. It is rounded to whole chunks if they are compressed or encrypted.
-pub(super) const BLOCK_BYTES: u32 = 2 << 20;
+use crate::layout::BLOCK_BYTES;
 
 /// The least memory for blocks, however many shards share the configured size.
 pub(super) const BLOCK_MEMORY_MIN: usize = 16 << 20;

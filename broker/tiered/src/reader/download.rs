@@ -19,9 +19,9 @@ use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 use super::RemoteError;
 use super::aborted::decode_index;
 use super::block::Block;
-use super::bounds::{AHEAD_DOWNLOADS_MAX, BLOCK_BYTES};
+use super::bounds::AHEAD_DOWNLOADS_MAX;
 use super::cache::{Cache, Class, Key, Part, Slot};
-use crate::layout::{IndexKind, Manifest, Objects};
+use crate::layout::{IndexKind, Manifest, ObjectError, Objects};
 use crate::segment::RemoteSegment;
 
 /// A segment with its manifest.
@@ -35,8 +35,7 @@ pub(super) struct Opened {
 impl Opened {
     async fn download(objects: Arc<Objects>, segment: Arc<RemoteSegment>) -> Result<Opened, RemoteError> {
         let manifest = objects.manifest(&segment).await?;
-        let unit = if manifest.is_transformed() { manifest.chunk_bytes } else { 1 };
-        Ok(Opened { objects, segment, manifest, block_bytes: ((BLOCK_BYTES / unit).max(1) * unit) as usize })
+        Ok(Opened { objects, segment, block_bytes: manifest.block_bytes() as usize, manifest })
     }
 
     async fn index(&self, kind: IndexKind) -> Result<Bytes, RemoteError> {
@@ -128,13 +127,15 @@ impl Downloads {
     pub(super) fn block(&self, opened: &Rc<Opened>, position: usize) -> Wanted<'_, Block> {
         let (opened, Range { start, end }) = (Rc::clone(opened), opened.block_at(position));
         self.wanted(opened.block_key(position), end - start, async move {
-            let bytes =
-                opened.objects.read(&opened.segment, &opened.manifest, start as u32..end as u32).await?;
-            Ok((bytes.len(), Block::new(start, bytes)))
+            match opened.objects.read(&opened.segment, &opened.manifest, start as u32..end as u32).await {
+                Ok(bytes) => Ok((bytes.len(), Block::new(start, bytes))),
+                Err(ObjectError::Invalid(what)) => Err(RemoteError::damaged(&opened.segment, what)),
+                Err(error) => Err(error.into()),
+            }
         })
     }
 
-    /// Downloads a block again, for a finding that no checksum covers.
+    /// Downloads a block again, for a finding that no batch's CRC covers.
     pub(super) async fn confirm(&self, opened: &Rc<Opened>, block: &Block) -> Result<(), RemoteError> {
         if !block.is_confirmed.get() {
             let _turn = self.turn().await;

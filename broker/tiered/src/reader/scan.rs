@@ -1,9 +1,10 @@
 //! Walks the batches of one remote segment, and validates each before it is returned.
 //!
-//! No CRC covers a batch's offset or leader epoch, and a store may return valid batches from the wrong place. So a walk
-//! starts where the offset is known: at the segment's start, at an index entry that the batch confirms, or where an earlier
-//! walk ended. A batch is returned only once the next header, or the segment's end, continues its offsets. Compaction leaves
-//! real gaps, so a gap is accepted if the offset index allows it and a second download shows the same bytes.
+//! In the segments that Kafka uploads, no CRC covers a batch's offset or leader epoch, and a store may return valid batches
+//! from the wrong place. So a walk starts where the offset is known: at the segment's start, at an index entry that the batch
+//! confirms, or where an earlier walk ended. A batch is returned only once the next header, or the segment's end, continues its
+//! offsets. Compaction leaves real gaps, so a gap is accepted if the offset index allows it and a second download shows the
+//! same bytes.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -37,6 +37,10 @@ fn a_manifest_that_contradicts_itself_or_the_list_is_refused() {
             "/remoteLogSegmentMetadata/remoteLogSegmentId/topicIdPartition/topicPartition/partition",
             json!(4),
         ),
+        ("plain", CHECKSUMS, json!({"blockSize": 0, "crc32c": [1]})),
+        ("plain", CHECKSUMS, json!({"blockSize": 1 << 30, "crc32c": [1]})),
+        ("plain", CHECKSUMS, json!({"blockSize": 1 << 21, "crc32c": []})),
+        ("plain", CHECKSUMS, json!({"blockSize": 1 << 21, "crc32c": [1, 2]})),
         ("compressed", "/compression", json!(false)),
         ("compressed", "/chunkIndex/transformedChunks", sizes(&[100, 100])),
         ("compressed", "/chunkIndex/transformedChunks", sizes(&[100, 0, 100])),
@@ -94,7 +98,7 @@ fn a_frame_of_another_size_than_its_chunk_is_refused() {
 
 #[test]
 fn wrong_bytes_from_the_store_never_decode_to_wrong_records() {
-    for mode in ["compressed", "encrypted", "both"] {
+    for mode in MODES {
         let (store, objects) = open(&config(mode));
         let segment = upload(&objects, &content(2500, 0)).unwrap();
         let manifest = block_on(objects.manifest(&segment)).unwrap();
@@ -110,7 +114,7 @@ fn wrong_bytes_from_the_store_never_decode_to_wrong_records() {
             let read = block_on(objects.read(&segment, &manifest, 0..2500));
             assert!(read.is_err() || mode == "compressed" && read == Ok(content(2500, 0)));
             assert!(
-                mode == "compressed"
+                matches!(mode, "plain" | "compressed")
                     || block_on(objects.index(&segment, &manifest, IndexKind::Offset)).is_err()
             );
         });
@@ -118,8 +122,33 @@ fn wrong_bytes_from_the_store_never_decode_to_wrong_records() {
 }
 
 #[test]
+fn each_block_is_verified_and_damage_affects_no_other() {
+    for mode in ["plain", "compressed"] {
+        let (store, objects) = open(&TieredConfig { chunk_bytes: 700_000, ..config(mode) });
+        let original = content(2 * BLOCK_BYTES as usize + 100, 0);
+        let segment = upload(&objects, &original).unwrap();
+        let json: Value = serde_json::from_slice(&store.object(&object(name::MANIFEST)).unwrap()).unwrap();
+        let block = block_on(objects.manifest(&segment)).unwrap().block_bytes();
+        assert_eq!(block, if mode == "plain" { BLOCK_BYTES } else { 1_400_000 });
+        for damaged in 0..3 {
+            let mut json = json.clone();
+            json.pointer_mut(CHECKSUMS).unwrap()["crc32c"][damaged as usize] = json!(7);
+            store.insert(&object(name::MANIFEST), json.to_string());
+            let manifest = block_on(objects.manifest(&segment)).unwrap();
+            for number in 0..3 {
+                let start = number * block + 10;
+                let read = block_on(objects.read(&segment, &manifest, start..start + 20)).ok();
+                let right = original.slice(start as usize..start as usize + 20);
+                assert_eq!(read, Some(right).filter(|_| number != damaged), "{mode} {damaged} {number}");
+            }
+        }
+    }
+}
+
+#[test]
 fn damaged_input_never_panics() {
-    let manifests = MODES.map(|mode| fixture(&format!("{mode}.rsm-manifest")).to_vec());
+    let mut manifests = MODES.map(|mode| fixture(&format!("{mode}.rsm-manifest")).to_vec()).to_vec();
+    manifests.push(edited(&manifests[0], CHECKSUMS, json!({"blockSize": BLOCK_BYTES, "crc32c": [1]})));
     let (custom, sizes) = (fixture("both.custom").to_vec(), chunk_sizes::pack(&[70_000, 9, 300, 2]));
     seeds("damaged_input_never_panics", 2000).run(|seed| {
         let mut random = Random(seed);
@@ -135,7 +164,7 @@ fn damaged_input_never_panics() {
             }
             bytes
         };
-        testing::check_manifest(&damage(&manifests[seed as usize % 4], b"0123456789-A"));
+        testing::check_manifest(&damage(&manifests[seed as usize % 5], b"0123456789-A"));
         testing::check_custom_metadata(&damage(&custom, &[0, 1, 2, 4, 0x7f, 0x80, 0xff]));
         testing::check_chunk_sizes(&damage(&sizes, &[0, 1, 2, 4, 0x7f, 0x80, 0xff]));
     });

@@ -17,6 +17,7 @@ use crate::store::{MemoryStore, Operation, block_on};
 
 const MODES: [&str; 4] = ["plain", "compressed", "encrypted", "both"];
 const MAIN_KEY: &str = "orders-ASNFZ4mrze_7_7_-3LqYdg/3/00000000000000000100-AAAAAAAAEREAAAAAAAAiIg";
+const CHECKSUMS: &str = "/remoteLogSegmentMetadata/thalwegChecksums";
 const ALL_FIELDS: CustomMetadataFields =
     CustomMetadataFields { remote_size: true, object_prefix: true, object_key: true };
 

@@ -45,7 +45,7 @@ fn what_the_plugin_wrote_is_read_scanned_and_deleted() {
 }
 
 #[test]
-fn an_upload_equals_that_of_the_plugin_but_for_random_keys_and_frames() {
+fn an_upload_equals_that_of_the_plugin_but_for_random_keys_frames_and_checksums() {
     for mode in MODES {
         let (store, objects) = open(&plugin_config(mode));
         let source = &mut Steps(content(2500, 0), 700);
@@ -59,14 +59,23 @@ fn an_upload_equals_that_of_the_plugin_but_for_random_keys_and_frames() {
             }
             json
         };
-        assert_eq!(comparable(ours(name::MANIFEST)), comparable(fixture(&format!("{mode}.rsm-manifest"))));
+        let mut manifest = comparable(ours(name::MANIFEST));
+        let checksums =
+            manifest["remoteLogSegmentMetadata"].as_object_mut().unwrap().remove("thalwegChecksums");
+        assert_eq!(checksums.is_none(), matches!(mode, "encrypted" | "both"), "{mode}");
+        assert_eq!(manifest, comparable(fixture(&format!("{mode}.rsm-manifest"))));
         if mode == "plain" {
-            assert_eq!(ours(name::MANIFEST), fixture("plain.rsm-manifest"));
+            let crc = thalweg_protocol::checksum::crc32c_append(0, &content(2500, 0));
+            let added = format!(r#","thalwegChecksums":{{"blockSize":2097152,"crc32c":[{crc}]}}"#);
+            let text = String::from_utf8(ours(name::MANIFEST).into()).unwrap();
+            assert_eq!(text.replace(&added, ""), fixture("plain.rsm-manifest"));
             assert_eq!(
                 (ours(name::LOG), ours(name::INDEXES)),
                 (fixture("plain.chunks"), fixture("plain.indexes"))
             );
-            assert_eq!(custom, listed(mode).custom);
+            let mut expected = Custom::decode(&listed(mode).custom.unwrap()).unwrap();
+            expected.remote_size = expected.remote_size.map(|size| size + added.len() as i64);
+            assert_eq!(custom, expected.encode());
         }
         if mode == "compressed" {
             assert_eq!(zstd::zstd_safe::get_frame_content_size(&ours(name::LOG)).unwrap(), Some(1000));

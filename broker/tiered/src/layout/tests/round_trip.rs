@@ -149,7 +149,7 @@ fn the_heuristic_compresses_only_segments_whose_first_batch_is_not_compressed() 
         let mut batch = vec![0; 100];
         (batch[16], batch[position]) = (magic, codec);
         let segment = upload(&objects, &batch.clone().into()).unwrap();
-        assert_eq!(block_on(objects.manifest(&segment)).unwrap().is_transformed(), is_compressed);
+        assert_eq!(block_on(objects.manifest(&segment)).unwrap().codec.is_compressed, is_compressed);
         assert_eq!(read_all(&objects, &segment).unwrap().0, batch);
     }
 }

@@ -14,8 +14,9 @@ use thalweg_runtime::join_all;
 
 pub(super) use self::rig::FakeLog;
 use self::rig::{ID, Rig, abort, batches, marker, request, transactional};
-use super::bounds::{BLOCK_BYTES, BLOCK_MEMORY_MIN};
+use super::bounds::BLOCK_MEMORY_MIN;
 use super::{Progress, RemoteError, Unavailable};
+use crate::layout::BLOCK_BYTES;
 
 const MIB: usize = 1 << 20;
 const UNCOMMITTED: Isolation = Isolation::Uncommitted;
@@ -95,7 +96,7 @@ fn a_batch_that_is_larger_than_the_cache_is_served() {
 
 #[test]
 fn messages_of_an_old_format_are_served_and_validated() {
-    let (rig, mut all) = (Rig::new(), batches(0..2, 10).concat());
+    let (rig, mut all) = (Rig::without_checksums(), batches(0..2, 10).concat());
     let (batch_bytes, timestamp_type) = (all.len(), TimestampType::CreateTime);
     let message = Message {
         offset: 0,

@@ -28,7 +28,7 @@ use crate::segment::{RemoteSegment, SegmentId, SegmentState};
 use crate::store::{MemoryStore, Operation};
 
 pub(super) const ID: PartitionId = PartitionId { topic: Uuid::from_u128(7), index: 0 };
-const EPOCH: i32 = 3;
+pub(super) const EPOCH: i32 = 3;
 
 /// A batch of two records, whose timestamps are ten times their offsets.
 pub(super) fn builder(offset: i64, value_bytes: usize) -> BatchBuilder {
@@ -176,11 +176,17 @@ pub(super) struct Rig {
     pub log: Rc<FakeLog>,
     pub reader: Rc<RemoteReader>,
     objects: Arc<Objects>,
+    has_checksums: bool,
 }
 
 impl Rig {
     pub(super) fn new() -> Rig {
         Rig::with(|_| {})
+    }
+
+    /// Its segments are as Kafka uploads them.
+    pub(super) fn without_checksums() -> Rig {
+        Rig { has_checksums: false, ..Rig::new() }
     }
 
     /// The caches have their least size.
@@ -195,7 +201,7 @@ impl Rig {
         let quota = Arc::new(Quota::default());
         let reader =
             RemoteReader::new(runner.io(0), 1, &config, Arc::clone(&objects), Rc::clone(&log), quota);
-        Rig { runner, store, log, reader, objects }
+        Rig { runner, store, log, reader, objects, has_checksums: true }
     }
 
     /// The reader of one of a broker's shards, with the default settings.
@@ -246,6 +252,13 @@ impl Rig {
         let (objects, uploaded, content) = (Arc::clone(&self.objects), segment.clone(), batches.concat());
         self.run(async move { objects.upload(&uploaded, &indexes, &mut Once(Some(content.into()))).await })
             .unwrap();
+        if !self.has_checksums {
+            let key = self.store.keys().into_iter().rfind(|key| key.ends_with(".rsm-manifest")).unwrap();
+            let mut json: serde_json::Value =
+                serde_json::from_slice(&self.store.object(&key).unwrap()).unwrap();
+            json["remoteLogSegmentMetadata"].as_object_mut().unwrap().remove("thalwegChecksums").unwrap();
+            self.store.insert(&key, json.to_string());
+        }
         self.log.listed.borrow_mut().push(segment);
         self.log.local_start.set(offsets.end);
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::log::Isolation;
-use thalweg_protocol::batch::BatchView;
+use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
-use super::rig::{Rig, abort, batches, marker, transactional};
+use super::rig::{EPOCH, Rig, abort, batches, marker, transactional};
 use crate::reader::RemoteError;
 
 /// Three segments with a gap in the middle and at the end of the second, and an aborted transaction from 80 to 102.
@@ -50,7 +50,7 @@ fn misbehave(rig: &Rig, seed: u64) {
 fn wrong_bytes_never_give_wrong_records_or_skip_any() {
     let mut failures = 0;
     for seed in 0..400 {
-        let rig = Rig::new();
+        let rig = if seed % 4 == 0 { Rig::new() } else { Rig::without_checksums() };
         let all = history(&rig);
         misbehave(&rig, seed);
         let (mut offset, mut received) = ((seed % 103) as i64, Vec::new());
@@ -85,7 +85,7 @@ fn wrong_bytes_never_give_wrong_records_or_skip_any() {
 #[test]
 fn wrong_bytes_never_give_a_wrong_offset_for_a_timestamp() {
     for seed in 0..400 {
-        let rig = Rig::new();
+        let rig = if seed % 4 == 0 { Rig::new() } else { Rig::without_checksums() };
         let offsets: Vec<_> =
             history(&rig).iter().map(|batch| BatchView::parse(batch).unwrap().last_offset()).collect();
         misbehave(&rig, seed);
@@ -115,7 +115,7 @@ fn no_flipped_bit_in_a_stored_offset_or_time_index_skips_records() {
 
 #[test]
 fn no_flipped_bit_in_a_stored_batch_is_served() {
-    let (rig, all) = (Rig::new(), batches(0..6, 1));
+    let (rig, all) = (Rig::without_checksums(), batches(0..6, 1));
     rig.upload(0..6, &all, &[]);
     let batch_bytes = all[0].len();
     for bit in 0..3 * batch_bytes * 8 {
@@ -144,4 +144,42 @@ fn a_stored_transaction_index_that_contradicts_the_markers_is_refused() {
         rig.upload(0..6, &log, &index);
         assert_eq!(rig.read_as(0, 1000, Isolation::Committed).is_ok(), is_right, "{index:?}");
     }
+}
+
+/// Batches that differ from `batches(0..6, 20)` only in their records.
+fn of_another_partition() -> Vec<u8> {
+    let batch = |offset: i64| {
+        let empty = BatchBuilder::new().base_offset(offset).leader_epoch(EPOCH);
+        empty.record(offset * 10, None, Some(&[0xff; 20])).record(offset * 10 + 10, None, None).build()
+    };
+    [0, 2, 4].map(batch).concat()
+}
+
+#[test]
+fn one_response_with_the_valid_batches_of_another_partition_is_not_served() {
+    for (rig, wrong_response) in
+        [(Rig::new(), 0), (Rig::without_checksums(), 0), (Rig::without_checksums(), 1)]
+    {
+        rig.upload(0..6, &batches(0..6, 20), &[]);
+        let mut responses = 0..;
+        rig.store.set_hook(move |_, key, right| {
+            let is_wrong = key.ends_with(".log") && responses.next() == Some(wrong_response);
+            Ok(if is_wrong { of_another_partition().into() } else { right })
+        });
+        assert!(matches!(rig.read(0, 1000), Err(RemoteError::Damaged { .. })));
+        rig.pass_ms(300);
+        assert_eq!(rig.replay(0, 1000), batches(0..6, 20).concat());
+    }
+}
+
+#[test]
+fn an_object_that_was_overwritten_with_that_of_another_partition_is_not_served() {
+    let rig = Rig::new();
+    rig.upload(0..6, &batches(0..6, 20), &[]);
+    rig.damage(".log", |object| object.copy_from_slice(&of_another_partition()));
+    let message = rig.read(0, 1000).unwrap_err().to_string();
+    assert!(
+        message.contains(".log") && message.contains("checksum") && message.contains("restore it"),
+        "{message}"
+    );
 }
