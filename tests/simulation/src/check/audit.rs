@@ -12,6 +12,7 @@ use crate::history::{Fate, Outcome, Partition, RecordId};
 use crate::workload::{consumer, eventually, producer};
 
 const IDLE_TIME_MS: u64 = 3_000;
+const IDLE_ATTEMPTS_MAX: usize = 5;
 
 /// The request rate limits of an idle cluster. A shard has up to three connections to each leader, each with
 /// two long polls a second. The second number is for ZooKeeper.
@@ -224,10 +225,25 @@ async fn topics(client: &mut Client) {
     }
 }
 
+/// The requests that the brokers send while they are idle. After the last append, retention still rolls, uploads and deletes
+/// the segments of tiered topics, and that is replicated in the list.
+async fn idle_requests(cluster: &Cluster) -> u64 {
+    let counts = || {
+        let store = cluster.store.state().bucket.counts;
+        (cluster.network.borrow().broker_requests, store.uploads + store.deletions)
+    };
+    for _ in 0..IDLE_ATTEMPTS_MAX {
+        let (requests, changes) = counts();
+        cluster.sleep_ms(IDLE_TIME_MS).await;
+        if counts().1 == changes {
+            return counts().0 - requests;
+        }
+    }
+    panic!("the idle cluster does not stop uploading or deleting remote segments");
+}
+
 async fn idle_traffic(cluster: &Cluster) {
-    let before = cluster.network.borrow().broker_requests;
-    cluster.sleep_ms(IDLE_TIME_MS).await;
-    let sent = cluster.network.borrow().broker_requests - before;
+    let sent = idle_requests(cluster).await;
     let (brokers, shards) = (cluster.plan.brokers as u64, u64::from(cluster.plan.shards));
     let (per_leader, per_broker) = IDLE_REQUESTS_PER_SECOND_MAX;
     let per_broker =

@@ -20,7 +20,8 @@ static TABLE: LazyLock<BTreeMap<i16, (&str, Codes)>> =
     LazyLock::new(|| parse(include_str!("../../error-codes.txt")));
 
 /// The API keys that read the store, and what Kafka returns to them if it fails or the list of remote segments is not loaded.
-const OF_REMOTE_READS: ([i16; 2], [&str; 2]) = ([1, 2], ["UNKNOWN_SERVER_ERROR", "REPLICA_NOT_AVAILABLE"]);
+const OF_REMOTE_READS: ([i16; 3], [&str; 2]) =
+    ([1, 2, 78], ["UNKNOWN_SERVER_ERROR", "REPLICA_NOT_AVAILABLE"]);
 
 /// Checks a response, given without its length.
 pub fn response(key: i16, version: i16, response: Bytes, has_tiered_storage: bool) {

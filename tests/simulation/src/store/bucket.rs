@@ -85,15 +85,22 @@ impl Bucket {
         }
     }
 
-    fn put(&mut self, key: &str, content: Bytes) {
+    fn put(&mut self, key: &str, mut content: Bytes) {
         if let Some(stem) = key.strip_suffix(MANIFEST) {
-            let manifest: Value = serde_json::from_slice(&content).expect("a manifest is JSON");
+            let mut manifest: Value = serde_json::from_slice(&content).expect("a manifest is JSON");
             let number = |path| manifest.pointer(path).and_then(Value::as_i64).expect(path);
             let start = number("/remoteLogSegmentMetadata/startOffset");
             let offsets = start..number("/remoteLogSegmentMetadata/endOffset") + 1;
             let epochs_at = number("/segmentIndexes/leaderEpoch/position") as u64;
             self.segments.insert(stem.to_owned(), Segment { offsets, epochs_at });
             self.counts.uploads += 1;
+            // Every other segment has no checksums, as if Kafka had uploaded it.
+            if self.counts.uploads.is_multiple_of(2) {
+                let description =
+                    manifest["remoteLogSegmentMetadata"].as_object_mut().expect("a description");
+                description.remove("thalwegChecksums").expect("checksums");
+                content = manifest.to_string().into();
+            }
         }
         if !(Canary::store_loses_writes() && key.ends_with(LOG)) {
             self.objects.insert(key.to_owned(), content);
