@@ -188,6 +188,16 @@ impl Segments {
         Ok(scan)
     }
 
+    /// The offset after a segment's last batch, according to the batches' headers.
+    pub async fn end_of(&self, segment: &SegmentSeed) -> Result<i64, IoFailure> {
+        let (mut scan, mut end) = (self.open(segment, 0).await?, segment.base_offset);
+        while let Some(header) = scan.next_header(end).await? {
+            end = header.last_offset + 1;
+            scan.position += header.total_bytes as u64;
+        }
+        Ok(end)
+    }
+
     /// [`Fit::Exact`] if the directory has the log up to the synced position.
     async fn check_anchor(&self, claim: &Claim) -> Result<Fit, IoFailure> {
         let synced = claim.synced;
@@ -211,14 +221,8 @@ impl Segments {
         if self.on_disk[0].base_offset < claim.identity.first_file {
             return Ok(Fit::Behind);
         }
-        let (mut scan, mut end) = (self.open(last, 0).await?, last.base_offset);
-        while !claim.identity.is_truncating
-            && let Some(header) = scan.next_header(end).await?
-        {
-            end = header.last_offset + 1;
-            scan.position += header.total_bytes as u64;
-        }
-        Ok(if end > claim.synced.offset { Fit::Diverged { offset: None } } else { Fit::Exact })
+        let is_longer = !claim.identity.is_truncating && self.end_of(last).await? > claim.synced.offset;
+        Ok(if is_longer { Fit::Diverged { offset: None } } else { Fit::Exact })
     }
 
     async fn check_synced_segment(&self, claim: &Claim, segment: &SegmentSeed) -> Result<Fit, IoFailure> {

@@ -53,7 +53,9 @@ impl Directory {
         self.deleting.extend(is_deleting.then_some(id));
         let arrival = self.arrival(&path, &files).await?;
         let is_refused = files.iter().any(|file| file.name == REFUSED_MARK);
-        self.partitions.push(Partition { id, name, path, files, on_disk, arrival, is_refused });
+        let mut partition = Partition { id, name, path, files, on_disk, arrival, is_refused };
+        self.set_aside_before_gap(&mut partition).await?;
+        self.partitions.push(partition);
         Ok(())
     }
 

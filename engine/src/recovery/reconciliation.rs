@@ -123,7 +123,7 @@ impl Directory {
         plans
     }
 
-    fn segments_of(&self, partition: &Partition) -> Segments {
+    pub(super) fn segments_of(&self, partition: &Partition) -> Segments {
         Segments {
             io: self.io.clone(),
             directory: partition.path.clone(),

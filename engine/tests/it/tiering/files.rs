@@ -1,6 +1,7 @@
 //! A remote part in Kafka's files and in Thalweg's, after damage, and under programs without tiered storage.
 
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 use thalweg_engine::format::offset_checkpoint::{self, LOG_START_FILE_NAME, PartitionOffset};
@@ -148,6 +149,62 @@ fn removing_uploaded_segments_by_hand_does_not_raise_the_log_start() {
         let untiered = Replica::start(without_first_segment(), keeping());
         assert_eq!(untiered.starts(), (5, 5), "without tiered storage");
     }
+}
+
+fn put_back(world: &SimWorld, offsets: Range<usize>) {
+    world.put_file(file(offsets.start as i64, "log"), &stored_history()[offsets].concat()).unwrap();
+}
+
+#[test]
+fn segments_that_are_put_back_hide_no_remote_records() {
+    // What is put back below the local start of 15, and the local start that results.
+    let cases: [(&[(usize, usize)], i64); 6] = [
+        (&[(0, 5)], 15),
+        (&[(0, 5), (5, 10)], 15),
+        (&[(10, 13)], 15),
+        (&[(10, 15)], 10),
+        (&[(0, 5), (10, 15)], 10),
+        (&[(0, 5), (5, 10), (10, 15)], 0),
+    ];
+    for ((segments, local_start), is_clean) in
+        cases.into_iter().flat_map(|case| [(case, true), (case, false)])
+    {
+        let replica = tiered(15);
+        let world = if is_clean { after_clean_stop(replica) } else { replica.world.power_loss() };
+        segments.iter().for_each(|(start, end)| put_back(&world, *start..*end));
+        let mut replica = start(world);
+        for _ in 0..2 {
+            assert_eq!(
+                (replica.starts(), replica.log.end()),
+                ((0, local_start), 17),
+                "{segments:?} {is_clean}"
+            );
+            assert_eq!(replica.epochs(), EPOCHS, "{segments:?} {is_clean}");
+            replica = after_power_loss(replica);
+        }
+        for (start, end) in segments.iter().filter(|(start, _)| (*start as i64) < local_start) {
+            let kept = replica.world.read_file(file(*start as i64, "log.torn"));
+            assert_eq!(kept, Some(stored_history()[*start..*end].concat()));
+        }
+    }
+}
+
+#[test]
+fn a_deleted_segment_that_is_put_back_does_not_replace_the_remote_part() {
+    let replica = tiered(15);
+    replica.delete_records(5);
+    let world = after_clean_stop(replica);
+    put_back(&world, 0..5);
+    assert_eq!(start(world).starts(), (5, 15));
+}
+
+#[test]
+fn an_older_copy_of_a_tiered_directory_is_served() {
+    let world = after_clean_stop(tiered(15));
+    world.remove(file(15, "log")).unwrap();
+    put_back(&world, 0..5);
+    let replica = start(world);
+    assert_eq!((replica.starts(), replica.log.end()), ((0, 0), 5));
 }
 
 #[test]
