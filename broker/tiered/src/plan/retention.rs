@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use thalweg_engine::log::LocalSegment;
 use uuid::Uuid;
 
 use super::LogView;
@@ -116,10 +117,19 @@ fn skip_expired(log: &LogView<'_>, mut start: i64, retention_ms: Option<u64>) ->
     }
     start = skip_deleted(log, start, log.local_start);
     let local = log.local.iter().skip_while(|segment| segment.next_offset <= start);
+    // A local segment seems to have the offsets of a later one whose file an operator has removed.
+    let hides_live = |local: &LocalSegment| {
+        let within =
+            log.remote.finished_from(local.base_offset).take_while(|one| one.end_offset < local.next_offset);
+        within
+            .filter(|one| one.start_offset > local.base_offset && lineage.contains(one))
+            .any(|one| one.max_timestamp_ms >= 0 && !has_expired(one.max_timestamp_ms))
+    };
     let expired = local.take_while(|segment| {
         !segment.is_active
             && segment.next_offset <= log.high_watermark
             && has_expired(segment.max_timestamp_ms)
+            && !hides_live(segment)
     });
     expired.last().map_or(start, |segment| segment.next_offset)
 }

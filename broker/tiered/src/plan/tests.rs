@@ -89,6 +89,14 @@ fn closed_segments_are_uploaded_oldest_first_and_once() {
 }
 
 #[test]
+fn remote_records_whose_local_file_was_removed_do_not_expire_with_the_segment_before_them() {
+    let mut log = log([remote(0..10), remote(10..20), remote(20..30)], &[0, 20, 30, 35]);
+    log.local[0].max_timestamp_ms = 10;
+    assert_eq!(log.plan(until(15)), (None, vec![]));
+    assert_eq!(log.plan(until(20)), (Some(20), vec![0, 10]));
+}
+
+#[test]
 fn uploads_leave_no_gap() {
     let mut unstable = log([], &[0, 10, 20, 30, 35]);
     unstable.local[1].is_uploadable = false;
