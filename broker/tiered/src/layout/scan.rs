@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::try_join;
 use futures_util::{StreamExt, stream};
 
 use super::bounds::{MANIFEST_BYTES_MAX, SCAN_REQUESTS};
 use super::manifest::Parsed;
-use super::{IndexKind, ObjectError, Objects, name};
+use super::{IndexKind, ObjectError, Objects, invalid, name};
 use crate::segment::RemoteSegment;
 use crate::store::StoreError;
 
@@ -27,10 +28,11 @@ enum Found {
 }
 
 impl Objects {
-    /// Reads every manifest under the key prefix. It needs no encryption key.
+    /// Reads every manifest under the key prefix, twice, because its values enter the list for good and have no checksum. It
+    /// needs no encryption key.
     ///
     /// # Errors
-    /// If a request fails, because a partial picture would look like lost data.
+    /// If a request fails or two downloads differ, because a partial picture would look like lost data.
     pub async fn scan(&self) -> Result<Scan, ObjectError> {
         let sizes: BTreeMap<String, u64> =
             self.store.list(&self.config.key_prefix).await?.into_iter().collect();
@@ -61,12 +63,19 @@ impl Objects {
 
     async fn examine(&self, key: &str, sizes: &BTreeMap<String, u64>) -> Result<Found, ObjectError> {
         let manifest_key = format!("{key}{}", name::MANIFEST);
+        let get = |size: u64| self.store.get(&manifest_key, size as usize);
         let found = match sizes.get(&manifest_key).filter(|size| **size <= MANIFEST_BYTES_MAX as u64) {
             None => Err(format!("its manifest has more than {MANIFEST_BYTES_MAX} bytes")),
-            Some(size) => match self.store.get(&manifest_key, *size as usize).await {
+            Some(size) => match try_join(get(*size), get(*size)).await {
                 Err(StoreError::NotFound(_)) => Err("it was deleted during the scan".to_owned()),
-                json => {
-                    let json = json?;
+                both => {
+                    let (json, again) = both?;
+                    if json != again {
+                        return Err(invalid(
+                            &manifest_key,
+                            "two downloads differ. Check the store, and try again",
+                        ));
+                    }
                     let parsed = self.offload(move || Parsed::parse(&json)).await?;
                     parsed
                         .map_err(|why| format!("its manifest is invalid: {why}"))

@@ -148,14 +148,17 @@ impl Survey {
                 topic_id::format(newest.id.uuid)
             ))
         };
-        let manifest = block_on(objects.manifest(newest)).map_err(|error| failed(&error))?;
-        let index = |kind| block_on(objects.index(newest, &manifest, kind)).map_err(|error| failed(&error));
+        let download = |kind| {
+            let index = async { objects.index(newest, &objects.manifest(newest).await?, kind).await };
+            block_on(index).map_err(|error| failed(&error))
+        };
+        // No checksum ties the epochs or the producers to their segment, and they become the log's for good.
+        let index = |kind| match (download(kind)?, download(kind)?) {
+            (index, again) if index == again => Ok(index),
+            _ => Err(failed(&"two downloads of its indexes differ")),
+        };
         let end = newest.end_offset + 1;
-        // The epochs have no checksum, and become the log's history for good.
         let stored = index(IndexKind::LeaderEpochs)?;
-        if stored != index(IndexKind::LeaderEpochs)? {
-            return Err(failed(&"two downloads of its leader epochs differ"));
-        }
         let starts = epoch_checkpoint::decode(&stored).map_err(|fault| failed(&fault))?;
         let starts =
             starts.iter().map(|start| EpochStart { epoch: start.epoch, start_offset: start.start_offset });
