@@ -193,8 +193,9 @@ impl Parsed {
         let indexes = parse_indexes(&document.segment_indexes, overhead)?;
         let codec = Codec { is_compressed: document.compression, cipher: None };
         let checksums = document.remote_log_segment_metadata.as_mut().and_then(|own| own.checksums.take());
-        if checksums.as_ref().is_some_and(|checksums| !checksums.fit(size_bytes)) {
-            return Err("its checksums do not fit its size".to_owned());
+        let unit = if codec.is_transforming() { chunk_bytes } else { 1 };
+        if checksums.as_ref().is_some_and(|sums| !sums.fit(size_bytes) || sums.block_size < unit) {
+            return Err("its checksums do not fit its size or its chunks".to_owned());
         }
         let mut manifest =
             Manifest { size_bytes, chunk_bytes, overhead, ends: Vec::new(), indexes, codec, checksums };

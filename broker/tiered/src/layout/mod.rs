@@ -180,6 +180,9 @@ impl Objects {
             true => self.download(&key, manifest.needed(&range)).await?,
             false => self.download_with_sample(&key, manifest.needed(&range)).await?,
         };
+        if manifest.checksums.is_none() && !manifest.codec.is_transforming() {
+            return Ok(stored);
+        }
         let manifest = Arc::clone(manifest);
         self.offload(move || manifest.extract(stored, range)).await?.map_err(|why| invalid(&key, &why))
     }

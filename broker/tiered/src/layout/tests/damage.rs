@@ -76,6 +76,20 @@ fn sizes_in_a_manifest_do_not_size_allocations_beyond_the_limits() {
             Parsed::parse(&edited(&huge, "/chunkIndex/originalChunkSize", json!(chunk_bytes))).err().unwrap();
         assert!(why.contains(&limit.to_string()), "{why}");
     }
+    let (json, size) = (fixture("compressed.rsm-manifest"), 3 * BLOCK_BYTES);
+    let json = edited(
+        &edited(&json, "/chunkIndex/originalFileSize", json!(size)),
+        "/chunkIndex/originalChunkSize",
+        json!(BLOCK_BYTES),
+    );
+    for (blocks, is_accepted) in [(3, true), (6, false)] {
+        let checksums = json!({"blockSize": size / blocks, "crc32c": vec![0; blocks as usize]});
+        assert_eq!(
+            Parsed::parse(&edited(&json, CHECKSUMS, checksums)).is_ok(),
+            is_accepted,
+            "{blocks} blocks"
+        );
+    }
     let padded = [&fixture("plain.rsm-manifest")[..], &vec![b' '; bounds::MANIFEST_BYTES_MAX]].concat();
     assert!(Parsed::parse(&padded).is_err());
 }
@@ -211,6 +225,36 @@ fn a_scan_reports_incomplete_and_foreign_segments_and_leaves_them_out() {
         let scan = block_on(objects.scan()).unwrap();
         assert_eq!((scan.segments.len(), scan.problems.len()), (0, 1), "{number}: {scan:?}");
     }
+}
+
+#[test]
+fn a_scan_trusts_no_single_response() {
+    for wrong_response in 0..2 {
+        let (store, objects) = open(&config("plain"));
+        upload(&objects, &content(10, 0)).unwrap();
+        let mut responses = 0..;
+        store.set_hook(move |operation, _, body| {
+            let is_wrong = operation == Operation::Get && responses.next() == Some(wrong_response);
+            Ok(if is_wrong { String::from_utf8_lossy(&body).replace(":5000", ":4000").into() } else { body })
+        });
+        assert!(matches!(block_on(objects.scan()), Err(ObjectError::Invalid(_))));
+    }
+}
+
+#[test]
+fn without_checksums_a_sample_detects_a_block_of_another_object() {
+    let (store, objects) = open(&config("plain"));
+    let (right, other) = (content(200_000, 0), content(200_000, 1));
+    let segment = upload(&objects, &right).unwrap();
+    let key = object(name::MANIFEST);
+    store.insert(&key, edited(&store.object(&key).unwrap(), CHECKSUMS, Value::Null));
+    let manifest = block_on(objects.manifest(&segment)).unwrap();
+    let read = || block_on(objects.read(&segment, &manifest, 100..200_000));
+    assert_eq!(read(), Ok(right.slice(100..)));
+    store.set_hook(move |_, _, body| {
+        Ok(if body.len() as u64 == bounds::SAMPLE_BYTES { body } else { other.slice(100..) })
+    });
+    assert!(matches!(read(), Err(ObjectError::Invalid(_))));
 }
 
 #[test]

@@ -27,8 +27,9 @@ pub(super) struct LaneBounds {
     pub(super) threads: usize,
 }
 
-/// A read of a directory occupies a thread, so a network file system needs one for each block of the read-ahead.
-pub(super) const READS: LaneBounds = LaneBounds { requests: 64, bytes: 128 << 20, threads: 16 };
+/// A read of a directory occupies a thread, so a network file system needs one for each request of the read-ahead. A block that
+/// Kafka has uploaded takes two.
+pub(super) const READS: LaneBounds = LaneBounds { requests: 128, bytes: 128 << 20, threads: 32 };
 pub(super) const WRITES: LaneBounds = LaneBounds { requests: 32, bytes: 128 << 20, threads: 4 };
 pub(super) const OFFLOADS: LaneBounds = LaneBounds { requests: 4, bytes: 1, threads: 4 };
 /// The lanes never wait for each other's threads. The rest is for DNS lookups.
