@@ -5,9 +5,9 @@
 //! also used as its base offset, so that it orders like a batch.
 
 use thalweg_protocol::batch::{
-    ATTRIBUTES_AT, BASE_OFFSET_AT, BATCH_LENGTH_AT, BATCH_LENGTH_MIN, CRC_AT, HEADER_BYTES,
-    LAST_OFFSET_DELTA_AT, LEADER_EPOCH_AT, LOG_OVERHEAD_BYTES, MAGIC, MAGIC_AT, MAX_TIMESTAMP_AT,
-    NO_LEADER_EPOCH, NO_TIMESTAMP,
+    ATTRIBUTE_TRANSACTIONAL, ATTRIBUTES_AT, BASE_OFFSET_AT, BATCH_LENGTH_AT, BATCH_LENGTH_MIN, CRC_AT,
+    HEADER_BYTES, LAST_OFFSET_DELTA_AT, LEADER_EPOCH_AT, LOG_OVERHEAD_BYTES, MAGIC, MAGIC_AT,
+    MAX_TIMESTAMP_AT, NO_LEADER_EPOCH, NO_TIMESTAMP,
 };
 use thalweg_protocol::checksum::crc32c_append;
 use thalweg_protocol::message_set;
@@ -24,6 +24,7 @@ pub(crate) struct BatchHeader {
     pub leader_epoch: i32,
     pub max_timestamp: i64,
     pub crc: u32,
+    pub is_transactional: bool,
 }
 
 impl BatchHeader {
@@ -64,6 +65,7 @@ impl BatchHeader {
             leader_epoch: i32_at(header, LEADER_EPOCH_AT),
             max_timestamp: i64_at(header, MAX_TIMESTAMP_AT),
             crc: i32_at(header, CRC_AT) as u32,
+            is_transactional: i16::from(header[ATTRIBUTES_AT + 1]) & ATTRIBUTE_TRANSACTIONAL != 0,
         })
     }
 
@@ -89,6 +91,7 @@ impl BatchHeader {
             leader_epoch: NO_LEADER_EPOCH,
             max_timestamp: if format == 0 { NO_TIMESTAMP } else { i64_at(bytes, message_set::TIMESTAMP_AT) },
             crc: i32_at(bytes, message_set::CRC_AT) as u32,
+            is_transactional: false,
         })
     }
 

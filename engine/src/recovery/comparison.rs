@@ -110,6 +110,13 @@ pub(super) struct Segments {
     pub on_disk: Vec<SegmentSeed>,
 }
 
+/// What the headers of a segment's batches show.
+pub(super) struct Extent {
+    /// The offset after the last batch.
+    pub end: i64,
+    pub has_transactions: bool,
+}
+
 /// The result of comparing segments with the journal's batches.
 #[derive(Default)]
 struct Walk {
@@ -188,14 +195,16 @@ impl Segments {
         Ok(scan)
     }
 
-    /// The offset after a segment's last batch, according to the batches' headers.
-    pub async fn end_of(&self, segment: &SegmentSeed) -> Result<i64, IoFailure> {
-        let (mut scan, mut end) = (self.open(segment, 0).await?, segment.base_offset);
-        while let Some(header) = scan.next_header(end).await? {
-            end = header.last_offset + 1;
+    /// Reads the headers of a segment's batches.
+    pub async fn extent(&self, segment: &SegmentSeed) -> Result<Extent, IoFailure> {
+        let mut scan = self.open(segment, 0).await?;
+        let mut extent = Extent { end: segment.base_offset, has_transactions: false };
+        while let Some(header) = scan.next_header(extent.end).await? {
+            extent.end = header.last_offset + 1;
+            extent.has_transactions |= header.is_transactional;
             scan.position += header.total_bytes as u64;
         }
-        Ok(end)
+        Ok(extent)
     }
 
     /// [`Fit::Exact`] if the directory has the log up to the synced position.
@@ -221,7 +230,7 @@ impl Segments {
         if self.on_disk[0].base_offset < claim.identity.first_file {
             return Ok(Fit::Behind);
         }
-        let is_longer = !claim.identity.is_truncating && self.end_of(last).await? > claim.synced.offset;
+        let is_longer = !claim.identity.is_truncating && self.extent(last).await?.end > claim.synced.offset;
         Ok(if is_longer { Fit::Diverged { offset: None } } else { Fit::Exact })
     }
 

@@ -22,6 +22,7 @@ mod links;
 mod loss;
 mod partition;
 pub mod preview;
+mod put_back;
 mod reconciliation;
 mod relocation;
 mod remote_part;

@@ -54,7 +54,7 @@ impl Directory {
         let arrival = self.arrival(&path, &files).await?;
         let is_refused = files.iter().any(|file| file.name == REFUSED_MARK);
         let mut partition = Partition { id, name, path, files, on_disk, arrival, is_refused };
-        self.set_aside_before_gap(&mut partition).await?;
+        self.set_aside_put_back(&mut partition).await?;
         self.partitions.push(partition);
         Ok(())
     }

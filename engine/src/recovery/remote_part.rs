@@ -10,50 +10,10 @@ use super::directory::Directory;
 use super::partition::Partition;
 use super::reconciliation::Plan;
 use crate::error::IoFailure;
-use crate::format::names::SegmentFile;
 use crate::log::{EpochHistory, FileKind, LogSeed};
 use crate::remote_part::may_be_tiered;
 
 impl Directory {
-    /// Renames the segments that an operator has put back, if they do not join the later ones. The remote records in the gap
-    /// would count as theirs: reads would skip them, retention would delete them, and an upload would hide them.
-    pub(super) async fn set_aside_before_gap(&self, partition: &mut Partition) -> Result<(), IoFailure> {
-        let Some(stored) = self.stored(partition) else { return Ok(()) };
-        let on_disk = &partition.on_disk;
-        let has_restored =
-            on_disk.first().is_some_and(|first| first.base_offset < stored.identity.first_file);
-        let Some(remote_start) = stored.remote_start().filter(|_| has_restored) else { return Ok(()) };
-        let mut joined = on_disk.partition_point(|segment| segment.base_offset < stored.log_start);
-        // Without a later segment the directory is an older copy, which is a log of its own.
-        if joined == on_disk.len() {
-            return Ok(());
-        }
-        let segments = self.segments_of(partition);
-        while joined > 0 && segments.end_of(&on_disk[joined - 1]).await? == on_disk[joined].base_offset {
-            joined -= 1;
-        }
-        let gap_end = on_disk[joined].base_offset;
-        if joined == 0 || gap_end <= remote_start {
-            return Ok(());
-        }
-        tracing::warn!(
-            event = "segments_not_restored",
-            "The segments that were put back into {} do not end at offset {gap_end}, where the later ones begin. They would hide \
-             records in remote storage, so they are not served. Put them back together with all segments up to that offset",
-            partition.path.display()
-        );
-        for segment in partition.on_disk.drain(..joined) {
-            let path = |kind: FileKind| kind.path(&partition.path, segment.base_offset);
-            for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
-                self.unlink(&path(kind)).await?;
-            }
-            self.keep_as_torn(&path(FileKind::Log)).await?;
-            let is_other = |file: SegmentFile| file.base_offset != segment.base_offset;
-            partition.files.retain(|entry| SegmentFile::parse(&entry.name).is_none_or(is_other));
-        }
-        self.sync_partition(&partition.path).await
-    }
-
     /// Adds the log's remote part to `seed`, which has the local part.
     pub(super) async fn recover_remote_part(
         &mut self,

@@ -152,7 +152,10 @@ fn removing_uploaded_segments_by_hand_does_not_raise_the_log_start() {
 }
 
 fn put_back(world: &SimWorld, offsets: Range<usize>) {
-    world.put_file(file(offsets.start as i64, "log"), &stored_history()[offsets].concat()).unwrap();
+    let base_offset = offsets.start as i64;
+    world.put_file(file(base_offset, "log"), &stored_history()[offsets].concat()).unwrap();
+    let snapshot = if base_offset == 0 { snapshot::encode(&[]) } else { snapshot_at(base_offset) };
+    world.put_file(file(base_offset, "snapshot"), &snapshot).unwrap();
 }
 
 #[test]
@@ -180,6 +183,7 @@ fn segments_that_are_put_back_hide_no_remote_records() {
                 "{segments:?} {is_clean}"
             );
             assert_eq!(replica.epochs(), EPOCHS, "{segments:?} {is_clean}");
+            assert!(local_start == 15 || replica.aborted_at(3) == [(3, 12)], "{segments:?} {is_clean}");
             replica = after_power_loss(replica);
         }
         for (start, end) in segments.iter().filter(|(start, _)| (*start as i64) < local_start) {
@@ -190,12 +194,35 @@ fn segments_that_are_put_back_hide_no_remote_records() {
 }
 
 #[test]
+fn a_segment_without_its_snapshot_is_served_only_where_it_cannot_reveal_aborted_records() {
+    let world = after_clean_stop(tiered(15));
+    put_back(&world, 10..15);
+    world.remove(file(10, "snapshot")).unwrap();
+    assert_eq!(start(world).starts(), (0, 15));
+
+    let (replica, batches) = (fresh(), (0..17).map(|offset| Batch::Plain.at(offset, 1)).collect::<Vec<_>>());
+    replica.log.set_tiering(Some(UNLIMITED));
+    replica.try_copy(batches.concat()).unwrap();
+    replica.commit();
+    replica.wait(1);
+    let segments = replica.run(async |log| log.local_segments().await.unwrap());
+    let [previous, last] = [2, 1].map(|back| segments[segments.len() - back].base_offset);
+    replica.upload_to(last);
+    let world = after_clean_stop(replica);
+    world.put_file(file(previous, "log"), &batches[previous as usize..last as usize].concat()).unwrap();
+    assert!(previous > 0 && world.read_file(file(previous, "snapshot")).is_none());
+    assert_eq!(start(world).starts(), (0, previous));
+}
+
+#[test]
 fn a_deleted_segment_that_is_put_back_does_not_replace_the_remote_part() {
     let replica = tiered(15);
     replica.delete_records(5);
     let world = after_clean_stop(replica);
     put_back(&world, 0..5);
-    assert_eq!(start(world).starts(), (5, 15));
+    let replica = start(world);
+    assert_eq!(replica.starts(), (5, 15));
+    assert_eq!(replica.world.read_file(file(0, "snapshot.torn")), Some(snapshot::encode(&[])));
 }
 
 #[test]
