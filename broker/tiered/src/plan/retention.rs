@@ -19,6 +19,12 @@ pub(crate) struct Limits {
     pub retention_bytes: Option<u64>,
 }
 
+impl Limits {
+    fn has_expired(self, log: &LogView<'_>, timestamp_ms: i64) -> bool {
+        self.retention_ms.zip(log.age_ms(timestamp_ms)).is_some_and(|(limit, age)| age >= limit)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// It is above the current log start offset, and must be durable before a segment is deleted.
@@ -33,7 +39,7 @@ pub(crate) struct Retention {
 /// Plans one round of retention. `failed` has this process's own failed copies for which "copy finished" was never sent.
 pub(crate) fn retention(log: &LogView<'_>, limits: Limits, failed: &[Uuid]) -> Retention {
     let by_size = limits.retention_bytes.and_then(|bytes| start_by_size(log, bytes));
-    let start = skip_expired(log, by_size.unwrap_or(i64::MIN).max(log.log_start), limits.retention_ms);
+    let start = skip_expired(log, by_size.unwrap_or(i64::MIN).max(log.log_start), limits);
     let start = start.min(start_max(log)).max(log.log_start);
     let mut plan =
         Retention { new_log_start: (start > log.log_start).then_some(start), ..Retention::default() };
@@ -44,7 +50,7 @@ pub(crate) fn retention(log: &LogView<'_>, limits: Limits, failed: &[Uuid]) -> R
         last.get_or_insert_with(|| ((from, end), log.is_uploaded(from, end))).1
     };
     for segment in log.remote.iter() {
-        if is_unneeded(log, segment, start, failed, &mut is_uploaded) {
+        if is_unneeded(log, segment, start, limits, failed, &mut is_uploaded) {
             plan.delete.push(Arc::clone(segment));
         } else if segment.state == SegmentState::CopyFinished {
             plan.remote_bytes += u64::from(segment.size_bytes);
@@ -87,9 +93,8 @@ fn start_by_size(log: &LogView<'_>, bytes: u64) -> Option<i64> {
 }
 
 /// Moves `start` past the records that are older than `retention_ms`, and past those that an earlier leader has deleted.
-fn skip_expired(log: &LogView<'_>, mut start: i64, retention_ms: Option<u64>) -> i64 {
-    let has_expired =
-        |timestamp_ms| retention_ms.zip(log.age_ms(timestamp_ms)).is_some_and(|(limit, age)| age >= limit);
+fn skip_expired(log: &LogView<'_>, mut start: i64, limits: Limits) -> i64 {
+    let has_expired = |timestamp_ms| limits.has_expired(log, timestamp_ms);
     let lineage = log.lineage();
     let segments =
         log.remote.finished_from(start).take_while(|segment| segment.start_offset < log.local_start);
@@ -106,11 +111,8 @@ fn skip_expired(log: &LogView<'_>, mut start: i64, retention_ms: Option<u64>) ->
             }
             start = skip_deleted(log, start, segment.start_offset);
         }
-        // Records without timestamps are as old as their upload.
-        let newest_ms =
-            if segment.max_timestamp_ms < 0 { segment.event_timestamp_ms } else { segment.max_timestamp_ms };
         // A hole in the list goes with the expired segment behind it, since its records are older.
-        if has_expired(newest_ms) { start = end } else { live_end = live_end.max(end) }
+        if has_expired(newest_ms(segment)) { start = end } else { live_end = live_end.max(end) }
     }
     if live_end > start {
         return start;
@@ -119,10 +121,10 @@ fn skip_expired(log: &LogView<'_>, mut start: i64, retention_ms: Option<u64>) ->
     let local = log.local.iter().skip_while(|segment| segment.next_offset <= start);
     // A local segment seems to have the offsets of a later one whose file an operator has removed.
     let hides_live = |local: &LocalSegment| {
-        let within =
-            log.remote.finished_from(local.base_offset).take_while(|one| one.end_offset < local.next_offset);
-        within
-            .filter(|one| one.start_offset > local.base_offset && lineage.contains(one))
+        let (base, next) = (local.base_offset, local.next_offset);
+        let overlapping = log.remote.finished_from(base).take_while(|one| one.start_offset < next);
+        overlapping
+            .filter(|one| base < one.start_offset && one.end_offset < next && lineage.contains(one))
             .any(|one| one.max_timestamp_ms >= 0 && !has_expired(one.max_timestamp_ms))
     };
     let expired = local.take_while(|segment| {
@@ -132,6 +134,11 @@ fn skip_expired(log: &LogView<'_>, mut start: i64, retention_ms: Option<u64>) ->
             && !hides_live(segment)
     });
     expired.last().map_or(start, |segment| segment.next_offset)
+}
+
+/// Records without timestamps are as old as their upload.
+fn newest_ms(segment: &RemoteSegment) -> i64 {
+    if segment.max_timestamp_ms < 0 { segment.event_timestamp_ms } else { segment.max_timestamp_ms }
 }
 
 /// Moves `start` towards `limit`, below which no segment has the offsets, as far as the list shows that they were deleted. A new
@@ -150,6 +157,7 @@ fn is_unneeded(
     log: &LogView<'_>,
     segment: &RemoteSegment,
     start: i64,
+    limits: Limits,
     failed: &[Uuid],
     is_uploaded: &mut dyn FnMut(i64, i64) -> bool,
 ) -> bool {
@@ -159,11 +167,12 @@ fn is_unneeded(
     let is_below_start = end <= start && (epoch_order().is_le() || lineage.contains(segment));
     match segment.state {
         SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
-        // A log that starts at 0 in a later epoch was lost and begun again. The store has the only copy of its former records,
-        // so they stay until the new log deletes its first.
+        // The log may have been lost and begun again, or replaced by an older copy. The store then has the only copy of the other
+        // history, which stays until the log start passes it, or it has expired and the log has deleted its own first records.
         SegmentState::CopyFinished => {
             let is_foreign = || lineage.valid_end(segment) <= start.max(segment.start_offset);
-            is_below_start || (start > 0 && epoch_order().is_lt() && is_foreign())
+            let has_expired = limits.has_expired(log, newest_ms(segment));
+            is_below_start || (start > 0 && has_expired && epoch_order().is_lt() && is_foreign())
         }
         // Its leader may still finish it, and then delete the local records. So others must have them all.
         SegmentState::CopyStarted => {

@@ -221,20 +221,28 @@ fn a_stale_leader_does_not_delete_the_segments_of_a_later_epoch() {
 }
 
 #[test]
-fn another_history_goes_once_all_its_epochs_are_below_the_leaders_first() {
+fn another_history_goes_once_it_has_expired_and_all_its_epochs_are_below_the_leaders_first() {
     let segments = [remote(0..10), segment(10..90, &[(1, 10)]), segment(10..20, &[(2, 10)])];
     let log = log(segments, &[20, 25]).with_history(&[(0, 0), (2, 10)]);
     assert_eq!(log.plan(KEEP), (None, vec![]));
-    assert_eq!(log.plan(until(10)), (Some(10), vec![0, 10]));
-    assert_eq!(retention(&log.view(), until(10), &[]).delete[1].end_offset, 89);
+    assert_eq!(log.plan(until(10)), (Some(10), vec![0]));
+    assert!(retention(&log.view(), until(90), &[]).delete.iter().any(|segment| segment.end_offset == 89));
+}
+
+#[test]
+fn an_expired_older_copy_of_the_log_does_not_take_the_live_remote_segments_with_it() {
+    let log = log([remote(50..70), remote(70..90)], &[10, 11]).with_history(&[(1, 10)]);
+    assert_eq!(log.plan(until(60)), (None, vec![]));
+    assert_eq!(log.plan(until(70)), (None, vec![50]));
 }
 
 /// The only replica has lost its disk. Its operator may yet put the log back, or restore it from the store.
 #[test]
-fn a_log_that_was_lost_and_begun_again_keeps_the_former_history_until_its_own_start_moves() {
+fn a_log_that_was_lost_and_begun_again_keeps_the_former_history_until_it_expires() {
     let log = log([remote(0..50), remote(50..90)], &[0, 10, 15]).with_history(&[(1, 0)]);
     assert_eq!((log.plan(KEEP), log.uploads()), ((None, vec![]), vec![0]));
-    assert_eq!(log.plan(until(10)), (Some(10), vec![0, 50]));
+    assert_eq!(log.plan(until(10)), (Some(10), vec![]));
+    assert_eq!(log.plan(until(90)), (Some(10), vec![0, 50]));
 }
 
 /// A message of an old format clears the epoch cache, and so does the loss of its file.
