@@ -22,8 +22,8 @@ const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
 /// watermark. Heartbeats come on top.
 const IDLE_METADATA_FETCHES_PER_SECOND_MAX: u64 = 4;
 
-/// With tiered storage, each replica asks for the end of the list once in a task interval.
-const IDLE_REQUESTS_PER_TIERED_ROUND_MAX: u64 = 1;
+/// With tiered storage, each replica refreshes the list once in a task interval: it asks for its end, and fetches its last batch.
+const IDLE_REQUESTS_PER_TIERED_ROUND_MAX: u64 = 2;
 
 /// Waits until every broker is registered and every partition has a leader and a full ISR.
 pub async fn settle(cluster: &Cluster) {
