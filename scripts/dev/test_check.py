@@ -13,9 +13,10 @@ ROOT = Path(__file__).resolve().parents[2]
 TOOL = runpy.run_path(str(ROOT / "scripts/dev/slow-steps"))
 Checkout, TABLE = TOOL["Checkout"], TOOL["TABLE"]
 SLOW = list(Checkout(ROOT).steps)
-FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "test", "api", "doc", "simulation-short"]
-STAND_INS = ["target/checked/thalweg-simulation",
-             *(f"bin/{name}" for name in ("cc", "c++", "make", "kcat", "openssl", "shellcheck")),
+FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "test", "api", "doc", "simulation-short", "musl"]
+SHARES = ["library", "benches simulation"]
+STAND_INS = ["target/checked/thalweg-simulation", "packaging/compile",
+             *(f"bin/{name}" for name in ("cc", "c++", "make", "rustup", "kcat", "openssl", "shellcheck")),
              *(f"scripts/dev/{name}" for name in ("crates", "doc", "features", "links", "lint-scripts", "public-api"))]
 
 
@@ -33,7 +34,8 @@ class Check(unittest.TestCase):
         for name in ("scripts/check", "scripts/dev/slow-steps"):
             shutil.copy(ROOT / name, self.root / name)
         steps = "".join(f"{step} = {json.dumps(f'src/{step}')}\n" for step in SLOW)
-        (self.root / TABLE).write_text(f"shared = []\nwithout-slow-step = []\n[steps]\n{steps}")
+        (self.root / TABLE).write_text(f"shared = []\nwithout-slow-step = []\nshares = {SHARES}\n[steps]\n{steps}")
+        (self.root / ".gitignore").write_text("target\n")
         subprocess.run(["git", "init", "-q"], cwd=self.root, check=True)
         self.checkout = Checkout(self.root)
         self.checkout.store(dict.fromkeys(SLOW, self.checkout.hash("crash")))
@@ -61,6 +63,32 @@ class Check(unittest.TestCase):
         self.assertCountEqual(skipped, [*(set(SLOW) - {"crash"}), "upgrade", "fuzz", "packages"])
         self.assertEqual(lines[-1], f"{len(FAST) + 1} passed, 0 failed, {len(skipped)} skipped")
         self.assertTrue(self.is_recorded())
+
+    def test_continuous_integration_also_runs_the_share_that_the_commit_selects(self):
+        seen = set()
+        while len(seen) < len(SHARES):
+            git = ["git", "-c", "user.name=t", "-c", "user.email=t@example.com", "-c", "commit.gpgsign=false"]
+            subprocess.run([*git, "commit", "-q", "--allow-empty", "-m", "next"], cwd=self.root, check=True)
+            share = tuple(self.checkout.share())
+            if share not in seen:
+                seen.add(share)
+                ran = {line.split()[1] for line in self.check(CI="true") if line.startswith("ok ")}
+                self.assertEqual(ran - {*FAST, "crash"}, set(share))
+
+    def test_the_full_check_resumes_after_the_steps_that_passed_on_the_same_files(self):
+        def started(*arguments, code=0, fails="none"):
+            (self.root / "target/started").write_text("")
+            self.check("--full", *arguments, "crash", "library", code=code,
+                       TEST_DOES=f'echo "$1" >>target/started; [ "$1" != {fails} ]')
+            return (self.root / "target/started").read_text().split()
+
+        self.assertEqual(started(code=1, fails="library"), ["crash", "library"])
+        self.assertEqual(started("--resume"), ["library"])
+        self.assertEqual(started("--resume"), [])
+        self.assertEqual(started(code=1, fails="crash"), ["crash", "library"])
+        self.assertEqual(started("--resume"), ["crash"])
+        self.script("any/other/file", "")
+        self.assertEqual(started("--resume"), ["crash", "library"])
 
     def test_a_named_step_runs_although_it_is_recorded_and_its_failure_removes_the_record(self):
         self.checkout.record("crash", self.checkout.hash("crash"))

@@ -32,6 +32,15 @@ class Table(unittest.TestCase):
         steps = re.search(r"^order=\((.*?)\)", (ROOT / "scripts/check").read_text(), re.MULTILINE | re.DOTALL)[1].split()
         self.assertEqual(set(self.checkout.steps) - set(steps), set())
 
+    def test_every_slow_step_is_in_exactly_one_share(self):
+        self.assertCountEqual([step for share in self.checkout.shares for step in share], self.checkout.steps)
+
+    def test_a_change_on_the_path_of_a_request_makes_the_crash_and_cluster_steps_due(self):
+        path = {"server/src/connection/serve.rs", "server/src/dispatch/mod.rs", "server/src/api/k00_produce.rs",
+                "crates/protocol/src/batch/produced.rs", "broker/runtime/src/shard.rs", "engine/src/journal/writer.rs"}
+        for step in ("crash", "cluster", "kraft"):
+            self.assertEqual(path - set(self.checkout.files(self.checkout.steps[step])), set(), step)
+
 
 class Record(unittest.TestCase):
     """Step `a` covers the directory a/, and has passed. Step `b` has never run."""
