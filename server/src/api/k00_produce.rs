@@ -123,8 +123,7 @@ enum AppendFailure {
 /// Every pending request keeps one of these futures in memory, so the rare paths are boxed to keep it small.
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let malformed = |error: thalweg_protocol::wire::WireError| RequestError::Malformed(error.to_string());
-    let produce =
-        ProduceRequest::decode(request.frame.clone(), request.body_at, request.version).map_err(malformed)?;
+    let produce = request.decode_frame(ProduceRequest::decode).map_err(malformed)?;
     let partitions = produce.partition_count();
     if partitions.max(produce.topic_count()) > PRODUCE_PARTITIONS_MAX {
         return Err(RequestError::Malformed(format!(

@@ -99,6 +99,7 @@ mod services;
 pub mod shape;
 mod share_state;
 pub(crate) mod table;
+pub(crate) mod text;
 pub(crate) mod token;
 
 use std::future::Future;

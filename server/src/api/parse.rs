@@ -10,12 +10,13 @@ use thalweg_messages::{
     TxnOffsetCommitRequest, UnregisterControllerRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 
-use super::{Api, RequestError, find, shape};
+use super::{Api, RequestError, find, shape, text};
 
 /// Parses `body` as a request of API `key` in `version`: its shape first, then its fields. Returns None for
 /// an API that is parsed differently, and for an unsupported version.
 pub fn parse(key: i16, version: i16, body: &Bytes) -> Option<Result<(), RequestError>> {
     let api = find(key).filter(|api| api.supports(version))?;
+    let body = &text::replaced(api, version, body, 0).unwrap_or_else(|| body.clone());
     Some(by_shape(api, version, body)?.and_then(|decode| decode(api, version, body)))
 }
 

@@ -7,6 +7,8 @@
 //! element may take much memory when decoded, and more in its response. Values are not checked here: that is
 //! up to the decoder and the handler.
 
+use std::ops::Range;
+
 use thalweg_messages::shape::{Field, Kind, Shape, of_request};
 use thalweg_protocol::wire::{Reader, WireError};
 
@@ -35,6 +37,13 @@ struct Walk<'a> {
     elements_left: usize,
     /// The remaining part of [`REPEATED_NAME_BYTES_MAX`].
     name_bytes_left: usize,
+    invalid_strings: Vec<InvalidString>,
+}
+
+/// The place of a string that is not UTF-8, in its body.
+pub(super) struct InvalidString {
+    pub length_at: usize,
+    pub text: Range<usize>,
 }
 
 /// Checks that `body` holds every element that its array counts announce, that it has at most
@@ -51,13 +60,33 @@ pub fn check(api: &Api, body: &[u8], version: i16) -> Result<(), RequestError> {
 }
 
 fn walk(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
+    let malformed = |fault: Fault| RequestError::Malformed(fault.to_string());
+    match scan(shape, body, version, flexible).map_err(malformed)?.first() {
+        Some(invalid) => Err(malformed(WireError::Utf8 { position: invalid.text.start }.into())),
+        None => Ok(()),
+    }
+}
+
+/// The strings of a body that are not UTF-8, except those in tagged fields. None if the body has another fault.
+pub(super) fn invalid_strings(
+    shape: &Shape,
+    body: &[u8],
+    version: i16,
+    flexible: bool,
+) -> Option<Vec<InvalidString>> {
+    scan(shape, body, version, flexible).ok()
+}
+
+fn scan(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<Vec<InvalidString>, Fault> {
     let mut walk = Walk {
         reader: Reader::new(body, flexible),
         version,
         elements_left: REQUEST_ELEMENTS_MAX,
         name_bytes_left: REPEATED_NAME_BYTES_MAX,
+        invalid_strings: Vec::new(),
     };
-    walk.fields(shape, None).map(drop).map_err(|fault| RequestError::Malformed(fault.to_string()))
+    walk.fields(shape, None)?;
+    Ok(walk.invalid_strings)
 }
 
 /// Checks the names of a request that is decoded by hand against [`REPEATED_NAME_BYTES_MAX`]. `bytes` counts
@@ -94,7 +123,7 @@ impl Walk<'_> {
     fn field(&mut self, field: &Field, above: usize) -> Result<usize, Fault> {
         match field.kind {
             Kind::Fixed(bytes) => Ok(self.reader.take(bytes).map(|_| 0)?),
-            Kind::Str => Ok(self.reader.nullable_string()?.map_or(0, str::len)),
+            Kind::Str => self.string(),
             Kind::Bytes => Ok(self.reader.nullable_bytes().map(|_| 0)?),
             Kind::Optional(fields) => match self.reader.i8()? {
                 ..0 => Ok(0),
@@ -102,6 +131,18 @@ impl Walk<'_> {
             },
             Kind::Array(element) => self.elements(above, |walk| walk.fields(element, Some(above))),
             Kind::Plain(element) => self.elements(above, |walk| walk.field(element, above)),
+        }
+    }
+
+    fn string(&mut self) -> Result<usize, Fault> {
+        let length_at = self.reader.position();
+        match self.reader.nullable_string() {
+            Err(WireError::Utf8 { position }) => {
+                let text = position..self.reader.position();
+                self.invalid_strings.push(InvalidString { length_at, text: text.clone() });
+                Ok(text.len())
+            }
+            string => Ok(string?.map_or(0, str::len)),
         }
     }
 

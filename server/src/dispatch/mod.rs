@@ -16,13 +16,13 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use thalweg_engine::reactor::Io;
 use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
-use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_protocol::wire::WireError;
 
 use crate::api::table::Quorum;
 use crate::api::{
     self, AdminServices, Api, AuthenticationServices, Client, DataServices, GroupServices, Handler,
     HandlerFuture, InterBrokerServices, Request, ShareServices, TransactionServices, k18_api_versions,
-    k36_sasl_authenticate,
+    k36_sasl_authenticate, text,
 };
 use crate::authorizer::Authorizer;
 use crate::bounds::LOGGED_BYTES_MAX;
@@ -171,16 +171,19 @@ pub(crate) fn start(
     if let Some(statistics) = &dispatcher.handlers.data.statistics {
         statistics.start_request(RequestKind::Api(api.key), header.api_version);
     }
-    let request = Request {
+    let mut request = Request {
         api,
         version: header.api_version,
         correlation_id: header.correlation_id,
-        client_id: header.client_id.map_or_else(Bytes::new, |id| frame.slice_ref(id.as_bytes())),
+        client_id: header
+            .client_id
+            .map_or_else(|| client_id(&frame).into(), |id| frame.slice_ref(id.as_bytes())),
         body_at: header.body_at,
         frame,
         client: Rc::clone(client),
         received: dispatcher.io.cached_now(),
     };
+    request.replace_invalid_text();
     if dispatcher.authorizer.is_enabled() && cluster_authorization::concerns(&request) {
         return Ok(Box::pin(cluster_authorization::handle(Rc::clone(dispatcher), request)));
     }
@@ -192,9 +195,11 @@ fn client_id_of(frame: &[u8]) -> String {
     client_id(frame).chars().take(LOGGED_BYTES_MAX).collect()
 }
 
-fn client_id(frame: &[u8]) -> &str {
-    // The client id has the same position in every API's header. The fields after it depend on the API.
-    Reader::at(frame, HEADER_BYTES_MIN, false).nullable_string().ok().flatten().unwrap_or_default()
+/// The client id in UTF-8. Replacement characters can make it too long for a string of the protocol, so it is truncated.
+fn client_id(frame: &[u8]) -> String {
+    let mut id = text::lossy(RequestHeader::client_id_bytes(frame));
+    id.truncate(id.floor_char_boundary(i16::MAX as usize));
+    id
 }
 
 /// Records the client id of `frame`, for the log line of a request that turns out to be malformed. Clients
@@ -207,11 +212,7 @@ pub(crate) fn note_client_id(noted: &mut String, frame: &[u8]) {
     {
         return;
     }
-    let id = client_id(frame);
-    let id = id.char_indices().nth(LOGGED_BYTES_MAX).map_or(id, |(end, _)| &id[..end]);
-    if noted != id {
-        id.clone_into(noted);
-    }
+    *noted = client_id_of(frame);
 }
 
 #[cfg(test)]

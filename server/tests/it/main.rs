@@ -6,6 +6,7 @@
 mod client;
 mod embedded;
 mod engine_directory;
+mod invalid_text;
 
 use std::process::Command;
 

@@ -62,6 +62,7 @@ pub struct RequestHeader<'a> {
     pub api_key: i16,
     pub api_version: i16,
     pub correlation_id: i32,
+    /// None if it is null, or not UTF-8. [`client_id_bytes`](Self::client_id_bytes) has it in any encoding.
     pub client_id: Option<&'a str>,
     /// Byte position of the body from the start of the frame.
     pub body_at: usize,
@@ -74,7 +75,7 @@ impl<'a> RequestHeader<'a> {
         let mut reader = Reader::at(frame, super::HEADER_BYTES_MIN, false);
         let client_id = if has_client_id(api_key, api_version) {
             // The client id is never compact, so that a broker can read it before it validates the version.
-            reader.nullable_string()?
+            reader.nullable_string_bytes()?.and_then(|id| std::str::from_utf8(id).ok())
         } else {
             None
         };
@@ -82,6 +83,15 @@ impl<'a> RequestHeader<'a> {
         reader.skip_tags()?;
         let body_at = reader.position();
         Ok(RequestHeader { api_key, api_version, correlation_id, client_id, body_at })
+    }
+
+    /// The client id of a frame, as it was sent. Empty if it is null or cannot be read. The rest of the header, which depends on
+    /// the API, need not be valid.
+    pub fn client_id_bytes(frame: &[u8]) -> &[u8] {
+        let has_one =
+            RequestPeek::parse(frame).is_ok_and(|peek| has_client_id(peek.api_key, peek.api_version));
+        let id = Reader::at(frame, super::HEADER_BYTES_MIN, false).nullable_string_bytes();
+        id.ok().flatten().filter(|_| has_one).unwrap_or_default()
     }
 }
 

@@ -107,7 +107,15 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a nullable string of at most 32,767 bytes. As in Kafka, the limit also applies in flexible mode.
+    /// After [`WireError::Utf8`], the reader stands behind the string.
     pub fn nullable_string(&mut self) -> Result<Option<&'a str>, WireError> {
+        let Some(bytes) = self.nullable_string_bytes()? else { return Ok(None) };
+        let position = self.position - bytes.len();
+        std::str::from_utf8(bytes).map(Some).or(Err(WireError::Utf8 { position }))
+    }
+
+    /// As [`nullable_string`](Self::nullable_string), in any encoding.
+    pub fn nullable_string_bytes(&mut self) -> Result<Option<&'a [u8]>, WireError> {
         let start = self.position;
         let length = match self.flexible {
             true => match self.compact_length()? {
@@ -118,12 +126,7 @@ impl<'a> Reader<'a> {
             },
             false => classic_length(start, i64::from(self.i16()?))?,
         };
-        let Some(length) = length else { return Ok(None) };
-        let position = self.position;
-        match std::str::from_utf8(self.take(length)?) {
-            Ok(string) => Ok(Some(string)),
-            Err(_) => Err(WireError::Utf8 { position }),
-        }
+        length.map(|length| self.take(length)).transpose()
     }
 
     /// Bytes that may not be null.

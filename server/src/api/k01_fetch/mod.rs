@@ -141,8 +141,7 @@ fn decode(request: &Request) -> Result<FetchRequest, RequestError> {
             "the Fetch request has {bytes} bytes, more than the limit of {DECODED_REQUEST_BYTES_MAX}"
         )));
     }
-    let decoded = FetchRequest::decode(request.frame.clone(), request.body_at, request.version);
-    decoded.map_err(|error| RequestError::Malformed(error.to_string()))
+    request.decode_frame(FetchRequest::decode).map_err(|error| RequestError::Malformed(error.to_string()))
 }
 
 /// Probes and reads until `min_bytes` are available or `max_wait_ms` has passed.
