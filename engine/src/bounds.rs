@@ -639,15 +639,33 @@ pub const GROWTH_CHUNKS: usize = 8;
 /// disk gets up to [`COLD_READS_IDLE_FACTOR`] times as many.
 pub const RECOVERY_READS_MAX: usize = 8;
 
-/// Maximum decompressed size of a batch whose records are inspected: for a lookup by timestamp, by the
-/// cleaner, or because the topic's `compression.type` or `cleanup.policy` requires it.
+/// Maximum decompressed size of a batch whose records are inspected: when it is produced, for a lookup by timestamp, or
+/// by the cleaner.
 pub const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
 const _: () = assert!(BATCH_BYTES_MAX <= DECOMPRESSED_BYTES_MAX);
 
-/// Batches per shard and directory that are decompressed concurrently for an append. Each may take
-/// `DECOMPRESSED_BYTES_MAX`.
+/// Large batches per shard and directory that are decompressed concurrently for an append. One may take
+/// `DECOMPRESSED_BYTES_MAX` if it is compressed again, is a single snappy block, or has a zstd window of that size.
 pub const DECOMPRESSIONS_MAX: usize = 2;
+
+/// The decompressed size up to which a produced batch is validated ahead of larger ones.
+pub(crate) const SMALL_BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The work of validation after which a shard's other tasks run. The unit is the cost of one decompressed byte, about a nanosecond.
+pub(crate) const DECODE_TURN_WORK: usize = 512 << 10;
+/// The fixed cost of a step of a decoder, and that of a record, in the same unit.
+pub(crate) const DECODE_STEP_WORK: usize = 1 << 10;
+pub(crate) const DECODE_RECORD_WORK: usize = 16;
+
+/// The output of one step of a decoder, unless the format has larger blocks: LZ4 up to 4 MiB, and snappy up to the next limit.
+pub(crate) const DECODE_PIECE_BYTES: usize = 64 << 10;
+pub(crate) const SNAPPY_WHOLE_BLOCK_BYTES_MAX: usize = 1 << 20;
+/// The input of one step of gzip, in which every ten bits may begin a block.
+pub(crate) const GZIP_STEP_INPUT_BYTES: usize = 4 << 10;
+
+/// The largest buffer, and the largest zstd context, that a thread keeps for its next batch.
+pub(crate) const DECODER_KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of invalid records that the error for a rejected batch lists.
 pub const REFUSED_RECORDS_MAX: usize = 100;

@@ -18,6 +18,7 @@ const OWN_KEYS: &[&str] = &[
     "cluster.controller.enable",
     "cluster.mode",
     "cold.read.bytes.per.second",
+    "compression.validation.enable",
     "coordinator.memory.bytes",
     "durability",
     "dynamic.listener.config.enable",

@@ -5,7 +5,9 @@ pub(crate) mod tiering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_engine::log::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
+use thalweg_engine::log::{
+    AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType, Validation,
+};
 use thalweg_protocol::batch::Codec;
 
 use self::tiering::TopicTiering;
@@ -64,6 +66,8 @@ pub(crate) struct BrokerWide {
     /// Whether a broker setting limits how far in the future a timestamp may be.
     pub limits_future_timestamps: bool,
     pub has_tiered_storage: bool,
+    /// `compression.validation.enable`.
+    pub validates_compressed_batches: bool,
 }
 
 const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
@@ -281,10 +285,15 @@ impl TopicConfig {
     fn append_options(&self) -> AppendOptions {
         let level = |name| i32::try_from(self.number(name)).unwrap_or(0);
         let mut options = AppendOptions::DEFAULT;
+        options.validation = if self.broker.validates_compressed_batches {
+            Validation::Always
+        } else {
+            Validation::Uncompressed
+        };
         options.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
         options.timestamp_after_max_ms = self.number(TIMESTAMP_AFTER);
         if self.has_kafka4_timestamp_limit() {
-            // Check only the batch header: a default must not force every batch to be decompressed and decoded.
+            // A default must not undo `compression.validation.enable=false`, with which only the header is checked.
             (options.timestamp_after_max_ms, options.trusts_max_timestamp) = (TIMESTAMP_AFTER_MAX_MS, true);
         }
         let bytes_max = u32::try_from(self.number("max.decompressed.message.bytes")).ok();
@@ -354,6 +363,7 @@ mod tests {
             has_kafka4_defaults: false,
             limits_future_timestamps: false,
             has_tiered_storage: false,
+            validates_compressed_batches: true,
         };
         TopicConfig::defaults(BTreeMap::new(), broker)
     }

@@ -110,7 +110,7 @@ pub fn put_zigzag_long(out: &mut impl bytes::BufMut, value: i64) {
     put_unsigned_long(out, zigzag_long(value));
 }
 
-const fn zigzag(value: i32) -> u32 {
+pub(crate) const fn zigzag(value: i32) -> u32 {
     ((value << 1) ^ (value >> 31)) as u32
 }
 

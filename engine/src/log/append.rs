@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
-use super::intake;
 use super::lane::effective;
 use super::produced::{BatchOffsets, Produced, TransactionMarker};
 use super::producer::{ProducedBatch, Verdict};
@@ -171,7 +170,7 @@ impl Log {
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
-        if !is_marker && intake::is_needed(&self.io, &self.options(), append_options, &batch) {
+        if !is_marker && !self.accepts_at_once(&batch, append_options) {
             batch = Box::pin(self.validate_and_convert(batch, append_options)).await?;
         }
         if append_options.must_fit_segment {

@@ -8,12 +8,24 @@ use std::task::{self, Poll, Waker};
 use thalweg_protocol::batch::Codec;
 use thalweg_protocol::message_set::Message;
 
+use super::decoder::Decoder;
 use super::decompress::{Context, decompress_in};
 use super::old_format::{batch_of, decompress_set};
 
 /// Decompresses the body of a batch.
 pub fn decompress(codec: Codec, body: &[u8], bytes_max: usize) -> Result<Vec<u8>, String> {
     run(decompress_in(Context { io: None, bytes_max }, codec, body))
+}
+
+/// Decompresses the body of a batch by the rules for produced batches. None if a broker would compress it again, because not
+/// every client can read it.
+pub fn decompress_produced(codec: Codec, body: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, String> {
+    let (mut decoder, mut out) =
+        (Decoder::new(codec, body, bytes_max).map_err(|it| it.to_string())?, Vec::new());
+    while let Some(piece) = decoder.step().map_err(|it| it.to_string())? {
+        out.extend_from_slice(piece.bytes);
+    }
+    Ok((!decoder.is_irregular()).then_some(out))
 }
 
 /// Decompresses the message set inside a wrapper message.

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use thalweg_protocol::batch::{BatchView, Codec};
 
-use super::decompress::XERIAL_MAGIC;
+use super::decoder::XERIAL_MAGIC;
 use super::reseal::with_new_body;
 use super::{CompressionLevels, lz4_high};
 use crate::bounds::DECOMPRESS_SLICE_BYTES;

@@ -1,16 +1,12 @@
-//! Decompresses a batch's body, up to a size limit. All decompression in the engine goes through here.
+//! Decompresses a stored batch's body as a whole, up to a size limit.
 
 use std::io::Read;
 
 use thalweg_protocol::batch::Codec;
 
-use crate::bounds::{DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
+use super::decoder::{DecodeError, Decoder};
+use crate::bounds::{DECODE_TURN_WORK, DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
 use crate::reactor::Io;
-
-/// The magic bytes of the xerial framing, which the Java client uses for snappy.
-pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// The xerial header: the magic bytes and two version fields.
-const XERIAL_HEADER_BYTES: usize = 16;
 
 /// Decompresses `body` in slices, and yields to the shard's other tasks in between, because a small batch can
 /// expand enormously.
@@ -49,14 +45,26 @@ pub(super) async fn decompress_in(
 ) -> Result<Vec<u8>, String> {
     match codec {
         Codec::None => Ok(body.to_vec()),
-        Codec::Gzip => read_bounded(context, flate2::read::GzDecoder::new(body)).await,
-        Codec::Snappy => decompress_snappy(context, body).await,
+        // A stored frame may have linked blocks, which `Decoder` refuses as Kafka does.
         Codec::Lz4 => read_bounded(context, lz4_flex::frame::FrameDecoder::new(body)).await,
-        Codec::Zstd => {
-            let decoder = zstd::stream::read::Decoder::new(body).map_err(|error| format!("zstd: {error}"))?;
-            read_bounded(context, decoder).await
+        _ => decode(context, codec, body).await.map_err(|error| error.to_string()),
+    }
+}
+
+async fn decode(context: Context<'_>, codec: Codec, body: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    let mut decoder = Decoder::new(codec, body, context.bytes_max)?;
+    let (mut out, mut work) = (Vec::new(), 0);
+    while let Some(piece) = decoder.step()? {
+        out.extend_from_slice(piece.bytes);
+        work += piece.work;
+        if work > DECODE_TURN_WORK {
+            work = 0;
+            context.yield_now().await;
         }
     }
+    // A caller's loop over many small batches relies on this.
+    context.yield_now().await;
+    Ok(out)
 }
 
 async fn read_bounded(context: Context<'_>, mut reader: impl Read) -> Result<Vec<u8>, String> {
@@ -76,38 +84,9 @@ async fn read_bounded(context: Context<'_>, mut reader: impl Read) -> Result<Vec
     }
 }
 
-async fn decompress_snappy(context: Context<'_>, body: &[u8]) -> Result<Vec<u8>, String> {
-    let mut out = Vec::new();
-    if !body.starts_with(&XERIAL_MAGIC) {
-        decompress_snappy_block(body, context.bytes_max, &mut out)?;
-        return Ok(out);
-    }
-    let mut rest = body.get(XERIAL_HEADER_BYTES..).ok_or("snappy: truncated framing")?;
-    while let Some((length, after)) = rest.split_first_chunk::<4>() {
-        let length = u32::from_be_bytes(*length) as usize;
-        let block = after.get(..length).ok_or("snappy: truncated block")?;
-        decompress_snappy_block(block, context.bytes_max, &mut out)?;
-        rest = &after[length..];
-        context.yield_now().await;
-    }
-    Ok(out)
-}
-
-fn decompress_snappy_block(block: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> Result<(), String> {
-    let length = snap::raw::decompress_len(block).map_err(|error| format!("snappy: {error}"))?;
-    // Snappy compresses at most about 22:1 (a copy of 64 bytes takes 3), so the block's size bounds the
-    // length that it declares.
-    if length > block.len().saturating_mul(32).saturating_add(64) || out.len() + length > bytes_max {
-        return Err(format!("snappy: invalid block length of {length} bytes"));
-    }
-    let start = out.len();
-    out.resize(start + length, 0);
-    let decompressed = snap::raw::Decoder::new().decompress(block, &mut out[start..]);
-    decompressed.map(drop).map_err(|error| format!("snappy: {error}"))
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::decoder::XERIAL_MAGIC;
     use super::*;
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
     use std::io::Write;

@@ -122,6 +122,8 @@ impl Default for LogOptions {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct AppendOptions {
+    /// Which batches have their records validated.
+    pub validation: Validation,
     /// How far a CreateTime may lie before the broker's clock (`message.timestamp.before.max.ms`). With `i64::MAX`,
     /// [`LogOptions::timestamp_difference_max_ms`] applies, as in Kafka 3.6 to 3.9.
     pub timestamp_before_max_ms: i64,
@@ -129,7 +131,7 @@ pub struct AppendOptions {
     /// same fallback.
     pub timestamp_after_max_ms: i64,
     /// Whether a batch is accepted without decoding if its header's maximum timestamp is within the limit.
-    /// Applies only if there is no limit on past timestamps.
+    /// Applies only if there is no limit on past timestamps, and nothing else requires the records.
     pub trusts_max_timestamp: bool,
     /// The compression levels for recompression to [`LogOptions::compression`].
     pub levels: CompressionLevels,
@@ -137,7 +139,7 @@ pub struct AppendOptions {
     /// batch has the topic's codec.
     pub is_converted: bool,
     /// The largest record of a compressed batch, in bytes after decompression and without its length field
-    /// (`max.decompressed.message.bytes`). With None such a batch is not decompressed for that.
+    /// (`max.decompressed.message.bytes`). None sets no limit.
     pub decompressed_record_bytes_max: Option<u32>,
     /// Whether a batch whose stored size would exceed [`LogOptions::segment_bytes`] is rejected as too large.
     /// Otherwise it gets a segment of its own, which a Kafka follower cannot replicate.
@@ -147,6 +149,7 @@ pub struct AppendOptions {
 impl AppendOptions {
     /// The options that add no checks to those of [`LogOptions`].
     pub const DEFAULT: AppendOptions = AppendOptions {
+        validation: Validation::AsNeeded,
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: i64::MAX,
         trusts_max_timestamp: false,
@@ -155,6 +158,19 @@ impl AppendOptions {
         decompressed_record_bytes_max: None,
         must_fit_segment: false,
     };
+}
+
+/// Which batches have their records decoded before they are appended. One that is not decoded may be unreadable for consumers,
+/// and its header's maximum timestamp decides retention.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Validation {
+    /// Those for which a setting requires it, such as compaction. This suits batches that the program has built itself.
+    AsNeeded,
+    /// Also every uncompressed batch.
+    Uncompressed,
+    /// Every batch, as in Kafka.
+    Always,
 }
 
 /// `compression.gzip.level`, `compression.lz4.level` and `compression.zstd.level` (KIP-390).

@@ -49,7 +49,7 @@ use crate::disk::{Claim, DiskSpace, FailedMark, ProducerActivity};
 use crate::error::{AppendError, IoFailure};
 use crate::id::ShardId;
 use crate::journal::{FirstFile, Journal, JournalFileId, JournalSettings, Lane};
-use crate::log::{LocalOptions, Log, TailShare};
+use crate::log::{DecodeGate, LocalOptions, Log, TailShare};
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
 use crate::recovery::OfflineLinks;
@@ -103,8 +103,9 @@ pub struct Volume {
     cached_opened: Notify,
     /// Limits the bytes that are submitted and not yet committed.
     pub admission: Semaphore,
-    /// Limits the batches that are being decompressed for an append.
+    /// Limits the large batches that are being decompressed for an append.
     pub unpacking: Semaphore,
+    pub(crate) decode_gate: DecodeGate,
     /// Limits the bytes of segment writes in flight.
     pub writes: Semaphore,
     /// Limits the writes of full chunks while flushes are throttled. None in recovery, which is not throttled.
@@ -232,6 +233,7 @@ impl Volume {
             cached_opened: Notify::new(),
             admission: Semaphore::new(UNCOMMITTED_BYTES_MAX),
             unpacking: Semaphore::new(DECOMPRESSIONS_MAX),
+            decode_gate: DecodeGate::new(),
             writes: Semaphore::new(writes_bytes_max),
             paced_writes,
             cold_reads: OnceCell::new(),

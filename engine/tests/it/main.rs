@@ -61,6 +61,7 @@ mod tiering;
 mod topic_ids;
 mod transactions;
 mod truncation;
+mod validation;
 mod verify;
 mod workload;
 mod write_behind;

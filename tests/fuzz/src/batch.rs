@@ -54,4 +54,10 @@ fn records(body: &[u8], count: i32) {
     for record in Records::new(body, count).map_while(Result::ok) {
         assert_eq!(record.headers.len(), record.headers.count());
     }
+    let is_valid = Records::new(body, count).all(|record| record.is_ok());
+    for piece_bytes in [1, 13, usize::MAX] {
+        let mut scanner = RecordScanner::new(count);
+        let scanned = body.chunks(piece_bytes).try_for_each(|piece| scanner.feed(piece, drop));
+        assert_eq!(scanned.and_then(|()| scanner.finish()).is_ok(), is_valid);
+    }
 }

@@ -21,6 +21,7 @@ targets! {
     checkpoint_files,
     cold_request,
     commit,
+    compressed_stream,
     control_message,
     dump_log,
     fetch_request,

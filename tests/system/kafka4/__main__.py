@@ -5,6 +5,7 @@
 The names begin with:
     consumer. offsets. migration. share. queue. settings. versions. acls. admin.
                  request sequences whose whole responses must be those recorded from Kafka (kafka4/replay.py)
+    batches.     damaged record batches get the verdicts of a live Kafka broker (kafka4/batches)
     clients.     scenarios for the Java client, librdkafka and franz-go (kafka4/scenarios.py)
     differential.  seeded sequences of transactions and offset commits get Kafka's responses (tests/run kafka4-differential)
     durability.  kill -9 under load, standalone and on three brokers (kafka4/durability.py)

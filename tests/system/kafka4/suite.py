@@ -1,5 +1,7 @@
 """The checks besides the sequences: which exist in each size, and how they run beside each other."""
 
+import os
+import subprocess
 import threading
 import time
 import traceback
@@ -10,6 +12,8 @@ from functools import partial
 from pathlib import Path
 
 from system.harness.broker import HarnessError
+from system.harness.expectation import expect
+from system.harness.node import installed
 from system.kafka4 import durability, feature_gate, stored_groups
 from system.kafka4.agent import LIBRARIES, Agent
 from system.kafka4.differential import comparison
@@ -35,6 +39,7 @@ class Suite:
 
     def checks(self) -> dict[str, Check]:
         checks: dict[str, Check] = {
+            "batches.damaged": self.damaged_batches,
             "differential.sample": comparison.check_sample,
             "durability.cluster": partial(durability.failover, rounds=9 if self.is_full else 2),
             "durability.standalone": partial(durability.standalone, kind="thalweg", rounds=30 if self.is_full else 3),
@@ -68,6 +73,14 @@ class Suite:
             if library not in self.agents:
                 self.agents[library] = Agent(library, home)
             return self.agents[library]
+
+    def damaged_batches(self, home: Path) -> str:
+        """In the clients' Python, which has the compression libraries."""
+        first, count = int(os.environ.get("THALWEG_FIRST_SEED", 0)), 50_000 if self.is_full else 2000
+        command = [*installed('"$python"'), "-B", "-m", "system.kafka4.batches", str(home), str(first), str(count)]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        expect(done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:])
+        return done.stdout.strip()
 
     def replace_kafka(self, home: Path, kinds: tuple[str, ...]) -> None:
         feature_gate.replace_kafka(home, kinds, self.agent("java", home.parent))

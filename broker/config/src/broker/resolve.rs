@@ -406,6 +406,7 @@ fn topic_defaults(
         producer_id_expiration_ms: reader.unsigned("producer.id.expiration.ms")?,
         has_kafka4_defaults,
         has_tiered_storage,
+        validates_compressed_batches: reader.flag("compression.validation.enable")?,
         limits_future_timestamps: [
             "log.message.timestamp.after.max.ms",
             "log.message.timestamp.difference.max.ms",

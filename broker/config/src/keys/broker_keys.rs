@@ -27,6 +27,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("compression.gzip.level", Kind::Int, Some("-1"), "Default of the topic's compression.gzip.level.").check(Check::RangeOrMinusOne(1, 9)),
     Key::new("compression.lz4.level", Kind::Int, Some("9"), "Default of the topic's compression.lz4.level.").check(Check::Range(1, 17)),
     Key::new("compression.type", Kind::String, Some("producer"), "Default of the topic's compression.type.").check(Check::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])),
+    Key::new("compression.validation.enable", Kind::Boolean, Some("true"), "Whether compressed batches are decompressed to validate their records, as in Kafka. false saves that CPU unless a topic's settings need the records. Use it only if all producers are trusted: a faulty batch can then stop a partition's consumers, hide records, or make retention delete them early."),
     Key::new("compression.zstd.level", Kind::Int, Some("3"), "Default of the topic's compression.zstd.level.").check(Check::Range(-131_072, 22)),
     Key::new("connection.failed.authentication.delay.ms", Kind::Int, Some("100"), "The delay before the response to a failed authentication.").check(Check::Min(0)),
     Key::new("connections.max.idle.ms", Kind::Long, Some("600000"), "A connection that is idle for this long is closed. A negative value disables the timeout."),

@@ -1,9 +1,8 @@
 //! The checks that a broker makes before it appends a batch from a client.
 //!
 //! Invariant: accepted bytes are exactly one complete batch in record format 2, with consistent offsets. Only
-//! its base offset and leader epoch remain to be patched. Records are not decoded, so errors that Kafka finds
-//! only by decoding pass here: a count that does not match the body, offset deltas out of order, a missing
-//! key on a compacted topic, or a timestamp too far from now.
+//! its base offset and leader epoch remain to be patched. The records are not decoded here: the log
+//! validates them with a [`RecordScanner`](super::RecordScanner).
 //!
 //! The table lists the reasons in the order of the checks, which is Kafka's, with the error that a 3.2.0
 //! broker returned for each:

@@ -137,6 +137,45 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
+/// Decodes what follows the length of the record at `position`.
+#[inline]
+pub(super) fn decode_fields(bytes: &[u8], position: usize) -> Result<Record<'_>, RecordError> {
+    let mut fields = Fields { rest: bytes, position };
+    let record = Record {
+        attributes: fields.take(1)?[0] as i8,
+        timestamp_delta: fields.varlong()?,
+        offset_delta: fields.varint()?,
+        key: fields.nullable()?,
+        value: fields.nullable()?,
+        headers: fields.headers()?,
+    };
+    match fields.rest.len() {
+        0 => Ok(record),
+        unused => Err(RecordError::Unused { position, unused }),
+    }
+}
+
+/// Appends the first record of `body` to `out` with another offset delta, and returns its size in `body`.
+///
+/// # Errors
+/// If the record is malformed up to its offset delta. The fields after that are copied unread.
+pub fn renumber_record(body: &[u8], offset_delta: i32, out: &mut Vec<u8>) -> Result<usize, RecordError> {
+    let mut outer = Fields { rest: body, position: 0 };
+    let length = outer.varint()?;
+    let record = outer.take(length)?;
+    let mut fields = Fields { rest: record, position: 0 };
+    fields.take(1)?;
+    fields.varlong()?;
+    let before = &record[..record.len() - fields.rest.len()];
+    fields.varint()?;
+    let length = before.len() + varint::unsigned_bytes(varint::zigzag(offset_delta)) + fields.rest.len();
+    varint::put_zigzag(out, i32::try_from(length).unwrap_or(i32::MAX));
+    out.extend_from_slice(before);
+    varint::put_zigzag(out, offset_delta);
+    out.extend_from_slice(fields.rest);
+    Ok(body.len() - outer.rest.len())
+}
+
 /// Cursor over the fields of one record; `position` is that record's start, for errors.
 struct Fields<'a> {
     rest: &'a [u8],
@@ -146,23 +185,11 @@ struct Fields<'a> {
 impl<'a> Fields<'a> {
     fn record(&mut self) -> Result<Record<'a>, RecordError> {
         let length = self.varint()?;
-        let bytes = self.take(length)?;
-        let mut inner = Fields { rest: bytes, position: self.position };
-        let record = Record {
-            attributes: inner.take(1)?[0] as i8,
-            timestamp_delta: inner.varlong()?,
-            offset_delta: inner.varint()?,
-            key: inner.nullable()?,
-            value: inner.nullable()?,
-            headers: inner.headers()?,
-        };
-        match inner.rest.len() {
-            0 => Ok(record),
-            unused => Err(RecordError::Unused { position: self.position, unused }),
-        }
+        decode_fields(self.take(length)?, self.position)
     }
 
     /// Iterates over the headers once to validate them. Their count is never trusted beyond the remaining bytes.
+    #[inline]
     fn headers(&mut self) -> Result<Headers<'a>, RecordError> {
         let count = self.varint()?;
         let out_of_bounds = RecordError::Length { position: self.position, length: i64::from(count) };
@@ -178,11 +205,13 @@ impl<'a> Fields<'a> {
         Ok(headers)
     }
 
+    #[inline]
     fn header(&mut self) -> Result<Header<'a>, RecordError> {
         let key_length = self.varint()?;
         Ok(Header { key: self.take(key_length)?, value: self.nullable()? })
     }
 
+    #[inline]
     fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordError> {
         match self.varint()? {
             -1 => Ok(None),
@@ -190,6 +219,7 @@ impl<'a> Fields<'a> {
         }
     }
 
+    #[inline]
     fn take(&mut self, length: i32) -> Result<&'a [u8], RecordError> {
         let split = usize::try_from(length).ok().and_then(|length| self.rest.split_at_checked(length));
         let Some((taken, rest)) = split else {
@@ -199,12 +229,14 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<i32, RecordError> {
         let (value, used) = varint::read_zigzag(self.rest).map_err(|source| self.malformed(source))?;
         self.rest = &self.rest[used..];
         Ok(value)
     }
 
+    #[inline]
     fn varlong(&mut self) -> Result<i64, RecordError> {
         let (value, used) = varint::read_zigzag_long(self.rest).map_err(|source| self.malformed(source))?;
         self.rest = &self.rest[used..];

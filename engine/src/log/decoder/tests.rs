@@ -1,0 +1,175 @@
+use std::io::{Read, Write};
+
+use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+use crate::bounds::{DECODE_TURN_WORK, SNAPPY_WHOLE_BLOCK_BYTES_MAX};
+
+/// The output, and whether the stream is irregular.
+fn decode(codec: Codec, body: &[u8]) -> Result<(Vec<u8>, bool), DecodeError> {
+    let (mut decoder, mut output) = (Decoder::new(codec, body, 16 << 20)?, Vec::new());
+    while let Some(piece) = decoder.step()? {
+        output.extend_from_slice(piece.bytes);
+    }
+    Ok((output, decoder.is_irregular()))
+}
+
+fn text(bytes: usize) -> Vec<u8> {
+    let line = |n: usize| format!("record {} of many{:1$}\n", n * n % 977, n % 90).into_bytes();
+    (0..).flat_map(line).take(bytes).collect()
+}
+
+fn gzip(text: &[u8]) -> Vec<u8> {
+    let builder = flate2::GzBuilder::new().filename("name").comment("comment").extra(*b"extra");
+    let mut encoder = builder.write(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(text).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn lz4(frame: FrameInfo, text: &[u8]) -> Vec<u8> {
+    let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+    encoder.write_all(text).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn raw_snappy(text: &[u8]) -> Vec<u8> {
+    snap::raw::Encoder::new().compress_vec(text).unwrap()
+}
+
+fn xerial(text: &[u8]) -> Vec<u8> {
+    let mut framed = [XERIAL_MAGIC, [0, 0, 0, 1, 0, 0, 0, 1]].concat();
+    for block in text.chunks(32 << 10).map(raw_snappy) {
+        framed.extend(u32::try_from(block.len()).unwrap().to_be_bytes());
+        framed.extend(block);
+    }
+    framed
+}
+
+fn streams(text: &[u8]) -> [(Codec, Vec<u8>); 6] {
+    let checked = FrameInfo::new().block_checksums(true).content_checksum(true);
+    [
+        (Codec::Gzip, gzip(text)),
+        (Codec::Snappy, raw_snappy(text)),
+        (Codec::Snappy, xerial(text)),
+        (Codec::Lz4, lz4(FrameInfo::new(), text)),
+        (Codec::Lz4, lz4(checked.content_size(Some(text.len() as u64)), text)),
+        (Codec::Zstd, ::zstd::encode_all(text, 1).unwrap()),
+    ]
+}
+
+#[test]
+fn every_codec_is_decompressed_in_small_and_large_sizes() {
+    for text in [1, 4, 5000, SNAPPY_WHOLE_BLOCK_BYTES_MAX + 1].map(text) {
+        for (codec, stream) in streams(&text) {
+            assert!(decode(codec, &stream) == Ok((text.clone(), false)), "{codec:?}, {} bytes", text.len());
+        }
+    }
+}
+
+#[test]
+fn a_truncated_stream_never_gives_the_whole_output() {
+    let text = text(300);
+    for (codec, stream) in streams(&text) {
+        for end in 0..stream.len() {
+            let decoded = decode(codec, &stream[..end]);
+            assert!(!decoded.is_ok_and(|(output, _)| output == text), "{codec:?}, {end} bytes");
+        }
+    }
+}
+
+#[test]
+fn lz4_with_linked_blocks_is_refused() {
+    let linked = lz4(FrameInfo::new().block_mode(BlockMode::Linked), b"short");
+    assert!(decode(Codec::Lz4, &linked).unwrap_err().to_string().contains("Dependent block stream"));
+}
+
+#[test]
+fn an_lz4_block_that_ends_with_a_match_is_refused() {
+    // Four literals, a match of 15 bytes, and then one literal instead of five.
+    let block = [0x4b, b'a', b'b', b'c', b'd', 4, 0, 0x10, b'z'];
+    let frame = [&lz4(FrameInfo::new(), b"x")[..7], &[9, 0, 0, 0], &block, &[0; 4]].concat();
+    assert!(decode(Codec::Lz4, &frame).unwrap_err().to_string().contains("five literals"));
+}
+
+#[test]
+fn faults_that_only_kafka_ignores_make_a_stream_irregular() {
+    let mut wrong_checksum = lz4(FrameInfo::new().content_checksum(true), b"ab");
+    *wrong_checksum.last_mut().unwrap() ^= 1;
+    for (codec, stream) in [
+        (Codec::Gzip, [gzip(b"a"), gzip(b"b")].concat()),
+        (Codec::Gzip, [gzip(b"ab"), vec![0; 30]].concat()),
+        (Codec::Snappy, [xerial(b"a"), xerial(b"b")].concat()),
+        (Codec::Snappy, [xerial(b"ab"), vec![0; 3]].concat()),
+        (Codec::Lz4, [lz4(FrameInfo::new(), b"ab"), lz4(FrameInfo::new(), b"c")].concat()),
+        (Codec::Lz4, wrong_checksum),
+    ] {
+        assert_eq!(decode(codec, &stream), Ok((b"ab".to_vec(), true)), "{codec:?}");
+    }
+}
+
+#[test]
+fn a_declared_size_above_the_limit_is_refused_before_any_output() {
+    let zeros = vec![0; 1 << 20];
+    let zstd = ::zstd::bulk::compress(&zeros, 1).unwrap();
+    for (codec, stream) in [(Codec::Zstd, zstd), (Codec::Snappy, raw_snappy(&zeros))] {
+        let first = Decoder::new(codec, &stream, 1 << 19).and_then(|mut it| it.step().map(|_| ()));
+        assert_eq!(first, Err(DecodeError::TooLarge { bytes_max: 1 << 19 }), "{codec:?}");
+    }
+}
+
+#[test]
+fn no_step_takes_much_more_than_a_turn() {
+    let mut zeros = Vec::new();
+    std::io::repeat(0).take(8 << 20).read_to_end(&mut zeros).unwrap();
+    // Four empty blocks with fixed codes take five bytes, and each makes the decoder build its tables.
+    let empty_blocks = [0x02, 0x08, 0x20, 0x80, 0x00].repeat(4000);
+    let idle = [&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0][..], &empty_blocks, &[0x03, 0x00], &[0; 8]].concat();
+    let small_blocks = FrameInfo::new().block_size(lz4_flex::frame::BlockSize::Max64KB);
+    for (codec, stream) in [
+        (Codec::Gzip, idle),
+        (Codec::Gzip, gzip(&zeros)),
+        (Codec::Snappy, raw_snappy(&zeros)),
+        (Codec::Lz4, lz4(small_blocks, &zeros)),
+        (Codec::Zstd, ::zstd::encode_all(&zeros[..], 1).unwrap()),
+    ] {
+        let (mut decoder, mut total) = (Decoder::new(codec, &stream, usize::MAX).unwrap(), 0);
+        while let Some(piece) = decoder.step().unwrap() {
+            assert!(piece.work <= DECODE_TURN_WORK, "{codec:?}: {}", piece.work);
+            total += piece.work;
+        }
+        assert!(total > DECODE_TURN_WORK, "{codec:?}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_large_snappy_block_gets_the_verdict_of_the_library(damage in vec(any::<(prop::sample::Index, u8)>(), 0..3)) {
+        static BLOCK: std::sync::LazyLock<Vec<u8>> =
+            std::sync::LazyLock::new(|| raw_snappy(&text(SNAPPY_WHOLE_BLOCK_BYTES_MAX + 9999)));
+        let mut block = BLOCK.clone();
+        for (at, byte) in damage {
+            *at.get_mut(&mut block[4..]) = byte;
+        }
+        let expected = snap::raw::Decoder::new().decompress_vec(&block).ok();
+        prop_assert!(decode(Codec::Snappy, &block).ok().map(|(output, _)| output) == expected);
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_stream_leaves_nothing_behind_for_the_next_one(
+        text in vec(0..4u8, 1..400),
+        damage in vec(any::<(prop::sample::Index, u8)>(), 1..4),
+    ) {
+        for (codec, stream) in streams(&text) {
+            let mut damaged = stream.clone();
+            damage.iter().for_each(|(at, byte)| *at.get_mut(&mut damaged) = *byte);
+            let _any_verdict = decode(codec, &damaged);
+            prop_assert_eq!(decode(codec, &stream), Ok((text.clone(), false)));
+        }
+    }
+}

@@ -1,0 +1,1 @@
+"""Sends seeded, damaged record batches to Thalweg and to Kafka, and compares what they make of them."""
