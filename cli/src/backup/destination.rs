@@ -8,8 +8,8 @@ use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 use thalweg_engine::format::meta_properties::{self, MetaProperties};
 use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME};
 
@@ -169,17 +169,16 @@ impl Destination {
             files::rename(&self.staging, &self.dir)?;
             return files::sync_dir(parent);
         }
-        let replaced =
-            match renameat2(AT_FDCWD, &self.staging, AT_FDCWD, &self.dir, RenameFlags::RENAME_EXCHANGE) {
-                Ok(()) => &self.staging,
-                // The file system does not support `RENAME_EXCHANGE` (NFS, for example).
-                Err(Errno::EINVAL | Errno::ENOSYS | Errno::EOPNOTSUPP) => {
-                    files::rename(&self.dir, &self.retired)?;
-                    files::rename(&self.staging, &self.dir)?;
-                    &self.retired
-                }
-                Err(errno) => return Err(failed("replace", &self.dir)(errno)),
-            };
+        let replaced = match renameat_with(CWD, &self.staging, CWD, &self.dir, RenameFlags::EXCHANGE) {
+            Ok(()) => &self.staging,
+            // The file system does not support `RENAME_EXCHANGE` (NFS, for example).
+            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
+                files::rename(&self.dir, &self.retired)?;
+                files::rename(&self.staging, &self.dir)?;
+                &self.retired
+            }
+            Err(errno) => return Err(failed("replace", &self.dir)(errno)),
+        };
         files::sync_dir(parent)?;
         // A failure is not fatal: the new backup is complete, and the next run removes any leftovers.
         if let Err(failure) = files::remove(replaced) {
