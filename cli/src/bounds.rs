@@ -81,7 +81,15 @@ pub const BACKUP_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 pub const BACKUP_CUT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How many cuts a backup requests, if partitions are deleted or moved before it has opened their segments.
-pub const BACKUP_CUTS_MAX: usize = 5;
+pub const BACKUP_CUTS_MAX: usize = 10;
+
+/// A backup on the broker's disk leaves the disk's size divided by this free, above the broker's own reserve, and within this range.
+pub const BACKUP_HEADROOM_SHARE: u64 = 20;
+pub const BACKUP_HEADROOM_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=2 << 30;
+
+/// The disk space that a backup expects to need for the small files of a partition, and the bytes of log per byte of index.
+pub const BACKUP_PARTITION_OVERHEAD_BYTES: u64 = 32 << 10;
+pub const BACKUP_INDEX_SHARE: u64 = 200;
 
 /// The interval between the progress lines of a backup or a restore, unless they go to a terminal.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -12,6 +12,8 @@ pub enum Failure {
     Usage(String),
     /// Prints one line on stderr, and exits with 1.
     Message(String),
+    /// Like `Message`, with this exit code.
+    Exit(u8, String),
     /// Like `Message`, but keeps the client error for tools that print its Java exception name.
     Client(ClientError),
     /// The tool has already reported the failure, and only this exit code remains.
@@ -49,7 +51,9 @@ impl Failure {
     /// The message without an exception class.
     pub fn text(&self) -> String {
         match self {
-            Failure::Usage(message) | Failure::Message(message) => message.clone(),
+            Failure::Usage(message) | Failure::Message(message) | Failure::Exit(_, message) => {
+                message.clone()
+            }
             Failure::Client(error) => error.to_string(),
             Failure::Reported(code) => format!("exit code {code}"),
             Failure::Output(error) => error.to_string(),

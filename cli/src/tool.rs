@@ -98,8 +98,11 @@ const WITH_COMMANDS: &[(&str, &Commands)] = &[
 
 type Parser = fn(&[String]) -> Result<Outcome, Failure>;
 
-/// The subcommand tools that follow Kafka 4, where options have short names and the help exits with 0.
+/// The tools whose help exits with 0: our own, and the subcommand tools that follow Kafka 4, where options have short names.
 const WITH_PARSERS: &[(&str, Parser)] = &[
+    (backup::TOOL.name, backup::parse),
+    (backup::recover::TOOL.name, backup::recover::parse),
+    (backup::restore::TOOL.name, backup::restore::parse),
     (cluster::TOOL.name, cluster::parse),
     (features::TOOL.name, features::parse),
     (metadata_quorum::TOOL.name, metadata_quorum::parse),
@@ -227,6 +230,10 @@ fn conclude(tool: &Tool, outcome: Result<(), Failure>) -> ExitCode {
         Err(failure @ (Failure::Message(_) | Failure::Client(_))) => {
             tell!("{}", failure.text());
             ExitCode::from(1)
+        }
+        Err(Failure::Exit(code, message)) => {
+            tell!("{message}");
+            ExitCode::from(code)
         }
         Err(Failure::Reported(code)) => ExitCode::from(code),
         Err(Failure::Output(error)) => unwritten(&error),

@@ -11,9 +11,11 @@
 //! and at other times the directory has no socket that would break a copy. If the tool dies, its socket
 //! closes and the broker releases the segments.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use thalweg_config::{BrokerConfig, DynamicConfig, topic_key};
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::format::{epoch_checkpoint, topic_id};
 pub use thalweg_engine::handover::{INCOMPLETE_NAME, MEMBER_BACKUP_MARK_NAME as MEMBER_MARK_NAME};
@@ -36,6 +38,25 @@ pub struct Cut {
     pub partitions: Vec<PartitionCut>,
     /// The offline partitions and log directories that the cut lacks, each with the reason.
     pub offline: Vec<String>,
+    /// A partition of the cut's metadata log that is neither in `partitions` nor `offline` was created after the backup began.
+    #[serde(default)]
+    pub lists_all_older: bool,
+    #[serde(default)]
+    pub topic_defaults: TopicDefaults,
+}
+
+/// What a broker's `server.properties` gives the topic keys that decide which records are deleted. Empty if that is unknown.
+pub type TopicDefaults = BTreeMap<String, String>;
+
+/// The topic keys that limit how long or how many records are kept. -1 stands for no limit.
+pub const RETENTION_KEYS: [&str; 4] =
+    ["delete.retention.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
+
+/// The defaults of `config` without its dynamic settings, which are in the metadata log.
+pub fn topic_defaults(config: &BrokerConfig) -> TopicDefaults {
+    let Ok(file) = config.with_dynamic(DynamicConfig::default()) else { return TopicDefaults::new() };
+    let value = |name: &str| Some((name.to_owned(), file.topic_defaults.value(topic_key(name)?)?));
+    RETENTION_KEYS.into_iter().chain(["cleanup.policy"]).filter_map(value).collect()
 }
 
 /// One partition of a [`Cut`]. See [`LogCut`].
@@ -95,7 +116,7 @@ impl PartitionCut {
 pub enum BackupError {
     #[error(
         "log directory {} is incomplete: a restore or a backup into it was interrupted ({INCOMPLETE_NAME} exists). Run the same \
-         `thalweg restore` or `thalweg backup` again", _0.display()
+         `thalweg restore` or `thalweg backup` again, or `thalweg restore --cancel`", _0.display()
     )]
     Incomplete(PathBuf),
     #[error(

@@ -1,9 +1,13 @@
 //! The metadata log of a stopped broker or a backup, for `thalweg restore`. No I/O: the tool reads and appends the batches.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use thalweg_config::{Key, describe_topic, topic_key};
 use thalweg_engine::format::metadata_record::RemoveTopicRecord;
+use thalweg_lifecycle::backup::{RETENTION_KEYS, TopicDefaults};
+use thalweg_metadata::creation::{CreationFault, MetricNames, TopicSpec};
 use thalweg_metadata::{BrokerInfo, MetadataImage, creation, pending_deletion};
 use thalweg_protocol::batch::BatchView;
 use uuid::Uuid;
@@ -40,6 +44,59 @@ impl MetadataReader {
     }
 }
 
+/// The settings that a broker gives to topics that have none of their own.
+#[derive(Clone, Copy)]
+pub struct BrokerDefaults<'a> {
+    pub image: &'a MetadataImage,
+    pub file: &'a TopicDefaults,
+}
+
+impl BrokerDefaults<'_> {
+    fn value(&self, key: &Key) -> Option<String> {
+        let (stored, synonym) = (self.image.config.stored(), key.synonym?);
+        stored.broker.get(synonym).or(stored.cluster.get(synonym)).or(self.file.get(key.name)).cloned()
+    }
+
+    /// The settings that `topic` has inherited from this broker, and would not inherit from `target`. A retention limit is left out
+    /// if the target's keeps more.
+    pub fn inherited(&self, topic: &str, target: BrokerDefaults<'_>) -> BTreeMap<String, String> {
+        let Some(topic) = self.image.topic(topic) else { return BTreeMap::new() };
+        // If the origin's file is unknown, assume that the target has the same.
+        let target =
+            BrokerDefaults { file: if self.file.is_empty() { self.file } else { target.file }, ..target };
+        let lost = |key: &Key| {
+            let (default, is_limit) = (key.default.map(str::to_owned), RETENTION_KEYS.contains(&key.name));
+            let value = self.value(key).or(default.clone().filter(|_| is_limit))?;
+            let instead = target.value(key).or(default).unwrap_or_default();
+            let is_lost = if is_limit { limit(&value) > limit(&instead) } else { value != instead };
+            is_lost.then(|| (key.name.to_owned(), value))
+        };
+        let keys = describe_topic(&self.image.config, &topic.config, |_| true);
+        let is_inherited = |key: &&Key| topic.config.stored().all(|(own, _)| own != key.name);
+        keys.iter().filter_map(|key| topic_key(&key.name)).filter(is_inherited).filter_map(lost).collect()
+    }
+}
+
+/// A retention limit as a number. A value that does not parse disables retention, as -1 does.
+fn limit(text: &str) -> u64 {
+    text.trim().parse().unwrap_or(u64::MAX)
+}
+
+/// Checks that the new ones of `topics` can be created beside those of `image` and each other.
+///
+/// # Errors
+/// The broker's message for a name that is illegal, or collides as `a.b` does with `a_b`.
+pub fn check_names<'a>(topics: impl Iterator<Item = &'a str>, image: &MetadataImage) -> Result<(), String> {
+    let mut names = MetricNames::of(image);
+    for name in topics {
+        match creation::validate(&TopicSpec::with_defaults(name.to_owned()), image, &names) {
+            Err(error) if error.fault == CreationFault::Name => return Err(error.to_string()),
+            _ => names.insert(name),
+        }
+    }
+    Ok(())
+}
+
 /// A topic whose logs are put into a stopped broker's directories.
 pub struct RestoredTopic<'a> {
     pub name: &'a str,
@@ -47,6 +104,8 @@ pub struct RestoredTopic<'a> {
     pub partitions: usize,
     /// The image to take the topic's settings from. A topic that it lacks gets the settings of an adopted topic.
     pub origin: &'a MetadataImage,
+    /// Further settings of a topic that `origin` has.
+    pub inherited: &'a BTreeMap<String, String>,
 }
 
 impl RestoredTopic<'_> {
@@ -64,7 +123,10 @@ impl RestoredTopic<'_> {
         }
         records.extend(match self.origin.topic(self.name) {
             Some(topic) => {
-                creation::records(self.name, self.id, &topic.config, self.partitions, image.broker.id)
+                let inherited = self.inherited.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+                let config =
+                    image.config.stored_topic_config(topic.config.stored().chain(inherited), |_, _| {});
+                creation::records(self.name, self.id, &config, self.partitions, image.broker.id)
             }
             None => adopt(self.name, self.id, self.partitions, image),
         });

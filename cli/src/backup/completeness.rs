@@ -1,4 +1,4 @@
-//! Checks for `thalweg verify`: a backup has all the files in its manifest, and a broker has all the records
+//! Checks for `thalweg verify`: a backup can be restored, and a broker has all the records
 //! of its journal.
 
 use std::path::{Path, PathBuf};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use thalweg_engine::io::DriverChoice;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::recovery::resolve::{self, Dispute};
-use thalweg_lifecycle::backup::INCOMPLETE_NAME;
+use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME};
 
-use super::log_dir;
 use super::manifest::Manifest;
+use super::{contents, lineage, log_dir};
 
 /// One message for each partition whose directory conflicts with a held file. Missing directories and damaged
 /// held files are reported by the log directory check.
@@ -50,7 +50,20 @@ pub(crate) fn faults(dir: &Path) -> Vec<String> {
         return Vec::new();
     }
     match Manifest::read(dir) {
-        Ok(manifest) => manifest.map_or_else(Vec::new, |manifest| manifest.differences(dir, |_| true)),
+        Ok(Some(manifest)) => contents::faults(dir, &manifest),
+        Ok(None) if has_lost_its_manifest(dir) => {
+            vec![format!(
+                "{}: it is missing, so this backup cannot be restored",
+                dir.join(MANIFEST_NAME).display()
+            )]
+        }
+        Ok(None) => Vec::new(),
         Err(failure) => vec![failure.text()],
     }
+}
+
+/// Only a backup or a restore puts a metadata log where no broker has run, and a restore leaves files of its own.
+fn has_lost_its_manifest(dir: &Path) -> bool {
+    let is_restored = [log_dir::LOCK_NAME, lineage::FILE_NAME].iter().any(|name| dir.join(name).exists());
+    !is_restored && log_dir::is_standalone(&[dir.to_owned()])
 }

@@ -7,11 +7,15 @@ use std::time::{Duration, Instant};
 use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
 
 use super::Result;
+use super::room::Room;
 use super::segment::SegmentWriter;
 use super::source::Segment;
 use crate::bounds::{COPY_CHUNK_BYTES, PROGRESS_INTERVAL};
 use crate::doctor::size;
 use crate::failure::Failure;
+
+/// An empty file in the copy of a partition with a damaged batch. Nothing of it is reused, so each copy reports the damage.
+pub(super) const DAMAGED_NAME: &str = "thalweg.damaged";
 
 /// The highest nice value.
 const LOWEST_PRIORITY: i32 = 19;
@@ -21,6 +25,11 @@ const CHUNKS_PER_SECOND: u64 = 200;
 
 /// Copies segments, applies the throttle and reports progress.
 pub(super) struct Copier {
+    /// Whether to report no progress.
+    pub is_quiet: bool,
+    /// Checked before each write, because the broker may fill the disk meanwhile.
+    pub room: Option<Room>,
+    has_copied_damage: bool,
     bytes_per_second: Option<u64>,
     ignores_damage: bool,
     buffer: AlignedBuf,
@@ -39,6 +48,9 @@ impl Copier {
             chunk_bytes.unwrap_or(usize::MAX).clamp(*COPY_CHUNK_BYTES.start(), *COPY_CHUNK_BYTES.end());
         let (buffer, now) = (AlignedBuf::zeroed(chunk_bytes), Instant::now());
         Copier {
+            is_quiet: false,
+            room: None,
+            has_copied_damage: false,
             bytes_per_second,
             ignores_damage,
             buffer,
@@ -58,11 +70,17 @@ impl Copier {
         }
         let now = Instant::now();
         (self.total_bytes, self.started, self.due, self.reported) = (total_bytes, now, now, now);
-        tell!("Copying {}", size(total_bytes));
+        if !self.is_quiet {
+            tell!("Copying {}", size(total_bytes));
+        }
     }
 
     pub fn ignores_damage(&self) -> bool {
         self.ignores_damage
+    }
+
+    pub fn has_copied_damage(&self) -> bool {
+        self.has_copied_damage
     }
 
     pub fn copied_bytes(&self) -> u64 {
@@ -76,6 +94,9 @@ impl Copier {
         let mut writer = SegmentWriter::create(dir, base_offset, segment.access, chunk_bytes)?;
         let mut position = from;
         while position < segment.bytes {
+            if let Some(room) = &self.room {
+                room.check(self.total_bytes.saturating_sub(self.copied_bytes))?;
+            }
             let chunk = segment.read(&mut self.buffer, position, segment.bytes - position)?;
             writer.write(chunk)?;
             let bytes = chunk.len() as u64;
@@ -90,7 +111,8 @@ impl Copier {
                 return Err(Failure::message(format!("{what}. To copy it as it is, add --ignore-damage.")));
             }
             tell!("{what}, which is copied as it is");
-            Ok(())
+            self.has_copied_damage = true;
+            segment.access.write(&dir.join(DAMAGED_NAME), &[])
         })
     }
 
@@ -102,7 +124,7 @@ impl Copier {
             self.due = (self.due + Duration::from_secs_f64(bytes as f64 / rate as f64)).max(now);
             std::thread::sleep(self.due - now);
         }
-        if now - self.reported >= Duration::from_secs(1) {
+        if !self.is_quiet && now - self.reported >= Duration::from_secs(1) {
             self.report(now);
         }
     }

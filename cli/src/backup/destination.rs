@@ -2,7 +2,7 @@
 //!
 //! The new backup is built beside the old one, in `.NAME.thalweg-partial`, with hard links to the segments
 //! that are reused. One `renameat2(RENAME_EXCHANGE)` then swaps the two. An interrupted backup leaves that
-//! directory, and the next run resumes it.
+//! directory, and the next run resumes it. A failed one removes it if it takes space that the broker or the next run needs.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
@@ -11,16 +11,24 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use thalweg_engine::format::meta_properties::{self, MetaProperties};
-use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME};
+use thalweg_engine::handover::ENGINE_MARK_NAME;
+use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME, PartitionCut};
 
+use super::backup_lock::BackupLock;
 use super::copier::Copier;
 use super::files::{self, Access, failed};
-use super::log_dir::{self, LOCK_NAME, Lock, LogDirs};
+use super::log_dir::{self, LOCK_NAME, LogDirs};
 use super::manifest::Manifest;
 use super::partition::Plan;
-use super::source::Source;
-use super::{Result, loss};
+use super::room::Room;
+use super::source::{Partition, Source};
+use super::status::Status;
+use super::{Result, contents, loss};
+use crate::bounds::{BACKUP_INDEX_SHARE, BACKUP_PARTITION_OVERHEAD_BYTES};
 use crate::failure::Failure;
+
+/// The end of a staging directory's name.
+pub(super) const STAGING_SUFFIX: &str = ".thalweg-partial";
 
 /// The directory of a backup, with its staging directory and the previous backup.
 pub(super) struct Destination {
@@ -38,7 +46,7 @@ struct Previous {
     manifest: Manifest,
     /// Whether a broker has run on the previous backup, in which case none of its files are reused.
     is_used: bool,
-    _lock: Lock,
+    _lock: BackupLock,
 }
 
 impl Destination {
@@ -47,9 +55,9 @@ impl Destination {
         let dir = files::resolve(to)?;
         source.dirs.iter().try_for_each(|log_dir| files::check_apart(&dir, log_dir))?;
         let beside = |suffix| {
-            dir.with_file_name(format!(".{}.thalweg-{suffix}", dir.file_name().unwrap_or_default().display()))
+            dir.with_file_name(format!(".{}{suffix}", dir.file_name().unwrap_or_default().display()))
         };
-        let (staging, retired) = (beside("partial"), beside("previous"));
+        let (staging, retired) = (beside(STAGING_SUFFIX), beside(".thalweg-previous"));
         if retired.exists() && !dir.exists() {
             files::rename(&retired, &dir)?;
         }
@@ -69,34 +77,71 @@ impl Destination {
         Ok(Destination { dir, staging, retired, previous, overwrites, access, file_access })
     }
 
-    /// Writes a backup of `source`, and replaces the previous backup with it.
-    pub fn replace(self, source: Source, copier: &mut Copier) -> Result<()> {
-        let taken = format!("{:.0}", jiff::Timestamp::now());
+    /// Writes a backup of `source`, and replaces the previous backup with it. Returns whether a restore will find faults in it, which
+    /// is a failure unless the copier ignores damage.
+    pub fn replace(self, source: Source, copier: &mut Copier) -> Result<bool> {
         let names: HashSet<String> = source.partitions.iter().map(|partition| partition.cut.name()).collect();
         self.check_no_partition_is_lost(&source, &names)?;
         self.check_no_record_is_lost(&source)?;
         let _lock = self.open_staging(&names)?;
+        let room = Room::new(&self.staging, &source)?;
+        let built = self.build(source, &room, copier);
+        if built.as_ref().is_err_and(|failure| room.is_shared_with_broker() || Status::NoSpace.is_of(failure))
+            && let Err(failure) = files::remove(&self.staging)
+        {
+            tell!("{}", failure.text());
+        }
+        let has_faults = built?;
+        self.publish()?;
+        Ok(has_faults)
+    }
+
+    /// Completes the backup in the staging directory. Returns whether it has faults.
+    fn build(&self, mut source: Source, room: &Room, copier: &mut Copier) -> Result<bool> {
+        let cuts = self.copy(std::mem::take(&mut source.partitions), room, copier)?;
+        let (staging, access) = (&self.staging, self.file_access);
+        access
+            .write(&staging.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
+        let marks = [(source.is_member, MEMBER_MARK_NAME), (source.keeps_deleted_topics, ENGINE_MARK_NAME)];
+        for (_, name) in marks.into_iter().filter(|(is_set, _)| *is_set) {
+            access.write(&staging.join(name), &[])?;
+        }
+        log_dir::write_clean_shutdown(staging, access, &cuts.iter().collect::<Vec<_>>(), |_| false)?;
+        let faults = contents::faults(staging, &Manifest::write(staging, access, &source)?);
+        if !faults.is_empty() && !copier.ignores_damage() {
+            return Err(Failure::message(format!(
+                "The new backup could not be restored, so {} is unchanged:\n{}\nTry again, or keep it with --ignore-damage.",
+                self.dir.display(),
+                faults.join("\n")
+            )));
+        }
+        self.keep_other_files()?;
+        files::remove(&staging.join(INCOMPLETE_NAME))?;
+        files::sync_dir(staging)?;
+        Ok(!faults.is_empty())
+    }
+
+    fn copy(
+        &self,
+        partitions: Vec<Partition>,
+        room: &Room,
+        copier: &mut Copier,
+    ) -> Result<Vec<PartitionCut>> {
         let reusable = self.previous.as_ref().is_some_and(|previous| !previous.is_used);
-        let plans = source.partitions.into_iter().map(|partition| {
+        let plans = partitions.into_iter().map(|partition| {
             let (name, previous) = (partition.cut.name(), self.dir.join(partition.cut.name()));
             Plan::new(partition, self.staging.join(name), reusable.then_some(&previous))
         });
         let plans = plans.collect::<Result<Vec<_>>>()?;
-        copier.begin(plans.iter().map(Plan::bytes_to_copy).sum());
-        let cuts = plans.into_iter().map(|plan| plan.execute(copier)).collect::<Result<Vec<_>>>()?;
-
-        let (staging, access) = (&self.staging, self.file_access);
-        access
-            .write(&staging.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
-        if source.is_member {
-            access.write(&staging.join(MEMBER_MARK_NAME), &[])?;
-        }
-        Manifest::write(staging, access, taken)?;
-        log_dir::write_clean_shutdown(staging, access, &cuts.iter().collect::<Vec<_>>(), |_| false)?;
-        self.keep_other_files()?;
-        files::remove(&staging.join(INCOMPLETE_NAME))?;
-        files::sync_dir(staging)?;
-        self.publish()
+        let bytes: u64 = plans.iter().map(Plan::bytes_to_copy).sum();
+        room.check(
+            bytes + bytes / BACKUP_INDEX_SHARE + plans.len() as u64 * BACKUP_PARTITION_OVERHEAD_BYTES,
+        )?;
+        copier.room = room.is_shared_with_broker().then(|| room.clone());
+        copier.begin(bytes);
+        // On a file system without hard links, the reused segments take space too.
+        let execute = |plan: Plan| room.check(0).and_then(|()| plan.execute(copier));
+        plans.into_iter().map(execute).collect()
     }
 
     /// Rejects a new backup that would drop partitions of the previous one because they are offline, or drop
@@ -106,7 +151,7 @@ impl Destination {
         let is_needed = |name: &str| !source.offline.is_empty() || name == thalweg_metadata::METADATA_LOG;
         match before.find(|name| !names.contains(*name) && is_needed(name)) {
             None => Ok(()),
-            Some(name) => Err(Failure::message(format!(
+            Some(name) => Err(Status::WouldLoseRecords.because(format!(
                 "The backup in {} has {name}, which the new one would lack. Keep it, and back up to another directory.",
                 self.dir.display()
             ))),
@@ -120,7 +165,7 @@ impl Destination {
             return Ok(());
         }
         losses.iter().for_each(|loss| tell!("The broker's partition {loss}"));
-        Err(Failure::message(format!(
+        Err(Status::WouldLoseRecords.because(format!(
             "The backup in {} may have the only copy of these records, so it is unchanged. Restore them, or back up to another \
              directory. To give them up, add --overwrite.",
             self.dir.display()
@@ -129,20 +174,22 @@ impl Destination {
 
     /// Creates and locks the staging directory. If an interrupted backup is there, keeps its partitions that
     /// are in `names`.
-    fn open_staging(&self, names: &HashSet<String>) -> Result<Lock> {
+    fn open_staging(&self, names: &HashSet<String>) -> Result<BackupLock> {
         let parent = files::make_parents(&self.dir)?;
         self.access.make_dir(&self.staging).map_err(|failure| {
+            if Status::NoSpace.is_of(&failure) {
+                return failure;
+            }
             Failure::message(format!(
                 "{} A backup is built beside its directory, so {} must be writable.",
                 failure.text(),
                 parent.display()
             ))
         })?;
-        let lock = Lock::exclusive(&self.staging, self.file_access)?;
+        let lock = BackupLock::staging(&self.staging)?;
         // Without the marker, the directory is the remains of a replaced backup, on which a broker may have run.
         let is_resumed = self.staging.join(INCOMPLETE_NAME).is_dir();
-        let is_kept =
-            |name: &str| name == LOCK_NAME || is_resumed && (name == INCOMPLETE_NAME || names.contains(name));
+        let is_kept = |name: &str| is_resumed && (name == INCOMPLETE_NAME || names.contains(name));
         for name in files::list(&self.staging)?.iter().filter(|name| !is_kept(name)) {
             files::remove(&self.staging.join(name))?;
         }
@@ -211,12 +258,14 @@ impl Previous {
                 "is the backup of another broker: meta.properties differs. Name a new directory.",
             );
         }
-        let _lock = Lock::exclusive(dir, access)?;
+        let _lock = BackupLock::exclusive(dir, access)?;
         let is_used = log_dir::is_used(dir)?;
         if is_used && !overwrites {
-            return refused(
-                "is a backup on which a broker has run since, so it may have other records. Name a new directory, or replace it with --overwrite.",
-            );
+            return Err(Status::WouldLoseRecords.because(format!(
+                "{} is a backup on which a broker has run since, so it may have other records. Name a new directory, or replace it \
+                 with --overwrite.",
+                dir.display()
+            )));
         }
         let is_foreign = |name: &&String| dir.join(name).is_dir() && !manifest.partitions.contains_key(*name);
         if let Some(name) = names.iter().find(is_foreign).filter(|_| !is_used) {
@@ -230,7 +279,9 @@ impl Previous {
 
 /// Whether a broker that has run on the backup may have left a file of this name.
 fn is_brokers_name(name: &str) -> bool {
-    name.starts_with("thalweg-") || name.starts_with("thalweg.") && !name.ends_with(".properties")
+    name == LOCK_NAME
+        || name.starts_with("thalweg-")
+        || name.starts_with("thalweg.") && !name.ends_with(".properties")
 }
 
 /// Rejects a directory that is a mount point, because it cannot be renamed.

@@ -9,6 +9,7 @@ use nix::libc;
 use nix::unistd::{getegid, geteuid};
 
 use super::Result;
+use super::status::Status;
 use crate::failure::Failure;
 
 /// Turns the error of an `action` on `path` into a message.
@@ -25,7 +26,11 @@ pub(super) fn failed<E: Into<io::Error>>(action: &str, path: &Path) -> impl FnOn
             }
             _ => "",
         };
-        Failure::message(format!("Failed to {action} {}: {error}{fix}.", path.display()))
+        let message = format!("Failed to {action} {}: {error}{fix}.", path.display());
+        match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Status::NoSpace.because(message),
+            _ => Failure::message(message),
+        }
     }
 }
 
@@ -54,6 +59,16 @@ impl Access {
     /// The permissions for a new file in a directory that has these permissions.
     pub fn for_files(self) -> Access {
         Access { mode: self.mode & 0o644, ..self }
+    }
+
+    /// With the permissions that a broker needs on a file, which a write-protected backup lacks.
+    pub fn writable(self) -> Access {
+        Access { mode: self.mode | 0o600, ..self }
+    }
+
+    /// Like [`writable`](Self::writable), for a directory.
+    pub fn writable_dir(self) -> Access {
+        Access { mode: self.mode | 0o700, ..self }
     }
 
     pub fn owned_like(self, owner: Access) -> Access {

@@ -18,12 +18,13 @@ use thalweg_engine::format::offset_checkpoint::{
 };
 use thalweg_engine::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
 use thalweg_engine::journal::held::HeldId;
-use thalweg_lifecycle::backup::{PartitionCut, check_startable};
+use thalweg_lifecycle::backup::{MANIFEST_NAME, PartitionCut, check_startable};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_zookeeper::SESSION_FILE;
 
 use super::Result;
 use super::files::{self, Access, failed};
+use super::status::Status;
 use crate::failure::Failure;
 
 pub(super) const LOCK_NAME: &str = ".lock";
@@ -67,7 +68,7 @@ impl Lock {
 }
 
 pub(super) fn in_use(dir: &Path) -> Failure {
-    Failure::message(format!(
+    Status::Busy.because(format!(
         "{} is in use by a broker, or by another backup or restore. Stop the broker, or wait for that tool.",
         dir.display()
     ))
@@ -112,6 +113,20 @@ impl LogDirs {
         let (locks, dirs): (Vec<_>, _) = found.into_iter().map(|(lock, _, dir)| (lock, dir)).unzip();
         Ok(LogDirs { dirs, identity, is_running, offline, _locks: locks.into_iter().flatten().collect() })
     }
+
+    /// The directory of a backup, without a lock.
+    pub fn of_backup(dir: &Path) -> Result<LogDirs> {
+        let path = dir.join(meta_properties::FILE_NAME);
+        let missing = || Failure::message(format!("{} is missing. Copy it from the broker.", path.display()));
+        let identity = MetaProperties { directory_id: None, ..identity(dir)?.ok_or_else(missing)? };
+        Ok(LogDirs {
+            dirs: vec![dir.to_owned()],
+            identity,
+            is_running: false,
+            offline: Vec::new(),
+            _locks: Vec::new(),
+        })
+    }
 }
 
 /// Resolves the paths, and rejects a directory that is listed twice or is inside another.
@@ -150,6 +165,11 @@ pub(super) fn is_kafkas(dir: &Path) -> Result<bool> {
 /// Whether any broker has started on the directory.
 pub(super) fn is_used(dir: &Path) -> Result<bool> {
     Ok(dir.join(BASE_NAME).exists() || is_guarded(dir) || is_kafkas(dir)?)
+}
+
+/// Whether the directory is a backup on which no broker has started.
+pub(super) fn is_unused_backup(dir: &Path) -> Result<bool> {
+    Ok(dir.join(MANIFEST_NAME).exists() && !is_used(dir)?)
 }
 
 fn is_guarded(dir: &Path) -> bool {
@@ -204,7 +224,8 @@ pub(super) fn partitions(dirs: &[PathBuf]) -> Result<BTreeMap<(String, i32), Pat
 /// Rejects a directory whose journals may have records that its segments lack. `advice` is appended to the message.
 pub(super) fn check_clean(dir: &Path, advice: &str) -> Result<()> {
     let is_marked = dir.join(clean_shutdown::FILE_NAME).exists() || partitions(&[dir.to_owned()])?.is_empty();
-    if is_marked && !is_guarded(dir) {
+    // A backup has no journal, and its copy may lack the hidden marker.
+    if is_marked && !is_guarded(dir) || is_unused_backup(dir)? {
         return Ok(());
     }
     Err(Failure::message(format!(

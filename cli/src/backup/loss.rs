@@ -2,17 +2,19 @@
 //!
 //! Retention and `DeleteRecords` raise the log start offset, a recreated topic has another id, and compaction
 //! keeps the log end offset. None of them is a loss. Neither is a deleted or reassigned partition, but only
-//! the metadata distinguishes it from a lost one.
+//! the metadata distinguishes it from a lost one. After the restore of an older backup, which the [lineage](super::lineage)
+//! shows, none of that is evidence of a deletion: the broker must then still have the backup's last batch.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
-use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine::format::names::{FileStage, SegmentFile};
 use thalweg_engine::format::offset_checkpoint::CLEANER_FILE_NAME;
 use thalweg_engine::format::topic_id;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
-use super::manifest::Manifest;
+use super::last_batch::{self, LastBatch};
+use super::manifest::{self, Manifest};
 use super::source::{self, Partition, Segment, Source};
 use super::{Result, batches, files, log_dir, partition};
 
@@ -21,29 +23,68 @@ pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<V
     let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
     // A damaged metadata log is reported later, when it is copied.
     let image = batches::metadata(log, &source.identity).ok();
+    let by_name: HashMap<String, &Partition> =
+        source.partitions.iter().map(|it| (it.cut.name(), it)).collect();
+    let version = manifest.version();
     let mut losses = if source.has_metadata { Vec::new() } else { missing(source, manifest) };
-    for partition in &source.partitions {
-        let (cut, name) = (&partition.cut, partition.cut.name());
-        let (Some(files), dir) = (manifest.partitions.get(&name), dir.join(&name)) else { continue };
-        let is_other = |id: Option<_>| {
-            topic_id::format(id.unwrap_or_else(|| topic_id::from_name(&cut.topic))) != cut.topic_id
-        };
-        if !dir.is_dir() || source::stored_id(&dir).is_ok_and(is_other) {
-            continue;
+    for (name, files) in &manifest.partitions {
+        let (partition, dir, sizes) = (by_name.get(name).copied(), dir.join(name), segment_sizes(files));
+        let mut loss = partition.map_or(Ok(None), |it| in_same_topic(it, &dir, &sizes, image.as_ref()))?;
+        if loss.is_none() && !source.version.continues(&version, manifest::topic_of(name)) {
+            loss = after_rewind(partition, &dir, &sizes)?;
         }
-        let sizes = segment_sizes(files);
-        // A backup ends with an empty segment at the log end offset.
-        let end = sizes.last_key_value().map_or(0, |(base_offset, _)| *base_offset);
-        if cut.log_end < end {
-            losses.push(format!("{name} ends at offset {}, but at {end} in the backup.", cut.log_end));
-        } else if !is_compacted(partition, image.as_ref())
-            && let Some((first, last)) = first_difference(partition, &dir, &sizes)?
-            && !is_in_first_pass(partition)
-        {
-            losses.push(format!("{name} lacks records that the backup has at offsets {first} to {last}."));
-        }
+        losses.extend(loss.map(|loss| format!("{name} {loss}.")));
     }
     Ok(losses)
+}
+
+/// Describes what `partition` lacks of the backup's log in `dir`, unless that is of another topic of the same name.
+fn in_same_topic(
+    partition: &Partition,
+    dir: &Path,
+    sizes: &BTreeMap<i64, u64>,
+    image: Option<&MetadataImage>,
+) -> Result<Option<String>> {
+    let cut = &partition.cut;
+    let is_other = |id: Option<_>| {
+        topic_id::format(id.unwrap_or_else(|| topic_id::from_name(&cut.topic))) != cut.topic_id
+    };
+    if !dir.is_dir() || source::stored_id(dir).is_ok_and(is_other) {
+        return Ok(None);
+    }
+    let end = end_offset(sizes);
+    if cut.log_end < end {
+        return Ok(Some(format!("ends at offset {}, but at {end} in the backup", cut.log_end)));
+    }
+    if !is_compacted(partition, image)
+        && let Some((first, last)) = first_difference(partition, dir, sizes)?
+        && !is_in_first_pass(partition)
+    {
+        return Ok(Some(format!("lacks records that the backup has at offsets {first} to {last}")));
+    }
+    let has_diverged = last_batch::find(partition, dir, sizes)? == LastBatch::Other;
+    Ok(has_diverged.then(|| format!("has another record than the backup at offset {}", end - 1)))
+}
+
+/// Describes what may be lost of the backup's log in `dir`, whose topic was restored from an older backup.
+fn after_rewind(
+    partition: Option<&Partition>,
+    dir: &Path,
+    sizes: &BTreeMap<i64, u64>,
+) -> Result<Option<String>> {
+    let last = partition.map(|partition| last_batch::find(partition, dir, sizes)).transpose()?;
+    let is_kept = matches!(last, Some(LastBatch::Same | LastBatch::Compacted));
+    Ok((!is_kept && sizes.values().any(|bytes| *bytes > 0)).then(|| {
+        let last = end_offset(sizes) - 1;
+        format!(
+            "lacks the record that the backup has at offset {last}, and an older backup has been restored"
+        )
+    }))
+}
+
+/// A backup ends with an empty segment at the log end offset.
+fn end_offset(sizes: &BTreeMap<i64, u64>) -> i64 {
+    sizes.last_key_value().map_or(0, |(base_offset, _)| *base_offset)
 }
 
 /// One message for each partition that has records in the backup but is missing from `source`.
@@ -63,12 +104,7 @@ fn missing(source: &Source, manifest: &Manifest) -> Vec<String> {
 
 /// The size of each segment, by base offset.
 fn segment_sizes(files: &BTreeMap<String, u64>) -> BTreeMap<i64, u64> {
-    let segment = |(name, bytes): (&String, &u64)| {
-        let file = SegmentFile::parse(name)?;
-        ((file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live))
-            .then_some((file.base_offset, *bytes))
-    };
-    files.iter().filter_map(segment).collect()
+    files.iter().filter_map(|(name, bytes)| Some((manifest::segment_base(name)?, *bytes))).collect()
 }
 
 fn is_compacted(partition: &Partition, image: Option<&MetadataImage>) -> bool {

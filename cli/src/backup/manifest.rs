@@ -1,15 +1,22 @@
-//! `thalweg.backup`: marks a directory as a backup, and lists the files of its partitions so that a restore notices missing ones.
+//! `thalweg.backup`: marks a directory as a backup, and lists its files so that a restore notices missing and added ones.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use thalweg_lifecycle::backup::MANIFEST_NAME;
+use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine::format::offset_checkpoint::LOG_START_FILE_NAME;
+use thalweg_engine::format::{epoch_checkpoint, meta_properties, partition_metadata};
+use thalweg_lifecycle::backup::{MANIFEST_NAME, TopicDefaults};
 
 use super::files::{self, Access, failed};
+use super::lineage::{Lineage, Version};
+use super::source::Source;
 use super::{Result, log_dir};
 use crate::failure::Failure;
 
+/// Fields that have a default were added without a new version, because earlier releases can skip them.
 const VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -19,12 +26,22 @@ pub(super) struct Manifest {
     pub taken: String,
     /// The size of each file, by partition directory name and file name.
     pub partitions: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The CRC-32 of each file that a restore relies on and that has no checksum of its own, by relative path.
+    #[serde(default)]
+    files: BTreeMap<String, u32>,
+    #[serde(default)]
+    lineage: Lineage,
+    #[serde(default)]
+    pub topic_defaults: TopicDefaults,
+    /// The broker's log directories.
+    #[serde(default)]
+    pub log_dirs: Vec<String>,
 }
 
 impl Manifest {
-    /// Lists the partition files in `dir`, and writes the manifest there.
-    pub fn write(dir: &Path, access: Access, taken: String) -> Result<()> {
-        let mut partitions = BTreeMap::new();
+    /// Lists the files of the backup of `source` in `dir`, and writes the manifest there.
+    pub fn write(dir: &Path, access: Access, source: &Source) -> Result<Manifest> {
+        let mut partitions = BTreeMap::<String, BTreeMap<String, u64>>::new();
         for ((topic, index), path) in log_dir::partitions(&[dir.to_owned()])? {
             let sized = |name: String| {
                 Ok((name.clone(), path.join(name).metadata().map_err(failed("list", &path))?.len()))
@@ -34,9 +51,30 @@ impl Manifest {
                 files::list(&path)?.into_iter().map(sized).collect::<Result<_>>()?,
             );
         }
+        // A restore needs no hidden file, and the operator may change the broker's id.
+        let is_listed = |name: &String| {
+            !name.starts_with('.') && name != meta_properties::FILE_NAME && dir.join(name).is_file()
+        };
+        let mut checksums = BTreeMap::new();
+        let inner = partitions.iter().flat_map(|(partition, sizes)| {
+            sizes.keys().filter(|name| lacks_checksum(name)).map(move |name| format!("{partition}/{name}"))
+        });
+        for name in files::list(dir)?.into_iter().filter(is_listed).chain(inner) {
+            let content = files::read(&dir.join(&name))?.unwrap_or_default();
+            checksums.insert(name, crc32fast::hash(&content));
+        }
+        let manifest = Manifest {
+            version: VERSION,
+            taken: source.version.taken.to_string(),
+            partitions,
+            files: checksums,
+            lineage: source.version.lineage.clone(),
+            topic_defaults: source.topic_defaults.clone(),
+            log_dirs: source.log_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
+        };
         let path = dir.join(MANIFEST_NAME);
-        let content = serde_json::to_vec_pretty(&Manifest { version: VERSION, taken, partitions });
-        access.write(&path, &content.map_err(failed("write", &path))?)
+        access.write(&path, &serde_json::to_vec_pretty(&manifest).map_err(failed("write", &path))?)?;
+        Ok(manifest)
     }
 
     /// Reads the manifest of `dir`. None if it has none.
@@ -44,8 +82,11 @@ impl Manifest {
         let path = dir.join(MANIFEST_NAME);
         let Some(content) = files::read(&path)? else { return Ok(None) };
         let why = match serde_json::from_slice::<Manifest>(&content) {
-            Ok(manifest) if manifest.version == VERSION => return Ok(Some(manifest)),
-            Ok(manifest) => format!("it has version {}", manifest.version),
+            Ok(manifest) if manifest.version != VERSION => format!("it has version {}", manifest.version),
+            Ok(manifest) => match manifest.taken.parse::<Timestamp>() {
+                Ok(_) => return Ok(Some(manifest)),
+                Err(error) => error.to_string(),
+            },
             Err(error) => error.to_string(),
         };
         Err(Failure::message(format!(
@@ -54,22 +95,70 @@ impl Manifest {
         )))
     }
 
-    /// Describes the files that are missing in `dir` or have another size, of the partitions whose topic `is_wanted`.
-    pub fn differences(&self, dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
-        let wanted = self
-            .partitions
-            .iter()
-            .filter(|(name, _)| name.rsplit_once('-').is_some_and(|(topic, _)| is_wanted(topic)));
-        let files = wanted.flat_map(|(name, files)| {
-            files.iter().map(move |(file, bytes)| (dir.join(name).join(file), bytes))
-        });
-        let difference = |(path, bytes): (std::path::PathBuf, &u64)| match path.metadata() {
-            Ok(metadata) if metadata.len() == *bytes => None,
-            Ok(metadata) => {
-                Some(format!("{}: it has {} bytes instead of {bytes}", path.display(), metadata.len()))
-            }
-            Err(error) => Some(format!("{}: {error}", path.display())),
-        };
-        files.filter_map(difference).collect()
+    pub fn version(&self) -> Version {
+        Version { lineage: self.lineage.clone(), taken: self.taken.parse().unwrap_or(Timestamp::MAX) }
     }
+
+    /// Describes how `dir` differs from the manifest, apart from the partitions whose topic is not wanted.
+    pub fn differences(&self, dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>> {
+        let mut found = Vec::new();
+        let mut differs = |path: PathBuf, how: &str| found.push(format!("{}: {how}", path.display()));
+        for (name, checksum) in &self.files {
+            let partition = name.split_once('/').map(|(partition, _)| partition);
+            match files::read(&dir.join(name))? {
+                _ if partition.is_some_and(|partition| !is_wanted(topic_of(partition))) => (),
+                None if partition.is_none() => differs(dir.join(name), "it is missing"),
+                Some(content) if crc32fast::hash(&content) != *checksum => {
+                    differs(dir.join(name), "it has changed since the backup");
+                }
+                _ => (),
+            }
+        }
+        if self.files.is_empty() && !dir.join(LOG_START_FILE_NAME).exists() {
+            differs(dir.join(LOG_START_FILE_NAME), "it is missing");
+        }
+        for (name, sizes) in self.partitions.iter().filter(|(name, _)| is_wanted(topic_of(name))) {
+            for (file, bytes) in sizes {
+                let path = dir.join(name).join(file);
+                match path.metadata().map(|metadata| metadata.len()) {
+                    Ok(len) if len == *bytes => (),
+                    Ok(len) => differs(path, &format!("it has {len} bytes instead of {bytes}")),
+                    Err(error) => differs(path, &error.to_string()),
+                }
+            }
+        }
+        // Copying a backup over an older copy leaves deleted topics, and segments that overlap the present ones.
+        const ADDED: &str = "it is no part of this backup, and may be left from an earlier copy. Remove it";
+        for ((topic, index), path) in log_dir::partitions(&[dir.to_owned()])? {
+            match self.partitions.get(&format!("{topic}-{index}")) {
+                _ if !is_wanted(&topic) => (),
+                None => differs(path, ADDED),
+                Some(sizes) => {
+                    let is_added = |name: &String| segment_base(name).is_some() && !sizes.contains_key(name);
+                    files::list(&path)?
+                        .into_iter()
+                        .filter(is_added)
+                        .for_each(|it| differs(path.join(it), ADDED));
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Whether a change in this file of a partition could go unnoticed. A restore builds the other indexes again.
+fn lacks_checksum(name: &str) -> bool {
+    [partition_metadata::FILE_NAME, epoch_checkpoint::FILE_NAME].contains(&name)
+        || SegmentFile::parse(name).is_some_and(|file| file.kind == SegmentFileKind::TransactionIndex)
+}
+
+/// The topic of a partition's directory name.
+pub(super) fn topic_of(partition: &str) -> &str {
+    partition.rsplit_once('-').map_or(partition, |(topic, _)| topic)
+}
+
+/// The base offset of the segment whose `.log` file has this name.
+pub(super) fn segment_base(name: &str) -> Option<i64> {
+    let file = SegmentFile::parse(name)?;
+    ((file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live)).then_some(file.base_offset)
 }

@@ -12,24 +12,31 @@
 //! other files are generated from the cut.
 //!
 //! Invariants: the source is never changed. A backup file is immutable once it has its final name, so backups
-//! may share files through hard links. A new backup replaces the previous one with a single rename.
+//! may share files through hard links. A new backup replaces the previous one with a single rename, and only if
+//! [a restore accepts it](contents) and [no record is lost](loss).
 
 mod arguments;
+mod backup_lock;
 mod batches;
 pub(crate) mod completeness;
+mod contents;
 mod copier;
 mod destination;
 mod files;
+mod last_batch;
+mod lineage;
 mod log_dir;
 mod loss;
 mod manifest;
 mod partition;
 pub mod recover;
 pub mod restore;
+mod room;
 mod running;
 pub mod scanner;
 mod segment;
 mod source;
+mod status;
 mod stopped;
 #[cfg(test)]
 mod tests;
@@ -37,14 +44,19 @@ mod tests;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use thalweg_config::BrokerConfig;
+use thalweg_lifecycle::backup::topic_defaults;
+
 use crate::doctor::{self, size};
 use crate::failure::Failure;
+use crate::options::argparse::Outcome;
 use crate::options::{HELP, Opt, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
 use copier::Copier;
 use destination::Destination;
 use log_dir::LogDirs;
 use source::Source;
+use status::Status;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -53,7 +65,7 @@ pub const TOOL: Tool = Tool {
     summary: "Copies the data of a running or stopped broker to a directory, or updates such a backup.",
     on_nothing: None,
     spec: &SPEC,
-    run,
+    run: |options, out| run(options, out).map_err(status::for_usage),
 };
 
 const CONFIG: Opt = text(
@@ -82,11 +94,16 @@ const SPEC: Spec = Spec {
             "overwrite",
             "Replace an earlier backup even if it has records that the broker lacks, or a broker has run on it.",
         ),
+        flag("quiet", "Print only errors and damage."),
         HELP,
         VERSION,
     ],
     abbreviations: false,
 };
+
+pub(crate) fn parse(arguments: &[String]) -> Result<Outcome> {
+    status::parse(&TOOL, arguments)
+}
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     arguments::check(&SPEC, options)?;
@@ -94,10 +111,30 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let mut copier = copier(options)?;
     let dirs = LogDirs::open(&dirs)?;
     let destination = Destination::open(&to, &dirs, options.has("overwrite"))?;
-    let source = if dirs.is_running { running::read(&dirs)? } else { stopped::read(&dirs, |_| true)? };
+    let mut source = if dirs.is_running { running::read(&dirs)? } else { stopped::read(&dirs, |_| true)? };
     // The segment files are open, so the locks can be released and a broker may start again.
     drop(dirs);
     accept_offline(&source, options)?;
+    if source.topic_defaults.is_empty() {
+        // The user may have no access to the secrets that the file names.
+        source.topic_defaults.extend(broker_config(options).ok().flatten().iter().flat_map(topic_defaults));
+    }
+    let is_quiet = options.has("quiet");
+    if !is_quiet {
+        explain_limits(&source);
+    }
+    let (count, bytes, is_partial) = (source.partitions.len(), source.bytes(), !source.offline.is_empty());
+    let has_faults = destination.replace(source, &mut copier)?;
+    let (total, copied, to) = (size(bytes), size(copier.copied_bytes()), to.display());
+    let summary = format!("{count} partitions with {total} in {to} ({copied} copied)");
+    if is_partial || has_faults || copier.has_copied_damage() {
+        return Err(Status::DamageRemains
+            .because(format!("Backup written with damage: {summary}. Restore it with --ignore-damage.")));
+    }
+    if is_quiet { Ok(()) } else { Ok(writeln!(out, "Backup complete: {summary}")?) }
+}
+
+fn explain_limits(source: &Source) {
     if source.is_member {
         tell!(
             "This broker is a cluster member. Its backup has only its own replicas, without topic settings, ACLs and users, and a \
@@ -109,10 +146,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
             "Records that are only in tiered storage are not copied. A restored broker reads them from the same store."
         );
     }
-    let (count, bytes) = (source.partitions.len(), source.bytes());
-    destination.replace(source, &mut copier)?;
-    let (total, copied, to) = (size(bytes), size(copier.copied_bytes()), to.display());
-    Ok(writeln!(out, "Backup complete: {count} partitions with {total} in {to} ({copied} copied)")?)
+}
+
+/// The broker's configuration, if the user has named its file.
+fn broker_config(options: &Parsed) -> Result<Option<BrokerConfig>> {
+    options.value("config")?.map(|file| crate::storage::read_config(Path::new(file))).transpose()
 }
 
 /// The log directories, and the backup directory from the option that `backup` names.
@@ -125,14 +163,18 @@ fn paths(options: &Parsed, backup: &'static str) -> Result<(Vec<PathBuf>, PathBu
         };
         return Err(Failure::usage(format!("Unexpected argument {word}. {advice}")));
     }
-    options.exclude_each_other(&["config", "log-dirs"])?;
-    let dirs = doctor::log_dirs(options)?.filter(|dirs| !dirs.is_empty());
-    let dirs = dirs.ok_or_else(|| Failure::usage("Specify the broker's --config or its --log-dirs."))?;
+    let dirs = named_log_dirs(options)?;
     let backup = options
         .value(backup)?
         .filter(|path| !path.is_empty())
         .ok_or_else(|| Failure::usage(format!("Specify the backup's directory with --{backup}.")))?;
     Ok((dirs, Path::new(backup).to_owned()))
+}
+
+fn named_log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
+    options.exclude_each_other(&["config", "log-dirs"])?;
+    let dirs = doctor::log_dirs(options)?.filter(|dirs| !dirs.is_empty());
+    dirs.ok_or_else(|| Failure::usage("Specify the broker's --config or its --log-dirs."))
 }
 
 fn copier(options: &Parsed) -> Result<Copier> {
@@ -141,7 +183,10 @@ fn copier(options: &Parsed) -> Result<Copier> {
             Failure::usage(format!("--throttle {text} is not a positive number of bytes, such as 20M."))
         })
     };
-    Ok(Copier::new(options.value("throttle")?.map(rate).transpose()?, options.has("ignore-damage")))
+    let mut copier =
+        Copier::new(options.value("throttle")?.map(rate).transpose()?, options.has("ignore-damage"));
+    copier.is_quiet = options.has_if_known("quiet");
+    Ok(copier)
 }
 
 fn bytes_per_second(text: &str) -> Option<u64> {

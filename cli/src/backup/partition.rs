@@ -14,17 +14,17 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use thalweg_engine::format::index::OffsetIndexView;
-use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use thalweg_engine::format::time_index::TimeIndexView;
 use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
 use thalweg_engine::format::{epoch_checkpoint, partition_metadata};
 use thalweg_engine::log::FileKind;
-use thalweg_lifecycle::backup::PartitionCut;
+use thalweg_lifecycle::backup::{MANIFEST_NAME, PartitionCut};
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES};
 
 use super::Result;
-use super::copier::Copier;
+use super::copier::{Copier, DAMAGED_NAME};
 use super::files::{self, Access};
+use super::manifest::segment_base;
 use super::scanner::{Header, INDEX_INTERVAL_BYTES};
 use super::segment::SegmentWriter;
 use super::source::{self, Partition, Segment};
@@ -56,13 +56,11 @@ impl Plan {
     pub fn new(partition: Partition, dir: PathBuf, previous: Option<&Path>) -> Result<Plan> {
         let mut candidates = BTreeMap::new();
         for candidate_dir in previous.into_iter().chain([dir.as_path()]) {
-            if source::stored_id(candidate_dir).is_ok_and(|id| id == partition.stored_id) {
-                let stored =
-                    files::list(candidate_dir)?.into_iter().filter_map(|name| SegmentFile::parse(&name));
-                let logs =
-                    stored.filter(|file| (file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live));
-                for log in logs {
-                    candidates.entry(log.base_offset).or_insert_with(Vec::new).insert(0, candidate_dir);
+            if source::stored_id(candidate_dir).is_ok_and(|id| id == partition.stored_id)
+                && !candidate_dir.join(DAMAGED_NAME).exists()
+            {
+                for base_offset in unchanged_segments(candidate_dir)? {
+                    candidates.entry(base_offset).or_insert_with(Vec::new).insert(0, candidate_dir);
                 }
             }
         }
@@ -82,7 +80,12 @@ impl Plan {
     pub fn execute(self, copier: &mut Copier) -> Result<PartitionCut> {
         let access = self.partition.file_access();
         self.prepare(access)?;
-        let Plan { partition: Partition { cut, segments, appendix, .. }, dir, previous, parts } = self;
+        let Plan {
+            partition: Partition { cut, segments, appendix, start_snapshot, .. },
+            dir,
+            previous,
+            parts,
+        } = self;
         let mut bases = Vec::new();
         for (segment, parts) in segments.into_iter().zip(parts) {
             for part in parts.iter().filter(|part| part.dir != dir) {
@@ -104,6 +107,9 @@ impl Plan {
             bases.push(first.base_offset());
         }
         write_derived(&dir, &cut, &bases, |path, content| put(path, content, access, previous.as_deref()))?;
+        if let Some((offset, content)) = start_snapshot.filter(|_| cut.remote_start.is_some()) {
+            put(&FileKind::Snapshot.path(&dir, offset), &content, access, previous.as_deref())?;
+        }
         files::sync_dir(&dir)?;
         Ok(cut)
     }
@@ -125,6 +131,17 @@ impl Plan {
             put(&self.dir.join(partition_metadata::FILE_NAME), &id, access, self.previous.as_deref())
         })
     }
+}
+
+/// The base offsets of the segments in `dir`, without those that something has written to since their backup was completed.
+fn unchanged_segments(dir: &Path) -> Result<Vec<i64>> {
+    let modified = |path: PathBuf| path.metadata().and_then(|metadata| metadata.modified()).ok();
+    let completed = modified(dir.with_file_name(MANIFEST_NAME));
+    let is_unchanged = |base_offset: &i64| {
+        completed.is_none()
+            || PART_FILES.into_iter().all(|kind| modified(kind.path(dir, *base_offset)) <= completed)
+    };
+    Ok(files::list(dir)?.iter().filter_map(|name| segment_base(name)).filter(is_unchanged).collect())
 }
 
 /// The reusable parts that `segment` begins with. `candidates` maps a base offset to the directories that

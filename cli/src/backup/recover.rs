@@ -14,9 +14,11 @@ use thalweg_engine::recovery::resolve::{self, Change, Dispute, HeldSide, Inspect
 
 use super::files::Access;
 use super::log_dir::{self, Lock};
+use super::status::{self, Status};
 use super::{CONFIG, LOG_DIRS, Result};
 use crate::doctor::{self, size};
 use crate::failure::Failure;
+use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
 
@@ -26,7 +28,7 @@ pub const TOOL: Tool = Tool {
               directories, as arguments or with --config.",
     on_nothing: None,
     spec: &SPEC,
-    run,
+    run: |options, out| run(options, out).map_err(status::for_usage),
 };
 
 const SPEC: Spec = Spec {
@@ -50,6 +52,10 @@ enum Side {
     Journal,
 }
 
+pub(crate) fn parse(arguments: &[String]) -> Result<Outcome> {
+    status::parse(&TOOL, arguments)
+}
+
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     super::arguments::check(&SPEC, options)?;
     let (dirs, side) = (log_dirs(options)?, side(options)?);
@@ -58,8 +64,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let io = Io::new(DriverChoice::Epoll.open().map_err(failure)?);
     let outcome = io.block_on(async {
         let inspection = resolve::inspect(&io, &dirs).await.map_err(failure)?;
+        let mut offline = inspection.disputes.iter().filter(|dispute| dispute.is_offline()).count();
+        let incomplete = if accepts_loss { 0 } else { inspection.incomplete.len() };
         if side.is_none() && !accepts_loss {
-            return show(&inspection, out);
+            show(&inspection, out)?;
+            return check_resolved(offline, incomplete);
         }
         if accepts_loss {
             accept_loss(&io, &inspection, out).await?;
@@ -67,8 +76,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         if let Some(side) = side {
             for (dispute, name) in chosen(&inspection, options, side)? {
                 keep(&io, dispute, name, side, out).await?;
+                offline -= usize::from(dispute.is_offline());
             }
         }
+        check_resolved(offline, incomplete)?;
         Ok(writeln!(
             out,
             "Start the broker, and check the offsets of the groups that read the affected partitions."
@@ -76,6 +87,16 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     });
     io.shutdown();
     outcome.map_err(failure)?
+}
+
+/// Fails while partitions are `offline`, or log directories are `incomplete` without their journal files.
+fn check_resolved(offline: usize, incomplete: usize) -> Result<()> {
+    if offline + incomplete == 0 {
+        return Ok(());
+    }
+    Err(Status::DamageRemains.because(format!(
+        "{offline} offline partitions and {incomplete} log directories still need a decision."
+    )))
 }
 
 fn failure(error: impl std::fmt::Display) -> Failure {

@@ -1,5 +1,6 @@
 //! Requests a consistent cut from a running broker. [`thalweg_lifecycle::backup`] describes the protocol.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd};
@@ -13,12 +14,16 @@ use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, UnixAddr, bin
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::geteuid;
 use thalweg_engine::format::names::check_topic_name;
+use thalweg_engine::format::topic_id;
 use thalweg_lifecycle::backup::{Cut, PartitionCut, SOCKET_NAME};
+use thalweg_metadata::{METADATA_TOPIC, MetadataImage};
 
-use super::Result;
 use super::files::{self, Access, failed};
+use super::lineage::Version;
 use super::log_dir::LogDirs;
 use super::source::{Partition, Source, raise_open_files_limit};
+use super::status::Status;
+use super::{Result, batches};
 use crate::bounds::{BACKUP_CONNECT_TIMEOUT, BACKUP_CUT_TIMEOUT, BACKUP_CUTS_MAX};
 use crate::failure::Failure;
 
@@ -31,20 +36,10 @@ pub(super) fn read(dirs: &LogDirs) -> Result<Source> {
     let mut cuts = 0;
     loop {
         let broker = wait_for_broker(first, &dir)?;
-        let Cut { is_member, has_metadata, partitions, mut offline } = receive(&broker)?;
-        let opened = partitions.into_iter().map(|cut| open(cut, dirs)).collect::<Result<Vec<_>>>();
+        let cut = receive(&broker)?;
         cuts += 1;
-        match opened.and_then(|partitions| confirm(&broker).map(|()| partitions)) {
-            Ok(partitions) => {
-                offline.extend(dirs.offline.iter().cloned());
-                return Ok(Source {
-                    identity: dirs.identity.clone(),
-                    is_member,
-                    has_metadata,
-                    partitions,
-                    offline,
-                });
-            }
+        match open_all(cut, dirs).and_then(|source| confirm(&broker).map(|()| source)) {
+            Ok(source) => return Ok(source),
             Err(failure) if cuts == BACKUP_CUTS_MAX => return Err(failure),
             // A partition has been deleted or moved since the cut was taken. Request a new cut.
             Err(_) => (),
@@ -67,7 +62,7 @@ fn wait_for_broker(path: &Path, dir: &File) -> Result<UnixStream> {
                 .map_err(failed("accept a connection at", &socket_path));
         }
         if Instant::now() >= deadline {
-            break Err(Failure::message(format!(
+            break Err(Status::Busy.because(format!(
                 "{} is in use, but no broker has responded within {BACKUP_CONNECT_TIMEOUT:?}. If it is starting, try again later. \
                  Kafka and older versions of Thalweg must be stopped for a backup.",
                 path.display()
@@ -116,7 +111,47 @@ fn receive(broker: &UnixStream) -> Result<Cut> {
             "Failed to decode the broker's response: {error}. Use the tool of the broker's version."
         ))
     })?;
-    response.map_err(|why| Failure::message(format!("Failed to start the backup: {why}.")))
+    response.map_err(|why| Status::Busy.because(format!("Failed to start the backup: {why}.")))
+}
+
+/// Opens the partitions that the cut's metadata log has. The broker may have been creating or removing their logs at the cut.
+fn open_all(cut: Cut, dirs: &LogDirs) -> Result<Source> {
+    let Cut { is_member, has_metadata, partitions, mut offline, lists_all_older, topic_defaults } = cut;
+    offline.extend(dirs.offline.iter().cloned());
+    let (log, mut cuts): (Vec<_>, Vec<_>) =
+        partitions.into_iter().partition(|cut| cut.topic == METADATA_TOPIC);
+    let mut partitions = log.into_iter().map(|cut| open(cut, dirs)).collect::<Result<Vec<_>>>()?;
+    // A damaged metadata log is reported later, when it is copied.
+    if let Ok(image) = batches::metadata(partitions.first(), &dirs.identity) {
+        let deleted: HashSet<String> = image.pending_deletions.ids().map(topic_id::format).collect();
+        cuts.retain(|cut| !deleted.contains(&cut.topic_id));
+        if lists_all_older && offline.is_empty() {
+            partitions.extend(being_created(&image, &cuts, Access::at(&dirs.dirs[0])?));
+        }
+    }
+    for cut in cuts {
+        partitions.push(open(cut, dirs)?);
+    }
+    Ok(Source {
+        identity: dirs.identity.clone(),
+        is_member,
+        has_metadata,
+        partitions,
+        offline,
+        log_dirs: dirs.dirs.clone(),
+        version: Version::read(&dirs.dirs)?,
+        topic_defaults,
+        // The broker's start has settled that.
+        keeps_deleted_topics: false,
+    })
+}
+
+/// An empty log for each partition of `image` that is not among `cuts`.
+fn being_created(image: &MetadataImage, cuts: &[PartitionCut], access: Access) -> Vec<Partition> {
+    let present: HashSet<(&str, i32)> = cuts.iter().map(|cut| (cut.topic.as_str(), cut.partition)).collect();
+    let all = image.topics().flat_map(|topic| topic.partition_ids().map(move |id| (topic.name.as_str(), id)));
+    let missing = all.filter(|(name, id)| !present.contains(&(*name, id.index)));
+    missing.map(|(name, id)| Partition::empty(name, id.index, id.topic, access)).collect()
 }
 
 fn open(cut: PartitionCut, dirs: &LogDirs) -> Result<Partition> {
@@ -136,5 +171,5 @@ fn confirm(mut broker: &UnixStream) -> Result<()> {
 }
 
 fn lost(error: io::Error) -> Failure {
-    Failure::message(format!("Lost the connection to the broker: {error}. Run the tool again."))
+    Status::Busy.because(format!("Lost the connection to the broker: {error}. Run the tool again."))
 }

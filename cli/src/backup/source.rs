@@ -9,14 +9,16 @@ use std::path::{Path, PathBuf};
 use nix::libc;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use thalweg_engine::format::meta_properties::MetaProperties;
-use thalweg_engine::format::{partition_metadata, topic_id};
+use thalweg_engine::format::{epoch_checkpoint, partition_metadata, snapshot, topic_id};
 use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_engine::log::FileKind;
-use thalweg_lifecycle::backup::PartitionCut;
+use thalweg_lifecycle::backup::{PartitionCut, TopicDefaults};
 use uuid::Uuid;
 
 use super::Result;
 use super::files::{self, Access, failed};
+use super::lineage::Version;
+use super::status::Status;
 use crate::failure::Failure;
 
 /// All partitions of a broker, or of a backup.
@@ -29,6 +31,11 @@ pub(super) struct Source {
     pub partitions: Vec<Partition>,
     /// A message for each missing partition or directory, with the reason.
     pub offline: Vec<String>,
+    pub log_dirs: Vec<PathBuf>,
+    pub version: Version,
+    pub topic_defaults: TopicDefaults,
+    /// Whether the logs of deleted topics may have records that the engine library or Kafka has written since the deletion.
+    pub keeps_deleted_topics: bool,
 }
 
 impl Source {
@@ -46,6 +53,9 @@ pub(super) struct Partition {
     pub segments: Vec<Segment>,
     /// Batches that a restore adds after the segments. `cut` includes them.
     pub appendix: Vec<u8>,
+    /// The offset and content of the producer snapshot at the start of a tiered log's local part. The snapshots of later uploads
+    /// build on it.
+    pub start_snapshot: Option<(i64, Vec<u8>)>,
 }
 
 impl Partition {
@@ -53,8 +63,14 @@ impl Partition {
     pub fn open(cut: PartitionCut, dir: &Path) -> Result<Partition> {
         let next_bases = cut.segments.iter().skip(1).map(|(base, _)| *base).chain([cut.log_end]);
         let needed = cut.segments.iter().zip(next_bases).filter(|(_, next_base)| *next_base > cut.log_start);
-        let segments =
+        let segments: Vec<Segment> =
             needed.map(|((base, bytes), _)| Segment::open(dir, *base, *bytes)).collect::<Result<_>>()?;
+        let start_snapshot = match segments.first().map(|first| first.base_offset.min(cut.log_start)) {
+            Some(start) if cut.remote_start.is_some() => files::read(&FileKind::Snapshot.path(dir, start))?
+                .filter(|content| snapshot::decode(content).is_ok())
+                .map(|content| (start, content)),
+            _ => None,
+        };
         // Read the topic id last, since a recreated topic may have replaced the directory in the meantime.
         let (access, stored_id) = (Access::at(dir)?, stored_id(dir)?);
         if stored_id.is_some_and(|id| topic_id::format(id) != cut.topic_id) {
@@ -63,7 +79,21 @@ impl Partition {
                 dir.display()
             )));
         }
-        Ok(Partition { cut, stored_id, access, segments, appendix: Vec::new() })
+        Ok(Partition { cut, stored_id, access, segments, appendix: Vec::new(), start_snapshot })
+    }
+
+    /// A partition without records.
+    pub fn empty(topic: &str, partition: i32, id: Uuid, access: Access) -> Partition {
+        let cut = PartitionCut {
+            topic: topic.to_owned(),
+            partition,
+            topic_id: topic_id::format(id),
+            epochs: epoch_checkpoint::encode(&[]),
+            producer_snapshot: snapshot::encode(&[]),
+            ..PartitionCut::default()
+        };
+        let (segments, appendix) = (Vec::new(), Vec::new());
+        Partition { cut, stored_id: Some(id), access, segments, appendix, start_snapshot: None }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -75,10 +105,12 @@ impl Partition {
         self.segments.last().map_or(self.access.for_files(), |segment| segment.access)
     }
 
-    /// Makes the copy belong to the user and the group of `owner`.
+    /// Makes the copy belong to the user and the group of `owner`, and writable for that user.
     pub fn set_owner(&mut self, owner: Access) {
-        self.access = self.access.owned_like(owner);
-        self.segments.iter_mut().for_each(|segment| segment.access = segment.access.owned_like(owner));
+        self.access = self.access.owned_like(owner).writable_dir();
+        self.segments
+            .iter_mut()
+            .for_each(|segment| segment.access = segment.access.owned_like(owner).writable());
     }
 }
 
@@ -125,9 +157,8 @@ impl Segment {
                 Ok(read) if read > 0 => filled += read,
                 _ => {
                     let path = self.path.display();
-                    return Err(Failure::message(format!(
-                        "{path} was truncated while it was read. Run the tool again."
-                    )));
+                    return Err(Status::Busy
+                        .because(format!("{path} was truncated while it was read. Run the tool again.")));
                 }
             }
         }

@@ -10,6 +10,7 @@ use thalweg_engine::format::index::OffsetIndexView;
 use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use thalweg_engine::format::offset_checkpoint::{CLEANER_FILE_NAME, LOG_START_FILE_NAME};
 use thalweg_engine::format::{epoch_checkpoint, snapshot, topic_id, transaction_index};
+use thalweg_engine::handover::ENGINE_MARK_NAME;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{FileKind, Transactions};
 use thalweg_lifecycle::backup::{MEMBER_MARK_NAME, PartitionCut};
@@ -17,7 +18,9 @@ use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::files::{self, failed};
+use super::lineage::Version;
 use super::log_dir::{self, LogDirs};
+use super::manifest::Manifest;
 use super::scanner::Header;
 use super::source::{self, Partition, Segment, Source};
 use super::{Result, batches};
@@ -67,7 +70,21 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
         missing.retain(|name| is_read(&name.0) && !found.contains_key(name));
         offline.extend(missing.into_iter().map(not_found));
     }
-    Ok(Source { identity: dirs.identity.clone(), is_member, has_metadata: !is_member, partitions, offline })
+    let mut keeps_deleted_topics = false;
+    for dir in dirs.dirs.iter().filter(|_| !is_member) {
+        keeps_deleted_topics |= dir.join(ENGINE_MARK_NAME).exists() || log_dir::is_kafkas(dir)?;
+    }
+    Ok(Source {
+        identity: dirs.identity.clone(),
+        is_member,
+        has_metadata: !is_member,
+        partitions,
+        offline,
+        log_dirs: dirs.dirs.clone(),
+        version: Version::read(&dirs.dirs)?,
+        topic_defaults: Manifest::read(&dirs.dirs[0])?.map(|it| it.topic_defaults).unwrap_or_default(),
+        keeps_deleted_topics,
+    })
 }
 
 fn not_found((topic, index): (String, i32)) -> String {

@@ -2,6 +2,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use thalweg_engine::format::index::OffsetIndexView;
+use thalweg_engine::format::snapshot;
 use thalweg_engine::log::FileKind;
 use thalweg_lifecycle::backup::PartitionCut;
 use thalweg_protocol::batch::BatchBuilder;
@@ -64,6 +65,21 @@ fn frequent_backups_do_not_pile_up_segments() {
             "{copied} bytes, {segments} segments"
         );
     }
+}
+
+/// Without it, the next uploaded snapshot lacks the producers whose last batch is only in the store.
+#[test]
+fn a_tiered_log_keeps_the_producer_snapshot_at_its_local_start() {
+    let home = tempfile::tempdir().unwrap();
+    let (segment, producers, copy) = (batches(5..8, 1), snapshot::encode(&[]), home.path().join("copy"));
+    std::fs::write(FileKind::Log.path(home.path(), 5), &segment).unwrap();
+    std::fs::write(FileKind::Snapshot.path(home.path(), 5), &producers).unwrap();
+    let segments = vec![(5, segment.len() as u64)];
+    let cut =
+        PartitionCut { remote_start: Some(0), log_start: 5, log_end: 8, segments, ..PartitionCut::default() };
+    let plan = Plan::new(Partition::open(cut, home.path()).unwrap(), copy.clone(), None).unwrap();
+    plan.execute(&mut Copier::new(None, false)).unwrap();
+    assert_eq!(std::fs::read(FileKind::Snapshot.path(&copy, 5)).unwrap(), producers);
 }
 
 #[test]

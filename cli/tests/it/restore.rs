@@ -90,7 +90,7 @@ impl Home {
         let ended = command.args(arguments).output().unwrap();
         println!("{ended:?}");
         assert_eq!(files(&self.path("store")), before);
-        assert!(matches!(ended.status.code(), Some(0 | 1)));
+        assert!(matches!(ended.status.code(), Some(0..=2)));
         ended.status.success()
     }
 

@@ -5,6 +5,9 @@
 //! markers in the cut or none, and the cut is consistent without a coordinator. The logs are then captured in
 //! the order of [`Stage`], each stage on all shards before the next.
 //!
+//! A topic's metadata is stored before its logs are created, and its removal before they are removed. The cut may fall in
+//! between, so the tool compares it with its metadata log.
+//!
 //! A cluster member cannot pause its cluster, so its cut is consistent only within each partition.
 
 use std::cell::RefCell;
@@ -18,7 +21,7 @@ use thalweg_engine::error::AppendError;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::OwnedPermit;
-use thalweg_lifecycle::backup::{Cut, PartitionCut};
+use thalweg_lifecycle::backup::{Cut, PartitionCut, topic_defaults};
 use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 
@@ -93,11 +96,11 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
     }
     let (partitions, offline): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
     let mut offline = offline.concat();
-    if is_member {
-        let with_logs = with_logs.into_iter().flatten().collect();
-        offline.extend(replicas_without_logs(&image, &service.metadata.snapshot(), &with_logs));
-    } else {
-        for topic in service.metadata.snapshot().topics() {
+    let mut accounted: HashSet<PartitionId> = with_logs.into_iter().flatten().collect();
+    let after = service.metadata.snapshot();
+    if !is_member {
+        for topic in after.topics() {
+            accounted.extend(topic.missing_logs(0));
             offline.extend(topic.missing_logs(0).map(|id| {
                 format!(
                     "partition {}-{}: it has no log. Stop the broker, and put its directory back, \
@@ -107,12 +110,15 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
             }));
         }
     }
+    offline.extend(replicas_without_logs(&image, &after, &accounted));
     offline.sort_unstable();
     offline.dedup();
-    Ok(Cut { is_member, has_metadata, partitions: partitions.into_iter().flatten().collect(), offline })
+    let (partitions, topic_defaults) =
+        (partitions.into_iter().flatten().collect(), topic_defaults(&after.config));
+    Ok(Cut { is_member, has_metadata, partitions, offline, lists_all_older: true, topic_defaults })
 }
 
-/// Describes the replicas that a cluster member was assigned both `before` and `after` the cut, and that are not among `with_logs`.
+/// Describes the replicas that the broker was assigned both `before` and `after` the cut, and that are not among `with_logs`.
 fn replicas_without_logs(
     before: &MetadataImage,
     after: &MetadataImage,

@@ -21,6 +21,7 @@ SETTINGS = {"num.shards": 2, "offsets.topic.num.partitions": 3, "transaction.sta
             "log.retention.check.interval.ms": 100, "log.cleaner.backoff.ms": 100, "log.segment.delete.delay.ms": 0,
             "journal.bytes": 64 << 20, "auto.create.topics.enable": "false"}
 QUIET = {"log_level": 0}
+USAGE, BUSY, NO_SPACE, WOULD_LOSE, DAMAGE_REMAINS = range(2, 7)
 
 
 class Case(unittest.TestCase):
@@ -49,19 +50,19 @@ class Case(unittest.TestCase):
         server.start()
         return server
 
-    def tool(self, *arguments: object, refusal: str | None = None) -> str:
-        """Runs `thalweg`, which must succeed, or fail with `refusal` in its output."""
+    def tool(self, *arguments: object, refusal: str | None = None, status: int = 1) -> str:
+        """Runs `thalweg`, which must succeed, or exit with `status` and have `refusal` in its output."""
         done = subprocess.run([program("thalweg"), *map(str, arguments)], capture_output=True, text=True, timeout=2 * TIMEOUT_S)
         output = done.stdout + done.stderr
-        self.assertEqual(done.returncode, 0 if refusal is None else 1, output)
+        self.assertEqual(done.returncode, 0 if refusal is None else status, output)
         self.assertIn(refusal or "", output)
         return output
 
-    def backup(self, server: Server, *options: object, refusal: str | None = None) -> str:
-        return self.tool("backup", "--log-dirs", server.directory, "--to", self.to, *options, refusal=refusal)
+    def backup(self, server: Server, *options: object, refusal: str | None = None, status: int = 1) -> str:
+        return self.tool("backup", "--log-dirs", server.directory, "--to", self.to, *options, refusal=refusal, status=status)
 
-    def restore(self, server: Server, *options: object, refusal: str | None = None) -> str:
-        return self.tool("restore", "--log-dirs", server.directory, "--from", self.to, *options, refusal=refusal)
+    def restore(self, server: Server, *options: object, refusal: str | None = None, status: int = 1) -> str:
+        return self.tool("restore", "--log-dirs", server.directory, "--from", self.to, *options, refusal=refusal, status=status)
 
     def background(self, *arguments: object) -> subprocess.Popen[str]:
         """Starts `thalweg`, and returns once it has begun to copy."""

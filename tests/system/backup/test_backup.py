@@ -75,13 +75,13 @@ class Backup(Case):
         previous, more = rig.contents(self.to), rig.filler(1000)
         rig.produce(server.bootstrap, "orders", more)
         tool = self.background("backup", "--log-dirs", server.directory, "--to", self.to, "--throttle", "100K")
-        self.backup(server, refusal="in use")
+        self.backup(server, refusal="in use", status=rig.BUSY)
         self.assertIn("Copied ", tool.stdout.readline())
         partial = self.home / ".backup.thalweg-partial"
         rig.wait_until(lambda: len(list(partial.glob("orders-0/*.log"))) > 3, "segments are copied")
         tool.kill()
         tool.wait()
-        self.assertEqual(rig.contents(self.to), previous)
+        self.assertEqual(rig.contents(self.to), previous | {".lock": b""})
         self.assert_refuses_to_start(self.server(partial.name), "event=log_dir_incomplete")
         copied = {(path.stat().st_ino, path.stat().st_mtime_ns) for path in partial.glob("orders-0/*.log")}
         self.backup(server)
@@ -158,13 +158,15 @@ class Backup(Case):
         self.restore(restored)
 
         def access(top):
-            names = ["", ".lock", "meta.properties", "__cluster_metadata-0", "orders-0"]
+            names = ["", "meta.properties", "__cluster_metadata-0", "orders-0"]
             paths = {name: [top / name] for name in names} | {name: (top / name).iterdir() for name in names[-2:]}
             return {name: {(stat.S_IMODE(it.st_mode), it.st_uid, it.st_gid) for it in map(os.stat, [top / name, *found])}
                     for name, found in paths.items()}
 
         self.assertEqual(access(self.to), access(server.directory))
         self.assertEqual(access(restored.directory), access(server.directory))
+        locks = [(top / ".lock").stat() for top in (restored.directory, server.directory)]
+        self.assertEqual(*((lock.st_mode, lock.st_uid, lock.st_gid) for lock in locks))
         self.assertEqual({mode for mode, _, _ in access(self.to)["__cluster_metadata-0"]}, {0o600, 0o700})
 
     def test_long_paths_links_and_the_socket_of_a_dead_tool_do_no_harm(self):
@@ -184,9 +186,9 @@ class Backup(Case):
     def test_a_destination_that_is_not_this_brokers_backup_is_refused_and_unchanged(self):
         server, other = self.filled(), self.started("other")
 
-        def refused(to, why):
+        def refused(to, why, status=1):
             before = rig.contents(to) if to.exists() else None
-            self.tool("backup", "--log-dirs", server.directory, "--to", to, refusal=why)
+            self.tool("backup", "--log-dirs", server.directory, "--to", to, refusal=why, status=status)
             self.assertEqual(rig.contents(to) if to.exists() else None, before)
 
         refused(server.directory / "inside", "overlap")
@@ -197,10 +199,10 @@ class Backup(Case):
         shutil.rmtree(self.to)
         self.backup(server)
         on_backup = self.started("backup")
-        self.backup(server, "--overwrite", refusal="in use")
+        self.backup(server, "--overwrite", refusal="in use", status=rig.BUSY)
         rig.produce(on_backup.bootstrap, "orders", [b"only here"])
         on_backup.stop()
-        refused(self.to, "--overwrite")
+        refused(self.to, "--overwrite", rig.WOULD_LOSE)
         self.backup(server, "--overwrite")
         self.assertEqual(self.served(), self.values)
 
@@ -219,7 +221,7 @@ class Backup(Case):
         self.assertFalse(self.to.exists())
         self.backup(server)
         shutil.rmtree(next(self.home.glob("[ot]*/orders-3")))
-        self.backup(server, "--ignore-damage", refusal="has orders-3")
+        self.backup(server, "--ignore-damage", refusal="has orders-3", status=rig.WOULD_LOSE)
 
     def test_a_running_broker_with_an_offline_partition_is_refused(self):
         server = self.filled()
@@ -227,7 +229,7 @@ class Backup(Case):
         (server.directory / "orders-0/thalweg.refused").write_text("damaged")
         server.start()
         self.backup(server, refusal="Cannot copy partition orders-0")
-        self.backup(server, "--ignore-damage")
+        self.backup(server, "--ignore-damage", refusal="written with damage", status=rig.DAMAGE_REMAINS)
         self.assertEqual([path.name for path in self.to.glob("*-0")], ["__cluster_metadata-0"])
 
     def test_no_cut_is_taken_while_a_transaction_has_only_some_of_its_markers(self):
@@ -244,7 +246,8 @@ class Backup(Case):
         (server.directory / "broken-0/thalweg.refused").write_text("damaged")
         server.start()
         producer.commit_transaction(rig.TIMEOUT_S)
-        self.backup(server, "--ignore-damage", refusal="a transaction or a change of the metadata was not completed")
+        self.backup(server, "--ignore-damage", refusal="a transaction or a change of the metadata was not completed",
+                    status=rig.BUSY)
 
     def test_a_damaged_batch_is_copied_only_on_request(self):
         server = self.filled(count=250)
@@ -254,7 +257,8 @@ class Backup(Case):
             segment.write(b"damage")
         self.backup(server, refusal="damaged batch at byte 0")
         self.assertFalse(self.to.exists())
-        self.backup(server, "--ignore-damage")
+        self.backup(server, "--ignore-damage", refusal="written with damage", status=rig.DAMAGE_REMAINS)
+        self.backup(server, refusal="damaged batch at byte 0")
         self.restore(self.server("new"), refusal="damaged batch")
         self.restore(self.server("new"), "--ignore-damage")
 

@@ -36,7 +36,7 @@ class Member(Case):
             self.delete(member, "second")
             other.stop()
             member.stop()
-            self.backup(member, refusal="second-0 is missing")
+            self.backup(member, refusal="second-0 is missing", status=rig.WOULD_LOSE)
             self.backup(member, "--overwrite")
         self.backup(member)
         before = rig.contents(self.to)
@@ -45,22 +45,22 @@ class Member(Case):
         shutil.rmtree(member.directory / "orders-0")
         with self.subTest("the checkpoint has the partition"):
             self.backup(member, refusal=MISSING)
-            self.backup(member, "--ignore-damage", refusal="has orders-0")
+            self.backup(member, "--ignore-damage", refusal="has orders-0", status=rig.WOULD_LOSE)
         member.start()
         with self.subTest("the metadata assigns it to the member"):
             rig.wait_until(lambda: "orders" in admin.list_topics(timeout=rig.TIMEOUT_S).topics, "the member has the metadata")
             self.backup(member, refusal=MISSING)
-            self.backup(member, "--ignore-damage", refusal="has orders-0")
+            self.backup(member, "--ignore-damage", refusal="has orders-0", status=rig.WOULD_LOSE)
         member.stop()
         with self.subTest("the checkpoint has forgotten it"):
-            self.backup(member, refusal=UNEXPLAINED)
+            self.backup(member, refusal=UNEXPLAINED, status=rig.WOULD_LOSE)
         with self.subTest("the member runs, and has no metadata"):
             # No controller reaches it at this address.
             unreached = self.server("member1", settings=member.settings | {"advertised.listeners": f"PLAINTEXT://127.0.0.1:{free_port()}"})
             unreached.log.unlink()
             unreached.launch()
             rig.wait_until(lambda: "started: cluster" in unreached.log.read_text(encoding="utf-8"), "it has registered")
-            self.backup(member, refusal=UNEXPLAINED)
+            self.backup(member, refusal=UNEXPLAINED, status=rig.WOULD_LOSE)
         self.assertEqual(rig.contents(self.to), before)
 
     def delete(self, member, topic):

@@ -31,9 +31,9 @@ class Mistakes(Case):
         before = rig.contents(self.to)
         shutil.rmtree(self.data / "orders-0")
         self.broker.start()
-        self.backup(self.broker, refusal="orders-0 ends at offset 0, but at 300 in the backup")
+        self.backup(self.broker, refusal="orders-0 ends at offset 0, but at 300 in the backup", status=rig.WOULD_LOSE)
         rig.produce(self.bootstrap, "orders", rig.filler(400))
-        self.backup(self.broker, refusal="orders-0 lacks records")
+        self.backup(self.broker, refusal="orders-0 lacks records", status=rig.WOULD_LOSE)
         self.assertEqual(rig.contents(self.to), before)
         self.backup(self.broker, "--overwrite")
         self.backup(self.broker)
@@ -41,9 +41,9 @@ class Mistakes(Case):
     def test_an_update_keeps_the_backup_of_a_log_with_a_hole(self):
         for path in self.data.glob(f"orders-0/{sorted(self.data.glob('orders-0/*.log'))[1].stem}.*"):
             path.unlink()
-        self.backup(self.broker, refusal="orders-0 lacks records")
+        self.backup(self.broker, refusal="orders-0 lacks records", status=rig.WOULD_LOSE)
         self.broker.start()
-        self.backup(self.broker, "--ignore-damage", refusal="orders-0")
+        self.backup(self.broker, "--ignore-damage", refusal="orders-0", status=rig.WOULD_LOSE)
 
     def test_an_update_follows_retention_deleted_records_and_compaction(self):
         self.broker.start()
@@ -68,9 +68,11 @@ class Mistakes(Case):
         (self.data / "orders-0").mkdir()
         shutil.copy(self.home / "away/partition.metadata", self.data / "orders-0")
         self.tool("verify", self.data, refusal="the partition is offline")
+        self.tool("recover", self.data, refusal="1 offline partitions", status=rig.DAMAGE_REMAINS)
         shutil.rmtree(self.data / "orders-0")
         (self.home / "away").rename(self.data / "orders-0")
         self.tool("verify", self.data)
+        self.tool("recover", self.data)
         self.backup(self.broker, refusal=held.name)
         self.broker.start()
         self.broker.stop()
@@ -109,9 +111,9 @@ class Mistakes(Case):
 
     def test_mistaken_options_change_nothing(self):
         before = rig.contents(self.data)
-        self.restore(self.broker, "--overwrite=false", refusal="--overwrite takes no value")
-        self.restore(self.broker, "--topic", "orders", "other", refusal="with commas")
-        self.tool("backup", "--log-dirs", self.data, "--to", "--overwrite", refusal="--to needs a value")
-        self.tool("recover", self.data, "--accept-journal-loss=no", refusal="takes no value")
+        self.restore(self.broker, "--overwrite=false", refusal="--overwrite takes no value", status=rig.USAGE)
+        self.restore(self.broker, "--topic", "orders", "other", refusal="with commas", status=rig.USAGE)
+        self.tool("backup", "--log-dirs", self.data, "--to", "--overwrite", refusal="--to needs a value", status=rig.USAGE)
+        self.tool("recover", self.data, "--accept-journal-loss=no", refusal="takes no value", status=rig.USAGE)
         self.tool("restore", "--log-dirs", self.data, "--from", self.home / "typo", refusal="does not exist")
         self.assertEqual(rig.contents(self.data), before)

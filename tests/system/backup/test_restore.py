@@ -51,7 +51,7 @@ class Restore(Case):
         self.assertIn("done", self.next_of_queue())
         producer = self.open_transaction()
         self.backup(self.broker)
-        self.restore(self.broker, "--overwrite", refusal="in use")
+        self.restore(self.broker, "--overwrite", refusal="in use", status=rig.BUSY)
         self.broker.stop()
         self.broker.start()
         rig.produce(self.bootstrap, "other", [b"after the backup"])

@@ -3,30 +3,39 @@
 //!
 //! Everything is first copied into a staging directory in each log directory. Then the data that it replaces
 //! is moved aside, and the copies are renamed into place. No broker starts while a staging directory exists.
-//! Running the same command again completes an interrupted restore.
+//! Running the same command again completes an interrupted restore, and [`--cancel`](staging) gives it up.
 
 mod checkpoints;
 mod offsets;
+mod staging;
+mod startup;
 mod store;
 mod target;
 mod topics;
-mod transactions;
+pub(super) mod transactions;
 
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
 use thalweg_engine::format::{epoch_checkpoint, meta_properties};
+use thalweg_engine::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
+use thalweg_lifecycle::backup::{TopicDefaults, check_startable, topic_defaults};
 use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
 
+use super::backup_lock::BackupLock;
 use super::copier::Copier;
 use super::files::{self, Access};
-use super::log_dir::{self, LogDirs};
+use super::lineage::Lineage;
 use super::manifest::Manifest;
 use super::source::{Partition, Source};
-use super::{CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, copier, paths, stopped};
+use super::{
+    CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, broker_config, contents, copier,
+    log_dir, named_log_dirs, paths, status,
+};
 use crate::bounds::{RESTORE_EPOCH_CLOCK_MS, RESTORE_EPOCH_SKIP};
 use crate::failure::Failure;
+use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
 use target::Target;
@@ -36,7 +45,7 @@ pub const TOOL: Tool = Tool {
     summary: "Puts a backup, some of its topics, or the history in tiered storage into the log directories of a standalone broker.",
     on_nothing: None,
     spec: &SPEC,
-    run,
+    run: |options, out| run(options, out).map_err(status::for_usage),
 };
 
 const SPEC: Spec = Spec {
@@ -56,6 +65,7 @@ const SPEC: Spec = Spec {
         flag("overwrite", "Replace existing data. It is moved aside, not deleted."),
         THROTTLE,
         IGNORE_DAMAGE,
+        flag("cancel", "Give up an interrupted restore, so that the broker starts on the data that it had."),
         flag(
             "from-store",
             "Restore the uploaded history from the tiered storage of --config, into empty log directories.",
@@ -80,8 +90,15 @@ const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
+pub(crate) fn parse(arguments: &[String]) -> Result<Outcome> {
+    status::parse(&TOOL, arguments)
+}
+
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     super::arguments::check(&SPEC, options)?;
+    if options.has("cancel") {
+        return cancel(options, out);
+    }
     if options.has("from-store") {
         return store::run(options, out);
     }
@@ -101,7 +118,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         )));
     }
     let from = files::resolve(&from)?;
-    let (source, taken) =
+    let (source, manifest) =
         read_backup(&from, |name| topics.is_empty() || topics.contains(name) || is_internal(name))?;
     accept_offline(&source, options)?;
     if source.is_member && topics.is_empty() {
@@ -115,16 +132,28 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let request = format!("from {} topics {topics:?}", from.display());
     let dirs = log_dir::resolve_all(&dirs)?;
     dirs.iter().try_for_each(|dir| files::check_apart(&from, dir))?;
-    let mut target =
-        Target::open(&dirs, Access::at(&from)?, request, options.has("overwrite"), topics.is_empty())?;
-    let what = match topics.is_empty() {
+    let is_whole = topics.is_empty();
+    let mut target = Target::open(&dirs, Access::at(&from)?, request, options.has("overwrite"), is_whole)?;
+    let config = broker_config(options).unwrap_or_else(|failure| {
+        tell!("Not checking the broker's configuration: {}", failure.text());
+        None
+    });
+    startup::check(
+        &startup::Request { source: &source, manifest: &manifest, dirs: &dirs, is_whole },
+        config.as_ref(),
+    )?;
+    let defaults = config.as_ref().map(topic_defaults).unwrap_or_default();
+    if is_whole {
+        report_other_defaults(&source.topic_defaults, &defaults);
+    }
+    let what = match is_whole {
         true => restore_all(
             source,
             &mut target,
             Access::at(&from.join(meta_properties::FILE_NAME))?,
             &mut copier,
         )?,
-        false => topics::restore(source, &topics, &mut target, &mut copier)?,
+        false => topics::restore(source, &topics, &defaults, &mut target, &mut copier)?,
     };
     for aside in target.finish()? {
         writeln!(out, "The replaced data is in {}", aside.display())?;
@@ -132,29 +161,51 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     tell!(
         "New records will get the offsets of any that were written after the backup. Restart the clients of the restored topics."
     );
-    Ok(writeln!(out, "Restore complete: {what}, as of {taken}")?)
+    Ok(writeln!(out, "Restore complete: {what}, as of {:.0}", manifest.version().taken)?)
 }
 
-/// Opens the partitions of the topics that `is_wanted`. Returns them, and when the backup was taken.
-fn read_backup(from: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<(Source, String)> {
+fn cancel(options: &Parsed, out: &mut dyn Write) -> Result<()> {
+    let others =
+        options.order().iter().copied().filter(|name| !["cancel", "config", "log-dirs"].contains(name));
+    if let Some(word) = others.chain(options.rest.iter().map(String::as_str)).next() {
+        return Err(Failure::usage(format!("--cancel takes only --config or --log-dirs, not {word}.")));
+    }
+    staging::cancel(&log_dir::resolve_all(&named_log_dirs(options)?)?, out)
+}
+
+/// Names the defaults for retention and compaction that the broker's file has changed since the backup.
+fn report_other_defaults(before: &TopicDefaults, now: &TopicDefaults) {
+    for (key, value) in now {
+        if let Some(before) = before.get(key).filter(|before| *before != value) {
+            tell!(
+                "The configuration gives topics a default {key} of {value}. At the time of the backup it was {before}."
+            );
+        }
+    }
+}
+
+/// Identifies a restore in the [lineage](super::lineage).
+fn new_restore_id() -> String {
+    crate::storage::random_id().to_string()
+}
+
+/// Opens the partitions of the topics that `is_wanted`.
+fn read_backup(from: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<(Source, Manifest)> {
     let refused = |why: &str| Err(Failure::message(format!("{} {why}", from.display())));
     if !from.exists() {
         return refused("does not exist. Name a directory that `thalweg backup` has written.");
     }
+    // Once the segments are open, an update may replace the backup.
+    let _lock = BackupLock::shared(from)?;
     let Some(manifest) = Manifest::read(from)? else {
         return refused("is no backup. Name a directory that `thalweg backup` has written.");
     };
-    let dirs = LogDirs::open(&[from.to_owned()])?;
-    if dirs.is_running {
-        return Err(log_dir::in_use(from));
-    }
-    let mut source = stopped::read(&dirs, &is_wanted)?;
+    check_startable(from, false).map_err(|error| Failure::message(format!("The {error}.")))?;
+    let source = contents::read(from, &manifest, is_wanted)?;
     if log_dir::is_used(from)? {
         tell!("A broker has run on {} since the backup. Restoring what it has left.", from.display());
-    } else {
-        source.offline.extend(manifest.differences(from, is_wanted));
     }
-    Ok((source, manifest.taken))
+    Ok((source, manifest))
 }
 
 /// Restores the whole backup. `identity_access` has the permissions of the backup's `meta.properties`.
@@ -183,10 +234,16 @@ fn restore_all(
     let staged = target.stage(source.partitions, copier)?;
     target.move_aside(&existing)?;
     target.move_in(&staged, |_| false)?;
+    let access = identity_access.owned_like(target.access).writable();
+    let marks =
+        [(source.keeps_deleted_topics, ENGINE_MARK_NAME), (target.dirs.len() > 1, MULTIPLE_DIRS_MARK_NAME)];
     for dir in &target.dirs {
-        let access = identity_access.owned_like(target.access);
         access.replace(&dir.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
+        for (_, name) in marks.iter().filter(|(is_set, _)| *is_set) {
+            access.write(&dir.join(name), &[])?;
+        }
     }
+    Lineage::after_full_restore(&new_restore_id(), &source.version).write(&target.dirs, access)?;
     Ok(format!("{count} partitions of broker {}", source.identity.node_id.unwrap_or(0)))
 }
 

@@ -1,4 +1,4 @@
-//! The log directories that a restore writes to: their checks and locks, the staging directories, and where replaced data goes.
+//! The log directories that a restore writes to: their checks and locks, and where replaced data goes.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,24 +9,21 @@ use thalweg_engine::format::meta_properties;
 use thalweg_engine::format::names::{PartitionDirectory, SegmentFile};
 use thalweg_engine::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use thalweg_engine::journal::JournalFileId;
-use thalweg_engine::remote_part;
-use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, PartitionCut};
+use thalweg_lifecycle::backup::{INCOMPLETE_NAME, PartitionCut};
 
+use super::staging;
 use crate::backup::Result;
-use crate::backup::copier::Copier;
+use crate::backup::copier::{Copier, DAMAGED_NAME};
 use crate::backup::files::{self, Access};
 use crate::backup::log_dir::{self, LOCK_NAME, Lock};
 use crate::backup::partition::Plan;
 use crate::backup::source::Partition;
 use crate::failure::Failure;
 
-/// The file in a staging directory that records the arguments of the restore.
-const REQUEST_NAME: &str = "request";
-
 /// The name prefix of a directory with replaced data, if it has to be inside the log directory.
 const REPLACED_PREFIX: &str = "thalweg.replaced.";
 
-/// The content of [`remote_part::MARK_NAME`] after a restore.
+/// The content of [`thalweg_engine::remote_part::MARK_NAME`] after a restore.
 const REMOTE_MARK_TEXT: &str = "The restore is complete. This file keeps out releases without tiered storage, which these logs need. Do not remove it.\n";
 
 /// The log directories that a restore writes to.
@@ -56,33 +53,29 @@ impl Target {
     /// `dirs` are resolved, and `access` is for those that are new.
     pub fn open(
         dirs: &[PathBuf],
-        mut access: Access,
+        access: Access,
         request: String,
         overwrites: bool,
         is_whole: bool,
     ) -> Result<Target> {
         let (dirs, mut locks, mut is_resumed) = (dirs.to_vec(), BTreeMap::new(), false);
-        let mut remote_marks = BTreeMap::new();
+        let (mut access, mut remote_marks) = (access.writable_dir(), BTreeMap::new());
         for dir in &dirs {
             let refused = |why: &str| Err(Failure::message(format!("{} {why}", dir.display())));
             check_is_log_dir(dir)?;
             if dir.join(LOCK_NAME).exists() {
                 locks.insert(dir.clone(), Lock::exclusive(dir, access.for_files())?);
             }
-            if dir.join(MANIFEST_NAME).exists() && !log_dir::is_used(dir)? {
+            if log_dir::is_unused_backup(dir)? {
                 return refused("is a backup. Name the broker's log directories.");
             }
-            if dir.join(remote_part::MARK_NAME).is_file() {
-                remote_marks
-                    .extend(files::read(&dir.join(remote_part::MARK_NAME))?.map(|text| (dir.clone(), text)));
-                continue;
-            }
-            match files::read(&dir.join(INCOMPLETE_NAME).join(REQUEST_NAME))? {
+            remote_marks.extend(staging::remote_mark(dir)?.map(|text| (dir.clone(), text)));
+            match staging::request(dir)? {
                 Some(earlier) if earlier == request.as_bytes() => is_resumed = true,
                 Some(earlier) if !is_whole => {
                     let earlier = String::from_utf8_lossy(&earlier);
                     return refused(&format!(
-                        "has an interrupted restore ({earlier}). Run that again first."
+                        "has an interrupted restore ({earlier}). Run that again first, or give it up with --cancel."
                     ));
                 }
                 _ => (),
@@ -101,6 +94,11 @@ impl Target {
             dirs.iter().filter_map(|dir| Some((Access::at(dir).ok()?, dir.join(LOCK_NAME).exists())));
         if let Some((owner, _)) = owners.into_iter().find(|(owner, is_used)| owner.uid != 0 || *is_used) {
             access = access.owned_like(Access::at(&dirs[0].join(LOCK_NAME)).unwrap_or(owner));
+        } else if access.uid == 0
+            && let Some(owner) = dirs[0].ancestors().skip(1).find_map(|parent| Access::at(parent).ok())
+        {
+            // A copy of a backup often belongs to root, and the new directory's parent to the broker's user.
+            access = access.owned_like(owner);
         }
         Ok(Target {
             dirs,
@@ -126,7 +124,7 @@ impl Target {
 
     /// Copies the partitions into the staging directories, spread by size. A failure leaves the broker's data as it was.
     pub fn stage(&mut self, mut partitions: Vec<Partition>, copier: &mut Copier) -> Result<Vec<Staged>> {
-        let was_incomplete = self.dirs.iter().any(|dir| dir.join(INCOMPLETE_NAME).is_dir());
+        let is_unchanged = staging::is_unchanged(&self.dirs);
         let mut copy = || {
             self.open_staging()?;
             partitions.sort_by_key(|partition| std::cmp::Reverse(partition.bytes()));
@@ -147,7 +145,7 @@ impl Target {
         // After a failure, remove the staging directories so that the broker can start on its old data,
         // unless an earlier attempt got further. Empty log directories stay marked as incomplete.
         let has_data = || self.dirs.iter().any(|dir| entries(dir).is_ok_and(|entries| !entries.is_empty()));
-        if staged.is_err() && !was_incomplete && has_data() {
+        if staged.is_err() && is_unchanged && has_data() {
             self.remove_staging()?;
         }
         for staged in staged.iter().flatten().filter(|staged| staged.cut.remote_start.is_some()) {
@@ -163,28 +161,19 @@ impl Target {
                 self.access.make_dir(dir)?;
                 files::sync_dir(parent)?;
             } else if entries(dir)?.is_empty() {
-                Access::at(dir)?.owned_like(self.access).make_dir(dir)?;
+                Access::at(dir)?.owned_like(self.access).writable_dir().make_dir(dir)?;
             }
             if !self.locks.contains_key(dir) {
                 self.locks.insert(dir.clone(), Lock::exclusive(dir, self.access.for_files())?);
             }
-            let staging = dir.join(INCOMPLETE_NAME);
-            if staging.is_file() {
-                files::remove(&staging)?;
-            }
-            self.access.make_dir(&staging)?;
-            files::sync_dir(dir)?;
         }
-        for staging in self.dirs.iter().map(|dir| dir.join(INCOMPLETE_NAME)) {
-            self.access.for_files().replace(&staging.join(REQUEST_NAME), self.request.as_bytes())?;
-            files::sync_dir(&staging)?;
-        }
-        Ok(())
+        staging::open(&self.dirs, self.access, &self.request)
     }
 
     /// Moves entries of the log directories into a new sibling directory of each. If that is not possible, as
     /// for a mount point, the new directory is created inside the log directory.
     pub fn move_aside(&mut self, paths: &[PathBuf]) -> Result<()> {
+        staging::begin_changes(&self.dirs)?;
         let stamp = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ").to_string();
         for path in paths {
             let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { continue };
@@ -221,6 +210,7 @@ impl Target {
                 staged.iter().filter(|it| it.dir == *dir).map(|it| &it.cut).collect();
             for name in cuts.iter().map(|cut| cut.name()) {
                 files::rename(&dir.join(INCOMPLETE_NAME).join(&name), &dir.join(&name))?;
+                files::remove(&dir.join(&name).join(DAMAGED_NAME))?;
             }
             log_dir::write_clean_shutdown(dir, self.access.for_files(), &cuts, &keeps)?;
         }
@@ -235,14 +225,10 @@ impl Target {
     }
 
     fn remove_staging(&self) -> Result<()> {
-        for dir in self.dirs.iter().filter(|dir| dir.exists()) {
-            files::remove(&dir.join(INCOMPLETE_NAME))?;
-            if let Some(text) = self.remote_marks.get(dir) {
-                self.access.for_files().write(&dir.join(remote_part::MARK_NAME), text)?;
-            }
-            files::sync_dir(dir)?;
-        }
-        Ok(())
+        let mut existing = self.dirs.iter().filter(|dir| dir.exists());
+        existing.try_for_each(|dir| {
+            staging::remove(dir, self.access, self.remote_marks.get(dir).map(Vec::as_slice))
+        })
     }
 }
 

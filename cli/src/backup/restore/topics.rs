@@ -7,21 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
+use thalweg_engine::format::epoch_checkpoint;
 use thalweg_engine::format::meta_properties::MetaProperties;
-use thalweg_engine::format::{epoch_checkpoint, snapshot};
 use thalweg_engine::id::METADATA_TOPIC_ID;
 use thalweg_engine::log::FileKind;
-use thalweg_lifecycle::backup::PartitionCut;
+use thalweg_lifecycle::backup::TopicDefaults;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, OFFSETS_TOPIC};
 use thalweg_protocol::batch::BatchView;
-use thalweg_standalone::offline::RestoredTopic;
+use thalweg_standalone::offline::{self, BrokerDefaults, RestoredTopic};
 use uuid::Uuid;
 
 use super::offsets::Offsets;
 use super::target::Target;
-use super::{checkpoints, transactions};
+use super::{checkpoints, new_restore_id, transactions};
 use crate::backup::copier::Copier;
 use crate::backup::files::{self, Access};
+use crate::backup::lineage::Version;
 use crate::backup::segment::SegmentWriter;
 use crate::backup::source::{Partition, Source};
 use crate::backup::{Result, batches, log_dir, stopped};
@@ -39,10 +40,11 @@ pub(super) fn check_present(source: &Source, topics: &BTreeSet<String>) -> Resul
     }
 }
 
-/// Restores the topics, and returns a description for the summary.
+/// Restores the topics, and returns a description for the summary. `defaults` are those of the target's configuration.
 pub(super) fn restore(
     source: Source,
     topics: &BTreeSet<String>,
+    defaults: &TopicDefaults,
     target: &mut Target,
     copier: &mut Copier,
 ) -> Result<String> {
@@ -52,6 +54,13 @@ pub(super) fn restore(
         broker.image.topic(name).is_some() || broker.partitions.keys().any(|(topic, _)| topic == *name)
     };
     target.check_may_replace(topics.iter().find(is_there).map(|name| format!("the topic {name}")))?;
+    offline::check_names(topics.iter().map(String::as_str), &broker.image).map_err(|why| {
+        Failure::message(format!("{why}. Delete that topic first, or restore to another broker."))
+    })?;
+    let mut lineage = Version::read(&target.dirs)?.lineage;
+    let own = Some(&source.version).filter(|_| broker.is_origin);
+    let restore_id = new_restore_id();
+    topics.iter().for_each(|name| lineage.note_topic_restore(&restore_id, name, own));
     let old_ids: HashSet<Uuid> =
         topics.iter().filter_map(|name| Some(broker.image.topic(name)?.id)).collect();
     let (mut restored, internal): (Vec<_>, Vec<_>) =
@@ -76,11 +85,15 @@ pub(super) fn restore(
             restored.iter_mut().filter(|partition| partition.cut.topic == *name).collect();
         let found =
             partitions.iter().map(|partition| partition.cut.partition.unsigned_abs() as usize + 1).max();
-        let id = broker.create_topic(
-            name,
-            origin.topic(name).map(|topic| topic.partitions.len()).max(found),
-            &origin,
-        )?;
+        let inherited = BrokerDefaults { image: &origin, file: &source.topic_defaults }
+            .inherited(name, BrokerDefaults { image: &broker.image, file: defaults });
+        for (key, value) in &inherited {
+            tell!(
+                "{name} gets {key}={value} as its own setting, because it had that as the broker's default."
+            );
+        }
+        let count = origin.topic(name).map(|topic| topic.partitions.len()).max(found);
+        let id = broker.create_topic(name, count, &origin, &inherited)?;
         partitions.iter_mut().for_each(|partition| partition.stored_id = Some(id));
     }
     let mut offsets = Offsets::read(of_topic(OFFSETS_TOPIC), topics, &committing)?;
@@ -109,6 +122,7 @@ pub(super) fn restore(
     target.dirs.iter().try_for_each(|dir| checkpoints::forget(dir, &names))?;
     target.move_in(&staged, |topic| !names.contains(topic))?;
     existing.iter().try_for_each(|(log, dir)| write_appendix(log, dir, target.access))?;
+    lineage.write(&target.dirs, target.access.for_files())?;
     Ok(summary)
 }
 
@@ -122,6 +136,8 @@ struct Broker {
     metadata: BrokerLog,
     /// All partitions of `__consumer_offsets` in order, or none.
     offsets: Vec<BrokerLog>,
+    /// Whether the backup is of this broker.
+    is_origin: bool,
     now_ms: i64,
 }
 
@@ -151,7 +167,12 @@ impl Broker {
         }
         let metadata = match is_new {
             true => (
-                empty_log(METADATA_TOPIC, 0, METADATA_TOPIC_ID, Access { mode: 0o700, ..target.access }),
+                Partition::empty(
+                    METADATA_TOPIC,
+                    0,
+                    METADATA_TOPIC_ID,
+                    Access { mode: 0o700, ..target.access },
+                ),
                 None,
             ),
             false => open(METADATA_TOPIC, 0)?,
@@ -159,7 +180,8 @@ impl Broker {
         let image = batches::metadata(Some(&metadata.0), identity.as_ref().unwrap_or(backup))?;
         let offsets = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partition_ids());
         let offsets = offsets.map(|id| open(OFFSETS_TOPIC, id.index)).collect::<Result<_>>()?;
-        Ok(Broker { partitions, image, metadata, offsets, now_ms })
+        let is_origin = identity.is_some_and(|identity| log_dir::is_same_broker(&identity, backup));
+        Ok(Broker { partitions, image, metadata, offsets, is_origin, now_ms })
     }
 
     /// Queues the metadata records that replace a topic, and returns the new topic id.
@@ -168,9 +190,10 @@ impl Broker {
         name: &str,
         partitions: Option<usize>,
         origin: &MetadataImage,
+        inherited: &BTreeMap<String, String>,
     ) -> Result<Uuid> {
         let id = crate::storage::random_id();
-        let topic = RestoredTopic { name, id, partitions: partitions.unwrap_or(1), origin };
+        let topic = RestoredTopic { name, id, partitions: partitions.unwrap_or(1), origin, inherited };
         batches::append(
             &mut self.metadata.0,
             topic.batch(&self.image, self.now_ms).map_err(Failure::message)?.into(),
@@ -180,9 +203,11 @@ impl Broker {
 
     fn create_offsets_topic(&mut self, origin: &MetadataImage, access: Access) -> Result<()> {
         let count = origin.topic(OFFSETS_TOPIC).map_or(OFFSETS_PARTITIONS, |topic| topic.partitions.len());
-        let id = self.create_topic(OFFSETS_TOPIC, Some(count), origin)?;
-        self.offsets =
-            (0..).take(count).map(|index| (empty_log(OFFSETS_TOPIC, index, id, access), None)).collect();
+        let id = self.create_topic(OFFSETS_TOPIC, Some(count), origin, &BTreeMap::new())?;
+        self.offsets = (0..)
+            .take(count)
+            .map(|index| (Partition::empty(OFFSETS_TOPIC, index, id, access), None))
+            .collect();
         Ok(())
     }
 }
@@ -192,14 +217,7 @@ fn dirs_of(partitions: &BTreeMap<(String, i32), PathBuf>, topics: &BTreeSet<Stri
 }
 
 pub(super) fn empty_log(topic: &str, partition: i32, id: Uuid, access: Access) -> Partition {
-    let cut = PartitionCut {
-        topic: topic.to_owned(),
-        partition,
-        epochs: epoch_checkpoint::encode(&[]),
-        producer_snapshot: snapshot::encode(&[]),
-        ..PartitionCut::default()
-    };
-    Partition { cut, stored_id: Some(id), access, segments: Vec::new(), appendix: Vec::new() }
+    Partition::empty(topic, partition, id, access)
 }
 
 /// Appends the queued batches to a log of the broker as a new segment. Only the segment's final rename changes the log.

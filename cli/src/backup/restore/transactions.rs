@@ -54,7 +54,7 @@ pub(super) fn abort_open(partitions: &mut [Partition]) -> Result<()> {
 }
 
 /// The producers whose open transaction has a stored commit decision. Only the backup of a stopped broker can have any.
-pub(super) fn committing(partitions: &[Partition]) -> Result<HashSet<i64>> {
+pub(in crate::backup) fn committing(partitions: &[Partition]) -> Result<HashSet<i64>> {
     let mut producers = HashSet::new();
     for partition in partitions.iter().filter(|partition| partition.cut.topic == TRANSACTIONS_TOPIC) {
         let decided = replay(partition)?

@@ -1,0 +1,112 @@
+//! The staging directory of a restore in each log directory, and `restore --cancel`.
+//!
+//! Invariant: [`UNCHANGED_NAME`] is durably removed before a restore changes the broker's data. While it exists, removing the
+//! staging directories gives the broker its data back.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use thalweg_engine::remote_part;
+use thalweg_lifecycle::backup::INCOMPLETE_NAME;
+
+use crate::backup::Result;
+use crate::backup::destination::STAGING_SUFFIX;
+use crate::backup::files::{self, Access};
+use crate::backup::log_dir::{self, Lock};
+use crate::failure::Failure;
+
+/// The file that records the arguments of the restore. It is written last and removed first.
+const REQUEST_NAME: &str = "request";
+
+/// An empty file: the restore has only copied so far.
+const UNCHANGED_NAME: &str = "unchanged";
+
+/// A copy of [`remote_part::MARK_NAME`], whose name the staging directory takes.
+const REMOTE_MARK_COPY_NAME: &str = "remote.mark";
+
+/// The arguments of the interrupted restore into `dir`.
+pub(super) fn request(dir: &Path) -> Result<Option<Vec<u8>>> {
+    let staging = dir.join(INCOMPLETE_NAME);
+    if staging.is_dir() { files::read(&staging.join(REQUEST_NAME)) } else { Ok(None) }
+}
+
+/// The content of the mark of a tiered log directory, also during an interrupted restore.
+pub(super) fn remote_mark(dir: &Path) -> Result<Option<Vec<u8>>> {
+    let mark = dir.join(remote_part::MARK_NAME);
+    files::read(&if mark.is_dir() { mark.join(REMOTE_MARK_COPY_NAME) } else { mark })
+}
+
+/// Whether no interrupted restore has changed the data in `dirs`.
+pub(super) fn is_unchanged(dirs: &[PathBuf]) -> bool {
+    let mut all = dirs.iter().map(|dir| dir.join(INCOMPLETE_NAME));
+    all.all(|staging| staging.join(UNCHANGED_NAME).exists() || !staging.join(REQUEST_NAME).exists())
+}
+
+/// Creates the staging directories, or takes over those of an interrupted restore.
+pub(super) fn open(dirs: &[PathBuf], access: Access, request: &str) -> Result<()> {
+    let is_unchanged = is_unchanged(dirs);
+    for dir in dirs {
+        let (staging, mark) = (dir.join(INCOMPLETE_NAME), remote_mark(dir)?);
+        if staging.is_file() {
+            files::remove(&staging)?;
+        }
+        access.make_dir(&staging)?;
+        if let Some(text) = mark {
+            access.for_files().replace(&staging.join(REMOTE_MARK_COPY_NAME), &text)?;
+        }
+        if is_unchanged {
+            access.for_files().replace(&staging.join(UNCHANGED_NAME), &[])?;
+        }
+        [&staging, dir].into_iter().try_for_each(|dir| files::sync_dir(dir))?;
+    }
+    for staging in dirs.iter().map(|dir| dir.join(INCOMPLETE_NAME)) {
+        access.for_files().replace(&staging.join(REQUEST_NAME), request.as_bytes())?;
+        files::sync_dir(&staging)?;
+    }
+    Ok(())
+}
+
+/// From here on, the restore can only be completed.
+pub(super) fn begin_changes(dirs: &[PathBuf]) -> Result<()> {
+    dirs.iter().map(|dir| dir.join(INCOMPLETE_NAME)).try_for_each(|staging| {
+        files::remove(&staging.join(UNCHANGED_NAME))?;
+        files::sync_dir(&staging)
+    })
+}
+
+/// Removes the staging directory of `dir`, and writes the `mark` of a tiered log directory in its place.
+pub(super) fn remove(dir: &Path, access: Access, mark: Option<&[u8]>) -> Result<()> {
+    let staging = dir.join(INCOMPLETE_NAME);
+    if staging.is_dir() {
+        files::remove(&staging.join(REQUEST_NAME))?;
+    }
+    files::remove(&staging)?;
+    mark.map_or(Ok(()), |text| access.for_files().write(&dir.join(remote_part::MARK_NAME), text))?;
+    files::sync_dir(dir)
+}
+
+/// Gives up an interrupted restore into `dirs`, which are resolved.
+pub(super) fn cancel(dirs: &[PathBuf], out: &mut dyn Write) -> Result<()> {
+    let is_restores = |dir: &&PathBuf| {
+        dir.join(INCOMPLETE_NAME).is_dir() && !dir.to_string_lossy().ends_with(STAGING_SUFFIX)
+    };
+    let interrupted: Vec<PathBuf> = dirs.iter().filter(is_restores).cloned().collect();
+    let lock = |dir: &PathBuf| Lock::exclusive(dir, Access::at(dir)?.for_files());
+    let _locks = interrupted.iter().map(lock).collect::<Result<Vec<_>>>()?;
+    if interrupted.is_empty() {
+        return Err(Failure::message("No restore into these log directories was interrupted."));
+    }
+    // Without any mark, the restore may have been removing its staging directories at its end.
+    let is_marked = |dir: &PathBuf| dir.join(INCOMPLETE_NAME).join(UNCHANGED_NAME).exists();
+    if !is_unchanged(&interrupted) || !interrupted.iter().any(is_marked) {
+        return Err(Failure::message(
+            "The restore may have begun to replace the data, so it cannot be cancelled. Run it again, or restore everything from any \
+             backup. The replaced data is kept.",
+        ));
+    }
+    for dir in &interrupted {
+        let owner = Access::at(&dir.join(log_dir::LOCK_NAME))?;
+        remove(dir, owner, remote_mark(dir)?.as_deref())?;
+    }
+    Ok(writeln!(out, "Restore cancelled: the log directories have the data that they had before it")?)
+}

@@ -1,0 +1,1 @@
+"""A seeded search over admin operations, backups, restores and interruptions."""
