@@ -184,7 +184,8 @@ fn is_hidden(key: &Key) -> bool {
         "replica.alter.log.dirs.io.max.bytes.per.second",
         "super.users",
     ];
-    tiered_keys::contains(key.name)
+    // Tools read this one to find out whether a broker has tiered storage.
+    (tiered_keys::contains(key.name) && key.name != "remote.log.storage.system.enable")
         || key.name.ends_with(".throttled.rate")
         || names.contains(&key.name)
         || crate::keys::security_keys::is_later(key.name)
