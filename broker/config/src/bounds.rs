@@ -22,6 +22,9 @@ pub const CLUSTER_ID_BYTES_MAX: usize = 255;
 /// The size limit of a password file that an environment variable names, in bytes.
 pub(crate) const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 
+/// The size limit of `~/.aws/config` and `~/.aws/credentials`, in bytes.
+pub(crate) const PROFILE_FILE_BYTES_MAX: u64 = 4 << 20;
+
 /// The largest chunk of new objects in tiered storage. A reader holds whole chunks in memory.
 pub(crate) const CHUNK_BYTES_MAX: i64 = 16 << 20;
 

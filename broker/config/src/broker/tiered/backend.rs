@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use super::aws::Aws;
 use super::plugin::Plugin;
 use super::{Backend, s3};
 use crate::ConfigError;
@@ -20,7 +21,7 @@ pub(super) const ROOT: &str = "rsm.config.storage.root";
 pub(super) fn unsupported(
     reader: &Reader<'_>,
     plugin: &Plugin<'_>,
-    variable: s3::Variables<'_>,
+    aws: &Aws<'_>,
 ) -> Result<Option<String>, ConfigError> {
     for (key, known) in [
         ("remote.log.storage.manager.class.name", MANAGER),
@@ -36,7 +37,7 @@ pub(super) fn unsupported(
     Ok(match plugin.text(CLASS)?.as_deref() {
         Some(FILE_SYSTEM) => None,
         // The plugin asks the cloud's metadata address by default, so a file that is valid for Kafka may name no credentials.
-        Some(S3) => super::credentials::missing(plugin, variable)?,
+        Some(S3) => super::credentials::missing(plugin, aws)?,
         Some(class) => Some(format!(
             "{}={class} is not supported. Only {S3} and {FILE_SYSTEM} are built in",
             plugin.name(CLASS)
@@ -55,7 +56,7 @@ pub(super) fn unsupported(
 pub(super) fn resolve(
     plugin: &Plugin<'_>,
     log_dirs: &[PathBuf],
-    variable: s3::Variables<'_>,
+    aws: &Aws<'_>,
 ) -> Result<Backend, ConfigError> {
     let is_s3 = match (plugin.text(CLASS)?, plugin.text(s3::BUCKET)?, plugin.text(ROOT)?) {
         (Some(class), ..) => class == S3,
@@ -67,7 +68,7 @@ pub(super) fn resolve(
         }
         (None, bucket, _) => bucket.is_some(),
     };
-    if is_s3 { s3::resolve(plugin, variable).map(Backend::S3) } else { directory(plugin, log_dirs) }
+    if is_s3 { s3::resolve(plugin, aws).map(Backend::S3) } else { directory(plugin, log_dirs) }
 }
 
 /// In a log directory, recovery would take the store's directories for partitions, and one disk failure would lose both tiers.

@@ -6,9 +6,11 @@
 //! [unavailable](TieredStorage::Unavailable). Whether it is on never changes while the broker runs. Credentials are
 //! [`Secret`](crate::Secret)s, so no `Debug` output has them.
 
+mod aws;
 mod backend;
 mod credentials;
 pub(crate) mod plugin;
+mod profile_file;
 pub(crate) mod resolve;
 mod s3;
 #[cfg(test)]
@@ -20,7 +22,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::s3::{S3Config, S3Credentials, S3Keys};
+#[doc(hidden)]
+pub use self::profile_file::check_profile_file;
+pub use self::s3::{S3Config, S3Credentials, S3Keys, S3Origins};
 pub use self::warnings::unavailable as unavailable_warning;
 use crate::Windows;
 

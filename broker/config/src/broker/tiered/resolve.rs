@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::aws::{Aws, Variables};
 use super::plugin::Plugin;
-use super::s3::Variables;
 use super::{
     Backend, CustomMetadataFields, EncryptionConfig, KeyPairFiles, ListTopicConfig, RemoteQuota,
     TieredConfig, TieredStorage, WITH_ZOOKEEPER, backend,
@@ -22,7 +22,7 @@ pub(super) const PREFETCH: &str = "rsm.config.fetch.chunk.cache.prefetch.max.siz
 const MEMORY_CACHE: &str = "io.aiven.kafka.tieredstorage.fetch.cache.MemoryChunkCache";
 
 impl BrokerConfig {
-    /// Returns this configuration with the tiered storage that its file asks for. Reads the file of the credentials, if there is one.
+    /// Returns this configuration with the tiered storage that its file asks for. Reads the files of an S3 store's credentials.
     pub(crate) fn with_tiered_storage(self) -> Result<BrokerConfig, ConfigError> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let tiered = resolve(&self, &variable)?;
@@ -65,14 +65,15 @@ pub(super) fn resolve(broker: &BrokerConfig, variable: Variables<'_>) -> Result<
 
 fn enabled(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStorage, ConfigError> {
     let (reader, plugin) = (Reader::new(&broker.properties), Plugin::new(&broker.properties));
-    if let Some(reason) = backend::unsupported(&reader, &plugin, variable)? {
+    let aws = Aws::new(variable);
+    if let Some(reason) = backend::unsupported(&reader, &plugin, &aws)? {
         return Ok(TieredStorage::Unavailable(reason));
     }
     plugin.check()?;
     if let Some(fault) = broker.topic_defaults.tiering_default_faults().into_iter().next() {
         return Err(fault.into());
     }
-    let backend = backend::resolve(&plugin, &broker.log_dirs, variable)?;
+    let backend = backend::resolve(&plugin, &broker.log_dirs, &aws)?;
     Ok(TieredStorage::On(Arc::new(build(&reader, &plugin, backend)?)))
 }
 
@@ -100,8 +101,8 @@ fn build(reader: &Reader<'_>, plugin: &Plugin<'_>, backend: Backend) -> Result<T
     let index_cache_bytes = reader.unsigned("remote.log.index.file.cache.total.size.bytes")?;
     let index_cache_ttl = u64::try_from(reader.number("remote.log.index.file.cache.ttl.ms")?).ok();
     Ok(TieredConfig {
+        key_prefix: key_prefix(plugin, &backend)?,
         backend,
-        key_prefix: key_prefix(plugin)?,
         chunk_bytes: plugin.number("rsm.config.chunk.size")?.unwrap_or(1),
         compression: plugin.flag("rsm.config.compression.enabled")?,
         compression_heuristic: plugin.flag("rsm.config.compression.heuristic.enabled")?,
@@ -132,13 +133,18 @@ fn build(reader: &Reader<'_>, plugin: &Plugin<'_>, backend: Backend) -> Result<T
     })
 }
 
-/// The store could not address such keys, and in a directory they could lead outside it.
-fn key_prefix(plugin: &Plugin<'_>) -> Result<String, ConfigError> {
+/// A URL cannot have `.` or `..` as a part of its path. In a directory, such a key or a leading slash could lead outside it.
+fn key_prefix(plugin: &Plugin<'_>, backend: &Backend) -> Result<String, ConfigError> {
     const KEY: &str = "rsm.config.key.prefix";
     let prefix = plugin.text(KEY)?.unwrap_or_default();
-    let has_odd_part = prefix.rsplit('/').skip(1).any(|part| ["", ".", ".."].contains(&part));
-    if has_odd_part || prefix.contains(char::is_control) {
-        let fix = "It must not start with a slash, or contain //, ./, ../ or a control character";
+    let (odd_parts, fix): (&[&str], _) = match backend {
+        Backend::S3(_) => (&[".", ".."], "It must not contain ./, ../ or a control character"),
+        Backend::Directory(_) => (
+            &["", ".", ".."],
+            "In a directory, it must not start with a slash, or contain //, ./, ../ or a control character",
+        ),
+    };
+    if prefix.rsplit('/').skip(1).any(|part| odd_parts.contains(&part)) || prefix.contains(char::is_control) {
         return Err(plugin.invalid(KEY, &prefix.escape_debug().to_string(), fix));
     }
     Ok(prefix)

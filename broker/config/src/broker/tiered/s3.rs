@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use thalweg_security::Secret;
 
-use super::credentials;
+use super::aws::{self, Aws, Given};
+use super::credentials::{self, Source};
 use super::plugin::Plugin;
 use crate::{ConfigError, Properties};
 
@@ -15,10 +16,7 @@ const ENDPOINT: &str = "rsm.config.storage.s3.endpoint.url";
 const PATH_STYLE: &str = "rsm.config.storage.s3.path.style.access.enabled";
 const CALL_TIMEOUT: &str = "rsm.config.storage.s3.api.call.timeout";
 
-/// Returns the value of an environment variable, unless it is unset or empty.
-pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
-
-/// `rsm.config.storage.s3.*` and `rsm.config.storage.aws.*`.
+/// `rsm.config.storage.s3.*` and `rsm.config.storage.aws.*`. The `AWS_*` variables and files supply what those leave open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Config {
     /// `s3.bucket.name`.
@@ -31,9 +29,9 @@ pub struct S3Config {
     pub path_style: bool,
     /// `s3.multipart.upload.part.size`; at least 5 MiB.
     pub part_bytes: usize,
-    /// `s3.api.call.timeout`: the deadline of a request with all its retries.
+    /// `s3.api.call.timeout`: how long a request may be without progress, over all its attempts.
     pub call_timeout: Duration,
-    /// `s3.api.call.attempt.timeout`: the deadline of one attempt; at most `call_timeout`.
+    /// `s3.api.call.attempt.timeout`: how long one attempt may be without progress; at most `call_timeout`.
     pub attempt_timeout: Duration,
     /// `aws.certificate.check.enabled`.
     pub checks_certificate: bool,
@@ -41,28 +39,46 @@ pub struct S3Config {
     pub sends_checksums: bool,
     /// `s3.storage.class`, as S3 spells it. None for STANDARD, which needs no header.
     pub storage_class: Option<String>,
+    /// The PEM file with the trusted CAs. None for the trust store in `KAFKA_OPTS`, or else the system's.
+    pub ca_bundle: Option<PathBuf>,
     pub credentials: S3Credentials,
+    pub origins: S3Origins,
 }
 
-/// The one source of credentials. There is no chain that falls back to another source, so the cloud's metadata address is
+/// The setting, variable or key of a profile that each value comes from, for messages. None contains a secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct S3Origins {
+    pub endpoint: String,
+    pub region: String,
+    pub ca_bundle: String,
+    pub credentials: String,
+}
+
+/// The one source of credentials, chosen at startup. If it fails, no other is tried. The cloud's metadata address is
 /// asked only if `aws.credentials.provider.class` says so.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum S3Credentials {
-    /// From the settings, or from `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
+    /// From the settings, from `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, or from a profile.
     Static(S3Keys),
     /// `aws.credentials.file`, which may be replaced while the broker runs. [`S3Keys::read`] reads it.
     File(PathBuf),
     /// `AnonymousCredentialsProvider`: requests are not signed.
     Anonymous,
-    /// `InstanceProfileCredentialsProvider`: the metadata address of an EC2 instance.
-    InstanceProfile,
+    /// `InstanceProfileCredentialsProvider`: the metadata service of an EC2 instance, at this URL.
+    InstanceProfile { endpoint: String },
     /// `ContainerCredentialsProvider` on ECS: `AWS_CONTAINER_CREDENTIALS_RELATIVE_URI`.
     ContainerTask { relative_uri: String },
     /// `ContainerCredentialsProvider` with EKS Pod Identity: `AWS_CONTAINER_CREDENTIALS_FULL_URI` and
     /// `AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE`.
     ContainerPod { full_uri: String, token_file: String },
     /// `WebIdentityTokenFileCredentialsProvider`: `AWS_WEB_IDENTITY_TOKEN_FILE`, `AWS_ROLE_ARN` and `AWS_ROLE_SESSION_NAME`.
-    WebIdentity { token_file: String, role_arn: String, session_name: Option<String> },
+    /// `endpoint` is the URL of STS; None for that of AWS.
+    WebIdentity {
+        token_file: String,
+        role_arn: String,
+        session_name: Option<String>,
+        endpoint: Option<String>,
+    },
 }
 
 /// An access key of S3.
@@ -81,41 +97,45 @@ impl S3Config {
         access_key_id: &str,
         secret_access_key: &str,
     ) -> S3Config {
-        let keys = S3Keys {
-            access_key_id: Secret(access_key_id.to_owned()),
-            secret_access_key: Secret(secret_access_key.to_owned()),
-            session_token: None,
+        let given = |key: &str, value: &str| Given { value: value.to_owned(), origin: key.to_owned() };
+        let place = Place {
+            bucket: bucket.to_owned(),
+            region: given(REGION, "us-east-1"),
+            endpoint: Some(given(ENDPOINT, endpoint)),
+            ca_bundle: None,
         };
-        let place =
-            Place { bucket: bucket.into(), region: "us-east-1".into(), endpoint: Some(endpoint.into()) };
-        with_options(&Plugin::new(&Properties::default()), place, S3Credentials::Static(keys))
+        let keys = [Some(access_key_id.to_owned()), Some(secret_access_key.to_owned()), None];
+        credentials::of_keys(keys, [credentials::KEY_ID, credentials::SECRET_KEY])
+            .and_then(|source| with_options(&Plugin::new(&Properties::default()), place, source))
             .unwrap_or_else(|error| unreachable!("the defaults are valid: {error}"))
     }
 }
 
-/// Where the bucket is.
+/// Where the bucket is, and who vouches for its server.
 struct Place {
     bucket: String,
-    region: String,
-    endpoint: Option<String>,
+    region: Given,
+    endpoint: Option<Given>,
+    ca_bundle: Option<Given>,
 }
 
-pub(super) fn resolve(plugin: &Plugin<'_>, variable: Variables<'_>) -> Result<S3Config, ConfigError> {
+pub(super) fn resolve(plugin: &Plugin<'_>, aws: &Aws<'_>) -> Result<S3Config, ConfigError> {
+    const WHAT_BUCKET: &str = "the name of the bucket, without s3:// or a path";
     check_server_side_encryption(plugin)?;
-    let place = Place {
-        bucket: name(plugin, BUCKET, "the name of the bucket, without s3:// or a path")?,
-        region: name(plugin, REGION, "the region of the bucket, such as us-east-1")?,
-        endpoint: endpoint(plugin)?,
-    };
-    with_options(plugin, place, credentials::resolve(plugin, variable)?)
+    let bucket = plugin.required(BUCKET, WHAT_BUCKET)?;
+    check_name(&plugin.name(BUCKET), &bucket, WHAT_BUCKET)?;
+    let (region, endpoint) = (region(plugin, aws)?, endpoint(plugin, aws)?);
+    let source = credentials::resolve(plugin, aws)?;
+    let is_plain = endpoint.as_ref().is_some_and(|url| url.value.starts_with("http://"));
+    let may_use_tls = !is_plain || matches!(source.0, S3Credentials::WebIdentity { .. });
+    let ca_bundle = if may_use_tls { aws.ca_bundle()? } else { None };
+    with_options(plugin, Place { bucket, region, endpoint, ca_bundle }, source)
 }
 
-fn with_options(
-    plugin: &Plugin<'_>,
-    place: Place,
-    credentials: S3Credentials,
-) -> Result<S3Config, ConfigError> {
-    let Place { bucket, region, endpoint } = place;
+fn with_options(plugin: &Plugin<'_>, place: Place, source: Source) -> Result<S3Config, ConfigError> {
+    let (Place { bucket, region, endpoint, ca_bundle }, (credentials, credentials_origin)) = (place, source);
+    let (endpoint, endpoint_origin) = endpoint.map(|url| (url.value, url.origin)).unzip();
+    let (ca_bundle, ca_bundle_origin) = ca_bundle.map(|file| (file.value.into(), file.origin)).unzip();
     let millis = |key| plugin.number(key).map(|ms| Duration::from_millis(ms.unwrap_or_default()));
     let (call, attempt) = (millis(CALL_TIMEOUT)?, millis("rsm.config.storage.s3.api.call.attempt.timeout")?);
     let call_timeout = if plugin.is_set(CALL_TIMEOUT) { call } else { call.max(attempt) };
@@ -126,7 +146,7 @@ fn with_options(
             false => endpoint.is_some() || bucket.contains('.'),
         },
         bucket,
-        region,
+        region: region.value,
         endpoint,
         part_bytes: plugin.number("rsm.config.storage.s3.multipart.upload.part.size")?.unwrap_or_default(),
         call_timeout,
@@ -136,37 +156,48 @@ fn with_options(
         storage_class: plugin
             .text("rsm.config.storage.s3.storage.class")?
             .filter(|class| class != "STANDARD"),
+        ca_bundle,
         credentials,
+        origins: S3Origins {
+            endpoint: endpoint_origin.unwrap_or_else(|| plugin.name(ENDPOINT)),
+            region: region.origin,
+            ca_bundle: ca_bundle_origin.unwrap_or_default(),
+            credentials: credentials_origin,
+        },
     })
 }
 
-/// A required value that becomes part of a URL.
-fn name(plugin: &Plugin<'_>, key: &str, what: &str) -> Result<String, ConfigError> {
-    let name = plugin.required(key, what)?;
+fn setting(plugin: &Plugin<'_>, key: &str) -> Result<Option<Given>, ConfigError> {
+    Ok(plugin.text(key)?.map(|value| Given { value, origin: plugin.name(key) }))
+}
+
+fn region(plugin: &Plugin<'_>, aws: &Aws<'_>) -> Result<Given, ConfigError> {
+    const WHAT: &str = "the region of the bucket, such as us-east-1";
+    let region = match setting(plugin, REGION)? {
+        None => aws.setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region")?,
+        set => set,
+    };
+    let Some(region) = region else {
+        let name = plugin.name(REGION);
+        return aws::refuse(format!("Missing required configuration {name}. Set it or AWS_REGION to {WHAT}"));
+    };
+    check_name(&region.origin, &region.value, WHAT).map(|()| region)
+}
+
+fn endpoint(plugin: &Plugin<'_>, aws: &Aws<'_>) -> Result<Option<Given>, ConfigError> {
+    let given = match setting(plugin, ENDPOINT)? {
+        None => aws.given_endpoint("s3")?,
+        set => set,
+    };
+    given.map(|given| Ok(Given { value: aws::url(&given)?, ..given })).transpose()
+}
+
+/// Checks a value that becomes part of a URL.
+fn check_name(origin: &str, name: &str, what: &str) -> Result<(), ConfigError> {
     match name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter)) {
-        true => Ok(name),
-        false => Err(plugin.invalid(key, shown(&name), format!("Set it to {what}"))),
+        true => Ok(()),
+        false => Err(aws::invalid(origin, name, what)),
     }
-}
-
-fn endpoint(plugin: &Plugin<'_>) -> Result<Option<String>, ConfigError> {
-    let Some(url) = plugin.text(ENDPOINT)? else { return Ok(None) };
-    let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://")).unwrap_or_default();
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-:/[]".contains(letter);
-    let authority = rest.split('/').next().unwrap_or_default();
-    // The colons of an IPv6 address are in brackets.
-    let port = authority.rsplit(']').next().and_then(|end| end.split_once(':')).map(|(_, port)| port);
-    let has_host = !authority.is_empty() && !authority.starts_with(':');
-    if !has_host || !rest.chars().all(is_plain) || port.is_some_and(|port| port.parse::<u16>().is_err()) {
-        let fix = "Set it to https://HOST or http://HOST, optionally with a port, and without credentials";
-        return Err(plugin.invalid(ENDPOINT, shown(&url), fix));
-    }
-    Ok(Some(url.trim_end_matches('/').to_owned()))
-}
-
-/// A URL with a user or a query may hold a secret.
-fn shown(value: &str) -> &str {
-    if value.contains(['@', '?']) { "[hidden]" } else { value }
 }
 
 /// The plugin has no such setting. Ignoring one with a warning would store in the clear what the user wants encrypted.

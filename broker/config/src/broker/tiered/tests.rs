@@ -1,3 +1,4 @@
+mod aws;
 mod store;
 mod topic;
 
@@ -271,6 +272,12 @@ fn its_keys_are_described_without_being_set_only_where_it_is_on() {
     };
     assert_eq!(shown(file(&[DIRECTORY])), [Some("500".to_owned()), Some("-2".to_owned()), None]);
     assert_eq!(shown(file(&[])), [None, None, None]);
+}
+
+#[test]
+fn a_broker_without_a_store_describes_that_it_has_none() {
+    let switch = describe_broker(&file(&[]), 1).into_iter().find(|key| key.name == ENABLE.0);
+    assert_eq!(switch.unwrap().value.as_deref(), Some("false"));
 }
 
 #[test]

@@ -2,16 +2,17 @@
 
 use super::*;
 
-const PROVIDER: &str = "rsm.config.storage.aws.credentials.provider.class";
-const ENDPOINT: &str = "rsm.config.storage.s3.endpoint.url";
-const KEY_VARIABLES: Pairs<'_> =
+pub(super) const PROVIDER: &str = "rsm.config.storage.aws.credentials.provider.class";
+pub(super) const ENDPOINT: &str = "rsm.config.storage.s3.endpoint.url";
+pub(super) const KEY_VARIABLES: Pairs<'_> =
     &[("AWS_ACCESS_KEY_ID", "hunter-id"), ("AWS_SECRET_ACCESS_KEY", "hunter-secret")];
-const WEB_VARIABLES: Pairs<'_> = &[("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"), ("AWS_ROLE_ARN", "role")];
-const TASK_VARIABLES: Pairs<'_> = &[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/task")];
+pub(super) const WEB_VARIABLES: Pairs<'_> =
+    &[("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"), ("AWS_ROLE_ARN", "role")];
+pub(super) const TASK_VARIABLES: Pairs<'_> = &[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/task")];
 
-/// Resolves [`BUCKET`] and `settings` with only these environment variables.
-fn s3(settings: &[Pairs<'_>], variables: Pairs<'_>) -> Result<S3Config, String> {
-    let properties = [BUCKET, &settings.concat()].concat().into_iter().collect();
+/// Resolves `settings` with only these environment variables.
+pub(super) fn resolved(settings: &[Pairs<'_>], variables: Pairs<'_>) -> Result<S3Config, String> {
+    let properties = settings.concat().into_iter().collect();
     let variable =
         |name: &str| variables.iter().find(|(set, _)| *set == name).map(|(_, value)| (*value).to_owned());
     match resolve::resolve(&BrokerConfig { properties, ..file(&[]) }, &variable)
@@ -25,6 +26,11 @@ fn s3(settings: &[Pairs<'_>], variables: Pairs<'_>) -> Result<S3Config, String> 
     }
 }
 
+/// The values of [`BUCKET`] and `settings`, without their origins.
+fn s3(settings: &[Pairs<'_>], variables: Pairs<'_>) -> Result<S3Config, String> {
+    Ok(S3Config { origins: S3Origins::default(), ..resolved(&[BUCKET, &settings.concat()], variables)? })
+}
+
 fn provided(class: &str, variables: Pairs<'_>) -> Result<S3Credentials, String> {
     let class = format!("software.amazon.awssdk.auth.credentials.{class}CredentialsProvider");
     s3(&[&[(PROVIDER, &class)]], variables).map(|s3| s3.credentials)
@@ -33,6 +39,7 @@ fn provided(class: &str, variables: Pairs<'_>) -> Result<S3Credentials, String> 
 fn sample() -> S3Config {
     S3Config {
         region: "eu-west-1".into(),
+        origins: S3Origins::default(),
         ..S3Config::for_endpoint("http://127.0.0.1:1", "history", "hunter-id", "hunter-secret")
     }
 }
@@ -126,6 +133,7 @@ fn a_provider_class_chooses_the_source_of_credentials() {
         token_file: "/token".into(),
         role_arn: "role".into(),
         session_name: None,
+        endpoint: None,
     };
     let pod =
         S3Credentials::ContainerPod { full_uri: "http://127.0.0.1:1".into(), token_file: "/token".into() };
@@ -138,7 +146,11 @@ fn a_provider_class_chooses_the_source_of_credentials() {
         ("WebIdentityTokenFile", WEB_VARIABLES, web),
         ("Container", TASK_VARIABLES, S3Credentials::ContainerTask { relative_uri: "/task".into() }),
         ("Container", &pod_variables, pod),
-        ("InstanceProfile", &[], S3Credentials::InstanceProfile),
+        (
+            "InstanceProfile",
+            &[],
+            S3Credentials::InstanceProfile { endpoint: "http://169.254.169.254".into() },
+        ),
     ] {
         assert_eq!(
             [provided(class, variables), provided("Default", variables)],
@@ -164,6 +176,12 @@ fn a_file_of_credentials_must_have_a_whole_key_at_startup() {
     std::fs::write(&path, whole).unwrap();
     assert_eq!(resolved().unwrap().credentials, S3Credentials::File(path.clone()));
     assert_eq!(S3Keys::read(&path).map(S3Credentials::Static), Ok(sample().credentials));
+}
+
+#[test]
+fn a_key_prefix_in_a_bucket_may_have_any_slashes() {
+    let is_accepted = |prefix| s3(&[KEYS, &[("rsm.config.key.prefix", prefix)]], &[]).is_ok();
+    assert_eq!(["/kafka/", "/", "a//b", "a/../", "./"].map(is_accepted), [true, true, true, false, false]);
 }
 
 #[test]
