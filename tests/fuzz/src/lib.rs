@@ -15,6 +15,7 @@ macro_rules! targets {
 targets! {
     acl,
     authentication,
+    aws_profile,
     backup_scanner,
     batch,
     checkpoint,
@@ -42,6 +43,7 @@ targets! {
     remote_log_metadata,
     remote_manifest,
     reset_plan,
+    s3_response,
     snapshot,
     subscription,
     transaction_record,

@@ -112,6 +112,11 @@ impl Objects {
         &self.store
     }
 
+    /// The size of the parts in which a larger object is uploaded.
+    pub fn part_bytes(&self) -> usize {
+        self.part_bytes
+    }
+
     /// Deletes the objects of `segment` that exist, the manifest first.
     ///
     /// # Errors

@@ -19,6 +19,16 @@ pub(super) fn main_key(segment: &RemoteSegment) -> String {
     format!("{}-{topic}/{}/{:020}-{uuid}", id.topic, id.partition.index, segment.start_offset)
 }
 
+/// Whether `key` ends like a [`main_key`]. Other programs' objects do not.
+pub(super) fn is_main_key(key: &str) -> bool {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let mut parts = key.rsplit('/');
+    let file = parts.next().and_then(|file| file.split_once('-'));
+    file.is_some_and(|(start, uuid)| start.len() == 20 && is_number(start) && uuid.len() == 22)
+        && parts.next().is_some_and(is_number)
+        && parts.next().is_some()
+}
+
 /// The plugin's custom metadata: a section of tagged fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Custom {

@@ -16,12 +16,15 @@ use crate::store::StoreError;
 pub struct Scan {
     /// The segments whose three objects are complete, as finished and in the order of their keys.
     pub segments: Vec<RemoteSegment>,
+    /// The complete segments whose records or indexes are in an archive storage class. They are not in `segments`.
+    pub archived: Vec<RemoteSegment>,
     /// A sentence about each segment that was left out.
     pub problems: Vec<String>,
 }
 
 enum Found {
     Segment(RemoteSegment),
+    Archived(RemoteSegment),
     /// A segment under a longer prefix, as another cluster in the same bucket has.
     OtherPrefix(String),
     Problem(String),
@@ -29,19 +32,23 @@ enum Found {
 
 impl Objects {
     /// Reads every manifest under the key prefix, twice, because its values enter the list for good and have no checksum. It
-    /// needs no encryption key.
+    /// needs no encryption key, and ignores the objects of other programs.
     ///
     /// # Errors
     /// If a request fails or two downloads differ, because a partial picture would look like lost data.
     pub async fn scan(&self) -> Result<Scan, ObjectError> {
         let sizes: BTreeMap<String, u64> =
             self.store.list(&self.config.key_prefix).await?.into_iter().collect();
-        let keys = sizes.keys().filter_map(|key| key.strip_suffix(name::MANIFEST));
-        let mut results = stream::iter(keys).map(|key| self.examine(key, &sizes)).buffered(SCAN_REQUESTS);
+        let keys = |suffix: &'static str| {
+            sizes.keys().filter_map(move |key| key.strip_suffix(suffix)).filter(|key| name::is_main_key(key))
+        };
+        let mut results =
+            stream::iter(keys(name::MANIFEST)).map(|key| self.examine(key, &sizes)).buffered(SCAN_REQUESTS);
         let (mut scan, mut others) = (Scan::default(), BTreeMap::<String, usize>::new());
         while let Some(found) = results.next().await {
             match found? {
                 Found::Segment(segment) => scan.segments.push(segment),
+                Found::Archived(segment) => scan.archived.push(segment),
                 Found::OtherPrefix(prefix) => *others.entry(prefix).or_default() += 1,
                 Found::Problem(problem) => scan.problems.push(problem),
             }
@@ -51,7 +58,7 @@ impl Objects {
                 "{count} segments are skipped, because they belong to rsm.config.key.prefix={prefix}"
             ));
         }
-        for key in sizes.keys().filter_map(|key| key.strip_suffix(name::LOG)) {
+        for key in keys(name::LOG).filter(|key| self.longer_prefix(key).is_none()) {
             if !sizes.contains_key(&format!("{key}{}", name::MANIFEST)) {
                 scan.problems.push(format!(
                     "{key} is skipped: it has no manifest, so its upload or deletion is unfinished"
@@ -61,13 +68,26 @@ impl Objects {
         Ok(scan)
     }
 
+    /// The folder of a segment that lies below the key prefix's own. Its objects are another cluster's, and may be unreadable.
+    fn longer_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let (slash, _) = key.rmatch_indices('/').nth(2)?;
+        (slash >= self.config.key_prefix.len()).then(|| &key[..=slash])
+    }
+
     async fn examine(&self, key: &str, sizes: &BTreeMap<String, u64>) -> Result<Found, ObjectError> {
+        if let Some(prefix) = self.longer_prefix(key) {
+            return Ok(Found::OtherPrefix(prefix.to_owned()));
+        }
         let manifest_key = format!("{key}{}", name::MANIFEST);
         let get = |size: u64| self.store.get(&manifest_key, size as usize);
         let found = match sizes.get(&manifest_key).filter(|size| **size <= MANIFEST_BYTES_MAX as u64) {
             None => Err(format!("its manifest has more than {MANIFEST_BYTES_MAX} bytes")),
             Some(size) => match try_join(get(*size), get(*size)).await {
                 Err(StoreError::NotFound(_)) => Err("it was deleted during the scan".to_owned()),
+                Err(StoreError::Archived(_)) => {
+                    Err("its manifest is archived. Copy its objects back to a readable storage class"
+                        .to_owned())
+                }
                 both => {
                     let (json, again) = both?;
                     if json != again {
@@ -83,7 +103,25 @@ impl Objects {
                 }
             },
         };
-        Ok(found.unwrap_or_else(|why| Found::Problem(format!("{key} is skipped: {why}"))))
+        Ok(match found {
+            Ok(Found::Segment(segment)) if self.is_archived(key, sizes).await? => Found::Archived(segment),
+            Ok(found) => found,
+            Err(why) => Found::Problem(format!("{key} is skipped: {why}")),
+        })
+    }
+
+    /// Only a read tells: a listing shows neither the archive tiers of Intelligent-Tiering nor a temporary copy. Lifecycle rules
+    /// skip small objects by default, so the manifest says nothing about the others.
+    async fn is_archived(&self, key: &str, sizes: &BTreeMap<String, u64>) -> Result<bool, ObjectError> {
+        let first_byte = |suffix: &str| {
+            let key = format!("{key}{suffix}");
+            self.store.get_range(&key, 0..sizes.get(&key).map_or(0, |size| *size.min(&1)))
+        };
+        match try_join(first_byte(name::LOG), first_byte(name::INDEXES)).await {
+            Ok(_) => Ok(false),
+            Err(StoreError::Archived(_)) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn complete(&self, key: &str, parsed: Parsed, sizes: &BTreeMap<String, u64>) -> Result<Found, String> {

@@ -1,6 +1,7 @@
 //! Chooses the topic id of each name, and the history of each partition.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC,
 use uuid::Uuid;
 
 use super::bounds::{EPOCH_MAX, OFFSET_MAX, PARTITIONS_MAX};
-use crate::list::PartitionSegments;
+use crate::list::{Lineage, PartitionSegments};
 use crate::segment::{RemoteSegment, SegmentState};
 use crate::service::PIPELINE_SEGMENTS;
 
@@ -70,10 +71,46 @@ fn is_plausible(segment: &RemoteSegment) -> bool {
 
 /// The last segment of the newest history. The leader epoch decides before the offset, because a leader that was elected uncleanly, or
 /// an earlier restore, has replaced the records behind its own.
-pub fn newest(segments: &[RemoteSegment]) -> Option<&RemoteSegment> {
-    segments.iter().max_by_key(|segment| {
-        (segment.epochs.last().map(|last| last.epoch), segment.end_offset, segment.event_timestamp_ms)
-    })
+pub fn newest<'a>(segments: impl IntoIterator<Item = &'a RemoteSegment>) -> Option<&'a RemoteSegment> {
+    segments.into_iter().max_by_key(|segment| (HistoryId::of(segment), segment.event_timestamp_ms))
+}
+
+/// Names one of a partition's histories by its last record, as `EPOCH:OFFSET`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryId {
+    /// -1 for records without a leader epoch.
+    pub epoch: i32,
+    pub last_offset: i64,
+}
+
+impl HistoryId {
+    /// The history that ends with `segment`.
+    pub fn of(segment: &RemoteSegment) -> HistoryId {
+        HistoryId {
+            epoch: segment.epochs.last().map_or(-1, |last| last.epoch),
+            last_offset: segment.end_offset,
+        }
+    }
+
+    pub fn parse(text: &str) -> Option<HistoryId> {
+        let (epoch, last_offset) = text.split_once(':')?;
+        Some(HistoryId { epoch: epoch.parse().ok()?, last_offset: last_offset.parse().ok()? })
+    }
+}
+
+impl fmt::Display for HistoryId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}:{}", self.epoch, self.last_offset)
+    }
+}
+
+/// Whether the history that ends with `last`, and has its `epochs`, leads through the end of `segment`. The [`newest`] of the segments
+/// for which it does not ends another history.
+pub fn is_continued(segment: &RemoteSegment, last: &RemoteSegment, epochs: &EpochHistory) -> bool {
+    let floor = epochs.starts().first().map_or(0, |first| first.start_offset);
+    HistoryId::of(segment) == HistoryId::of(last)
+        || ((floor..=last.end_offset).contains(&segment.end_offset)
+            && Lineage::remote(epochs).contains(segment))
 }
 
 /// What a restore does at offsets that no segment has.

@@ -6,4 +6,4 @@ mod choice;
 mod tests;
 
 pub use bounds::PARTITIONS_MAX;
-pub use choice::{History, Holes, Uploads, by_topic, newest};
+pub use choice::{History, HistoryId, Holes, Uploads, by_topic, is_continued, newest};

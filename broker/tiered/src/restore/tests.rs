@@ -53,6 +53,22 @@ fn the_history_of_the_highest_epoch_wins_over_a_longer_one() {
 }
 
 #[test]
+fn a_history_continues_only_segments_that_it_has_to_their_end() {
+    let (last, epochs) =
+        (segment(30..40, &[(2, 30)]), EpochHistory::from_starts(starts(&[(0, 10), (2, 25)])));
+    for (other, expected) in [
+        (segment(5..20, &[(0, 5)]), true),
+        (segment(20..30, &[(0, 20), (2, 25)]), true),
+        (segment(35..40, &[(2, 35)]), true),
+        (segment(0..10, &[(0, 0)]), false),
+        (segment(20..30, &[(0, 20)]), false),
+        (segment(10..20, &[(1, 10)]), false),
+    ] {
+        assert_eq!(is_continued(&other, &last, &epochs), expected, "{other:?}");
+    }
+}
+
+#[test]
 fn a_segment_counts_only_up_to_where_the_histories_diverge() {
     let all = [segment(0..20, &[(0, 0)]), segment(15..30, &[(1, 15)])];
     let history = choose(&all, &[(0, 0), (1, 12)], Holes::Include).unwrap();

@@ -202,10 +202,12 @@ impl Tenure {
         let (indexes, has_progressed) = (export.indexes.clone(), Cell::new(false));
         let mut source = ThrottledSource { tenure: self, export, has_progressed: &has_progressed };
         let mut upload = pin!(self.logs.shared.objects.upload(segment, &indexes, &mut source));
+        let store = self.logs.shared.objects.store();
         loop {
+            let sent = store.bytes_sent();
             match self.logs.io.timeout(UPLOAD_STALL, &mut upload).await {
                 Ok(outcome) => return outcome.map_err(|error| error.to_string()),
-                Err(_elapsed) if has_progressed.take() => (),
+                Err(_elapsed) if has_progressed.take() || store.bytes_sent() > sent => (),
                 Err(_elapsed) => self.report_upload(format!(
                     "the store has taken nothing of the segment at offset {} for {} s",
                     segment.start_offset,

@@ -11,7 +11,7 @@ use std::thread::Thread;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-pub use self::backend::open;
+pub use self::backend::{Retries, check_s3_response, open, open_with};
 #[doc(hidden)]
 pub use self::testing::{MemoryStore, Operation};
 
@@ -24,12 +24,15 @@ pub enum StoreError {
     /// The store is reachable, and does not have the object.
     #[error("{0}")]
     NotFound(String),
+    /// The object is in an archive storage class, and cannot be read before it is brought back.
+    #[error("{0}")]
+    Archived(String),
     /// Any other failure, including a timeout.
     #[error("{0}")]
     Failed(String),
 }
 
-/// An object store. Each request has a deadline, and its future may be awaited on any thread.
+/// An object store. Each request times out if it makes no progress, and its future may be awaited on any thread.
 pub trait Store: Send + Sync {
     /// Reads the whole object. It fails without downloading an object that is larger than `bytes_max`.
     fn get(&self, key: &str, bytes_max: usize) -> Request<Bytes>;
@@ -51,6 +54,16 @@ pub trait Store: Send + Sync {
 
     /// Runs compression or cryptography outside the caller's thread.
     fn offload(&self, work: Box<dyn FnOnce() + Send>) -> Request<()>;
+
+    /// A count that rises while uploads move, also in the middle of a request. It stays 0 if the store cannot tell.
+    fn bytes_sent(&self) -> u64 {
+        0
+    }
+
+    /// Whether deleted objects remain as old versions. Ask after a write.
+    fn keeps_versions(&self) -> Request<bool> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
 }
 
 /// An object that is being written in parts. Dropping it before [`finish`](Self::finish) aborts the upload.
@@ -60,6 +73,11 @@ pub trait Upload: Send {
 
     /// Makes the object visible and durable, after all parts have completed.
     fn finish(self: Box<Self>) -> Request<()>;
+
+    /// Like dropping the upload, but waits for a store that charges for the parts.
+    fn abort(self: Box<Self>) -> Request<()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 /// Waits for `future` on this thread. It is for tools and tests, and never for a shard.

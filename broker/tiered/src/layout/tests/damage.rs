@@ -228,6 +228,35 @@ fn a_scan_reports_incomplete_and_foreign_segments_and_leaves_them_out() {
 }
 
 #[test]
+fn a_scan_reads_no_object_of_another_program_or_cluster() {
+    let (store, objects) = open(&config("plain"));
+    for key in
+        ["app.log", "a//b.rsm-manifest", "../t/0/x.rsm-manifest", &format!("east/{}", object(name::MANIFEST))]
+    {
+        store.insert(key, "{}");
+    }
+    let scan = block_on(objects.scan()).unwrap();
+    assert!(matches!(&scan.problems[..], [other] if other.ends_with("prefix=east/")), "{scan:?}");
+    assert_eq!(store.requests(Operation::Get), 0);
+}
+
+#[test]
+fn a_scan_does_not_count_an_archived_segment_as_readable() {
+    for (suffix, expected) in
+        [(name::LOG, [0, 1, 0]), (name::INDEXES, [0, 1, 0]), (name::MANIFEST, [0, 0, 1])]
+    {
+        let (store, objects) = open(&config("plain"));
+        upload(&objects, &content(10, 0)).unwrap();
+        store.set_hook(move |_, key, body| match key.ends_with(suffix) {
+            true => Err(StoreError::Archived("injected".to_owned())),
+            false => Ok(body),
+        });
+        let scan = block_on(objects.scan()).unwrap();
+        assert_eq!([scan.segments.len(), scan.archived.len(), scan.problems.len()], expected, "{suffix}");
+    }
+}
+
+#[test]
 fn a_scan_trusts_no_single_response() {
     for wrong_response in 0..2 {
         let (store, objects) = open(&config("plain"));

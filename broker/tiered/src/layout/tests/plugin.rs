@@ -37,7 +37,7 @@ fn what_the_plugin_wrote_is_read_scanned_and_deleted() {
         );
         assert_eq!(
             block_on(objects.scan()).unwrap(),
-            Scan { segments: vec![listed(mode)], problems: Vec::new() }
+            Scan { segments: vec![listed(mode)], ..Scan::default() }
         );
         block_on(objects.delete(&listed(mode))).unwrap();
         assert!(store.keys().is_empty());

@@ -32,7 +32,7 @@ fn any_range_of_any_upload_reads_back() {
             );
         }
         assert!(block_on(objects.read(&segment, &manifest, 0..size as u32 + 1)).is_err());
-        assert_eq!(block_on(objects.scan()).unwrap(), Scan { segments: vec![segment], problems: Vec::new() });
+        assert_eq!(block_on(objects.scan()).unwrap(), Scan { segments: vec![segment], ..Scan::default() });
         assert_eq!((store.keys().len(), objects.in_flight.bytes()), (3, 0));
     });
 }

@@ -3,14 +3,22 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// How long a request may take, including its retries and its body, unless the configuration says otherwise. It may wait
-/// as long again for its turn.
+/// How long a file operation or offloaded work may take, and how long it waits for its turn in a lane without progress.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Shorter than the 20 s after which S3 closes an idle connection.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Callers try again with their own backoff, so retries only cover a closed connection or a single failure.
-pub(super) const RETRIES_MAX: usize = 2;
+/// The broker tries again with its own backoff, so its retries only cover about a second.
+pub(super) const RETRIES_MAX: u32 = 4;
+/// The pauses before a retry.
+pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(100);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The bytes that count as progress, so that a trickle cannot hold a request for ever.
+pub(super) const PROGRESS_BYTES: u64 = 16 << 10;
+/// The most that is handed to a connection at a time.
+pub(super) const SLICE_BYTES: usize = 64 << 10;
+/// The most that a message quotes of a server's text. A denied permission names a role, an action and a key.
+pub(super) const QUOTED_CHARS_MAX: usize = 600;
 /// The largest response that is not an object. A page of a listing has up to 1,000 keys of 1,024 bytes.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 

@@ -1,80 +1,86 @@
 //! The source of an S3 client's credentials.
 //!
-//! `object_store` asks the cloud's metadata address whenever it is given none. So the client always gets a provider from
-//! here, and only `S3Credentials::InstanceProfile` yields that one.
+//! `object_store` asks the cloud's metadata address whenever it is given no other source. So it is used only for a source that is a
+//! service, and is then always told which.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures_util::future::BoxFuture;
+use object_store::RetryConfig;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
-use object_store::{CredentialProvider, StaticCredentialProvider};
 use thalweg_config::tiered::{S3Config, S3Credentials, S3Keys};
 use thalweg_security::Secret;
 use tokio::sync::Mutex;
 
 use super::bounds;
-use super::http::{Connector, Options};
+use super::http::{self, AnyError, Connector, Server};
 
-/// The `store` of an error that comes from the source of the credentials.
-pub(super) const ERROR_MARK: &str = "credentials";
+/// Where ECS serves a task's credentials.
+const TASK_SERVICE: &str = "http://169.254.170.2";
 
-/// Makes no request.
-pub(super) fn provider(config: &S3Config) -> Result<AwsCredentialProvider, String> {
-    let fixed = |credential| Arc::new(StaticCredentialProvider::new(credential));
-    let builder = AmazonS3Builder::new().with_bucket_name(&config.bucket).with_region(&config.region);
-    let builder = match &config.credentials {
-        S3Credentials::Static(keys) => return Ok(fixed(credential(keys.clone()))),
-        S3Credentials::Anonymous => {
-            return Ok(fixed(AwsCredential {
-                key_id: String::new(),
-                secret_key: String::new(),
-                token: None,
-            }));
-        }
-        S3Credentials::File(path) => {
-            return Ok(Arc::new(Renewed::File(KeyFile { path: path.clone(), last: Mutex::default() })));
-        }
-        S3Credentials::InstanceProfile => builder,
-        S3Credentials::ContainerTask { relative_uri } => {
-            builder.with_config(Key::ContainerCredentialsRelativeUri, relative_uri)
-        }
-        S3Credentials::ContainerPod { full_uri, token_file } => builder
-            .with_config(Key::ContainerCredentialsFullUri, full_uri)
-            .with_config(Key::ContainerAuthorizationTokenFile, token_file),
-        S3Credentials::WebIdentity { token_file, role_arn, session_name } => builder
-            .with_config(Key::WebIdentityTokenFile, token_file)
-            .with_config(Key::RoleArn, role_arn)
-            .with_config(Key::StsEndpoint, super::s3::aws_url("sts", &config.region))
-            .with_config(Key::RoleSessionName, session_name.as_deref().unwrap_or("thalweg")),
-    };
-    // STS is on the internet. The other sources are on this machine's link, where a proxy cannot reach them.
-    let is_sts = matches!(config.credentials, S3Credentials::WebIdentity { .. });
-    let connector = Connector::new(&Options {
-        is_https: is_sts,
-        checks_certificate: true,
-        may_use_proxy: is_sts,
-        attempt_timeout: config.attempt_timeout,
-    })?;
-    match builder.with_retry(super::s3::retries(config)).with_http_connector(connector).build() {
-        Ok(client) => Ok(Arc::new(Renewed::Service(Arc::clone(client.credentials())))),
-        Err(error) => Err(format!("{}: {error}", settings(&config.credentials))),
-    }
+pub(super) enum Credentials {
+    Anonymous,
+    Fixed(Arc<AwsCredential>),
+    File(KeyFile),
+    Service(AwsCredentialProvider),
 }
 
-/// What to check if the credentials are refused. It has no more of the key's id than AWS's own tools show, because a
-/// secret may have been put in its place.
-pub(super) fn settings(credentials: &S3Credentials) -> String {
-    match credentials {
-        S3Credentials::Static(keys) => {
-            let id = keys.access_key_id.0.trim();
-            let end = id.len().checked_sub(4).filter(|start| *start >= 4).and_then(|start| id.get(start..));
-            let end = end.map(|end| format!(" (it ends with {end})")).unwrap_or_default();
-            format!("rsm.config.storage.aws.access.key.id{end} and rsm.config.storage.aws.secret.access.key")
+impl Credentials {
+    /// Makes no request.
+    pub(super) fn new(config: &S3Config) -> Result<Credentials, String> {
+        let builder = AmazonS3Builder::new().with_bucket_name(&config.bucket).with_region(&config.region);
+        let (builder, url, server) = match &config.credentials {
+            S3Credentials::Anonymous => return Ok(Credentials::Anonymous),
+            S3Credentials::Static(keys) => return Ok(Credentials::Fixed(Arc::new(credential(keys.clone())))),
+            S3Credentials::File(path) => {
+                return Ok(Credentials::File(KeyFile { path: path.clone(), last: Mutex::default() }));
+            }
+            S3Credentials::InstanceProfile { endpoint } => {
+                (builder.with_metadata_endpoint(endpoint), endpoint.clone(), Server::LinkLocal)
+            }
+            S3Credentials::ContainerTask { relative_uri } => {
+                let builder = builder.with_config(Key::ContainerCredentialsRelativeUri, relative_uri);
+                (builder, TASK_SERVICE.to_owned(), Server::LinkLocal)
+            }
+            S3Credentials::ContainerPod { full_uri, token_file } => {
+                let builder = builder
+                    .with_config(Key::ContainerCredentialsFullUri, full_uri)
+                    .with_config(Key::ContainerAuthorizationTokenFile, token_file);
+                (builder, full_uri.clone(), Server::LinkLocal)
+            }
+            S3Credentials::WebIdentity { token_file, role_arn, session_name, endpoint } => {
+                let url = endpoint.clone().unwrap_or_else(|| super::s3::aws_url("sts", &config.region));
+                let builder = builder
+                    .with_config(Key::WebIdentityTokenFile, token_file)
+                    .with_config(Key::RoleArn, role_arn)
+                    .with_config(Key::StsEndpoint, &url)
+                    .with_config(Key::RoleSessionName, session_name.as_deref().unwrap_or("thalweg"));
+                (builder, url, Server::Sts)
+            }
+        };
+        let origin = &config.origins.credentials;
+        let url = url.parse().map_err(|error| format!("{origin}: the URL is invalid: {error}"))?;
+        let retries = RetryConfig {
+            max_retries: bounds::RETRIES_MAX as usize,
+            retry_timeout: config.call_timeout,
+            ..RetryConfig::default()
+        };
+        let connector = Connector(http::client(&url, config, server)?);
+        match builder.with_retry(retries).with_http_connector(connector).build() {
+            Ok(client) => Ok(Credentials::Service(Arc::clone(client.credentials()))),
+            Err(error) => Err(format!("{origin}: {error}")),
         }
-        S3Credentials::File(path) => format!("rsm.config.storage.aws.credentials.file={}", path.display()),
-        _ => "rsm.config.storage.aws.credentials.provider.class".to_owned(),
+    }
+
+    /// None if requests are not signed.
+    pub(super) async fn get(&self) -> Result<Option<Arc<AwsCredential>>, AnyError> {
+        Ok(match self {
+            Credentials::Anonymous => None,
+            Credentials::Fixed(credential) => Some(Arc::clone(credential)),
+            Credentials::File(file) => Some(Arc::new(credential(file.keys().await?))),
+            Credentials::Service(service) => Some(service.get_credential().await?),
+        })
     }
 }
 
@@ -86,8 +92,7 @@ fn credential(keys: S3Keys) -> AwsCredential {
 }
 
 /// A file of keys that may be replaced while the broker runs.
-#[derive(Debug)]
-struct KeyFile {
+pub(super) struct KeyFile {
     path: PathBuf,
     last: Mutex<Option<(Instant, S3Keys)>>,
 }
@@ -106,33 +111,5 @@ impl KeyFile {
         let keys = read.or_else(|why| last.take().map(|(_, keys)| keys).ok_or(why))?;
         *last = Some((Instant::now(), keys.clone()));
         Ok(keys)
-    }
-}
-
-/// Credentials that may fail to load. Their errors are marked, so that they are not taken for those of S3.
-#[derive(Debug)]
-enum Renewed {
-    File(KeyFile),
-    Service(AwsCredentialProvider),
-}
-
-impl CredentialProvider for Renewed {
-    type Credential = AwsCredential;
-
-    // The signature that `async_trait` generates.
-    fn get_credential<'own, 'call>(&'own self) -> BoxFuture<'call, object_store::Result<Arc<AwsCredential>>>
-    where
-        'own: 'call,
-        Self: 'call,
-    {
-        Box::pin(async move {
-            let result = match self {
-                Renewed::File(file) => {
-                    file.keys().await.map(|keys| Arc::new(credential(keys))).map_err(Into::into)
-                }
-                Renewed::Service(service) => service.get_credential().await.map_err(Into::into),
-            };
-            result.map_err(|source| object_store::Error::Generic { store: ERROR_MARK, source })
-        })
     }
 }

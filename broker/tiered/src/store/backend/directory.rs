@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::buffers::Buffers;
 use super::thread::{Failure, Lane};
-use super::{Lanes, bounds, check_key, check_listed, check_size, total_bytes};
+use super::{Lanes, bounds, check_listed, check_size, total_bytes};
 use crate::store::{Request, Store, Upload};
 
 /// Ends the name of a file that is being written. Deleting an object also deletes this file, which a crash may leave.
@@ -99,6 +99,15 @@ impl Store for Directory {
     fn offload(&self, work: Box<dyn FnOnce() + Send>) -> Request<()> {
         self.lanes.offload(work)
     }
+}
+
+const KEY_RULE: &str = "a key must not start with a slash, nor have two slashes in a row, a part . or .., or a control character";
+
+/// Refuses a key that would leave the directory, or be listed under another name.
+pub(super) fn check_key(key: &str) -> Result<(), Failure> {
+    let is_valid =
+        |part: &str| !matches!(part, "" | "." | "..") && !part.contains(|c: char| c.is_ascii_control());
+    if key.split('/').all(is_valid) { Ok(()) } else { Err(Failure::Other(KEY_RULE.to_owned())) }
 }
 
 struct Listing {

@@ -1,10 +1,11 @@
-//! The real stores. Only this module uses `object_store`, `reqwest` and `tokio`, and only [`open`] leads into it.
+//! The real stores. Only this module uses `object_store`, `reqwest` and `tokio`, and only [`open_with`] leads into it.
 
 mod bounds;
 mod buffers;
 mod credentials;
 mod directory;
 mod http;
+mod progress;
 mod s3;
 #[cfg(test)]
 mod tests;
@@ -17,21 +18,43 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_config::tiered::{Backend, TieredConfig};
 
+pub use self::s3::check_s3_response;
 use self::thread::{Failure, Lane, StoreThread};
 use super::{Request, Store};
+
+/// How often a request to S3 is repeated after throttling, an error of the server or a lost connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retries {
+    /// For a caller that reports the failure and tries again, as the broker does.
+    Few,
+    /// Until `s3.api.call.timeout`, for a caller that would lose its work.
+    UntilTimeout,
+}
+
+/// Opens the configured store, with [few](Retries::Few) retries.
+///
+/// # Errors
+/// Names the setting that cannot work.
+pub fn open(config: &TieredConfig) -> Result<Arc<dyn Store>, String> {
+    open_with(config, Retries::Few)
+}
 
 /// Opens the configured store. No thread starts and no request is sent before the first use.
 ///
 /// # Errors
 /// Names the setting that cannot work.
-pub fn open(config: &TieredConfig) -> Result<Arc<dyn Store>, String> {
-    if check_key(&format!("{}topic", config.key_prefix)).is_err() {
-        return Err(format!("rsm.config.key.prefix={:?} is not supported: {KEY_RULE}", config.key_prefix));
+pub fn open_with(config: &TieredConfig, retries: Retries) -> Result<Arc<dyn Store>, String> {
+    let key = format!("{}topic", config.key_prefix);
+    let (store, key_check): (Arc<dyn Store>, _) = match &config.backend {
+        Backend::Directory(root) => (Arc::new(directory::Directory::new(root)), directory::check_key(&key)),
+        Backend::S3(s3) => (Arc::new(s3::S3::new(s3, retries)?), s3::check_key(&key)),
+    };
+    match key_check {
+        Err(Failure::Other(rule)) => {
+            Err(format!("rsm.config.key.prefix={:?} is not supported: {rule}", config.key_prefix))
+        }
+        _ => Ok(store),
     }
-    Ok(match &config.backend {
-        Backend::Directory(root) => Arc::new(directory::Directory::new(root)),
-        Backend::S3(s3) => Arc::new(s3::S3::new(s3)?),
-    })
 }
 
 struct Lanes {
@@ -57,15 +80,6 @@ impl Lanes {
         });
         self.offloads.request("encode or decode an object".to_owned(), 0, work)
     }
-}
-
-const KEY_RULE: &str = "a key must not start with a slash, nor have two slashes in a row, a part . or .., or a control character";
-
-/// Refuses a key that would leave the directory, or that `object_store` would alter.
-fn check_key(key: &str) -> Result<(), Failure> {
-    let is_valid =
-        |part: &str| !matches!(part, "" | "." | "..") && !part.contains(|c: char| c.is_ascii_control());
-    if key.split('/').all(is_valid) { Ok(()) } else { Err(Failure::Other(KEY_RULE.to_owned())) }
 }
 
 /// The length of `range`, if it lies in an object of `size` bytes and is not too long.

@@ -4,7 +4,6 @@
 //! offloaded work have separate lanes, so that none starves another.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -17,12 +16,14 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::bounds::{self, LaneBounds};
+use super::progress::Progress;
 use crate::store::{Request, StoreError};
 
 /// Why a request has failed, without its subject.
 #[derive(Debug)]
 pub(super) enum Failure {
     NotFound,
+    Archived(String),
     Other(String),
 }
 
@@ -83,6 +84,8 @@ pub(super) struct Lane {
     /// The store's description in messages.
     place: Arc<str>,
     timeout: Duration,
+    /// While any request moves, the others keep waiting for their turn.
+    pub(super) progress: Arc<Progress>,
     bytes_max: u32,
     requests: Semaphore,
     bytes: Semaphore,
@@ -100,6 +103,7 @@ impl Lane {
             thread: Arc::clone(thread),
             place: place.into(),
             timeout,
+            progress: Arc::new(Progress::new()),
             bytes_max: bounds.bytes,
             requests: Semaphore::new(bounds.requests),
             bytes: Semaphore::new(bounds.bytes as usize),
@@ -107,7 +111,8 @@ impl Lane {
         })
     }
 
-    /// Starts `work`, which moves up to `bytes`, without waiting for the first poll. `what` follows "Failed to".
+    /// Starts `work`, which moves up to `bytes`, without waiting for the first poll. It must time out by itself. `what` follows
+    /// "Failed to".
     pub(super) fn request<T: Send + 'static>(
         self: &Arc<Self>,
         what: String,
@@ -124,6 +129,7 @@ impl Lane {
                 Failure::NotFound => {
                     StoreError::NotFound(format!("Failed to {what} in {place}: the object does not exist"))
                 }
+                Failure::Archived(why) => StoreError::Archived(format!("Failed to {what} in {place}: {why}")),
                 Failure::Other(why) => StoreError::Failed(format!("Failed to {what} in {place}: {why}")),
             })
         })
@@ -145,27 +151,17 @@ impl Lane {
         &self,
         work: W,
     ) -> impl Future<Output = Result<T, Failure>> + Send + use<T, W> {
-        let threads = Arc::clone(&self.threads);
+        let (threads, progress, limit) =
+            (Arc::clone(&self.threads), Arc::clone(&self.progress), self.timeout);
         async move {
-            let permit = threads.acquire_owned().await;
+            let permit =
+                progress.watch(limit, threads.acquire_owned()).await.ok_or_else(|| overloaded(limit))?;
             let task = tokio::task::spawn_blocking(move || {
                 let _permit = permit;
                 work()
             });
-            AbortOnDrop(task).join().await
-        }
-    }
-
-    /// Polls `work` for the first time on a worker thread. That is when `object_store` computes the SHA-256 of a body,
-    /// which would stop all other requests for tens of milliseconds.
-    pub(super) async fn begin_on_worker<T: Send + 'static>(
-        &self,
-        mut work: BoxFuture<'static, T>,
-    ) -> Result<T, Failure> {
-        let begin = move || Ok((work.as_mut().poll(&mut Context::from_waker(Waker::noop())), work));
-        match self.blocking(begin).await? {
-            (Poll::Ready(value), _) => Ok(value),
-            (Poll::Pending, work) => Ok(work.await),
+            let timed_out = |_elapsed| Failure::Other(format!("timed out after {} ms", limit.as_millis()));
+            timeout(limit, AbortOnDrop(task).join()).await.map_err(timed_out)?.inspect(|_| progress.mark())
         }
     }
 
@@ -185,16 +181,14 @@ impl Lane {
     ) -> Result<T, Failure> {
         let bytes = bytes.min(u64::from(self.bytes_max)) as u32;
         let turn = async { (self.requests.acquire().await, self.bytes.acquire_many(bytes).await) };
-        let ms = self.timeout.as_millis();
-        let Ok(_permits) = timeout(self.timeout, turn).await else {
-            return Err(Failure::Other(format!(
-                "timed out after {ms} ms behind other requests; the store is too slow"
-            )));
-        };
-        timeout(self.timeout, work)
-            .await
-            .unwrap_or_else(|_elapsed| Err(Failure::Other(format!("timed out after {ms} ms"))))
+        let _permits =
+            self.progress.watch(self.timeout, turn).await.ok_or_else(|| overloaded(self.timeout))?;
+        work.await.inspect(|_| self.progress.mark())
     }
+}
+
+fn overloaded(limit: Duration) -> Failure {
+    Failure::Other(format!("timed out after {} ms behind requests that make no progress", limit.as_millis()))
 }
 
 struct AbortOnDrop<T>(JoinHandle<T>);

@@ -1,9 +1,10 @@
 //! An HTTP server on loopback that answers one request per connection.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write, copy, sink};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 pub(super) struct Mock {
     pub(super) url: String,
@@ -14,6 +15,11 @@ pub(super) struct Mock {
 
 impl Mock {
     pub(super) fn start(respond: impl Fn(&str, &mut TcpStream) + Send + 'static) -> Mock {
+        Mock::slow(Duration::ZERO, respond)
+    }
+
+    /// It pauses after each 128 KiB of a request's body.
+    pub(super) fn slow(pause: Duration, respond: impl Fn(&str, &mut TcpStream) + Send + 'static) -> Mock {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let mock = Mock { url, requests: Arc::default(), is_stopped: Arc::default() };
@@ -24,8 +30,10 @@ impl Mock {
                 let lines = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
                 let head = lines.collect::<Vec<_>>().join("\n");
                 let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-                let _body =
-                    reader.read_exact(&mut vec![0; length.map_or(0, |length| length.parse().unwrap())]);
+                let mut body = reader.by_ref().take(length.map_or(0, |length| length.parse().unwrap()));
+                while copy(&mut body.by_ref().take(128 << 10), &mut sink()).is_ok_and(|bytes| bytes > 0) {
+                    std::thread::sleep(pause);
+                }
                 requests.lock().unwrap().push(head.clone());
                 respond(&head, reader.get_mut());
             }

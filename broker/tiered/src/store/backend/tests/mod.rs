@@ -1,6 +1,8 @@
 mod directory;
 mod mock;
 mod s3;
+mod s3_credentials;
+mod s3_faults;
 
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -147,15 +149,17 @@ fn file_operations_that_hang_time_out_and_leave_threads_for_other_lanes() {
     block_on(lanes.offload(Box::new(|| {}))).unwrap();
 }
 
+/// On a slow link, parts that waited behind others timed out, and their uploads began again.
 #[test]
-fn the_first_step_of_a_write_runs_on_a_worker_and_the_write_is_still_woken() {
-    let lane = Lanes::new("test", LONG).writes;
-    let workers = std::sync::Arc::clone(&lane);
-    let write = Box::pin(async {
-        let name = std::thread::current().name().map(str::to_owned);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        name
+fn a_request_waits_for_its_turn_as_long_as_the_lane_moves() {
+    let lane = Lanes::new("test", Duration::from_millis(20)).writes;
+    lane.progress.assume_for(LONG);
+    let slow = lane.request(String::new(), u64::MAX, async move {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        Ok(())
     });
-    let name = block_on(lane.request(String::new(), 0, async move { workers.begin_on_worker(write).await }));
-    assert_eq!(name.unwrap().as_deref(), Some("remote-worker"));
+    block_on(lane.request(String::new(), 1, async { Ok(()) })).unwrap();
+    block_on(slow).unwrap();
+    let _stalled = lane.request(String::new(), u64::MAX, std::future::pending::<Result<(), Failure>>());
+    assert!(failure(block_on(lane.request(String::new(), 1, async { Ok(()) }))).contains("20 ms"));
 }

@@ -7,97 +7,21 @@ use super::mock::{Mock, respond};
 use super::*;
 use crate::store::backend::{http, s3};
 
-const SECRET: &str = "the-secret-key";
+pub(super) const SECRET: &str = "the-secret-key";
 
-fn config(url: &str) -> S3Config {
+pub(super) fn config(url: &str) -> S3Config {
     S3Config::for_endpoint(url, "history", "KEY-ID-WXYZ", SECRET)
 }
 
-fn store(s3: S3Config) -> Arc<dyn Store> {
+pub(super) fn store(s3: S3Config) -> Arc<dyn Store> {
     open(&TieredConfig { backend: Backend::S3(s3), ..TieredConfig::for_directory("unused".into()) }).unwrap()
 }
 
 /// Like S3's own, it repeats what the request contained.
-fn error_body(code: &str) -> String {
+pub(super) fn error_body(code: &str) -> String {
     format!(
         "<Error><Code>{code}</Code><Region>eu-north-1</Region><CanonicalRequest>{SECRET}</CanonicalRequest></Error>"
     )
-}
-
-#[test]
-fn a_refusal_names_the_bucket_and_the_setting_but_no_secret() {
-    for (status, code, expected) in [
-        ("404 Not Found", "NoSuchBucket", "rsm.config.storage.s3.bucket.name"),
-        ("404 Not Found", "", "rsm.config.storage.s3.endpoint.url"),
-        ("403 Forbidden", "InvalidAccessKeyId", "rsm.config.storage.aws.access.key.id (it ends with WXYZ)"),
-        ("403 Forbidden", "SignatureDoesNotMatch", "rsm.config.storage.aws.secret.access.key"),
-        ("400 Bad Request", "AuthorizationHeaderMalformed", "eu-north-1"),
-        ("301 Moved Permanently", "PermanentRedirect", "rsm.config.storage.s3.region"),
-    ] {
-        let body = if code.is_empty() { format!("<html>{SECRET}</html>") } else { error_body(code) };
-        let mock = Mock::fixed(status, &body);
-        let store = store(config(&mock.url));
-        for message in [
-            failure(block_on(store.get("a", 9))),
-            failure(block_on(store.put("a", Vec::new()))),
-            failure(block_on(store.start_upload("a"))),
-            failure(block_on(store.delete("a"))),
-            failure(block_on(store.list("a"))),
-        ] {
-            assert!([expected, "history", &mock.url].iter().all(|part| message.contains(part)), "{message}");
-            assert!(!message.contains(SECRET) && !message.contains("KEY-ID"), "{message}");
-        }
-    }
-}
-
-#[test]
-fn only_no_such_key_means_a_missing_object() {
-    let mock = Mock::fixed("404 Not Found", &error_body("NoSuchKey"));
-    let store = store(config(&mock.url));
-    assert!(matches!(block_on(store.get_range("a", 0..1)), Err(StoreError::NotFound(_))));
-    block_on(store.delete("a")).unwrap();
-}
-
-#[test]
-fn a_failing_server_gets_few_retries() {
-    let mock = Mock::fixed("503 Service Unavailable", &error_body("SlowDown"));
-    assert!(failure(block_on(store(config(&mock.url)).get("a", 9))).contains("SlowDown"));
-    assert_eq!(mock.requests().len(), 1 + bounds::RETRIES_MAX);
-}
-
-#[test]
-fn every_request_has_a_deadline() {
-    let silent = Mock::start(|_, stream| drop(stream.read_to_end(&mut Vec::new())));
-    let trickling = Mock::start(|_, stream| {
-        let mut written =
-            stream.write_all(b"HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 1000000\r\n\r\n");
-        while written.is_ok() {
-            std::thread::sleep(Duration::from_millis(5));
-            written = stream.write_all(b" ");
-        }
-    });
-    for mock in [&silent, &trickling] {
-        let store = store(S3Config {
-            call_timeout: Duration::from_millis(100),
-            attempt_timeout: LONG * 100,
-            ..config(&mock.url)
-        });
-        assert!(failure(block_on(store.get("a", 1_000_000))).contains("100 ms"));
-        assert!(failure(block_on(store.list("a"))).contains("100 ms"));
-        assert!(failure(block_on(store.start_upload("a"))).contains("100 ms"));
-    }
-}
-
-#[test]
-fn a_stalled_attempt_is_repeated() {
-    let is_first = std::cell::Cell::new(true);
-    let mock = Mock::start(move |_, stream| match is_first.replace(false) {
-        true => drop(stream.read_to_end(&mut Vec::new())),
-        false => respond(stream, "200 OK", "late"),
-    });
-    let store =
-        store(S3Config { call_timeout: LONG, attempt_timeout: Duration::from_secs(1), ..config(&mock.url) });
-    assert_eq!(block_on(store.get("a", 9)).unwrap(), "late");
 }
 
 #[test]
@@ -171,6 +95,44 @@ fn a_key_is_encoded_once_and_the_settings_reach_the_request() {
 }
 
 #[test]
+fn slashes_in_keys_are_sent_and_listed_as_they_are() {
+    let keys = ["/kafka/a", "reports//2026.csv", "folder/", "../up"];
+    let objects = keys.map(|key| format!("<Contents><Key>{key}</Key><Size>0</Size></Contents>")).concat();
+    let mock = Mock::fixed("200 OK", &format!("<ListBucketResult>{objects}</ListBucketResult>"));
+    let store = store(config(&mock.url));
+    assert_eq!(block_on(store.list("/")).unwrap(), keys.map(|key| (key.to_owned(), 0)));
+    block_on(store.put("/kafka//a", Vec::new())).unwrap();
+    failure(block_on(store.delete("a/../b")));
+    let [list, put] = &mock.requests()[..] else { panic!() };
+    assert!(list.contains("prefix=%2F ") && put.starts_with("PUT /history//kafka//a "), "{list} {put}");
+}
+
+#[test]
+fn a_listing_that_is_not_whole_is_refused() {
+    for body in ["", "<html></html>", "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"]
+    {
+        let mock = Mock::fixed("200 OK", body);
+        failure(block_on(store(config(&mock.url)).list("")));
+    }
+}
+
+#[test]
+fn versioning_is_seen_in_a_write_or_in_the_setting_of_the_bucket() {
+    let setting =
+        |status| format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    for (status, body, expected) in [
+        ("200 OK\r\nx-amz-version-id: 7", String::new(), true),
+        ("200 OK", setting("Enabled"), true),
+        ("200 OK\r\nx-amz-version-id: null", setting("Suspended"), false),
+    ] {
+        let mock = Mock::fixed(status, &body);
+        let store = store(config(&mock.url));
+        block_on(store.put("a", Vec::new())).unwrap();
+        assert_eq!(block_on(store.keeps_versions()), Ok(expected), "{status}");
+    }
+}
+
+#[test]
 fn a_listing_has_all_pages_and_its_prefix_needs_no_slash() {
     let mock = Mock::start(|head, stream| {
         let (key, more) = match head.contains("continuation-token") {
@@ -224,7 +186,7 @@ fn a_redirect_is_not_followed() {
 fn a_failed_handshake_names_the_endpoint_and_no_tls_provider_is_installed() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || listener.incoming().take(1 + bounds::RETRIES_MAX).for_each(drop));
+    std::thread::spawn(move || listener.incoming().take(1 + bounds::RETRIES_MAX as usize).for_each(drop));
     let message =
         failure(block_on(store(S3Config { checks_certificate: false, ..config(&url) }).get("a", 9)));
     assert!(message.contains(&url) && message.contains("rsm.config.storage.s3.endpoint.url"), "{message}");
@@ -254,47 +216,15 @@ fn an_untrusted_certificate_is_refused_unless_the_check_is_off() {
     });
     let message = failure(block_on(store(config(&url)).get("a", 9)));
     assert!(message.contains("javax.net.ssl.trustStore"), "{message}");
+    let bundled = |name| S3Config { ca_bundle: Some(fixture(name).into()), ..config(&url) };
+    let missing = TieredConfig {
+        backend: Backend::S3(bundled("missing.pem")),
+        ..TieredConfig::for_directory("unused".into())
+    };
+    assert!(open(&missing).err().unwrap().contains("missing.pem"));
     let unchecked = store(S3Config { checks_certificate: false, ..config(&url) });
     assert_eq!(block_on(unchecked.get("a", 9)).unwrap(), "ok");
     server.join().unwrap();
-}
-
-#[test]
-fn credentials_come_from_the_configured_source_or_no_request_is_sent() {
-    let (mock, directory) = (Mock::fixed("200 OK", ""), tempfile::tempdir().unwrap());
-    let path = directory.path().join("keys");
-    let from_file = store(S3Config { credentials: S3Credentials::File(path.clone()), ..config(&mock.url) });
-    assert!(failure(block_on(from_file.get("a", 9))).contains("rsm.config.storage.aws.credentials.file"));
-    std::fs::write(
-        &path,
-        "rsm.config.storage.aws.access.key.id=FILED\nrsm.config.storage.aws.secret.access.key=s\n",
-    )
-    .unwrap();
-    block_on(from_file.get("a", 9)).unwrap();
-
-    let from = |agent: &Mock| {
-        let credentials = S3Credentials::ContainerPod {
-            full_uri: agent.url.clone(),
-            token_file: mock_token(directory.path()),
-        };
-        block_on(store(S3Config { credentials, ..config(&mock.url) }).get("a", 9))
-    };
-    assert!(
-        failure(from(&Mock::fixed("404 Not Found", "")))
-            .contains("rsm.config.storage.aws.credentials.provider.class")
-    );
-    let keys =
-        r#"{"AccessKeyId":"SERVED","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
-    from(&Mock::fixed("200 OK", keys)).unwrap();
-
-    let [filed, served] = &mock.requests()[..] else { panic!("{:?}", mock.requests()) };
-    assert!(filed.contains("Credential=FILED/") && served.contains("Credential=SERVED/"));
-}
-
-fn mock_token(directory: &std::path::Path) -> String {
-    let path = directory.join("token");
-    std::fs::write(&path, "token").unwrap();
-    path.to_str().unwrap().to_owned()
 }
 
 #[test]
