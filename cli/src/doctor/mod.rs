@@ -91,7 +91,7 @@ fn check_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
     let is_tiered =
         |config: &Config| config.value(TIERED).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if let Some(file) = options.value("config")?.filter(|_| config.as_ref().is_some_and(is_tiered)) {
-        findings.extend(store::check(Path::new(file)));
+        findings.extend(store::check(&crate::storage::read_config(Path::new(file))?));
     }
     Ok(findings)
 }

@@ -1,21 +1,16 @@
-//! Checks the object store of tiered storage: it writes, reads, lists and deletes one object under the key prefix.
-
-use std::path::Path;
+//! Checks the object store of tiered storage: under the key prefix, it makes each kind of request that a broker or a restore does.
 
 use bytes::Bytes;
+use thalweg_config::BrokerConfig;
 use thalweg_config::tiered::{Backend, TieredConfig};
 use thalweg_tiered::layout::Objects;
 use thalweg_tiered::store::{self, Store, StoreError, block_on};
 use uuid::Uuid;
 
-use super::Finding::{self, Advice, Fault, Good, Unknown};
+use super::Finding::{self, Advice, Fault, Good};
 
-/// `file` is the configuration of a broker with `remote.log.storage.system.enable=true`.
-pub(super) fn check(file: &Path) -> Vec<Finding> {
-    let config = match crate::storage::read_config(file) {
-        Ok(config) => config,
-        Err(failure) => return vec![Unknown(format!("tiered storage was not checked: {}", failure.text()))],
-    };
+/// `config` has `remote.log.storage.system.enable=true`.
+pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
     let Some(tiered) = config.tiered.config() else {
         return vec![Fault(format!(
             "tiered storage cannot work: {}",
@@ -25,7 +20,7 @@ pub(super) fn check(file: &Path) -> Vec<Finding> {
     let place = describe(tiered);
     // `Objects` loads the key pairs.
     match store::open(tiered).and_then(|store| Objects::new(store, tiered)) {
-        Ok(objects) => probe(&**objects.store(), &tiered.key_prefix, &place),
+        Ok(objects) => probe(&**objects.store(), &tiered.key_prefix, objects.part_bytes(), &place),
         Err(why) => vec![Fault(format!("tiered storage cannot use {place}: {why}"))],
     }
 }
@@ -42,7 +37,7 @@ pub(crate) fn describe(config: &TieredConfig) -> String {
     }
 }
 
-fn probe(store: &dyn Store, prefix: &str, place: &str) -> Vec<Finding> {
+fn probe(store: &dyn Store, prefix: &str, part_bytes: usize, place: &str) -> Vec<Finding> {
     let key = format!("{prefix}thalweg-doctor.{}", Uuid::new_v4().simple());
     let content = Bytes::from(key.clone());
     let fault =
@@ -57,6 +52,9 @@ fn probe(store: &dyn Store, prefix: &str, place: &str) -> Vec<Finding> {
         Ok(_) => findings.push(Fault(format!("{place} has returned other bytes than were written to {key}"))),
         Err(error) => findings.push(fault("read from", error)),
     }
+    findings.extend(
+        upload(store, &key, part_bytes).err().map(|error| fault("upload a segment in parts to", error)),
+    );
     let unlisted = block_on(store.list(&key)).err();
     findings
         .extend(block_on(store.delete(&key)).err().map(|error| fault(&format!("delete {key} from"), error)));
@@ -66,11 +64,35 @@ fn probe(store: &dyn Store, prefix: &str, place: &str) -> Vec<Finding> {
     findings.extend(unlisted.map(|error| {
         Advice(format!("{place} cannot be listed, which `thalweg restore --from-store` needs: {error}"))
     }));
+    // Reading the setting takes a permission that the broker does not need.
+    if block_on(store.keeps_versions()) == Ok(true) {
+        findings.push(Advice(format!(
+            "{place} is versioned, so deleting segments frees no space. Suspend versioning, or add a lifecycle rule that expires \
+             noncurrent versions and delete markers"
+        )));
+    }
     findings
+}
+
+/// Uploads one part of the full size, which a proxy or a quota may refuse, and a last one.
+fn upload(store: &dyn Store, key: &str, part_bytes: usize) -> Result<(), StoreError> {
+    let mut upload = block_on(store.start_upload(key))?;
+    let parts = [vec![0; part_bytes], vec![0]];
+    match parts.into_iter().try_for_each(|part| block_on(upload.put_part(vec![part.into()]))) {
+        Ok(()) => block_on(upload.finish()),
+        Err(error) => {
+            let _reported_with_the_part = block_on(upload.abort());
+            Err(error)
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use thalweg_tiered::store::{MemoryStore, Operation};
+
     use super::*;
 
     fn check_root(home: &Path, root: &Path) -> Vec<Finding> {
@@ -78,7 +100,7 @@ mod tests {
         let settings =
             "remote.log.storage.system.enable=true\nrsm.config.key.prefix=a-\nrsm.config.storage.root";
         std::fs::write(&file, format!("{settings}={}\n", root.display())).unwrap();
-        check(&file)
+        check(&crate::storage::read_config(&file).unwrap())
     }
 
     #[test]
@@ -87,6 +109,21 @@ mod tests {
         let findings = check_root(home.path(), root.path());
         assert!(matches!(findings[..], [Good(_)]), "{findings:?}");
         assert!(std::fs::read_dir(root.path()).unwrap().next().is_none());
+    }
+
+    #[test]
+    fn a_store_that_takes_only_small_objects_is_a_fault() {
+        let (store, mut writes) = (MemoryStore::default(), 0..);
+        // The small object and the start of the upload come first.
+        store.set_hook(move |operation, _, body| {
+            match operation == Operation::Put && writes.next() == Some(2) {
+                true => Err(StoreError::Failed("413".to_owned())),
+                false => Ok(body),
+            }
+        });
+        let findings = probe(&store, "", 1000, "the bucket");
+        assert!(matches!(&findings[..], [Fault(text)] if text.contains("413")), "{findings:?}");
+        assert!(store.keys().is_empty());
     }
 
     #[test]

@@ -47,6 +47,11 @@ impl Home {
 
     /// Uploads ten offsets of `t-0`. A transaction is open from the last of them. A higher `id` is a later upload.
     fn upload(&self, id: u128, start_offset: i64) {
+        self.upload_in(EPOCH, id, start_offset);
+    }
+
+    /// The log has been in `epoch` since offset 0.
+    fn upload_in(&self, epoch: i32, id: u128, start_offset: i64) {
         let config = TieredConfig::for_directory(self.path("store"));
         let objects = Objects::new(store::open(&config).unwrap(), &config).unwrap();
         let (partition, end_offset) =
@@ -58,7 +63,7 @@ impl Home {
             max_timestamp_ms: 1,
             broker_id: 0,
             event_timestamp_ms: id.try_into().unwrap(),
-            epochs: vec![EpochStart { epoch: EPOCH, start_offset }],
+            epochs: vec![EpochStart { epoch, start_offset }],
             size_bytes: 7,
             custom: None,
             state: SegmentState::CopyStarted,
@@ -76,7 +81,7 @@ impl Home {
         };
         let indexes = SegmentIndexes {
             producer_snapshot: snapshot::encode(&[producer]).into(),
-            leader_epochs: format!("0\n1\n{EPOCH} 0\n").into(),
+            leader_epochs: format!("0\n1\n{epoch} 0\n").into(),
             ..SegmentIndexes::default()
         };
         block_on(objects.upload(&segment, &indexes, &mut Content(vec!["records".into()]))).unwrap();
@@ -165,6 +170,23 @@ fn the_topic_id_of_the_last_upload_is_restored_unless_another_is_named() {
     }
 }
 
+/// A lost log began again at offset 0 in a higher epoch, and no option brought its old records back.
+#[test]
+fn any_history_of_a_partition_can_be_chosen_and_continues_above_the_epochs_of_all() {
+    const LATER: i32 = 1 << 29;
+    for (arguments, end) in
+        [(&[][..], 10), (&["--history", "t-0=7:19"], 20), (&["--history", "t-0=4:29"], 30)]
+    {
+        let home = with_uploads(&[0, 10, 20]);
+        [(7, 0), (7, 10), (LATER, 0)]
+            .into_iter()
+            .for_each(|(epoch, start)| home.upload_in(epoch, 500, start));
+        assert!(home.restores(arguments) && home.has_log_start(0));
+        let epochs = epoch_checkpoint::decode(&home.read("t-0/leader-epoch-checkpoint")).unwrap();
+        assert!(matches!(epochs[..], [_, new] if new.epoch > LATER && new.start_offset == end), "{epochs:?}");
+    }
+}
+
 #[test]
 fn a_dry_run_and_a_mistaken_restore_write_nothing() {
     let home = with_uploads(&[0]);
@@ -174,6 +196,8 @@ fn a_dry_run_and_a_mistaken_restore_write_nothing() {
         &["--partitions", "other=2"][..],
         &["--partitions", "t=0"],
         &["--topic-id", &unknown],
+        &["--history", "t-0=4:8"],
+        &["--history", "t-1=4:9"],
         &["--overwrite"],
         &["t"],
     ];

@@ -80,6 +80,11 @@ const SPEC: Spec = Spec {
             "TOPIC=ID",
             "With --from-store: the id to restore, if not the last uploaded one. May be repeated.",
         ),
+        text(
+            "history",
+            "PARTITION=ID",
+            "With --from-store: the history to restore, if not the newest. The report names the ids. May be repeated.",
+        ),
         flag(
             "across-holes",
             "With --from-store: also serve the records before a missing segment, at which consumers fail.",

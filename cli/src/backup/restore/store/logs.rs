@@ -89,7 +89,7 @@ fn append_metadata(log: &mut Partition, records: &[MetadataRecord], now_ms: i64)
 /// neither a client nor a later restore takes its records for the lost ones with the same offsets.
 fn continue_behind(log: &mut Partition, uploaded: &Uploaded, now_ms: i64) -> Result<()> {
     let (offsets, mut epochs) = (&uploaded.history.offsets, uploaded.epochs.clone());
-    epochs.assign(epoch_after(epochs.latest().unwrap_or(0), now_ms), offsets.end);
+    epochs.assign(epoch_after(uploaded.highest_epoch, now_ms), offsets.end);
     let starts = epochs.starts().iter();
     let starts = starts
         .map(|start| epoch_checkpoint::EpochStart { epoch: start.epoch, start_offset: start.start_offset });

@@ -6,6 +6,7 @@
 //! ```
 //! Invariants: the store is only read. The broker deletes only what its list has, so objects that are left out stay.
 
+mod histories;
 mod logs;
 mod survey;
 
@@ -18,8 +19,8 @@ use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::format::meta_properties;
 use thalweg_lifecycle::AUTO_MODE;
 use thalweg_tiered::layout::Objects;
-use thalweg_tiered::restore::{Holes, PARTITIONS_MAX};
-use thalweg_tiered::store;
+use thalweg_tiered::restore::{HistoryId, Holes, PARTITIONS_MAX};
+use thalweg_tiered::store::{self, Retries};
 
 use super::target::{self, Target};
 use crate::backup::copier::Copier;
@@ -31,7 +32,7 @@ use crate::{base64_id, doctor};
 use survey::{Survey, Wishes};
 
 /// The options that only this kind of restore has.
-pub(super) const OPTIONS: [&str; 4] = ["dry-run", "partitions", "topic-id", "across-holes"];
+pub(super) const OPTIONS: [&str; 5] = ["dry-run", "partitions", "topic-id", "history", "across-holes"];
 
 /// Identifies an interrupted restore of this kind. Its other arguments may change, since nothing of it is reused.
 const REQUEST: &str = "from the store";
@@ -46,10 +47,11 @@ pub(super) fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         )));
     }
     let wishes = Wishes {
-        partitions: by_topic(options, "partitions", |text| {
+        partitions: by_name(options, "partitions", |text| {
             text.parse().ok().filter(|count| (1..=PARTITIONS_MAX).contains(count))
         })?,
-        ids: by_topic(options, "topic-id", |text| base64_id::parse(text).ok())?,
+        ids: by_name(options, "topic-id", |text| base64_id::parse(text).ok())?,
+        histories: by_name(options, "history", HistoryId::parse)?,
         holes: if options.has("across-holes") { Holes::Include } else { Holes::StartBehind },
     };
     let config = crate::storage::read_config(Path::new(options.value("config")?.unwrap_or_default()))?;
@@ -62,8 +64,9 @@ pub(super) fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     })?;
     let mut target = open_empty(&config)?;
     let place = doctor::describe_store(tiered);
-    let objects =
-        store::open(tiered).and_then(|store| Objects::new(store, tiered)).map_err(Failure::message)?;
+    let objects = store::open_with(tiered, Retries::UntilTimeout)
+        .and_then(|store| Objects::new(store, tiered))
+        .map_err(Failure::message)?;
     let survey = Survey::take(&objects, &wishes, &place)?;
     survey
         .lines
@@ -93,8 +96,8 @@ pub(super) fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     Ok(writeln!(out, "Restore complete: {what}")?)
 }
 
-/// The values of an option of the form `TOPIC=VALUE`.
-fn by_topic<T>(
+/// The values of an option of the form `TOPIC=VALUE` or `PARTITION=VALUE`.
+fn by_name<T>(
     options: &Parsed,
     name: &'static str,
     parse: fn(&str) -> Option<T>,
@@ -104,7 +107,7 @@ fn by_topic<T>(
         let parsed = text.split_once('=').and_then(|(topic, value)| Some((topic, parse(value)?)));
         if parsed.is_none_or(|(topic, value)| values.insert(topic.to_owned(), value).is_some()) {
             return Err(Failure::usage(format!(
-                "--{name} {text} is invalid, or names its topic a second time."
+                "--{name} {text} is invalid, or names its topic or partition a second time."
             )));
         }
     }

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_engine::format::snapshot::{self, ProducerEntry};
-use thalweg_engine::format::{epoch_checkpoint, topic_id};
-use thalweg_engine::log::{EpochHistory, EpochStart};
+use thalweg_engine::format::topic_id;
+use thalweg_engine::log::EpochHistory;
 use thalweg_tiered::layout::{IndexKind, Objects};
-use thalweg_tiered::restore::{self, History, Holes, Uploads};
+use thalweg_tiered::restore::{self, History, HistoryId, Holes, Uploads};
 use thalweg_tiered::segment::RemoteSegment;
 use thalweg_tiered::store::block_on;
 use uuid::Uuid;
 
+use super::histories::{self, LastSegment, time};
 use crate::backup::Result;
 use crate::failure::Failure;
 
@@ -28,6 +29,8 @@ const NEVER_UPLOADED: [&str; 5] = [
 pub(super) struct Wishes {
     pub partitions: BTreeMap<String, i32>,
     pub ids: BTreeMap<String, Uuid>,
+    /// By the name of a partition.
+    pub histories: BTreeMap<String, HistoryId>,
     pub holes: Holes,
 }
 
@@ -49,6 +52,8 @@ pub(super) struct Topic {
 pub(super) struct Uploaded {
     pub history: History,
     pub epochs: EpochHistory,
+    /// Of all its histories.
+    pub highest_epoch: i32,
     pub producers: Vec<ProducerEntry>,
 }
 
@@ -56,6 +61,10 @@ impl Survey {
     pub fn take(objects: &Objects, wishes: &Wishes, place: &str) -> Result<Survey> {
         let mut scan = block_on(objects.scan())
             .map_err(|error| Failure::message(format!("Cannot read {place}: {error}")))?;
+        scan.problems.extend(describe_archived(&scan.archived, wishes.holes));
+        if wishes.holes == Holes::Include {
+            scan.segments.append(&mut scan.archived);
+        }
         let topics = restore::by_topic(scan.segments, &mut scan.problems);
         let mut named = wishes.partitions.keys().chain(wishes.ids.keys());
         if let Some(name) = named.find(|name| !topics.contains_key(name.as_str())) {
@@ -66,11 +75,21 @@ impl Survey {
             let uploads = survey.choose_id(&name, &ids, wishes.ids.get(&*name))?;
             survey.add_topic(objects, name, uploads, wishes)?;
         }
+        if let Some(name) = wishes.histories.keys().find(|name| !survey.has_uploads(name)) {
+            return Err(Failure::message(format!("There is no segment of the partition {name} in {place}.")));
+        }
         scan.problems.iter().for_each(|problem| survey.say("missing", problem));
         if !survey.topics.is_empty() {
             NEVER_UPLOADED.iter().for_each(|what| survey.say("missing", what));
         }
         Ok(survey)
+    }
+
+    fn has_uploads(&self, partition: &str) -> bool {
+        self.topics.iter().any(|topic| {
+            let mut indexes = topic.partitions.iter().enumerate().filter(|(_, uploaded)| uploaded.is_some());
+            indexes.any(|(index, _)| partition == format!("{}-{index}", topic.name))
+        })
     }
 
     fn say(&mut self, label: &str, text: &str) {
@@ -89,8 +108,8 @@ impl Survey {
             Failure::message(format!("The store has no such id of the topic {name}, but these: {known}."))
         })?;
         let describe = |uploads: &Uploads| {
-            let time = jiff::Timestamp::from_millisecond(uploads.last_upload_ms).unwrap_or_default();
-            format!("{name} with the id {}, last uploaded at {time:.0}", topic_id::format(uploads.id))
+            let (id, time) = (topic_id::format(uploads.id), time(uploads.last_upload_ms));
+            format!("{name} with the id {id}, last uploaded at {time}")
         };
         self.say("topic", &describe(chosen));
         for other in ids.iter().filter(|other| other.id != chosen.id) {
@@ -119,51 +138,66 @@ impl Survey {
         for index in 0..count {
             let name = format!("{name}-{index}");
             let segments = uploads.partitions.get(&index).map_or(&[][..], Vec::as_slice);
-            partitions.push(match restore::newest(segments) {
-                Some(newest) => Some(self.read_partition(objects, &name, segments, newest, wishes.holes)?),
-                None => {
-                    self.say("missing", &format!("{name} has no upload, and starts empty at offset 0"));
-                    None
-                }
-            });
+            if segments.is_empty() {
+                self.say("missing", &format!("{name} has no upload, and starts empty at offset 0"));
+                partitions.push(None);
+            } else {
+                partitions.push(Some(self.add_partition(objects, &name, segments, wishes)?));
+            }
         }
         self.topics.push(Topic { name, id: uploads.id, partitions });
         Ok(())
     }
 
+    fn add_partition(
+        &mut self,
+        objects: &Objects,
+        name: &str,
+        segments: &[RemoteSegment],
+        wishes: &Wishes,
+    ) -> Result<Uploaded> {
+        let (found, wanted) = (histories::find(objects, name, segments), wishes.histories.get(name));
+        let mut lasts = found.iter().map(|history| history.last);
+        let chosen =
+            lasts.find(|last| wanted.is_none_or(|id| HistoryId::of(last) == *id)).ok_or_else(|| {
+                let known = crate::java::join(found.iter().map(|history| HistoryId::of(history.last)), ", ");
+                Failure::message(format!("The store has no such history of {name}, but these: {known}."))
+            })?;
+        let mut uploaded = self.read_partition(objects, name, segments, chosen, wishes.holes)?;
+        for other in found.iter().filter(|other| other.last.id != chosen.id) {
+            let (text, id) = (&other.description, HistoryId::of(other.last));
+            self.say(
+                "skipped",
+                &format!(
+                    "{name}: another history, {text}. To restore that instead, add --history {name}={id}"
+                ),
+            );
+        }
+        let unlisted = segments.len() - uploaded.history.segments.len();
+        if unlisted > 0 {
+            let why = "that are below the log start, of another history, or uploaded twice";
+            self.say(
+                "skipped",
+                &format!("{name}: {unlisted} segments {why}. They stay in the store until you delete them"),
+            );
+        }
+        let epochs = segments.iter().map(|segment| HistoryId::of(segment).epoch);
+        uploaded.highest_epoch = epochs.fold(uploaded.highest_epoch, i32::max);
+        Ok(uploaded)
+    }
+
+    /// Reads the history that ends with `segment`.
     fn read_partition(
         &mut self,
         objects: &Objects,
         name: &str,
         segments: &[RemoteSegment],
-        newest: &RemoteSegment,
+        segment: &RemoteSegment,
         holes: Holes,
     ) -> Result<Uploaded> {
         // Falling back to an older segment would give up records over what may be an outage or a missing key.
-        let failed = |why: &dyn std::fmt::Display| {
-            Failure::message(format!(
-                "Cannot read the last segment of {name} ({:020}-{}): {why}. If it is damaged for good, move its manifest out of the \
-                 store, and run the restore again.",
-                newest.start_offset,
-                topic_id::format(newest.id.uuid)
-            ))
-        };
-        let download = |kind| {
-            let index = async { objects.index(newest, &objects.manifest(newest).await?, kind).await };
-            block_on(index).map_err(|error| failed(&error))
-        };
-        // No checksum ties the epochs or the producers to their segment, and they become the log's for good.
-        let index = |kind| match (download(kind)?, download(kind)?) {
-            (index, again) if index == again => Ok(index),
-            _ => Err(failed(&"two downloads of its indexes differ")),
-        };
-        let end = newest.end_offset + 1;
-        let stored = index(IndexKind::LeaderEpochs)?;
-        let starts = epoch_checkpoint::decode(&stored).map_err(|fault| failed(&fault))?;
-        let starts =
-            starts.iter().map(|start| EpochStart { epoch: start.epoch, start_offset: start.start_offset });
-        let mut epochs = EpochHistory::from_starts(starts);
-        epochs.truncate_from_end(end);
+        let last = LastSegment { objects, partition: name, segment };
+        let (end, mut epochs) = (segment.end_offset + 1, last.epochs()?);
         if holes == Holes::StartBehind
             && let Some(whole) = History::choose(segments, end, &epochs, Holes::Include)
             && let Some(hole) = whole.interrupted_at()
@@ -181,7 +215,7 @@ impl Survey {
             }
         }
         let history = History::choose(segments, end, &epochs, holes)
-            .ok_or_else(|| failed(&"its leader epochs contradict its manifest"))?;
+            .ok_or_else(|| last.failed(&"its leader epochs contradict its manifest"))?;
         epochs.truncate_from_start(history.offsets.start);
         let (start, count) = (history.offsets.start, history.segments.len());
         let epoch = epochs.latest().unwrap_or(0);
@@ -192,15 +226,15 @@ impl Survey {
                 end - 1
             ),
         );
-        self.say_left_out(name, &history, segments.len() - count, holes);
-        let stored = index(IndexKind::ProducerSnapshot)?;
+        self.say_holes(name, &history, holes);
+        let stored = last.index(IndexKind::ProducerSnapshot)?;
         let producers = if stored.is_empty() {
             let text =
                 "has no producer snapshot, so read_committed may return records of unfinished transactions";
             self.say("missing", &format!("{name} {text}"));
             Vec::new()
         } else {
-            snapshot::decode(&stored).map_err(|fault| failed(&fault))?
+            snapshot::decode(&stored).map_err(|fault| last.failed(&fault))?
         };
         for open in producers.iter().filter(|producer| producer.current_txn_first_offset >= 0) {
             let (id, first) = (open.producer_id, open.current_txn_first_offset);
@@ -209,10 +243,10 @@ impl Survey {
             );
             self.say("missing", &text);
         }
-        Ok(Uploaded { history, epochs, producers })
+        Ok(Uploaded { history, epochs, highest_epoch: epoch, producers })
     }
 
-    fn say_left_out(&mut self, name: &str, history: &History, unlisted: usize, holes: Holes) {
+    fn say_holes(&mut self, name: &str, history: &History, holes: Holes) {
         let effect = match holes {
             Holes::StartBehind => {
                 "The log starts behind them. To serve the older records too, add --across-holes"
@@ -225,12 +259,28 @@ impl Survey {
                 &format!("{name}: no segment has the offsets {} to {}. {effect}", hole.start, hole.end - 1),
             );
         }
-        if unlisted > 0 {
-            let why = "that are below the log start, of another history, or uploaded twice";
-            self.say(
-                "skipped",
-                &format!("{name}: {unlisted} segments {why}. They stay in the store until you delete them"),
-            );
-        }
     }
+}
+
+/// A sentence for each partition that has some of these segments.
+fn describe_archived(segments: &[RemoteSegment], holes: Holes) -> Vec<String> {
+    let mut partitions = BTreeMap::<_, (usize, i64, i64)>::new();
+    for segment in segments {
+        let name = (&segment.id.topic, segment.id.partition.index);
+        let (count, first, last) = partitions.entry(name).or_insert((0, i64::MAX, 0));
+        (*count, *first, *last) =
+            (*count + 1, segment.start_offset.min(*first), segment.end_offset.max(*last));
+    }
+    let effect = match holes {
+        Holes::StartBehind => {
+            "They are left out. Copy them back to a readable storage class first, or add --across-holes"
+        }
+        Holes::Include => "Consumers fail there until you copy them back to a readable storage class",
+    };
+    let describe = |((topic, index), (count, first, last))| {
+        format!(
+            "{topic}-{index}: {count} segments within the offsets {first} to {last} are archived. {effect}"
+        )
+    };
+    partitions.into_iter().map(describe).collect()
 }
