@@ -3,7 +3,7 @@
     tiered [--full] [--keep] [--kind kafka] [SCENARIO...]
 
 A standalone broker on S3:
-    recipe       the first settings and commands of docs/tiered-storage.md
+    recipe       all settings and commands of docs/tiered-storage.md, on month-old records
     reads        uploads, both log starts, ListOffsets, consumers, read_committed and a share group, also after restarts
     retention    DeleteRecords, retention by size and time, an idle partition, and turning tiering off
     crash        kill -9 under load and during uploads
@@ -45,7 +45,8 @@ from system.tiered.stores import SeaweedFs, Unavailable
 
 # Each scenario is a function of this module.
 SCENARIOS = {name: module for module, names in {
-    "standalone": "recipe reads retention crash unused restore", "faults": "outage deletion mistakes", "cluster": "cluster",
+    "recipes": "recipe", "standalone": "reads retention crash unused restore", "faults": "outage deletion mistakes",
+    "cluster": "cluster",
     "with_kafka": "replace replace-transformed replace-compressed replace-encrypted followers"}.items() for name in names.split()}
 ONLY_FULL = ("replace-compressed", "replace-encrypted")
 

@@ -24,6 +24,7 @@ OFFSET_OUT_OF_RANGE = 1
 LOST_PRODUCER_STATE = (45, 46, 59)
 # A segment takes 20 whole batches, and never more than SEGMENT_RECORDS_MAX records.
 RECORD_BYTES, BATCH_RECORDS, SEGMENT_RECORDS_MAX = 1000, 50, 1036
+MONTH_S = 31 * 86_400
 # Only the active segment stays on the disk.
 TIERED: dict[str, object] = {"remote.storage.enable": "true", "segment.bytes": 1 << 20, "retention.ms": -1,
                              "local.retention.bytes": 1}

@@ -46,6 +46,8 @@ class Proxy:
         self.fault: Fault | None = None
         # By method, the requests that the latest fault has hit.
         self.harmed: Counter[str] = Counter()
+        # If a test sets it, it gets the method and the target of each request.
+        self.requests: list[tuple[str, str]] | None = None
         self.listener = socket.create_server(("127.0.0.1", self.port), backlog=256)
         threading.Thread(target=self.accept, daemon=True).start()
 
@@ -111,7 +113,10 @@ class Connection:
         """Whether the request that begins with these bytes reaches the server."""
         method, _, rest = head.decode("latin-1").partition(" ")
         fault, self.has_response, self.positions = self.proxy.fault, False, range(0)
-        if fault and fault.applies(method, rest.partition(" ")[0].partition("?")[0]):
+        target = rest.partition(" ")[0]
+        if self.proxy.requests is not None:
+            self.proxy.requests.append((method, target))
+        if fault and fault.applies(method, target.partition("?")[0]):
             self.proxy.harmed[method] += 1
             while fault.kind == "stalled" and self.client.recv(PIECE_BYTES):
                 pass

@@ -2,15 +2,12 @@
 
 import hashlib
 import random
-import re
 import shutil
 import time
 from dataclasses import replace
 from pathlib import Path
 
-from system.harness.broker import ROOT
 from system.harness.expectation import DEADLINE_S, await_true, expect
-from system.harness.shell import shell, shell_environment
 from system.tiered.load import ROLLING, Load
 from system.tiered.partition import (
     EARLIEST,
@@ -26,38 +23,10 @@ from system.tiered.partition import (
     create,
 )
 from system.tiered.stage import Broker, Stage, oldest_on_disk
-from system.tiered.stores import BUCKET_SETTING, ENDPOINT_SETTING, KEY_ID, SECRET
 
-MANUAL = ROOT / "docs/tiered-storage.md"
 STORE_THREAD = "remote-store"
 # An aborted transaction has its marker two segments later, and the last one has it on the disk.
 TRANSACTIONS = ((300, True), (2300, False), (200, True), (700, False), (50, True))
-
-
-def first_block(language: str) -> str:
-    found = re.search(rf"^```{language}\n(.*?)^```", MANUAL.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-    expect(found, f"{MANUAL} has no block of {language}")
-    assert found
-    return found[1]
-
-
-def recipe(stage: Stage) -> None:
-    """The first settings and commands of the manual, with only the endpoint added."""
-    settings = dict(line.split("=", 1) for line in first_block("properties").splitlines())
-    bucket = stage.bucket(settings[BUCKET_SETTING])
-    keys = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
-    broker = Broker(stage.home / "broker", stage.kind, bucket, {})
-    broker.reconfigure({**dict.fromkeys(bucket.settings().keys() - {ENDPOINT_SETTING}), **settings})
-    broker.command = ["env", "-i", *(f"{name}={value}" for name, value in keys.items()), *broker.command]
-    stage.enter_context(broker.running())
-    environment = {name: value for name, value in shell_environment().items() if not name.startswith("AWS_")} | keys
-    shell(first_block("sh").replace("localhost:9092", broker.address), broker.config.parent, environment)
-    events = Partition([broker.address], "events", 0)
-    events.write(30, age_s=7200)
-    await_true("old records leave the disk", lambda: events.offset(EARLIEST_LOCAL) == 30, events.state)
-    expect(bucket.segments("events") == [0], f"the bucket has {bucket.names()}")
-    events.verify()
-    stage.say("the manual's recipe works, with the keys in the environment")
 
 
 def expect_offsets(partition: Partition, local_start: int) -> None:

@@ -2,13 +2,15 @@
 
 import json
 import subprocess
+from pathlib import Path
 
+from system.harness.broker import program
 from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.view import View
 from system.kafka4.single_broker import Settings
 from system.kraft import placement
 from system.kraft.deployment import Deployment
-from system.tiered.partition import EARLIEST, LATEST_TIERED, TIERED, Partition, Sequenced, create
+from system.tiered.partition import EARLIEST, LATEST_TIERED, MONTH_S, TIERED, Partition, Sequenced, create
 from system.tiered.stage import Stage, oldest_on_disk
 from system.tiered.standalone import TRANSACTIONS
 from system.tiered.stores import Store
@@ -45,20 +47,29 @@ def expect_served(events: Partition, payments: Partition) -> None:
     payments.verify(is_committed=True)
 
 
+def expect_store_accepted(config: Path) -> None:
+    """The first step of the manual."""
+    said = subprocess.run([program("thalweg"), "doctor", "--config", str(config)], capture_output=True, text=True,
+                          timeout=DEADLINE_S, check=False).stdout
+    expect("tiered storage can write" in said and "FAULT" not in said, f"doctor does not accept Kafka's file: {said}")
+
+
 def replace_in_place(stage: Stage, is_compressed: bool, is_encrypted: bool) -> None:
     store = stage.directory()
     cluster = stage.cluster(store, ["kafka"], transformation(stage, is_compressed, is_encrypted))
     (broker,) = cluster.brokers
     events, payments = (create(cluster.addresses, topic, TIERED, [[1]])[0] for topic in ("events", "payments"))
     early = Sequenced(events)
-    early.write(age_s=3600)
+    early.write(age_s=MONTH_S + 1)
     for successor in [stage.kind, "kafka"] * (2 if stage.is_full else 1):
-        events.write(2200)
+        events.write(2200, age_s=MONTH_S)
         payments.transact(*TRANSACTIONS)
         for partition in (events, payments):
             partition.await_offloaded()
         before, objects = broker.name, store.names()
         broker.stop()
+        if successor != "kafka":
+            expect_store_accepted(stage.home / f"broker-{broker.id}.properties")
         broker.become(successor)
         broker.start()
         cluster.await_in_sync()
