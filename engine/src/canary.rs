@@ -63,6 +63,14 @@ pub enum Canary {
     StaleBrokerEpochJoinsIsr,
     /// A leader stops waiting for a proposed ISR member although the proposal may have succeeded.
     UnclearProposalForgotten,
+    /// The replica that succeeds a lost log keeps records that other replicas have deleted.
+    SuccessorKeepsDeletedRecords,
+    /// A transaction coordinator confirms a repeated request from its memory, although it may have been replaced.
+    RetryConfirmedFromMemory,
+    /// A coordinator does not tell the partitions that its marker must raise the producer's epoch.
+    LateMarkerAccepted,
+    /// A new transaction coordinator writes the markers of a decision that its followers do not have yet.
+    MarkersBeforeReplication,
     /// Paced deletion truncates a file that has another link or reader.
     SharedFileTruncated,
     /// A file is created by truncating one of that name that has another link or reader.

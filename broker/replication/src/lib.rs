@@ -43,7 +43,7 @@ mod tier;
 pub use leadership::Assignment;
 pub use membership::{Membership, RoleSource};
 pub use replica_manager::{
-    DEBUGGING_REPLICA, Dependencies, ReplicaManager, ReplicationWait, RoleAssignment, RoleChange,
+    DEBUGGING_REPLICA, Dependencies, LogStart, ReplicaManager, ReplicationWait, RoleAssignment, RoleChange,
     UpdateReason, WaitCondition, check_leader_epoch,
 };
 pub use statistics::{LeaderStatus, Reassigning, ReplicaStatus, ReplicationTotals};

@@ -4,6 +4,8 @@
 //! the records back. Segments are deleted in the background. -1 means the high watermark, and an offset below the start
 //! has no effect. In a cluster the guarantee covers all ISR members and all other live replicas, which are awaited for
 //! up to `timeout_ms`.
+//!
+//! A broker that has lost its log sends the request to the follower that succeeds it, with a [`LogStart`].
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,8 +20,8 @@ use thalweg_engine::error::ReadError;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::MetadataImage;
-use thalweg_replication::{ReplicationWait, WaitCondition};
-use thalweg_runtime::scatter;
+use thalweg_replication::{LogStart, ReplicationWait, WaitCondition};
+use thalweg_runtime::{detached_call_on, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -43,6 +45,16 @@ type Deleted = Result<(i64, i32), ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let body: DeleteRecordsRequest = request.decode()?;
+    if let [topic] = &body.topics[..]
+        && let [partition] = &topic.partitions[..]
+        && let Some(start) = LogStart::of_request(partition)
+    {
+        let index = partition.partition_index;
+        let adopted = result(index, adopt(&services, &request, (topic.name.as_str(), index), start).await);
+        let topic =
+            DeleteRecordsTopicResult::default().with_name(topic.name.clone()).with_partitions(vec![adopted]);
+        return request.reply(&DeleteRecordsResponse::default().with_topics(vec![topic]));
+    }
     let (mut responses, mut queries) = (Vec::new(), Vec::new());
     let access = request.access(&services.authorizer);
     for topic in &body.topics {
@@ -80,6 +92,23 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(results)
     });
     request.reply(&DeleteRecordsResponse::default().with_topics(topics.collect()))
+}
+
+/// Moves a follower's log start offset at another broker's request.
+async fn adopt(
+    services: &Rc<DataServices>,
+    request: &Request,
+    (topic, index): (&str, i32),
+    start: LogStart,
+) -> QueryResult {
+    if !request.access(&services.authorizer).allows_cluster(Operation::ClusterAction) {
+        return Err(ResponseError::TopicAuthorizationFailed);
+    }
+    let id =
+        services.metadata.image().partition(topic, index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let adopt = move |there: Rc<DataServices>| async move { there.replicas.adopt_log_start(id, start).await };
+    let adopted = detached_call_on(services, services.owning_shard(id), adopt).await;
+    adopted.unwrap_or(Err(ResponseError::KafkaStorageError))
 }
 
 async fn wait_for_followers(

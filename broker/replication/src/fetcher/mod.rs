@@ -37,7 +37,7 @@ use crate::statistics::ReplicationTotals;
 use crate::throttle::Throttle;
 use crate::tier::Tier;
 
-pub(crate) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
+pub(crate) use request::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 
 /// The state that all replica fetchers of a shard share.
 pub(crate) struct Context {

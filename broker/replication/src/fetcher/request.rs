@@ -26,6 +26,7 @@ pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
 pub(super) const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (23, 4);
 /// The ListOffsets timestamp that selects the log end offset.
 pub(crate) const LATEST_TIMESTAMP: i64 = -1;
+pub(crate) const EARLIEST_TIMESTAMP: i64 = -2;
 /// The codec's last version of ListOffsets. Version 11 has the same fields.
 const LIST_OFFSETS_LAYOUT_MAX: i16 = 10;
 
@@ -33,7 +34,7 @@ const LIST_OFFSETS_LAYOUT_MAX: i16 = 10;
 pub(super) type Query = (i64, i16);
 
 pub(super) const LOG_END: Query = (LATEST_TIMESTAMP, LIST_OFFSETS.1);
-pub(super) const LOG_START: Query = (-2, LIST_OFFSETS.1);
+pub(super) const LOG_START: Query = (EARLIEST_TIMESTAMP, LIST_OFFSETS.1);
 pub(super) const LOCAL_START: Query = (-4, 8);
 /// The first offset that is not uploaded yet (KIP-1023).
 pub(super) const PENDING_UPLOAD: Query = (-6, 11);

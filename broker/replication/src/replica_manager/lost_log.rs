@@ -11,12 +11,15 @@
 //!   3.2.0's controller runs that election only when a broker starts or stops, or on request, so a warning
 //!   tells the operator when to trigger it.
 //!
+//! The replica that will lead first deletes the records that any other has deleted ([`log_start`]).
+//!
 //! While any replica is unreachable, the partition stays offline, because that replica may be the one with the records.
 //!
 //! Under KRaft controllers the same applies to an eligible leader replica or last known leader, and to a log
 //! that is only partly rebuilt. `unclean.leader.election.enable` ends the wait for unreachable replicas.
 
 mod choice;
+mod log_start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,9 +36,10 @@ use thalweg_runtime::join_all;
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
 use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
 use crate::electability::Electability;
-use crate::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
+use crate::fetcher::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
 use choice::{Choice, LogEnd};
+pub use log_start::LogStart;
 
 /// The next step for a replica that has lost its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,22 +83,29 @@ async fn run_recovery_round(
     let lost = leaderless(replicas, broker_id);
     let others: BTreeSet<i32> =
         lost.iter().flat_map(|(.., now)| &now.replicas).copied().filter(|id| *id != broker_id).collect();
-    let mut ends = BTreeMap::new();
+    let mut bounds = BTreeMap::new();
     for broker in others {
         let names = lost.iter().filter(|(.., now)| now.replicas.contains(&broker)).map(|(_, name, _)| name);
-        match log_ends(replicas, broker, names).await {
-            Ok(found) => ends.extend(found.into_iter().map(|(name, end)| ((name, broker), end))),
-            Err(error) => tracing::debug!("Failed to fetch the log end offsets of broker {broker}: {error}"),
+        match log_bounds(replicas, broker, &Vec::from_iter(names)).await {
+            Ok(found) => bounds.extend(found.into_iter().map(|(name, found)| ((name, broker), found))),
+            Err(error) => tracing::debug!("Failed to fetch the log offsets of broker {broker}: {error}"),
         }
     }
     let mut handovers = Vec::new();
     for (id, name, now) in lost {
         let members = members(replicas, id, &now);
-        let found = all_ends(replicas, id, &now, |broker| ends.get(&(name.clone(), broker)).copied());
+        let bounds_of = |broker| bounds.get(&(name.clone(), broker)).copied();
+        let found = all_ends(replicas, id, &now, |broker| bounds_of(broker).map(|(_, end)| end));
+        let own_start = replicas.storage.log(id).map(|log| (broker_id, LogStart::of(&log)));
+        let starts = now.replicas.iter().filter_map(|broker| Some((*broker, bounds_of(*broker)?.0)));
+        let starts = Vec::from_iter(starts.chain(own_start));
+        let passes_on_start = |successor| log_start::pass_on(replicas, (id, &name), &starts, successor);
         let recovery_action = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch))
         {
+            Ok(Choice::Lead) if !passes_on_start(broker_id).await => RecoveryAction::Wait,
             Ok(Choice::Lead) => RecoveryAction::Create,
             Ok(Choice::Wait) => RecoveryAction::Wait,
+            Ok(Choice::HandOverTo(best)) if !passes_on_start(best).await => RecoveryAction::Wait,
             Ok(Choice::HandOverTo(_)) if !remember_incomplete(replicas, id, &name).await => {
                 RecoveryAction::Wait
             }
@@ -211,18 +222,42 @@ fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, To
     lost
 }
 
-async fn log_ends(
-    replicas: &ReplicaManager,
-    broker: i32,
-    names: impl Iterator<Item = &TopicPartition>,
-) -> io::Result<Vec<(TopicPartition, LogEnd)>> {
+async fn connect(replicas: &ReplicaManager, broker: i32) -> io::Result<Peer> {
     let endpoint = replicas.metadata.image().endpoint(broker, replicas.config.inter_broker_listener).cloned();
     let endpoint = endpoint.ok_or_else(|| io::Error::other("the broker is not registered"))?;
+    Peer::connect(&replicas.io, &replicas.connector, &endpoint, "log-recovery", LOG_RECOVERY_TIMEOUT).await
+}
+
+/// Where the logs of `broker` start and end.
+async fn log_bounds(
+    replicas: &ReplicaManager,
+    broker: i32,
+    names: &[&TopicPartition],
+) -> io::Result<Vec<(TopicPartition, (LogStart, LogEnd))>> {
+    let mut peer = connect(replicas, broker).await?;
+    let starts = list_offsets(&mut peer, names, EARLIEST_TIMESTAMP).await?;
+    let ends = list_offsets(&mut peer, names, LATEST_TIMESTAMP).await?;
+    let bounds = ends.into_iter().filter_map(|(name, end)| {
+        let (leader_epoch, offset) = *starts.get(&name)?;
+        // An empty log reports the partition's current epoch for its start.
+        Some((
+            name,
+            (LogStart { offset, leader_epoch: if offset < end.1 { leader_epoch } else { end.0 } }, end),
+        ))
+    });
+    Ok(bounds.collect())
+}
+
+/// The leader epoch and the offset that `timestamp` selects, in each log that can be read.
+async fn list_offsets(
+    peer: &mut Peer,
+    names: &[&TopicPartition],
+    timestamp: i64,
+) -> io::Result<BTreeMap<TopicPartition, (i32, i64)>> {
     let mut by_topic: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for name in names {
-        let partition = ListOffsetsPartition::default()
-            .with_partition_index(name.partition)
-            .with_timestamp(LATEST_TIMESTAMP);
+        let partition =
+            ListOffsetsPartition::default().with_partition_index(name.partition).with_timestamp(timestamp);
         by_topic.entry(&name.topic).or_default().push(partition.with_current_leader_epoch(-1));
     }
     let topics = by_topic.into_iter().map(|(topic, partitions)| {
@@ -233,11 +268,8 @@ async fn log_ends(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(DEBUGGING_REPLICA))
         .with_topics(topics.collect());
-    let mut peer =
-        Peer::connect(&replicas.io, &replicas.connector, &endpoint, "log-recovery", LOG_RECOVERY_TIMEOUT)
-            .await?;
     let response: ListOffsetsResponse = peer.client_request(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
-    let ends = response.topics.iter().flat_map(|topic| {
+    let offsets = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter(|found| found.error_code == 0).map(|found| {
             (
                 TopicPartition { topic: topic.name.to_string(), partition: found.partition_index },
@@ -245,5 +277,5 @@ async fn log_ends(
             )
         })
     });
-    Ok(ends.collect())
+    Ok(offsets.collect())
 }

@@ -36,6 +36,7 @@ use crate::tier::{RemoteTier, Tier};
 
 pub use acknowledgement::{ReplicationWait, WaitCondition};
 pub use lookup::check_leader_epoch;
+pub use lost_log::LogStart;
 pub use metadata_role::UpdateReason;
 pub use role::{RoleAssignment, RoleChange};
 
