@@ -214,9 +214,9 @@ fn a_marker_is_dropped_only_for_a_partition_that_zookeeper_confirms_as_deleted()
         let marker = TransactionMarker { producer_id: 1, epoch: 0, coordinator_epoch: 0, commits: true };
         let places = [("orders", 0), ("orders", 1), ("deleting", 0), ("deleted", 0)];
         let places = places.map(|(topic, index)| (StrBytes::from_static_str(topic), index)).to_vec();
-        assert_eq!(deliver(&rig.shard.transactions, marker, places.clone()).await, places[..1]);
+        assert_eq!(deliver(&rig.shard.transactions, marker, false, places.clone()).await, places[..1]);
         rig.disconnect_zookeeper(60);
-        assert_eq!(deliver(&rig.shard.transactions, marker, places.clone()).await, places);
+        assert_eq!(deliver(&rig.shard.transactions, marker, false, places.clone()).await, places);
     });
 }
 

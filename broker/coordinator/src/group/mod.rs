@@ -55,6 +55,6 @@ pub use membership::{heartbeat, join, leave, sync};
 pub use positions::{Position, Positions, positions};
 pub use regex::{TopicFilter, check as check_subscription_regex};
 pub use slot::Kind;
-pub(crate) use transactional::{commit_pending, end_transaction};
+pub(crate) use transactional::{StoredMarker, commit_pending, end_transaction};
 
 pub use crate::offset::{Commit, CommittedOffset};

@@ -36,14 +36,23 @@ struct PendingOffset {
     committed: CommittedOffset,
     /// The log offset of the batch that holds the commit; None until it is stored.
     at: Option<i64>,
+    /// The producer's markers that were stored while `at` was unknown. They may precede the commit in the log.
+    markers: Vec<StoredMarker>,
+}
+
+/// A transaction marker in the log. It ends only the commits before it: a duplicate may be replicated after the producer has
+/// begun its next transaction.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StoredMarker {
+    pub at: i64,
+    pub commits: bool,
 }
 
 /// The offsets of open transactions in one partition.
 pub(super) struct PendingOffsets {
     by_producer: RefCell<HashMap<i64, Vec<PendingOffset>>>,
-    /// The producer id and result of each transaction that ended during the load, whose marker the replay may
-    /// have missed.
-    ended_while_loading: RefCell<Vec<(i64, bool)>>,
+    /// The producer id and marker of each transaction that ended during the load, which the replay may have missed.
+    ended_while_loading: RefCell<Vec<(i64, StoredMarker)>>,
     numbers: Cell<u64>,
     /// The memory of all pending offsets. A partition that is committed twice counts twice.
     charge: Charge,
@@ -92,7 +101,10 @@ impl PendingOffsets {
     ) {
         groups.update_offsets(slot, |offsets| offsets.begin(&topic, index));
         let (commit, slot) = (self.next_number(), Rc::clone(slot));
-        self.add(producer_id, PendingOffset { commit, slot, topic, index, committed, at: Some(at) });
+        self.add(
+            producer_id,
+            PendingOffset { commit, slot, topic, index, committed, at: Some(at), markers: Vec::new() },
+        );
     }
 
     /// The partitions for which a group has a pending offset.
@@ -113,10 +125,13 @@ impl PendingOffsets {
         let is_part = |pending: &PendingOffset| pending.commit == commit;
         let Some(offsets) = all.values_mut().find(|offsets| offsets.iter().any(is_part)) else { return };
         match stored {
-            Ok(at) => offsets
-                .iter_mut()
-                .filter(|pending| is_part(pending))
-                .for_each(|pending| pending.at = Some(at)),
+            Ok(at) => {
+                offsets
+                    .iter_mut()
+                    .filter(|pending| is_part(pending))
+                    .for_each(|pending| pending.at = Some(at));
+                self.resolve_ended(groups, offsets);
+            }
             Err(_) => {
                 for pending in offsets.extract_if(.., |pending| is_part(pending)) {
                     self.resolve(groups, pending, false);
@@ -144,15 +159,36 @@ impl PendingOffsets {
         });
     }
 
-    fn end(&self, groups: &GroupCoordinator, producer_id: i64, commits: bool) {
-        let offsets = self.by_producer.borrow_mut().remove(&producer_id).unwrap_or_default();
-        offsets.into_iter().for_each(|pending| self.resolve(groups, pending, commits));
+    fn end(&self, groups: &GroupCoordinator, producer_id: i64, marker: StoredMarker) {
+        let Some(mut offsets) = self.by_producer.borrow_mut().remove(&producer_id) else { return };
+        offsets.iter_mut().for_each(|pending| pending.markers.push(marker));
+        self.resolve_ended(groups, &mut offsets);
+        if !offsets.is_empty() {
+            self.by_producer.borrow_mut().insert(producer_id, offsets);
+        }
+    }
+
+    /// Resolves those of `offsets` that a marker follows in the log.
+    fn resolve_ended(&self, groups: &GroupCoordinator, offsets: &mut Vec<PendingOffset>) {
+        for mut pending in std::mem::take(offsets) {
+            let later = pending
+                .at
+                .into_iter()
+                .flat_map(|at| pending.markers.iter().filter(move |marker| marker.at > at));
+            match later.min_by_key(|marker| marker.at).copied() {
+                Some(marker) => self.resolve(groups, pending, marker.commits),
+                None => {
+                    pending.markers.retain(|_| pending.at.is_none());
+                    offsets.push(pending);
+                }
+            }
+        }
     }
 
     /// Applies the markers that were written during the load.
     pub(super) fn catch_up(&self, groups: &GroupCoordinator) {
-        for (producer_id, commits) in self.ended_while_loading.take() {
-            self.end(groups, producer_id, commits);
+        for (producer_id, marker) in self.ended_while_loading.take() {
+            self.end(groups, producer_id, marker);
         }
     }
 }
@@ -206,7 +242,15 @@ fn submit(
         // Copied, because a slice would keep its whole request in memory.
         let topic = StrBytes::from_string(topic.to_string());
         groups.update_offsets(&slot, |offsets| offsets.begin(&topic, index));
-        let offset = PendingOffset { commit, slot: Rc::clone(&slot), topic, index, committed, at: None };
+        let offset = PendingOffset {
+            commit,
+            slot: Rc::clone(&slot),
+            topic,
+            index,
+            committed,
+            at: None,
+            markers: Vec::new(),
+        };
         pending.add(writer.producer.id, offset);
     }
     let (done, stored) = oneshot();
@@ -215,11 +259,16 @@ fn submit(
 }
 
 /// Applies or discards a producer's pending offsets after its marker has been written to partition `id` of this shard.
-pub(crate) fn end_transaction(groups: &GroupCoordinator, id: PartitionId, producer_id: i64, commits: bool) {
+pub(crate) fn end_transaction(
+    groups: &GroupCoordinator,
+    id: PartitionId,
+    producer_id: i64,
+    marker: StoredMarker,
+) {
     let Some(partition) = groups.known_partition(id) else { return };
     let pending = &partition.state.pending;
     if partition.is_loading() {
-        return pending.ended_while_loading.borrow_mut().push((producer_id, commits));
+        return pending.ended_while_loading.borrow_mut().push((producer_id, marker));
     }
-    pending.end(groups, producer_id, commits);
+    pending.end(groups, producer_id, marker);
 }

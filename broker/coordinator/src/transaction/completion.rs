@@ -4,6 +4,7 @@
 
 use std::rc::Rc;
 
+use thalweg_engine::canary::Canary;
 use thalweg_engine::log::TransactionMarker;
 use thalweg_engine::reactor::sync::OwnedPermit;
 
@@ -77,8 +78,9 @@ async fn write_all_markers(
     partition: &Rc<TransactionPartition>,
     slot: &Slot,
 ) -> bool {
-    let Transaction { producer, phase, partitions, .. } = slot.state.borrow().clone();
+    let Transaction { producer, phase, partitions, bumps_epoch, .. } = slot.state.borrow().clone();
     let mut remaining: Vec<_> = partitions.into_iter().collect();
+    let raises_epoch = bumps_epoch && !Canary::LateMarkerAccepted.is_active();
     let mut backoff = RETRY_BACKOFF_MIN;
     while transactions.is_current(partition) {
         let marker = TransactionMarker {
@@ -87,9 +89,14 @@ async fn write_all_markers(
             coordinator_epoch: partition.log.leader_epoch(),
             commits: phase == Phase::PrepareCommit,
         };
-        remaining = deliver(transactions, marker, remaining).await;
-        if remaining.is_empty() {
-            return true;
+        // A loaded decision may be on this replica alone, and the next coordinator would then abort the transaction.
+        let is_replicated =
+            !partition.has_unreplicated_load() || Canary::MarkersBeforeReplication.is_active();
+        if is_replicated || transactions.barrier(partition).wait().await.is_ok() {
+            remaining = deliver(transactions, marker, raises_epoch, remaining).await;
+            if remaining.is_empty() {
+                return true;
+            }
         }
         transactions.io.sleep(backoff).await;
         backoff = (2 * backoff).min(MARKER_BACKOFF_MAX);

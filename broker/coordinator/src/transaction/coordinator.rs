@@ -304,6 +304,13 @@ impl TransactionCoordinator {
         }
     }
 
+    /// Queues a write without records, which completes once the in-sync replicas have all that the load has replayed.
+    pub(super) fn barrier(self: &Rc<Self>, partition: &Rc<TransactionPartition>) -> Stored {
+        let (done, stored) = oneshot();
+        partition.write(self, None, &RecordSet::default(), done);
+        Stored(stored)
+    }
+
     /// Queues the record of a transactional id behind all earlier ones. Without a state it is a tombstone.
     pub(super) fn store(
         self: &Rc<Self>,

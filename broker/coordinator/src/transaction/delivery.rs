@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
-};
-use kafka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::log::TransactionMarker;
+use thalweg_messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use thalweg_messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use thalweg_metadata::{LookupError, MetadataImage};
 use thalweg_runtime::join_all;
 
@@ -25,9 +23,11 @@ use super::marker::{MarkerError, MarkerRequest, write_markers};
 type PartitionName = (StrBytes, i32);
 
 /// Writes the marker to each of `targets`, wherever its leader is. Returns those that have to be retried.
+/// `raises_epoch` is [`MarkerRequest::raises_epoch`].
 pub async fn deliver(
     transactions: &Rc<TransactionCoordinator>,
     marker: TransactionMarker,
+    raises_epoch: bool,
     targets: Vec<PartitionName>,
 ) -> Vec<PartitionName> {
     let local = transactions.metadata.image().broker.id;
@@ -36,10 +36,11 @@ pub async fn deliver(
         false => Route::new(&transactions.metadata.image(), targets),
     };
     let deliveries = by_leader.into_iter().map(|(leader, targets)| async move {
+        let request = MarkerRequest { marker, raises_epoch, partitions: &targets };
         if leader == local {
-            write(transactions, marker, targets).await
+            write(transactions, request).await
         } else {
-            send(transactions, leader, marker, targets).await
+            send(transactions, leader, request).await
         }
     });
     left.extend(join_all(deliveries.collect()).await.into_iter().flatten());
@@ -94,19 +95,9 @@ impl Route {
     }
 }
 
-async fn write(
-    transactions: &Rc<TransactionCoordinator>,
-    marker: TransactionMarker,
-    targets: Vec<PartitionName>,
-) -> Vec<PartitionName> {
-    let request = MarkerRequest { marker, raises_epoch: false, partitions: &targets };
-    let written = write_markers(transactions, &[request]).await;
-    targets
-        .into_iter()
-        .zip(written)
-        .filter(|(_, written)| !is_final(written))
-        .map(|(target, _)| target)
-        .collect()
+async fn write(transactions: &Rc<TransactionCoordinator>, request: MarkerRequest<'_>) -> Vec<PartitionName> {
+    let targets = request.partitions.iter().zip(write_markers(transactions, &[request]).await);
+    targets.filter(|(_, written)| !is_final(written)).map(|(target, _)| target.clone()).collect()
 }
 
 /// Whether the result is final, so that a retry would change nothing.
@@ -120,44 +111,55 @@ fn is_final(written: &Result<(), MarkerError>) -> bool {
     }
 }
 
-const WRITE_MARKERS: (i16, i16) = (27, 1);
+const WRITE_MARKERS: i16 = 27;
+/// The first WriteTxnMarkers version that names the transaction version (KIP-1228).
+const WITH_TRANSACTION_VERSION: i16 = 2;
 
 /// Sends WriteTxnMarkers. Returns the partitions that have to be retried.
 async fn send(
     transactions: &TransactionCoordinator,
     leader: i32,
-    marker: TransactionMarker,
-    targets: Vec<PartitionName>,
+    request: MarkerRequest<'_>,
 ) -> Vec<PartitionName> {
-    let request = request(marker, &targets);
-    match transactions.state.leaders.request(transactions, leader, WRITE_MARKERS, &request).await {
-        Ok(response) => targets.into_iter().filter(|target| !is_written(&response, target)).collect(),
+    let (leaders, targets) = (&transactions.state.leaders, request.partitions);
+    let sent = async {
+        let raises_epoch = request.raises_epoch
+            && leaders.latest_version(transactions, leader, WRITE_MARKERS).await? >= WITH_TRANSACTION_VERSION;
+        let version = if raises_epoch { WITH_TRANSACTION_VERSION } else { 1 };
+        let body = body(MarkerRequest { raises_epoch, ..request });
+        leaders.request(transactions, leader, (WRITE_MARKERS, version), &body).await
+    };
+    match sent.await {
+        Ok(response) => targets.iter().filter(|target| !is_written(&response, target)).cloned().collect(),
         Err(error) => {
             tracing::debug!("Failed to send a transaction marker to broker {leader}: {error}. Retrying.");
-            targets
+            targets.to_vec()
         }
     }
 }
 
-fn request(marker: TransactionMarker, targets: &[PartitionName]) -> WriteTxnMarkersRequest {
+fn body(MarkerRequest { marker, raises_epoch, partitions }: MarkerRequest<'_>) -> WriteTxnMarkersRequest {
     let mut topics: BTreeMap<&StrBytes, Vec<i32>> = BTreeMap::new();
-    targets.iter().for_each(|(topic, index)| topics.entry(topic).or_default().push(*index));
-    let topic = |(name, indexes): (&StrBytes, Vec<i32>)| {
-        WritableTxnMarkerTopic::default().with_name(TopicName(name.clone())).with_partition_indexes(indexes)
+    partitions.iter().for_each(|(topic, index)| topics.entry(topic).or_default().push(*index));
+    let topic = |(name, partition_indexes): (&StrBytes, _)| WritableTxnMarkerTopic {
+        name: name.clone(),
+        partition_indexes,
     };
-    let marker = WritableTxnMarker::default()
-        .with_producer_id(ProducerId(marker.producer_id))
-        .with_producer_epoch(marker.epoch)
-        .with_transaction_result(marker.commits)
-        .with_coordinator_epoch(marker.coordinator_epoch)
-        .with_topics(topics.into_iter().map(topic).collect());
-    WriteTxnMarkersRequest::default().with_markers(vec![marker])
+    let marker = WritableTxnMarker {
+        producer_id: marker.producer_id,
+        producer_epoch: marker.epoch,
+        transaction_result: marker.commits,
+        topics: topics.into_iter().map(topic).collect(),
+        coordinator_epoch: marker.coordinator_epoch,
+        transaction_version: if raises_epoch { 2 } else { 0 },
+    };
+    WriteTxnMarkersRequest { markers: vec![marker] }
 }
 
 /// Whether the response is one that Kafka's coordinator also accepts as final.
 fn is_written(response: &WriteTxnMarkersResponse, (name, index): &PartitionName) -> bool {
     let topics =
-        response.markers.iter().flat_map(|marker| &marker.topics).filter(|topic| *topic.name.0 == **name);
+        response.markers.iter().flat_map(|marker| &marker.topics).filter(|topic| topic.name == *name);
     let mut partitions = topics.flat_map(|topic| &topic.partitions);
     let found = partitions.find(|partition| partition.partition_index == *index);
     found.is_some_and(|partition| match ResponseError::try_from_code(partition.error_code) {
@@ -185,17 +187,14 @@ mod tests {
 
     #[test]
     fn a_marker_counts_as_written_if_the_leader_confirms_it_or_a_newer_epoch_has_ended_the_transaction() {
-        use kafka_protocol::messages::write_txn_markers_response::{
+        use thalweg_messages::write_txn_markers_response::{
             WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
         };
-        let response = |code| {
-            let partition =
-                WritableTxnMarkerPartitionResult::default().with_partition_index(1).with_error_code(code);
-            let topic = WritableTxnMarkerTopicResult::default()
-                .with_name(TopicName(StrBytes::from_static_str("t")))
-                .with_partitions(vec![partition]);
-            let marker = WritableTxnMarkerResult::default().with_topics(vec![topic]);
-            WriteTxnMarkersResponse::default().with_markers(vec![marker])
+        let response = |error_code| {
+            let partitions = vec![WritableTxnMarkerPartitionResult { partition_index: 1, error_code }];
+            let topics =
+                vec![WritableTxnMarkerTopicResult { name: StrBytes::from_static_str("t"), partitions }];
+            WriteTxnMarkersResponse { markers: vec![WritableTxnMarkerResult { producer_id: 0, topics }] }
         };
         let target = &targets(&[1])[0];
         let not_led = ResponseError::NotLeaderOrFollower.code();

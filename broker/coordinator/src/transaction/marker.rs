@@ -103,7 +103,8 @@ async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Re
         .await
         .map_err(MarkerError::NotLeader)?;
     if is_offsets_topic {
-        group::end_transaction(&transactions.state.groups, partition, marker.producer_id, marker.commits);
+        let stored = group::StoredMarker { at: appended.last_offset, commits: marker.commits };
+        group::end_transaction(&transactions.state.groups, partition, marker.producer_id, stored);
     }
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! The requests of transactional producers: routes each from any shard to its transactional id. A change is acknowledged only after
-//! it is stored.
+//! it is stored, and a producer's retry only after this broker has proved that it is still the coordinator.
 
 use std::future::Future;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::canary::Canary;
 use thalweg_engine::reactor::sync::OwnedPermit;
 use thalweg_metadata::{OFFSETS_TOPIC, feature};
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
@@ -42,6 +43,22 @@ async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i
 async fn fresh_id(transactions: &TransactionCoordinator, slot: &Slot) -> Result<Option<i64>> {
     let needs_id = slot.state.borrow().needs_new_id();
     Ok(if needs_id { Some(allocate_producer_id(transactions).await?) } else { None })
+}
+
+/// Stores the state of `slot` again, before a request that changes nothing is confirmed. The caller holds its lock.
+///
+/// Within one producer epoch, a request of the next transaction looks like a retry to a replaced coordinator that has
+/// not seen that transaction. Its write fails, because its successor no longer replicates from it.
+async fn confirm_retry(
+    transactions: &Rc<TransactionCoordinator>,
+    partition: &Rc<TransactionPartition>,
+    slot: &Slot,
+) -> Result<()> {
+    if Canary::RetryConfirmedFromMemory.is_active() {
+        return Ok(());
+    }
+    let stored = transactions.store(partition, &slot.id, Some(&slot.state.borrow()));
+    stored.wait().await
 }
 
 /// Aborts the ongoing transaction of `slot` without a request from its producer. `lock` is that of `slot`.
@@ -150,6 +167,8 @@ async fn add(
             }
             owner.store(&partition, &slot.id, Some(&next)).wait().await?;
             slot.set(next);
+        } else if !is_for_broker {
+            confirm_retry(&owner, &partition, &slot).await?;
         }
         Ok(())
     })
@@ -213,7 +232,12 @@ pub async fn end(
         let now_ms = owner.io.wall_clock_ms();
         let step = slot.state.borrow().end(producer, commits, bumps_epoch, fresh_id, now_ms)?;
         let next = match step {
-            End::Done => return Ok(slot.state.borrow().successor()),
+            End::Done => {
+                if !bumps_epoch {
+                    confirm_retry(&owner, &partition, &slot).await?;
+                }
+                return Ok(slot.state.borrow().successor());
+            }
             End::Decided(next) => next,
         };
         let successor = next.successor();
