@@ -91,7 +91,7 @@ impl Cluster {
         Cluster {
             store: SimulatedStore::new(Prng::new(!plan.seed).fork().fork(), store_latency),
             io: client_process.spawn_reactor(),
-            history: RefCell::default(),
+            history: RefCell::new(History::new(plan.loses_records)),
             observer: control.observer(),
             early: EarlyCounts::default(),
             prng: RefCell::new(prng),
@@ -268,6 +268,11 @@ impl Cluster {
     pub fn replace_disk(&self, id: i32) {
         self.kill(id);
         *self.machine(id).borrow_mut() = self.random(Machine::new);
+        self.history
+            .borrow_mut()
+            .partitions
+            .values_mut()
+            .for_each(|promises| promises.deletions.lose_disk(id));
     }
 
     /// The broker's disk. The handle, and any faults injected through it, last until the broker's process ends.

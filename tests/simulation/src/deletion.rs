@@ -1,8 +1,10 @@
 //! The guarantee of acknowledged DeleteRecords requests for one partition.
 //!
-//! Deleted records never reappear, with Kafka's one exception: the leader does not wait for an eligible
-//! leader replica whose broker it sees as fenced. The guarantee ends only if such a replica is elected before
-//! it has rejoined the ISR.
+//! Deleted records never reappear, with two exceptions that Kafka has too:
+//! - The leader does not wait for an eligible leader replica whose broker it sees as fenced. The guarantee ends only if such a
+//!   replica is elected before it has rejoined the ISR.
+//! - The leader does not wait for `min.insync.replicas`. The guarantee ends with the disks of all replicas that have been in
+//!   the ISR since.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,30 +15,43 @@ use crate::control::State;
 pub struct Deletions {
     /// By leader epoch: the leader, and the ELR members that were fenced at some time in it.
     epochs: BTreeMap<i32, (i32, BTreeSet<i32>)>,
-    /// The acknowledged log start offsets, each with the replicas that may not have applied it.
-    acknowledged: Vec<(i64, BTreeSet<i32>)>,
+    isr: BTreeSet<i32>,
+    acknowledged: Vec<Deletion>,
+}
+
+#[derive(Clone, Debug)]
+struct Deletion {
+    log_start: i64,
+    /// The ELR members that may not have applied it.
+    exempt: BTreeSet<i32>,
+    /// The replicas that must have stored it.
+    holders: BTreeSet<i32>,
 }
 
 impl Deletions {
     /// The guaranteed log start offset.
     pub fn log_start(&self) -> i64 {
-        self.acknowledged.iter().map(|(offset, _)| *offset).max().unwrap_or(0)
+        self.acknowledged.iter().map(|deletion| deletion.log_start).max().unwrap_or(0)
     }
 
     /// Records a new partition state from the control plane.
     pub fn observe(&mut self, state: &State, is_live: impl Fn(i32) -> bool) {
         let (_, fenced) = self.epochs.entry(state.leader_epoch).or_insert((state.leader, BTreeSet::new()));
         fenced.extend(state.elr.iter().filter(|id| !is_live(**id)));
-        self.acknowledged.retain_mut(|(_, exempt)| {
+        let before = std::mem::replace(&mut self.isr, state.isr.iter().copied().collect());
+        self.acknowledged.retain_mut(|Deletion { exempt, holders, .. }| {
             let holds = !exempt.contains(&state.leader);
             exempt.retain(|id| !state.isr.contains(id));
+            // The leader that enters an empty ISR may have lost its log, and only hand over.
+            holders.extend(self.isr.difference(&before).filter(|id| **id != state.leader));
+            holders.retain(|id| state.replicas.contains(id));
             holds
         });
     }
 
     /// Records that `broker` acknowledged a request that was sent when it knew `epoch`. Its metadata may lag,
     /// so it may have seen any state since then, and may have been replaced as the leader.
-    pub fn acknowledge(&mut self, offset: i64, broker: i32, epoch: i32) {
+    pub fn acknowledge(&mut self, log_start: i64, broker: i32, epoch: i32) {
         let mut exempt = BTreeSet::new();
         for (_, (leader, fenced)) in self.epochs.range(epoch..) {
             if exempt.contains(leader) {
@@ -44,7 +59,14 @@ impl Deletions {
             }
             exempt.extend(fenced.iter().filter(|_| *leader == broker));
         }
-        self.acknowledged.push((offset, exempt));
+        let holders = self.isr.iter().copied().chain([broker]).collect();
+        self.acknowledged.push(Deletion { log_start, exempt, holders });
+    }
+
+    /// Records that `broker` has lost its copy of the partition.
+    pub fn lose_disk(&mut self, broker: i32) {
+        self.acknowledged
+            .retain_mut(|deletion| !deletion.holders.remove(&broker) || !deletion.holders.is_empty());
     }
 }
 
@@ -56,7 +78,7 @@ mod tests {
     type Epoch = (i32, &'static [i32], &'static [i32]);
 
     /// Broker 1 acknowledges a deletion between `before` and `after`. Broker 2 is fenced.
-    fn promised(before: &[Epoch], after: &[Epoch]) -> i64 {
+    fn deletions(before: &[Epoch], after: &[Epoch]) -> Deletions {
         let mut deletions = Deletions::default();
         for (leader_epoch, (leader, isr, elr)) in (0..).zip(before.iter().chain(after)) {
             let state = State {
@@ -64,6 +86,7 @@ mod tests {
                 leader_epoch,
                 isr: isr.to_vec(),
                 elr: elr.to_vec(),
+                replicas: vec![1, 2, 3],
                 ..State::default()
             };
             deletions.observe(&state, |id| id != 2);
@@ -71,7 +94,24 @@ mod tests {
                 deletions.acknowledge(7, 1, 0);
             }
         }
-        deletions.log_start()
+        deletions
+    }
+
+    fn promised(before: &[Epoch], after: &[Epoch]) -> i64 {
+        deletions(before, after).log_start()
+    }
+
+    #[test]
+    fn a_deletion_is_lost_only_with_the_disks_of_all_isr_members() {
+        let without_leaders_disk = |before, after| {
+            let mut deletions = deletions(before, after);
+            deletions.lose_disk(1);
+            deletions.log_start()
+        };
+        let (alone, both): (&[Epoch], &[Epoch]) = (&[(1, &[1], &[])], &[(1, &[1, 3], &[])]);
+        assert_eq!(without_leaders_disk(both, alone), 7);
+        assert_eq!(without_leaders_disk(alone, both), 7);
+        assert_eq!(without_leaders_disk(alone, alone), 0);
     }
 
     #[test]

@@ -15,6 +15,11 @@ use crate::deletion::Deletions;
 /// The number that a record carries as its value; no two records have the same.
 pub type RecordId = u64;
 
+/// A record's key. The even records share a few keys, and compaction must keep all odd ones.
+pub fn key_of(record: RecordId) -> u64 {
+    if record.is_multiple_of(2) { record % 8 } else { record }
+}
+
 /// Whether `read_committed` consumers may see a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -48,6 +53,7 @@ pub struct Guarantees {
     pub deletions: Deletions,
     /// The highest log start offset that any replica has stored.
     pub highest_log_start: i64,
+    pub is_compacted: bool,
 }
 
 /// A tiered topic whose deletion was acknowledged.
@@ -87,6 +93,10 @@ pub struct History {
     pub transactions: Vec<Outcome>,
     /// Acknowledged offset commits: each group commits once.
     pub offsets: BTreeMap<String, (Partition, i64)>,
+    /// The transactions that have tried to commit their number as an offset, in order, by group and partition.
+    pub transactional_offsets: BTreeMap<(String, Partition), Vec<usize>>,
+    /// See [`Plan::loses_records`](crate::plan::Plan::loses_records). No record then counts as committed.
+    pub loses_records: bool,
     /// The altered topic settings, by topic and key.
     pub settings: BTreeMap<(String, &'static str), Setting>,
     /// Whether a topic has to exist, for those whose last creation or deletion was acknowledged.
@@ -95,6 +105,10 @@ pub struct History {
 }
 
 impl History {
+    pub fn new(loses_records: bool) -> History {
+        History { loses_records, ..History::default() }
+    }
+
     pub fn of(&mut self, partition: &Partition) -> &mut Guarantees {
         self.partitions.get_mut(partition).expect("a partition of the workload")
     }
@@ -103,6 +117,12 @@ impl History {
         let first = self.fates.len() as u64;
         self.fates.extend((0..count).map(|_| fate));
         (first..first + count).collect()
+    }
+
+    /// Returns the transaction's number.
+    pub fn begin_transaction(&mut self) -> usize {
+        self.transactions.push(Outcome::NotCommitted);
+        self.transactions.len() - 1
     }
 
     pub fn fate(&self, record: RecordId) -> Fate {
@@ -115,8 +135,12 @@ impl History {
 
     /// Records that a client has seen `record` committed at `offset`.
     pub fn commit(&mut self, partition: &Partition, offset: i64, record: RecordId) {
+        let loses_records = self.loses_records;
         let promises = self.of(partition);
         promises.high_watermark = promises.high_watermark.max(offset + 1);
+        if loses_records {
+            return;
+        }
         let known = *promises.committed.entry(offset).or_insert(record);
         assert!(
             known == record,
@@ -132,8 +156,11 @@ impl History {
         read: &Read,
         isolation: Isolation,
     ) {
+        let is_compacted = self.partitions[partition].is_compacted;
         let must_be_seen = |record: RecordId| match self.fate(record) {
-            Fate::InTransaction(number) if isolation == Isolation::Committed => {
+            // The record that replaces it may not be known yet, so this is left to the audit.
+            _ if is_compacted && record.is_multiple_of(2) => false,
+            Fate::InTransaction(number) if isolation == Isolation::Committed || is_compacted => {
                 self.transactions[number] == Outcome::Committed
             }
             _ => true,

@@ -44,7 +44,7 @@ pub enum Selection {
 impl Selection {
     pub fn plan(self, seed: u64) -> Plan {
         let (control_plane, is_tiered) = self.kind(seed);
-        let plan = Plan::of_seed(seed, control_plane);
+        let plan = Plan::of_seed(seed, control_plane, is_tiered);
         if is_tiered { plan.tiered() } else { plan }
     }
 
@@ -87,6 +87,9 @@ pub struct Plan {
     pub log_dirs: u16,
     /// `durability=disk`; otherwise `os`, which does not survive a power loss.
     pub is_durable: bool,
+    /// With `os`, a broker that may be elected loses power. Acknowledged records may then be lost, as in Kafka, but the replicas
+    /// must not diverge. The workload has no transactions and no share group.
+    pub loses_records: bool,
     pub latency_max: Duration,
     pub faults: Vec<Fault>,
     /// How long the workload and the faults run.
@@ -99,6 +102,9 @@ pub struct Plan {
     /// Whether the workload has members of a consumer group (KIP-848).
     pub has_consumer_group: bool,
     pub has_share_group: bool,
+    pub has_compacted_topic: bool,
+    /// Whether a topic has records that are large enough for sendfile.
+    pub has_large_records: bool,
     pub tiering: Option<Tiering>,
 }
 
@@ -154,6 +160,7 @@ impl Plan {
             shards: 1 + (seed % 2) as u16,
             log_dirs: 1,
             is_durable: true,
+            loses_records: false,
             latency_max: Duration::from_micros(if seed.is_multiple_of(2) { 500 } else { 10_000 }),
             faults: Vec::new(),
             duration: Duration::ZERO,
@@ -168,25 +175,39 @@ impl Plan {
             .to_vec(),
             has_consumer_group: false,
             has_share_group: false,
+            has_compacted_topic: false,
+            has_large_records: false,
             tiering: None,
         }
     }
 
-    fn of_seed(seed: u64, control_plane: ControlPlane) -> Plan {
+    fn of_seed(seed: u64, control_plane: ControlPlane, is_tiered: bool) -> Plan {
         let mut prng = Prng::new(seed);
         let is_durable = prng.chance(0.7);
         let share = prng.pick(&[0.2, 0.4, 0.8]);
         let is_kraft = control_plane == ControlPlane::Kraft;
         let possible = Fault::ALL.into_iter().chain(Fault::OF_QUORUM.into_iter().filter(|_| is_kraft));
-        let possible = possible.filter(|fault| is_durable || !fault.loses_unsynced_data());
+        let loses_records = !is_durable && !is_tiered && prng.chance(0.4);
+        let possible = possible.filter(|fault| match fault {
+            // With `os`, recovery cannot tell a missing end from a power loss.
+            Fault::DiskDamaged => is_durable,
+            Fault::PowerLossEverywhere => is_durable || loses_records,
+            // Under Kafka 3.2.0's controller, the only ISR member would assign offsets twice in one epoch.
+            Fault::RestartMissed => is_kraft || !loses_records,
+            _ => true,
+        });
         let mut faults: Vec<Fault> = possible.filter(|_| prng.chance(share)).collect();
         faults.push(prng.pick(&[Fault::Kill, Fault::CleanRestart]));
+        if loses_records {
+            faults.extend([Fault::PowerLoss, Fault::PowerLossEverywhere]);
+        }
         Plan {
             seed,
             brokers: prng.pick(&[3, 3, 3, 4, 5]),
             shards: prng.pick(&[1, 1, 2]),
             log_dirs: prng.pick(&[1, 1, 1, 2]),
             is_durable,
+            loses_records,
             latency_max: Duration::from_micros(prng.pick(&[100, 1_000, 10_000])),
             faults,
             duration: Duration::from_secs(prng.between(5, 15)),
@@ -198,7 +219,9 @@ impl Plan {
                 ("log.segment.bytes", prng.pick(&["2000", "10000", "1000000"]).to_owned()),
             ],
             has_consumer_group: prng.chance(0.4),
-            has_share_group: prng.chance(0.4),
+            has_share_group: prng.chance(0.4) && !loses_records,
+            has_compacted_topic: prng.chance(0.4),
+            has_large_records: prng.chance(0.2),
             tiering: None,
             quorum: is_kraft.then(|| QuorumSettings {
                 has_elr: prng.chance(0.6),

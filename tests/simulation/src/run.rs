@@ -44,9 +44,10 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
     let remote = plan.tiering.as_ref().map(|_| format!("{}, ", cluster.store.state().bucket.counts));
     let (history, remote) = (cluster.history.borrow(), remote.unwrap_or_default());
     format!(
-        "{} records committed, {} transactions, {groups}{remote}a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
+        "{} records committed, {} transactions, {} sendfile calls, {groups}{remote}a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
         history.partitions.values().map(|promises| promises.committed.len()).sum::<usize>(),
         history.transactions.len(),
+        cluster.network.borrow().files_sent,
         cluster.early.sampled.get(),
         cluster.early.crashed.get(),
         cluster.now().0 / 1_000_000_000,

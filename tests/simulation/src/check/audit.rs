@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use super::RECOVERY_TIME_MAX;
 use crate::client::{Acks, Client, Isolation, Reply, Resource, Route, check};
 use crate::cluster::Cluster;
-use crate::history::{Fate, Outcome, Partition, RecordId};
+use crate::history::{Fate, History, Outcome, Partition, RecordId};
 use crate::workload::{consumer, eventually, producer};
 
 const IDLE_TIME_MS: u64 = 3_000;
@@ -51,7 +51,12 @@ pub async fn audit(cluster: &Rc<Cluster>) {
     settle(cluster).await;
     let mut transactions = BTreeMap::new();
     for partition in &partitions {
-        records(client, partition, &mut transactions).await;
+        deletions(client, partition).await;
+        if cluster.history.borrow_mut().of(partition).is_compacted {
+            super::compacted::records(client, partition, &mut transactions).await;
+        } else {
+            records(client, partition, &mut transactions).await;
+        }
     }
     if cluster.plan.tiering.is_some() {
         for partition in &partitions {
@@ -60,6 +65,7 @@ pub async fn audit(cluster: &Rc<Cluster>) {
         super::tiered::deleted_topics(client).await;
     }
     offsets(client).await;
+    transactional_offsets(client, &transactions).await;
     settings(client).await;
     topics(client).await;
     idle_traffic(cluster).await;
@@ -72,8 +78,38 @@ async fn has_no_open_transaction(client: &mut Client, partition: &Partition) -> 
     if stable == latest { Ok(()) } else { Err(ResponseError::ConcurrentTransactions) }
 }
 
+/// No replica serves records whose deletion was acknowledged.
+async fn deletions(client: &mut Client, partition: &Partition) {
+    let deleted_below = client.cluster.history.borrow_mut().of(partition).deletions.log_start();
+    for broker in client.cluster.observer.replicas(partition).into_iter().filter(|_| deleted_below > 0) {
+        let fetch = async |client: &mut Client| match client
+            .fetch(Route::to(broker), partition, deleted_below - 1, Isolation::Uncommitted)
+            .await
+        {
+            Ok(_) => panic!(
+                "{partition}: records below {deleted_below} were deleted, and broker {broker} serves them"
+            ),
+            Err(ResponseError::OffsetOutOfRange) => Ok(()),
+            Err(error) => Err(error),
+        };
+        eventually(client, &format!("a fetch of {partition} from broker {broker}"), fetch).await;
+    }
+}
+
+/// The leader, and the range of offsets that all replicas have.
+pub(super) async fn common_range(client: &mut Client, partition: &Partition) -> Reply<(i32, (i64, i64))> {
+    let (leader, cluster) = (client.leader(partition).await?, Rc::clone(&client.cluster));
+    let start = client.list_offset(leader, partition, -2, Isolation::Uncommitted).await?;
+    // A deletion that was not acknowledged may have reached only some replicas.
+    let logs = cluster.observer.replicas(partition).into_iter().filter_map(|id| cluster.log(id, partition));
+    let start = logs.map(|log| log.log_start()).fold(start, i64::max);
+    let deletable_below = cluster.history.borrow_mut().of(partition).deletable_below;
+    assert!(start <= deletable_below, "{partition} starts at {start}");
+    Ok((leader.broker, (start, client.list_offset(leader, partition, -1, Isolation::Uncommitted).await?)))
+}
+
 /// One replica's records from `start` to `end`, and the bytes of their batches.
-async fn read(
+pub(super) async fn read(
     client: &mut Client,
     broker: i32,
     partition: &Partition,
@@ -100,28 +136,11 @@ async fn read_replicas(
     client: &mut Client,
     partition: &Partition,
 ) -> Reply<(i64, [BTreeMap<i64, RecordId>; 2])> {
-    let leader = client.leader(partition).await?;
-    let start = client.list_offset(leader, partition, -2, Isolation::Uncommitted).await?;
-    let deleted_below = client.cluster.history.borrow_mut().of(partition).deletions.log_start();
-    assert!(
-        start >= deleted_below,
-        "{partition}: records below {deleted_below} were deleted, and it starts at {start}"
-    );
-    // A deletion that was not acknowledged may have reached only some replicas.
-    let logs = client
-        .cluster
-        .observer
-        .replicas(partition)
-        .into_iter()
-        .filter_map(|id| client.cluster.log(id, partition));
-    let start = logs.map(|log| log.log_start()).fold(start, i64::max);
-    let end = client.list_offset(leader, partition, -1, Isolation::Uncommitted).await?;
+    let (leader, (start, end)) = common_range(client, partition).await?;
     let mut views = [BTreeMap::new(), BTreeMap::new()];
     for isolation in [Isolation::Uncommitted, Isolation::Committed] {
-        let at_leader = read(client, leader.broker, partition, (start, end), isolation).await?;
-        for follower in
-            client.cluster.observer.replicas(partition).into_iter().filter(|id| *id != leader.broker)
-        {
+        let at_leader = read(client, leader, partition, (start, end), isolation).await?;
+        for follower in client.cluster.observer.replicas(partition).into_iter().filter(|id| *id != leader) {
             let copy = read(client, follower, partition, (start, end), isolation).await?;
             let first_difference =
                 at_leader.0.iter().chain(&copy.0).find(|(at, _)| at_leader.0.get(at) != copy.0.get(at));
@@ -143,7 +162,6 @@ async fn records(client: &mut Client, partition: &Partition, transactions: &mut 
         eventually(client, &format!("reading the replicas of {partition}"), all_replicas).await;
     let history = client.cluster.history.borrow();
     let promises = &history.partitions[partition];
-    assert!(start <= promises.deletable_below, "{partition} starts at {start}");
     for (offset, record) in promises.committed.range(start..) {
         assert!(
             all.get(offset) == Some(record),
@@ -153,21 +171,31 @@ async fn records(client: &mut Client, partition: &Partition, transactions: &mut 
     let mut seen = BTreeSet::new();
     for (offset, record) in &all {
         assert!(seen.insert(record), "{partition}: record {record} is duplicated at offset {offset}");
-        let is_visible = visible.contains_key(offset);
-        if is_visible {
-            history.check_visible(partition, *offset, *record);
-        }
-        let must_be_visible = match history.fate(*record) {
-            Fate::InTransaction(number) if history.transactions[number] == Outcome::Committed => true,
-            Fate::InTransaction(number) => *transactions.entry(number).or_insert(is_visible),
-            Fate::Possible | Fate::Refused(_) => true,
-        };
-        assert!(
-            is_visible == must_be_visible,
-            "{partition}: offset {offset} ({:?}) is visible: {is_visible}",
-            history.fate(*record)
-        );
+        check_visibility(&history, partition, (*offset, *record), visible.contains_key(offset), transactions);
     }
+}
+
+/// Checks that `read_committed` consumers see a record if they should, and all of its transaction or nothing.
+pub(super) fn check_visibility(
+    history: &History,
+    partition: &Partition,
+    (offset, record): (i64, RecordId),
+    is_visible: bool,
+    transactions: &mut BTreeMap<usize, bool>,
+) {
+    if is_visible {
+        history.check_visible(partition, offset, record);
+    }
+    let must_be_visible = match history.fate(record) {
+        Fate::InTransaction(number) if history.transactions[number] == Outcome::Committed => true,
+        Fate::InTransaction(number) => *transactions.entry(number).or_insert(is_visible),
+        Fate::Possible | Fate::Refused(_) => true,
+    };
+    assert!(
+        is_visible == must_be_visible,
+        "{partition}: offset {offset} ({:?}) is visible: {is_visible}",
+        history.fate(record)
+    );
 }
 
 async fn offsets(client: &mut Client) {
@@ -178,6 +206,29 @@ async fn offsets(client: &mut Client) {
         })
         .await;
         assert!(found == offset, "{group} committed offset {offset}, and has {found}");
+    }
+}
+
+/// A group has the offset of its last committed transaction. `transactions` says which ones were visible in the partitions.
+async fn transactional_offsets(client: &mut Client, transactions: &BTreeMap<usize, bool>) {
+    let offsets = client.cluster.history.borrow().transactional_offsets.clone();
+    for ((group, partition), numbers) in offsets {
+        let fetch = async |client: &mut Client| client.stable_offset(&group, &partition).await;
+        let found = eventually(client, &format!("the end of the transactions of {group}"), fetch).await;
+        let outcomes = &client.cluster.history.borrow().transactions;
+        let is_committed = |number: usize| match outcomes[number] {
+            Outcome::CommitRequested => transactions.get(&number).copied(),
+            outcome => Some(outcome == Outcome::Committed),
+        };
+        let mut has_found = found == -1;
+        for number in numbers {
+            has_found |= number as i64 == found && is_committed(number) != Some(false);
+            assert!(
+                number as i64 <= found || is_committed(number) != Some(true),
+                "{partition}: {group} committed offset {number} in a transaction, and has {found}"
+            );
+        }
+        assert!(has_found, "{partition}: {group} has offset {found}, whose transaction is not committed");
     }
 }
 

@@ -2,9 +2,12 @@
 
 use std::rc::Rc;
 
+use thalweg_engine::log::Log;
+
 use crate::cluster::Cluster;
 use crate::control::State;
 use crate::history::Partition;
+use crate::workload::producer::watch_leader;
 
 const WATCH_INTERVAL_MS: u64 = 200;
 
@@ -55,10 +58,40 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
         let is_electable = state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id);
         if is_electable && !cluster.is_rewound(id, &log) {
             assert!(
-                end >= committed,
+                end >= committed || cluster.plan.loses_records,
                 "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"
             );
+            let deleted_below = promises.deletions.log_start();
+            assert!(
+                start >= deleted_below || !state.isr.contains(&id),
+                "{partition}: records below {deleted_below} were deleted, and broker {id} is in the ISR and starts at {start}"
+            );
         }
+    }
+}
+
+/// Returns a function that checks an OFFSET_OUT_OF_RANGE of `broker`, for a Fetch of `offset` that is sent after this call. A consumer
+/// that gets one skips records or reads them again.
+pub fn watch_range(
+    cluster: &Rc<Cluster>,
+    broker: i32,
+    partition: &Partition,
+    offset: i64,
+) -> impl Fn() + use<> {
+    let has_offset = move |log: &Rc<Log>| (log.log_start()..=log.high_watermark()).contains(&offset);
+    let watched =
+        cluster.log(broker, partition).filter(has_offset).as_ref().map(Rc::downgrade).unwrap_or_default();
+    let is_committed =
+        !cluster.plan.loses_records && offset <= cluster.history.borrow_mut().of(partition).high_watermark;
+    let has_led_throughout = watch_leader(cluster, broker, partition);
+    let (cluster, partition) = (Rc::clone(cluster), partition.clone());
+    move || {
+        let is_kept = offset >= cluster.history.borrow_mut().of(&partition).deletable_below;
+        let must_have_it = is_committed && is_kept && has_led_throughout();
+        assert!(
+            !must_have_it && !watched.upgrade().as_ref().is_some_and(has_offset),
+            "{partition}: broker {broker} answers OFFSET_OUT_OF_RANGE for offset {offset}"
+        );
     }
 }
 

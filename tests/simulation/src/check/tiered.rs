@@ -37,19 +37,6 @@ pub fn remote_records(cluster: &Cluster) {
     }
 }
 
-/// Returns a function that checks an OFFSET_OUT_OF_RANGE of `broker`, for a Fetch of `offset` that is sent after this call.
-pub fn watch_range(cluster: &Cluster, broker: i32, partition: &Partition, offset: i64) -> impl Fn() + use<> {
-    let log = cluster.log(broker, partition);
-    let log = log.filter(|log| (log.log_start()..log.high_watermark()).contains(&offset));
-    let (watched, partition) = (log.as_ref().map(Rc::downgrade).unwrap_or_default(), partition.clone());
-    move || {
-        assert!(
-            !watched.upgrade().is_some_and(|log| log.is_remote(offset)),
-            "{partition}: broker {broker} answers OFFSET_OUT_OF_RANGE for the remote offset {offset}"
-        );
-    }
-}
-
 /// A replica whose log start is below objects that are gone must move it: consumers would wait there for ever.
 pub(super) async fn log_starts(client: &mut Client, partition: &Partition) {
     for broker in client.cluster.observer.replicas(partition) {

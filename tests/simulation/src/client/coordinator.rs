@@ -6,9 +6,13 @@ use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, GroupId, InitProducerIdRequest,
-    OffsetCommitRequest, OffsetFetchRequest, ProducerId, TransactionalId,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, GroupId,
+    InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest, ProducerId, TransactionalId,
+    TxnOffsetCommitRequest,
 };
 
 use super::{Client, Identity, Producer, Reply, check, text, topic_name};
@@ -44,11 +48,16 @@ impl Client {
         let response = self.call(broker, 2, &request).await?;
         check(response.error_code)?;
         let transactional_id = transactional_id.map(str::to_owned);
-        Ok(Producer { id: response.producer_id.0, epoch: response.producer_epoch, transactional_id })
+        Ok(Producer {
+            id: response.producer_id.0,
+            epoch: response.producer_epoch,
+            transactional_id,
+            bumps_epoch: false,
+        })
     }
 
     pub async fn add_to_transaction(&mut self, producer: &Producer, partition: &Partition) -> Reply<()> {
-        let id = producer.transactional_id.as_deref().expect("a transactional producer");
+        let id = id_of(producer);
         let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(&partition.topic));
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(TransactionalId(text(id)))
@@ -60,16 +69,62 @@ impl Client {
         check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
     }
 
-    /// Returns the broker that has confirmed the outcome.
-    pub async fn end_transaction(&mut self, producer: &Producer, commits: bool) -> Reply<i32> {
-        let id = producer.transactional_id.as_deref().expect("a transactional producer");
+    pub async fn commit_offset_in(
+        &mut self,
+        producer: &Producer,
+        group: &str,
+        partition: &Partition,
+        offset: i64,
+    ) -> Reply<()> {
+        let id = || TransactionalId(text(id_of(producer)));
+        if !producer.bumps_epoch {
+            let request = AddOffsetsToTxnRequest::default()
+                .with_transactional_id(id())
+                .with_producer_id(ProducerId(producer.id))
+                .with_producer_epoch(producer.epoch)
+                .with_group_id(GroupId(text(group)));
+            let broker = self.coordinator(TRANSACTION, id_of(producer)).await?;
+            check(self.call(broker, 3, &request).await?.error_code)?;
+        }
+        let committed = TxnOffsetCommitRequestPartition::default().with_partition_index(partition.partition);
+        let topic = TxnOffsetCommitRequestTopic::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partitions(vec![committed.with_committed_offset(offset)]);
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(id())
+            .with_producer_id(ProducerId(producer.id))
+            .with_producer_epoch(producer.epoch)
+            .with_group_id(GroupId(text(group)))
+            .with_topics(vec![topic]);
+        let broker = self.coordinator(GROUP, group).await?;
+        check(self.call(broker, version_of(producer), &request).await?.topics[0].partitions[0].error_code)
+    }
+
+    /// Returns the producer for the next transaction.
+    pub async fn end_transaction(&mut self, producer: &Producer, commits: bool) -> Reply<Producer> {
+        let broker = self.coordinator(TRANSACTION, id_of(producer)).await?;
+        self.end_transaction_at(broker, producer, commits).await
+    }
+
+    pub async fn end_transaction_at(
+        &mut self,
+        broker: i32,
+        producer: &Producer,
+        commits: bool,
+    ) -> Reply<Producer> {
         let request = EndTxnRequest::default()
-            .with_transactional_id(TransactionalId(text(id)))
+            .with_transactional_id(TransactionalId(text(id_of(producer))))
             .with_producer_id(ProducerId(producer.id))
             .with_producer_epoch(producer.epoch)
             .with_committed(commits);
-        let broker = self.coordinator(TRANSACTION, id).await?;
-        check(self.call(broker, 3, &request).await?.error_code).map(|()| broker)
+        let response = self.call(broker, version_of(producer), &request).await?;
+        check(response.error_code)?;
+        Ok(match producer.bumps_epoch {
+            true => {
+                Producer { id: response.producer_id.0, epoch: response.producer_epoch, ..producer.clone() }
+            }
+            false => producer.clone(),
+        })
     }
 
     pub async fn commit_offset(&mut self, group: &str, partition: &Partition, offset: i64) -> Reply<()> {
@@ -106,20 +161,41 @@ impl Client {
         self.committed_offset_at(broker, group, partition).await
     }
 
+    /// As `committed_offset`, but it fails while an open transaction has committed an offset.
+    pub async fn stable_offset(&mut self, group: &str, partition: &Partition) -> Reply<i64> {
+        let broker = self.coordinator(GROUP, group).await?;
+        self.fetch_offset(broker, offset_fetch(group, partition).with_require_stable(true)).await
+    }
+
     pub async fn committed_offset_at(
         &mut self,
         broker: i32,
         group: &str,
         partition: &Partition,
     ) -> Reply<i64> {
-        let topic = OffsetFetchRequestTopic::default()
-            .with_name(topic_name(&partition.topic))
-            .with_partition_indexes(vec![partition.partition]);
-        let request =
-            OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(Some(vec![topic]));
+        self.fetch_offset(broker, offset_fetch(group, partition)).await
+    }
+
+    async fn fetch_offset(&mut self, broker: i32, request: OffsetFetchRequest) -> Reply<i64> {
         let response = self.call(broker, 7, &request).await?;
         check(response.error_code)?;
         let found = &response.topics[0].partitions[0];
         check(found.error_code).map(|()| found.committed_offset)
     }
+}
+
+fn offset_fetch(group: &str, partition: &Partition) -> OffsetFetchRequest {
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(topic_name(&partition.topic))
+        .with_partition_indexes(vec![partition.partition]);
+    OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(Some(vec![topic]))
+}
+
+fn id_of(producer: &Producer) -> &str {
+    producer.transactional_id.as_deref().expect("a transactional producer")
+}
+
+/// The version of TxnOffsetCommit and EndTxn, which selects the transaction version.
+fn version_of(producer: &Producer) -> i16 {
+    if producer.bumps_epoch { 5 } else { 3 }
 }

@@ -14,10 +14,13 @@ use kafka_protocol::messages::{
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use super::{BROKER_TIMEOUT_MS, Client, Reply, Route, check, text, topic_name};
-use crate::history::{Partition, RecordId};
+use crate::history::{Partition, RecordId, key_of};
 
 /// Values are padded to this size, so that segments roll.
 const VALUE_BYTES: usize = 100;
+
+/// Two values of this size make a response large enough for sendfile.
+const LARGE_VALUE_BYTES: usize = 35_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
@@ -37,6 +40,8 @@ pub struct Producer {
     pub id: i64,
     pub epoch: i16,
     pub transactional_id: Option<String>,
+    /// Transaction version 2 (KIP-890): the brokers add the partitions, and each transaction has its own epoch.
+    pub bumps_epoch: bool,
 }
 
 /// A producer and the sequence number of a batch's first record.
@@ -46,10 +51,25 @@ pub type Sequence<'a> = (&'a Producer, i32);
 pub struct Batch {
     bytes: Bytes,
     transactional_id: Option<String>,
+    /// The Produce version, which selects the transaction version.
+    version: i16,
 }
 
 impl Batch {
     pub fn new(records: &[RecordId], sequence: Option<Sequence<'_>>, now_ms: i64) -> Batch {
+        Batch::with_values_of(VALUE_BYTES, records, sequence, now_ms)
+    }
+
+    pub fn large(records: &[RecordId], now_ms: i64) -> Batch {
+        Batch::with_values_of(LARGE_VALUE_BYTES, records, None, now_ms)
+    }
+
+    fn with_values_of(
+        bytes: usize,
+        records: &[RecordId],
+        sequence: Option<Sequence<'_>>,
+        now_ms: i64,
+    ) -> Batch {
         let transactional_id = sequence.and_then(|(producer, _)| producer.transactional_id.clone());
         let mut builder = BatchBuilder::new();
         if let Some((producer, sequence)) = sequence {
@@ -59,11 +79,12 @@ impl Batch {
             builder = builder.transactional();
         }
         for record in records {
-            let mut value = record.to_be_bytes().to_vec();
-            value.resize(VALUE_BYTES, 0);
-            builder.push(now_ms, None, Some(&value), &[]);
+            let mut value = vec![0; bytes];
+            value[..8].copy_from_slice(&record.to_be_bytes());
+            builder.push(now_ms, Some(&key_of(*record).to_be_bytes()), Some(&value), &[]);
         }
-        Batch { bytes: builder.build().into(), transactional_id }
+        let version = if sequence.is_some_and(|(producer, _)| producer.bumps_epoch) { 12 } else { 9 };
+        Batch { bytes: builder.build().into(), transactional_id, version }
     }
 
     pub fn request(&self, partition: &Partition, acks: Acks) -> ProduceRequest {
@@ -100,10 +121,11 @@ impl Client {
         acks: Acks,
         batch: &Batch,
     ) -> Reply<i64> {
-        let reply = self.call(broker, 9, &batch.request(partition, acks)).await.and_then(|response| {
-            let result = &response.responses[0].partition_responses[0];
-            check(result.error_code).map(|()| result.base_offset)
-        });
+        let reply =
+            self.call(broker, batch.version, &batch.request(partition, acks)).await.and_then(|response| {
+                let result = &response.responses[0].partition_responses[0];
+                check(result.error_code).map(|()| result.base_offset)
+            });
         self.routed(partition, reply)
     }
 

@@ -36,7 +36,6 @@ impl View for Rc<SimulatedQuorum> {
             leader_epoch: found.leader_epoch,
             isr: found.isr.clone(),
             elr: found.elr.clone(),
-            last_leader: found.last_known_elr.first().copied(),
             ..State::default()
         }
     }

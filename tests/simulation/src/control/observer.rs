@@ -13,13 +13,12 @@ use crate::history::Partition;
 pub struct State {
     pub leader: i32,
     pub leader_epoch: i32,
+    pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
     /// Replicas outside the ISR that can be elected without loss (KIP-966).
     pub elr: Vec<i32>,
     /// Replicas whose directory is recorded as lost. The controller does not elect them, even from the ELR.
     pub lost: Vec<i32>,
-    /// The replica that is elected when ISR and ELR are empty.
-    pub last_leader: Option<i32>,
     /// The first epoch of the current leader's uninterrupted leadership.
     pub leader_since: i32,
 }
@@ -91,6 +90,7 @@ impl Observer {
 
     fn follow(&self, cluster: &Cluster, partition: &Partition, before: Option<&State>) -> State {
         let mut state = self.read_state(partition);
+        state.replicas = self.replicas(partition);
         let same_leader = before.filter(|before| before.leader == state.leader);
         state.leader_since = same_leader.map_or(state.leader_epoch, |before| before.leader_since);
         let State { leader, leader_epoch, isr, elr, .. } = &state;

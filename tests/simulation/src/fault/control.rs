@@ -9,9 +9,6 @@ use crate::control::Control;
 use crate::machine::Host;
 use crate::missed_restart;
 
-/// The time limit for fencing. It exceeds a session timeout, and any fault that can delay the controller.
-const FENCING_TIME_MAX_MS: u64 = 20_000;
-
 impl Schedule {
     pub(super) fn expire_session(&self, victim: i32) {
         match self.cluster.control() {
@@ -89,25 +86,5 @@ impl Schedule {
     pub(super) async fn compact_metadata_log(&self, victim: i32) {
         self.block(&Host::CONTROLLERS.map(|controller| (Host::broker(victim), controller))).await;
         self.cluster.quorum().compact_log();
-    }
-
-    /// Waits until a stopped broker cannot become a partition's only leader candidate any more, and returns
-    /// whether it already is one.
-    ///
-    /// Kafka's controller elects the last ISR member, or with ELR the last leader, whatever its disk holds.
-    /// So if the broker that is fenced last loses its disk, committed records are lost. With ZooKeeper, the
-    /// brokers compare their logs.
-    pub(super) async fn is_last_candidate(&self, victim: i32) -> bool {
-        let observer = &self.cluster.observer;
-        if self.cluster.plan.quorum.is_none() {
-            return false;
-        }
-        let is_fenced =
-            || self.cluster.quorum().state().brokers.get(&victim).is_none_or(|broker| broker.fenced);
-        !self.cluster.within_ms(FENCING_TIME_MAX_MS, is_fenced).await
-            || observer
-                .states()
-                .values()
-                .any(|state| state.isr.contains(&victim) || state.last_leader == Some(victim))
     }
 }

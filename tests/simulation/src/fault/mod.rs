@@ -16,14 +16,19 @@ use thalweg_engine::io::sim::{Fault as DiskFault, OpKind};
 pub use self::stale_elr::clear_stale_elr;
 use crate::client::Client;
 use crate::cluster::Cluster;
+use crate::control::State;
+use crate::history::Partition;
 use crate::machine::Host;
 
 /// The APIs whose late duplicates a broker detects: Fetch, LeaderAndIsr, StopReplica, UpdateMetadata and
-/// AlterPartition. Kafka's other requests between brokers have no such protection.
-const DUPLICATED_APIS: [i16; 5] = [1, 4, 5, 6, 56];
+/// AlterPartition, and WriteTxnMarkers from version 2 on. Kafka's other requests between brokers have no such protection.
+const DUPLICATED_APIS: [(i16, i16); 6] = [(1, 0), (4, 0), (5, 0), (6, 0), (56, 0), (27, 2)];
 
 /// How long a replica may take to rejoin the ISR, including the repair of the other fault.
 const REJOIN_TIME_MAX_MS: u64 = 120_000;
+
+/// Long enough for a session to expire, and for the controller to act on it.
+const FAILOVER_TIME_MS: u64 = 4_000;
 
 /// The id that represents the controllers in the set of victims.
 const QUORUM: i32 = 0;
@@ -95,11 +100,6 @@ impl Fault {
         Fault::MetadataLogLate,
         Fault::MetadataLogCompacted,
     ];
-
-    /// Whether the fault can lose unsynced records with `durability=os`, without the broker being able to detect it.
-    pub fn loses_unsynced_data(self) -> bool {
-        matches!(self, Fault::PowerLoss | Fault::PowerLossEverywhere | Fault::DiskDamaged)
-    }
 
     pub fn affects_disk(self) -> bool {
         matches!(self, Fault::DiskFull | Fault::DiskReadOnly | Fault::DiskDamaged)
@@ -187,11 +187,8 @@ impl Schedule {
     /// Whether every partition has another replica in its ISR. Records on only one replica are lost with that
     /// replica's disk.
     fn may_destroy(&self, victim: i32) -> bool {
-        self.has_other_copies(victim) && !self.has_destroyed_data.replace(true)
-    }
-
-    fn has_other_copies(&self, victim: i32) -> bool {
         self.cluster.observer.states().values().all(|state| state.isr != [victim])
+            && !self.has_destroyed_data.replace(true)
     }
 
     /// A random fault duration: shorter than every timeout, close to the timeouts, or longer.
@@ -212,10 +209,10 @@ impl Schedule {
         let both_ways = |other: Host| [(host, other), (other, host)];
         match fault {
             Fault::Kill => cluster.kill(victim),
-            Fault::PowerLoss => cluster.cut_power(victim),
+            Fault::PowerLoss => self.cut_power(victim).await,
             Fault::PowerLossEverywhere => return self.cut_power_everywhere().await,
             Fault::CleanRestart => cluster.stop(victim).await,
-            Fault::DiskReplaced => self.replace_disk(victim).await,
+            Fault::DiskReplaced => cluster.replace_disk(victim),
             Fault::DiskDamaged => return self.damage_disk(victim).await,
             Fault::DiskFull => return self.fill_disk(victim).await,
             Fault::DiskReadOnly => return self.make_read_only(victim).await,
@@ -295,7 +292,7 @@ impl Schedule {
         order.iter().for_each(|id| cluster.cut_power(*id));
         cluster.random(|prng| prng.shuffle(&mut order));
         if cluster.plan.faults.contains(&Fault::DiskReplaced) && self.may_destroy(order[0]) {
-            self.replace_disk(order[0]).await;
+            cluster.replace_disk(order[0]);
         }
         for id in order {
             cluster.sleep_ms(self.duration_ms() / 2).await;
@@ -303,11 +300,21 @@ impl Schedule {
         }
     }
 
-    async fn replace_disk(&self, victim: i32) {
-        self.cluster.kill(victim);
-        if !self.is_last_candidate(victim).await {
-            self.cluster.replace_disk(victim);
+    /// Where nothing may be lost with `durability=os`, the victim is killed, and loses power only once others have taken over.
+    async fn cut_power(&self, victim: i32) {
+        let cluster = &self.cluster;
+        if !cluster.plan.is_durable && !cluster.plan.loses_records {
+            cluster.kill(victim);
+            let may_lead = |state: &State| {
+                state.isr.contains(&victim) || state.elr.contains(&victim) || state.leader < 0
+            };
+            let is_replaced =
+                || !cluster.observer.is_live(victim) && !cluster.observer.states().values().any(may_lead);
+            if !cluster.within_ms(FAILOVER_TIME_MS, is_replaced).await || self.has_destroyed_data.get() {
+                return;
+            }
         }
+        cluster.cut_power(victim);
     }
 
     async fn damage_disk(&self, victim: i32) {
@@ -321,9 +328,6 @@ impl Schedule {
         let directory = log.directory();
         drop(log);
         cluster.kill(victim);
-        if self.is_last_candidate(victim).await {
-            return;
-        }
         cluster.truncate_segment(victim, &directory, cluster.random(|prng| prng.chance(0.7)));
         cluster.start(victim);
         self.wait().await;
@@ -331,7 +335,12 @@ impl Schedule {
             crate::check::hands_over(cluster, victim, &partition, "is damaged").await;
         }
         // Since its restart, the victim may have become the only ISR member of another partition.
-        if cluster.within_ms(REJOIN_TIME_MAX_MS, || self.has_other_copies(victim)).await {
+        let is_damaged = || cluster.log(victim, &partition).is_some_and(|log| log.corruption().is_some());
+        let is_only_copy = |(other, state): (&Partition, &State)| {
+            state.isr == [victim] && (*other != partition || !is_damaged())
+        };
+        if cluster.within_ms(REJOIN_TIME_MAX_MS, || !cluster.observer.states().iter().any(is_only_copy)).await
+        {
             cluster.replace_disk(victim);
         }
     }
@@ -377,7 +386,8 @@ impl Schedule {
         let requests = cluster.network.borrow().recent_requests();
         cluster.sleep_ms(self.duration_ms() / 4).await;
         for (to, frame) in requests {
-            if DUPLICATED_APIS.contains(&i16::from_be_bytes([frame[4], frame[5]])) {
+            let [key, version] = [4, 6].map(|at| i16::from_be_bytes([frame[at], frame[at + 1]]));
+            if DUPLICATED_APIS.iter().any(|(api, first_version)| key == *api && version >= *first_version) {
                 let mut client = Client::new(cluster);
                 cluster
                     .io

@@ -69,6 +69,7 @@ impl Driver for HostDriver {
         let Poll::Ready(bytes) = read.as_mut().poll(&mut Context::from_waker(Waker::noop())) else {
             unreachable!("the simulated disk reads a shared file at once")
         };
+        self.network.borrow_mut().files_sent += 1;
         Ok(self.network.borrow_mut().write(socket.0, bytes?.into())?)
     }
 

@@ -128,6 +128,8 @@ pub struct Network {
     recent_requests: VecDeque<(Host, Bytes)>,
     /// The number of sends on connections that brokers have opened.
     pub broker_requests: u64,
+    /// The number of sendfile calls.
+    pub files_sent: u64,
     /// A hash of the traffic. It is equal in two runs only if they sent the same numbers of bytes at the same times.
     pub fingerprint: u64,
     /// Whether responses may have the error codes of a failing store.
@@ -149,6 +151,7 @@ impl Network {
             powered_off: BTreeSet::new(),
             recent_requests: VecDeque::new(),
             broker_requests: 0,
+            files_sent: 0,
             fingerprint: 0,
             has_tiered_storage: false,
         }

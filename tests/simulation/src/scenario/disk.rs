@@ -5,7 +5,7 @@ use thalweg_engine::io::sim::{Fault, OpKind};
 
 use super::Stage;
 use crate::machine::Host;
-use crate::workload::{create_topic, eventually};
+use crate::workload::{admin, create_topic, eventually};
 
 const LEADER_AND_ISR: [u8; 2] = [0, 4];
 
@@ -94,4 +94,28 @@ pub async fn a_leader_with_a_full_disk_hands_over(mut stage: Stage) {
     stage.wait_for_leader(&partition, 2).await;
     stage.write(&partition).await;
     stage.cluster.disk(1).set_disk_bytes(1 << 40);
+}
+
+/// Broker 2 misses a deletion, of all records or of some. Its log is as long as that of broker 3, so it succeeds the lost one.
+pub async fn the_successor_of_a_lost_log_deletes_what_others_have_deleted(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, std::rc::Rc::clone(&stage.cluster));
+    cluster.stop(2).await;
+    let end = cluster.history.borrow_mut().of(&partition).high_watermark;
+    let offset = if cluster.plan.seed.is_multiple_of(2) { end } else { 10 };
+    assert_eq!(admin::delete_below(&mut stage.client, 1, &partition, offset).await, Ok(offset));
+    cluster.kill(3);
+    stage.wait_for_isr(&partition, &[1]).await;
+    cluster.replace_disk(1);
+    cluster.brokers().for_each(|id| cluster.start(id));
+    stage.wait_for_leader(&partition, 2).await;
+}
+
+/// As in Kafka, DeleteRecords does not wait for `min.insync.replicas`. The records stay, and so do the deleted ones.
+pub async fn a_deletion_is_lost_with_the_disk_of_the_only_isr_member(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, std::rc::Rc::clone(&stage.cluster));
+    [2, 3].into_iter().for_each(|id| cluster.kill(id));
+    stage.wait_for_isr(&partition, &[1]).await;
+    cluster.sleep_ms(500).await;
+    assert_eq!(admin::delete_below(&mut stage.client, 1, &partition, 10).await, Ok(10));
+    cluster.replace_disk(1);
 }

@@ -9,16 +9,10 @@ use super::Stage;
 use crate::check;
 use crate::client::{Acks, Isolation, Route};
 use crate::fault::clear_stale_elr;
-use crate::history::Partition;
 use crate::machine::Host;
 use crate::workload::{admin, create_topic, eventually, producer};
 
 impl Stage {
-    async fn wait_for_isr(&self, partition: &Partition, isr: &[i32]) {
-        let has_isr = || self.cluster.observer.state(partition).is_some_and(|state| state.isr == isr);
-        assert!(self.cluster.within_ms(30_000, has_isr).await, "{partition} does not get ISR {isr:?}");
-    }
-
     fn set_controllers_reachable(&self, broker: i32, are_reachable: bool) {
         let (mut network, host) = (self.cluster.network.borrow_mut(), Host::broker(broker));
         for controller in Host::CONTROLLERS {

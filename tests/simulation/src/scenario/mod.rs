@@ -9,7 +9,9 @@ mod kraft;
 mod late;
 mod older_copy;
 mod replication;
+mod segment;
 mod tiered;
+mod transaction;
 
 use std::fmt;
 use std::future::Future;
@@ -75,6 +77,7 @@ scenarios! {
         replication::min_insync_replicas_holds_before_and_after_the_append => None,
         disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),
         disk::the_last_isr_member_hands_over_when_its_disk_is_empty => None,
+        disk::the_successor_of_a_lost_log_deletes_what_others_have_deleted => Some(Canary::SuccessorKeepsDeletedRecords),
         disk::a_late_request_for_the_previous_disk_creates_no_log => None,
         disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
         disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
@@ -95,6 +98,10 @@ scenarios! {
         late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),
         late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
         late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
+        transaction::a_replaced_coordinator_confirms_no_commit => Some(Canary::RetryConfirmedFromMemory),
+        transaction::a_late_marker_does_not_commit_the_next_transaction => Some(Canary::LateMarkerAccepted),
+        segment::a_replica_that_copies_a_compacted_log_has_every_key => None,
+        segment::a_restarted_leader_serves_large_responses_with_sendfile => None,
         group::a_partition_moves_to_a_member_only_after_its_revocation => Some(Canary::PartitionAssignedBeforeRevoked),
         group::an_acknowledged_acceptance_outlasts_its_leader => Some(Canary::AcknowledgedBeforeStored),
         group::a_late_initialization_of_a_replaced_coordinator_undoes_no_acceptance => Some(Canary::InitializationKeepsEpoch),
@@ -120,12 +127,15 @@ scenarios! {
         replication::nobody_replaces_a_leader_that_shrank_the_isr_to_itself => None,
         replication::a_follower_replaces_a_leader_that_is_cut_off => None,
         replication::a_topic_deleted_during_a_pause_is_forgotten => None,
+        disk::the_successor_of_a_lost_log_deletes_what_others_have_deleted => Some(Canary::SuccessorKeepsDeletedRecords),
+        disk::a_deletion_is_lost_with_the_disk_of_the_only_isr_member => None,
         disk::a_damaged_replica_does_not_lead => None,
         disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
         older_copy::the_last_isr_member_hands_over_when_its_log_is_an_older_copy => None,
         older_copy::two_older_copies_hand_over_to_the_complete_replica => None,
         older_copy::one_replica_leads_when_all_are_older_copies => None,
         older_copy::an_older_copy_in_the_elr_is_not_elected_before_it_has_caught_up => None,
+        transaction::a_loaded_decision_is_replicated_before_its_markers => Some(Canary::MarkersBeforeReplication),
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
     + Tiered {
@@ -214,6 +224,11 @@ impl Stage {
     async fn wait_for_leader(&self, partition: &Partition, leader: i32) {
         let leads = || self.cluster.observer.state(partition).is_some_and(|state| state.leader == leader);
         assert!(self.cluster.within_ms(30_000, leads).await, "{partition} does not get leader {leader}");
+    }
+
+    async fn wait_for_isr(&self, partition: &Partition, isr: &[i32]) {
+        let has_isr = || self.cluster.observer.state(partition).is_some_and(|state| state.isr == isr);
+        assert!(self.cluster.within_ms(30_000, has_isr).await, "{partition} does not get ISR {isr:?}");
     }
 
     fn block(&self, from: i32, to: i32) {

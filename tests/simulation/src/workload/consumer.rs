@@ -58,7 +58,7 @@ async fn poll(
     Ok(())
 }
 
-/// Sends one Fetch, and checks that an offset in the store is not out of range.
+/// Sends one Fetch, and checks that an offset of the log is not out of range.
 pub async fn fetch(
     client: &mut Client,
     route: Route,
@@ -100,7 +100,7 @@ async fn check_offsets(client: &mut Client, partition: &Partition) -> Reply<()> 
     let latest = client.list_offset(route, partition, LATEST, isolation).await?;
     let least = if is_current() { seen.0.max(seen.1) } else { seen.0 };
     assert!(
-        latest >= least,
+        latest >= least || cluster.plan.loses_records,
         "{partition}: the latest offset ({isolation:?}) went back from {least} to {latest} at {route:?}"
     );
     {

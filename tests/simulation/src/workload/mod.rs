@@ -25,6 +25,17 @@ use crate::history::{Guarantees, Partition};
 pub const KEPT: &str = "kept";
 /// A topic with the brokers' short default retention.
 const EXPIRING: &str = "expiring";
+const COMPACTED: &str = "compacted";
+const LARGE: &str = "large";
+
+/// The cleaner rewrites the log whenever a segment has been closed. DeleteRecords needs the policy `delete` too.
+pub const COMPACTED_SETTINGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact,delete"),
+    ("retention.ms", "-1"),
+    ("segment.bytes", "1000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
+pub const LARGE_SETTINGS: [(&str, &str); 2] = [("retention.ms", "-1"), ("segment.bytes", "400000")];
 
 /// The topics and shared state of the model clients.
 pub struct Workload {
@@ -33,6 +44,8 @@ pub struct Workload {
     /// The two thirds of the partitions that get regular writes. The others are written at the start, and
     /// rarely afterwards.
     busy: Vec<Partition>,
+    /// The partition that gets large records.
+    large: Option<Partition>,
     is_stopping: Cell<bool>,
 }
 
@@ -45,6 +58,14 @@ impl Workload {
         let mut partitions = create_topic(cluster, KEPT, &assignments(5), &kept).await;
         partitions.extend(create_topic(cluster, EXPIRING, &assignments(1), &expiring).await);
         cluster.history.borrow_mut().of(&partitions[5]).deletable_below = i64::MAX;
+        if cluster.plan.has_compacted_topic {
+            partitions.extend(create_topic(cluster, COMPACTED, &assignments(1), &COMPACTED_SETTINGS).await);
+        }
+        let (busy, mut large) = (partitions[2..].to_vec(), None);
+        if cluster.plan.has_large_records {
+            large = create_topic(cluster, LARGE, &assignments(1), &LARGE_SETTINGS).await.pop();
+            partitions.extend(large.clone());
+        }
         let mut client = Client::new(cluster);
         for partition in partitions.iter().cycle().take(3 * partitions.len()) {
             eventually(&mut client, "a first write", async |client| {
@@ -67,20 +88,23 @@ impl Workload {
             client.init_producer(Some("t")).await
         })
         .await;
-        let busy = partitions[2..].to_vec();
-        Rc::new(Workload { cluster: Rc::clone(cluster), partitions, busy, is_stopping: Cell::new(false) })
+        Rc::new(Workload {
+            cluster: Rc::clone(cluster),
+            partitions,
+            busy,
+            large,
+            is_stopping: Cell::new(false),
+        })
     }
 
     /// Starts the clients. Their tasks end some time after [`stop`](Self::stop).
     pub fn start(self: &Rc<Self>) -> Vec<Task<()>> {
         let (io, this) = (&self.cluster.io, || Rc::clone(self));
-        vec![
+        let mut clients = vec![
             io.spawn("producer", producer::run_plain(this(), Acks::All)),
             io.spawn("producer", producer::run_plain(this(), Acks::All)),
             io.spawn("producer", producer::run_plain(this(), Acks::Leader)),
             io.spawn("producer", producer::run_idempotent(this())),
-            io.spawn("producer", transaction::run(this(), "first")),
-            io.spawn("producer", transaction::run(this(), "second")),
             io.spawn("consumer", consumer::run(this(), Isolation::Uncommitted)),
             io.spawn("consumer", consumer::run(this(), Isolation::Committed)),
             io.spawn("consumer", consumer::watch_offsets(this())),
@@ -92,7 +116,13 @@ impl Workload {
             io.spawn("probe", probe::transactions(this())),
             io.spawn("probe", probe::classic_group(this())),
             io.spawn("probe", probe::descriptions(this())),
-        ]
+        ];
+        if !self.cluster.plan.loses_records {
+            clients.extend(["first", "second"].map(|id| io.spawn("producer", transaction::run(this(), id))));
+        }
+        clients
+            .extend(self.large.clone().map(|large| io.spawn("producer", producer::run_large(this(), large))));
+        clients
     }
 
     pub fn stop(&self) {
@@ -138,7 +168,10 @@ pub async fn create_topic(
     let partitions =
         (0..assignments.len() as i32).map(|partition| Partition { topic: name.to_owned(), partition });
     let mut history = cluster.history.borrow_mut();
-    history.partitions.extend(partitions.clone().map(|partition| (partition, Guarantees::default())));
+    let is_compacted =
+        settings.iter().any(|(key, value)| *key == "cleanup.policy" && value.contains("compact"));
+    let promises = Guarantees { is_compacted, ..Guarantees::default() };
+    history.partitions.extend(partitions.clone().map(|partition| (partition, promises.clone())));
     partitions.collect()
 }
 

@@ -76,9 +76,9 @@ async fn transact(probe: &mut Probe) -> Reply<()> {
     let InitProducerIdResponse { error_code, producer_id, producer_epoch, .. } =
         probe.call(coordinator, 0..=5, request).await?;
     check(error_code)?;
+    let (is_original, transactional_id) = (probe.any_of(0..=1) == 0, Some(NAME.to_owned()));
     let producer =
-        Producer { id: producer_id.0, epoch: producer_epoch, transactional_id: Some(NAME.to_owned()) };
-    let is_original = probe.any_of(0..=1) == 0;
+        Producer { id: producer_id.0, epoch: producer_epoch, transactional_id, bumps_epoch: !is_original };
     let (produce, others) = if is_original { (3..=11, 0..=4) } else { (12..=12, 5..=5) };
     if is_original {
         let _ignored = probe.client.add_to_transaction(&producer, &partition).await;

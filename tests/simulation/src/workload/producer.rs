@@ -17,12 +17,32 @@ pub async fn run_plain(workload: Rc<Workload>, acks: Acks) {
     }
 }
 
+pub async fn run_large(workload: Rc<Workload>, partition: Partition) {
+    let mut client = Client::new(&workload.cluster);
+    while workload.continues_after(1_000).await {
+        let _unknown = write_large(&mut client, &partition).await;
+    }
+}
+
 /// Sends a batch of new records once.
 pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Reply<()> {
+    write_as(client, partition, acks, |records, now_ms| Batch::new(records, None, now_ms)).await
+}
+
+pub async fn write_large(client: &mut Client, partition: &Partition) -> Reply<()> {
+    write_as(client, partition, Acks::All, Batch::large).await
+}
+
+async fn write_as(
+    client: &mut Client,
+    partition: &Partition,
+    acks: Acks,
+    batch: fn(&[RecordId], i64) -> Batch,
+) -> Reply<()> {
     let cluster = Rc::clone(&client.cluster);
     let broker = client.leader(partition).await?.broker;
     let records = new_records(client, Fate::Possible);
-    let batch = Batch::new(&records, None, cluster.io.wall_clock_ms());
+    let batch = batch(&records, cluster.io.wall_clock_ms());
     let has_led_throughout = watch_leader(&cluster, broker, partition);
     let reply = client.produce(broker, partition, acks, &batch).await;
     match reply {
@@ -121,7 +141,7 @@ pub async fn write_in_sequence(
                 commit(client, partition, offset, records);
                 return Ok(());
             }
-            Err(ResponseError::OutOfOrderSequenceNumber) => {
+            Err(ResponseError::OutOfOrderSequenceNumber) if !workload.cluster.plan.loses_records => {
                 panic!("{partition}: {sequence:?} is refused as out of order")
             }
             Err(error) if !error.is_retriable() || !workload.continues_after(200).await => return Err(error),
