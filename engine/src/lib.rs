@@ -174,6 +174,7 @@ pub mod runtime;
 mod sidecar;
 pub mod small_file;
 pub mod storage;
+mod torn;
 pub mod verify;
 pub mod volume;
 

@@ -14,6 +14,7 @@ use crate::canary::Canary;
 use crate::error::IoFailure;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
+use crate::torn;
 
 /// Iterates over one segment's batches and checks their CRCs.
 pub(crate) struct SegmentScan {
@@ -233,10 +234,9 @@ impl SegmentScan {
     /// Durably saves the bytes after `position` to a `.torn` file next to the segment, before they are truncated.
     pub async fn save_torn(&mut self, io: &Io) -> Result<(), IoFailure> {
         let resume = self.position;
-        let mut beside = self.path.clone().into_os_string();
-        beside.push(format!(".{resume}.torn"));
-        let beside = Path::new(&beside);
+        let beside = &self.torn_name(io).await?;
         tracing::warn!(
+            event = "segment_torn",
             "Truncating {} at byte {resume}: the rest is not a complete batch. The removed bytes are saved in {}",
             self.path.display(),
             beside.display()
@@ -261,5 +261,36 @@ impl SegmentScan {
         torn.sync().await.map_err(failed("sync"))?;
         let parent = self.path.parent().unwrap_or(Path::new("."));
         io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+    }
+
+    /// The first name for the bytes after `position` that no other bytes have. A start that is repeated thus
+    /// reuses the file that it has begun.
+    async fn torn_name(&mut self, io: &Io) -> Result<PathBuf, IoFailure> {
+        let mut stem = self.path.clone().into_os_string();
+        stem.push(format!(".{}", self.position));
+        let mut number = 1;
+        loop {
+            let name = torn::name(Path::new(&stem), number);
+            let Some(bytes) = torn::size(io, &name).await? else { return Ok(name) };
+            if self.rest_starts_with(SegmentScan::open_at(io, &name, bytes).await?).await? {
+                return Ok(name);
+            }
+            number += 1;
+        }
+    }
+
+    /// Whether the bytes after `position` start with all of `other`.
+    async fn rest_starts_with(&mut self, mut other: SegmentScan) -> Result<bool, IoFailure> {
+        let resume = self.position;
+        let mut is_same = other.bytes <= self.bytes - resume;
+        while is_same && other.position < other.bytes {
+            let left = usize::try_from(other.bytes - other.position).unwrap_or(usize::MAX);
+            let len = left.min(JOURNAL_SCAN_BYTES / 2);
+            self.position = resume + other.position;
+            is_same = self.at_position(len).await? == other.at_position(len).await?;
+            other.position += len as u64;
+        }
+        self.position = resume;
+        Ok(is_same)
     }
 }

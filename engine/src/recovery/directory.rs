@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -300,8 +301,14 @@ impl Directory {
     }
 
     /// Marks stray producer snapshots for deletion, like Kafka's `removeStraySnapshots`. A snapshot is needed
-    /// at the base of each segment, and at the log end of the last clean shutdown.
-    pub(super) fn note_stray_snapshots(&mut self, path: &Path, files: &[DirEntry], on_disk: &[SegmentSeed]) {
+    /// at the base of each segment, and at the log end of the last clean shutdown. Those in the `remote` part
+    /// stay too, because a missing segment that is put back is not served without its snapshot.
+    pub(super) fn note_stray_snapshots(
+        &mut self,
+        partition: &Partition,
+        remote: Option<RangeInclusive<i64>>,
+    ) {
+        let Partition { path, files, on_disk, .. } = partition;
         let parsed = files.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
         let snapshots = parsed
             .filter(|file| file.kind == SegmentFileKind::ProducerSnapshot && file.stage == FileStage::Live);
@@ -309,6 +316,7 @@ impl Directory {
         offsets.sort_unstable();
         offsets.pop();
         offsets.retain(|offset| on_disk.binary_search_by_key(offset, |segment| segment.base_offset).is_err());
+        offsets.retain(|offset| !remote.as_ref().is_some_and(|remote| remote.contains(offset)));
         for offset in offsets {
             let stray = FileKind::Snapshot.path(path, offset);
             if let Ok(name) = stray.strip_prefix(&self.path) {

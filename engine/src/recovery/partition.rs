@@ -1,5 +1,6 @@
 //! Inspects one partition's directory, and opens its log before the journals are replayed.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
@@ -46,7 +47,6 @@ impl Directory {
             .any(|file| file.stage == FileStage::Deleted);
         let files = self.settle_replacements(&path, files).await?;
         let on_disk = segments_on_disk(&files);
-        self.note_stray_snapshots(&path, &files, &on_disk);
         let Some(topic) = self.topic_id(&path, &parsed, &files).await? else { return Ok(()) };
         let id = PartitionId { topic, index: parsed.partition };
         let name = TopicPartition { topic: parsed.topic, partition: parsed.partition };
@@ -74,17 +74,16 @@ impl Directory {
     }
 
     /// The latest checkpoint of a partition.
-    pub(super) fn stored(&self, partition: &Partition) -> Option<Stored> {
-        let stored = self.checkpoints.partitions.get(&partition.id);
+    pub(super) fn stored<'a>(&'a self, partition: &'a Partition) -> Option<Cow<'a, Stored>> {
+        let stored = self.checkpoints.partitions.get(&partition.id).map(Cow::Borrowed);
         match &partition.arrival {
             // The entry is of a removed log. Kafka creates the partition again if it still has the topic.
             Arrival::None if self.checkpoints.is_outdated(partition.id) && !partition.is_refused => None,
-            Arrival::None => stored.cloned(),
+            Arrival::None => stored,
             // A checkpoint from before the partition was moved away does not apply once it has been moved back.
             Arrival::Whole(arrival) => stored
                 .filter(|stored| arrival.moves <= stored.moves)
-                .cloned()
-                .or_else(|| Some(Stored::without_identity((**arrival).clone()))),
+                .or_else(|| Some(Cow::Owned(Stored::without_identity((**arrival).clone())))),
             // The checkpoint's entry may be from before the partition was moved away and back.
             Arrival::Damaged => None,
         }
@@ -112,7 +111,7 @@ impl Directory {
         }
         for partition in &self.partitions {
             let stored = self.stored(partition).filter(|_| self.trust(partition) != Trust::Outdated);
-            floors.insert(partition.id, stored.as_ref().map(floor).unwrap_or_default());
+            floors.insert(partition.id, stored.as_deref().map(floor).unwrap_or_default());
         }
         floors
     }
@@ -152,7 +151,8 @@ impl Directory {
             plan.comparison
         );
         self.seed(&mut seed, &partition, &plan).await?;
-        self.recover_remote_part(&mut seed, &partition, &plan).await?;
+        let remote_start = self.recover_remote_part(&mut seed, &partition, &plan).await?;
+        self.note_stray_snapshots(&partition, remote_start.map(|start| start..=seed.log_start));
         if partition.is_refused {
             seed.corruption = Some(reason_of_refusal(&self.io, &partition.path).await?);
             self.refused_before.insert(id);

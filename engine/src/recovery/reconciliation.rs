@@ -9,6 +9,7 @@
 //! A held file is compared in the same way. One that is set aside is considered only if the directory has
 //! been replaced.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::checkpoints::Stored;
@@ -92,7 +93,7 @@ impl Directory {
             {
                 plans.push(oldest.await);
             }
-            let (stored, trust) = (self.stored(partition), self.trust(partition));
+            let (stored, trust) = (self.stored(partition).map(Cow::into_owned), self.trust(partition));
             let batches = self.survey.batches.remove(&partition.id).unwrap_or_default();
             let empty = Stored::empty(partition.id, String::new());
             let is_known = stored.is_some() || !batches.is_empty();

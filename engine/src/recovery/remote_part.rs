@@ -10,21 +10,21 @@ use super::directory::Directory;
 use super::partition::Partition;
 use super::reconciliation::Plan;
 use crate::error::IoFailure;
-use crate::log::{EpochHistory, FileKind, LogSeed};
+use crate::log::{EpochHistory, LogSeed};
 use crate::remote_part::may_be_tiered;
 
 impl Directory {
-    /// Adds the log's remote part to `seed`, which has the local part.
+    /// Adds the log's remote part to `seed`, which has the local part. Returns its start, if there is one.
     pub(super) async fn recover_remote_part(
         &mut self,
         seed: &mut LogSeed,
         partition: &Partition,
         plan: &Plan,
-    ) -> Result<(), IoFailure> {
+    ) -> Result<Option<i64>, IoFailure> {
         let start = self.remote_start(seed, partition, plan).await?.filter(|start| *start < seed.log_start);
         let Some(start) = start else {
             seed.epochs.take_remote_start();
-            return Ok(());
+            return Ok(None);
         };
         self.report_missing_segments(seed, partition, plan);
         seed.epochs = self.epochs_from(start, seed, plan).await?.with_remote_start(Some(start));
@@ -34,11 +34,7 @@ impl Directory {
         {
             seed.segments.retain(|segment| segment.base_offset >= seed.log_start);
         }
-        if !partition.on_disk.iter().any(|segment| segment.base_offset == seed.log_start) {
-            let snapshot = FileKind::Snapshot.path(&partition.path, seed.log_start);
-            self.stale_names.retain(|name| !snapshot.ends_with(name));
-        }
-        Ok(())
+        Ok(Some(start))
     }
 
     /// The log start offset of both tiers, if anything suggests that it is below the local start.
@@ -96,7 +92,8 @@ impl Directory {
             tracing::error!(
                 event = "segments_missing",
                 "The segments of {} from offset {} up to {} are missing in {}. Reads of these offsets fail unless they were \
-                 uploaded. Stop the broker and put them back, or give them up with kafka-delete-records.sh",
+                 uploaded. Stop the broker and put them back, with any .snapshot file that was removed too, or give them up with \
+                 kafka-delete-records.sh",
                 partition.name,
                 start,
                 seed.log_start,

@@ -56,9 +56,7 @@ impl Directory {
                 "Discarding damaged compacted segment {}. The original segments are kept",
                 log.display()
             );
-            let mut aside = log.clone().into_os_string();
-            aside.push(".torn");
-            return self.rename(&log, Path::new(&aside)).await;
+            return crate::torn::keep(&self.io, &log).await.map(drop);
         };
         tracing::info!(
             "Completing an interrupted compaction in {}: replacing segments {base_offset} to {end}",

@@ -16,6 +16,7 @@ use crate::journal::JournalFileId;
 use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
 use crate::remote_part;
 use crate::small_file::replace_file;
+use crate::torn;
 use crate::volume::VolumeSeed;
 
 impl Directory {
@@ -249,14 +250,14 @@ impl Directory {
     }
 
     pub(super) async fn keep_as_torn(&self, path: &Path) -> Result<(), IoFailure> {
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".torn");
+        let kept = torn::keep(&self.io, path).await?;
         tracing::warn!(
-            "{} does not continue the log. Renaming it to {}",
+            event = "segment_torn",
+            "{} does not continue the log. Renamed it to {}",
             path.display(),
-            Path::new(&beside).display()
+            kept.display()
         );
-        self.io.rename(path, &beside).await.map_err(|error| IoFailure::new("rename", path, error))
+        Ok(())
     }
 
     pub(super) async fn unlink(&self, path: &Path) -> Result<(), IoFailure> {

@@ -393,6 +393,35 @@ fn a_restored_segment_hides_no_records() {
 }
 
 #[test]
+fn a_torn_segment_does_not_replace_an_earlier_one_of_the_same_name() {
+    let mut machine = machine();
+    produce(&mut machine, &[1, 2, 3, 4], Stop::Clean);
+    for number in [12, 22, 32] {
+        let mut batch = numbered(number, 100).to_vec();
+        stamp(&mut batch, 1, 0);
+        put(&machine.world, Path::new("/data/orders-0/00000000000000000001.log"), &batch);
+        assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+    }
+    assert_eq!(batches_below(&machine.world, Path::new(DIRECTORY)).len(), 7);
+}
+
+#[test]
+fn truncated_bytes_are_saved_once_and_do_not_replace_others() {
+    let mut machine = machine();
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    let whole = machine.world.read_file(SEGMENT).unwrap();
+    for rest in [&b"first"[..], b"second", b"second", b"first"] {
+        put(&machine.world, Path::new(SEGMENT), &[&whole[..], rest].concat());
+        machine.world.remove("/data/.kafka_cleanshutdown").unwrap();
+        assert_eq!(served(&mut machine), Some(vec![1, 2]));
+    }
+    let files = entries(&machine.world, Path::new(DIRECTORY)).into_iter().map(|(path, _)| path);
+    let torn = files.filter(|path| name_of(path).ends_with(".torn"));
+    let saved = Vec::from_iter(torn.filter_map(|path| machine.world.read_file(path)));
+    assert_eq!(saved, [&b"second"[..], b"first"]);
+}
+
+#[test]
 fn an_older_copy_of_a_replica_is_noticed_after_a_start_without_its_directory() {
     let mut machine = machine();
     produce(&mut machine, &[1, 2, 3], Stop::Clean);

@@ -214,6 +214,22 @@ fn a_segment_without_its_snapshot_is_served_only_where_it_cannot_reveal_aborted_
     assert_eq!(start(world).starts(), (0, previous));
 }
 
+/// The segment was never uploaded. The starts without it must keep the snapshot that it needs.
+#[test]
+fn a_missing_segment_of_a_transactional_log_is_served_when_it_is_put_back() {
+    let mut world = after_clean_stop(tiered(10));
+    world.rename(file(10, "log"), "/away").unwrap();
+    for _ in 0..2 {
+        let replica = start(world);
+        assert_eq!(replica.starts(), (0, 15));
+        world = after_clean_stop(replica);
+    }
+    world.rename("/away", file(10, "log")).unwrap();
+    let replica = start(world);
+    assert_eq!((replica.starts(), replica.aborted_at(3)), ((0, 10), vec![(3, 12)]));
+    assert_eq!(replica.export(10).0, stored_history()[10..15].concat());
+}
+
 #[test]
 fn a_deleted_segment_that_is_put_back_does_not_replace_the_remote_part() {
     let replica = tiered(15);
