@@ -1,9 +1,10 @@
-//! Runs one test body over many seeds on two threads, and prints how to replay a seed that fails.
+//! Runs one test body over many seeds on up to two threads, and prints how to replay a seed that fails.
 //!
 //! `THALWEG_SEED=x` runs only seed x, with the engine's log on stderr. `THALWEG_SEEDS=N` runs N seeds of each
 //! test, and `THALWEG_SEEDS=20x` twenty times each test's default. `THALWEG_FIRST_SEED=N` starts at seed N
 //! instead of 0; `scripts/check` passes a different N each time. With that variable, tests with enumerated
-//! (not random) cases run a rotating third of them, except with a multiplier such as `20x`.
+//! (not random) cases run a rotating third of them, except with a multiplier such as `20x`. `THALWEG_KEEP_GOING=1`
+//! continues after a failure, and lists every seed that fails.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -51,21 +52,27 @@ fn run_range(test: &str, seeds: Range<u64>, step: u64, body: impl Fn(u64) + Sync
 fn spread(test: &str, seeds: Range<u64>, step: u64, body: impl Fn(u64) + Sync) {
     let (next, failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
     let failures = Mutex::new(Vec::new());
+    let keeps_going = std::env::var_os("THALWEG_KEEP_GOING").is_some();
     let worker = || {
-        while !failed.load(Ordering::Relaxed) {
+        while keeps_going || !failed.load(Ordering::Relaxed) {
             let seed = next.fetch_add(step, Ordering::Relaxed);
             if seed >= seeds.end {
                 break;
             }
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| body(seed))) {
                 failed.store(true, Ordering::Relaxed);
-                failures.lock().unwrap().push((seed, message_of(&*panic)));
+                let message = message_of(&*panic);
+                if keeps_going {
+                    println!("seed {seed}: {message}");
+                }
+                failures.lock().unwrap().push((seed, message));
             }
         }
     };
     std::thread::scope(|scope| {
-        scope.spawn(worker);
-        scope.spawn(worker);
+        for _ in 0..std::thread::available_parallelism().map_or(1, |cores| cores.get().min(2)) {
+            scope.spawn(worker);
+        }
     });
     let failures = failures.into_inner().unwrap();
     if let Some((seed, message)) = failures.iter().min() {

@@ -79,6 +79,10 @@ impl Action {
         matches!(self, RemoveSegments | RestorePartition | CopyOverPartition | RestoreSegment)
     }
 
+    pub fn takes_checkpoints(self) -> bool {
+        matches!(self, RemoveCheckpoints | RestoreCheckpoints)
+    }
+
     /// Whether the action overwrites or removes journal files.
     pub fn takes_journals(self) -> bool {
         matches!(self, RemoveJournals | RemoveOwnFiles) || self.restores_log_dir()
@@ -112,6 +116,15 @@ impl Operator {
             let _ = world.remove(path);
             kept.iter().for_each(|kept| world.rename(kept, path).unwrap());
         }
+    }
+
+    /// Whether an action has removed or replaced a partition's `directory`, a file in it, or a file of its log
+    /// directory.
+    pub fn has_touched(&self, directory: &Path) -> bool {
+        let is_beside =
+            |path: &Path| path.parent() == directory.parent() && name_of(path).starts_with("thalweg");
+        let mut changed = self.undo.iter().map(|(path, _)| path);
+        changed.any(|path| path.starts_with(directory) || directory.starts_with(path) || is_beside(path))
     }
 
     /// Moves a file or directory out of the way, and returns its new path.

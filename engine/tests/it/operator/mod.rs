@@ -15,7 +15,11 @@ use action::Action;
 
 #[test]
 fn no_operator_action_loses_data() {
-    let (name, search) = ("operator::no_operator_action_loses_data", |seed| search::run(seed, None));
+    let focus = std::env::var("THALWEG_ACTION").ok().map(|name| {
+        let named = Action::ALL.into_iter().find(|action| format!("{action:?}") == name);
+        named.unwrap_or_else(|| panic!("THALWEG_ACTION must be one of {:?}", Action::ALL))
+    });
+    let (name, search) = ("operator::no_operator_action_loses_data", |seed| search::run(seed, focus));
     // About one in several thousand new seeds reaches a case that the requirements leave open, so new seeds
     // run only on request.
     match std::env::var_os("THALWEG_SEEDS") {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use thalweg_engine::checkpoint;
+use thalweg_engine::checkpoint::{self, PartitionCheckpoint};
 use thalweg_engine::handover::Handover;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::Prng;
@@ -53,6 +53,8 @@ struct Round {
     shadowed: BTreeSet<Batch>,
     /// By partition: the offset up to which a checkpoint proves that records existed.
     checkpointed: BTreeMap<PartitionId, i64>,
+    /// Partitions whose segments were ahead of the journal, according to a checkpoint.
+    ahead: BTreeSet<PartitionId>,
     /// Partitions whose directory is now that of an earlier topic with the same name.
     of_other_topic: BTreeSet<PartitionId>,
 }
@@ -141,17 +143,21 @@ fn stored(machine: &Machine) -> BTreeMap<String, BTreeSet<Batch>> {
     machine.topics.iter().map(of_topic).collect()
 }
 
-fn checkpointed(machine: &Machine) -> BTreeMap<PartitionId, i64> {
+/// The entries of all checkpoints.
+fn checkpoint_entries(machine: &Machine) -> Vec<PartitionCheckpoint> {
     let files = machine.options.dirs.iter().flat_map(|dir| entries(&machine.world, dir));
     // A temporary checkpoint that has not been renamed yet proves nothing.
     let is_in_place = |name: &str| name.starts_with(checkpoint::BASE_NAME) && !name.ends_with(".tmp");
     let files = files.filter(|(path, _)| is_in_place(name_of(path)));
+    let decoded = files.filter_map(|(path, _)| checkpoint::decode(&machine.world.read_file(path)?).ok());
+    decoded.flat_map(|decoded| decoded.partitions).collect()
+}
+
+fn checkpointed(machine: &Machine) -> BTreeMap<PartitionId, i64> {
     let mut synced = BTreeMap::new();
-    for decoded in files.filter_map(|(path, _)| checkpoint::decode(&machine.world.read_file(path)?).ok()) {
-        for partition in decoded.partitions {
-            let offset = synced.entry(partition.id).or_insert(0);
-            *offset = partition.synced.offset.max(*offset);
-        }
+    for partition in checkpoint_entries(machine) {
+        let offset = synced.entry(partition.id).or_insert(0);
+        *offset = partition.synced.offset.max(*offset);
     }
     synced
 }
@@ -190,6 +196,8 @@ impl Round {
         assert!(may_repeat || !events.has(&["offsets_reused"], ""), "a warning without any action");
         assert!(!events.has(&["partition_missing"], ""), "a missing partition without any action");
         let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine));
+        let ahead = checkpoint_entries(machine).into_iter().filter(PartitionCheckpoint::may_exceed_journal);
+        let ahead = ahead.map(|partition| partition.id).collect();
         let places =
             machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string())).collect();
         tracing::debug!("=== {actions:?}");
@@ -225,6 +233,7 @@ impl Round {
             stored_before,
             stored: stored(machine),
             checkpointed,
+            ahead,
             of_other_topic,
         }
     }
@@ -239,7 +248,8 @@ impl Round {
         events.clear();
         let server = machine.start();
         let contents = server.as_ref().map(|server| machine.contents(server)).unwrap_or_default();
-        self.check_served(machine, &contents);
+        self.check_untouched(machine, &contents);
+        self.check_served(machine, &contents, events);
         // After a kill, a power loss would also lose unsynced data in files that this start has not touched.
         let stop = prng.pick(&[
             Stop::Clean,
@@ -251,10 +261,14 @@ impl Round {
             None => machine.world = machine.world.process_kill(),
         }
         self.check_nothing_is_gone(machine);
-        let has_warned =
-            Vec::from_iter(machine.topics.iter().map(|topic| has_warned(machine, topic, events)));
+        let has_warned = Vec::from_iter(
+            machine
+                .topics
+                .iter()
+                .map(|topic| (has_warned(machine, topic, events), has_reported_gap(machine, topic, events))),
+        );
         if !self.has(|action| action == Action::RunKafka) {
-            self.check_undo(machine.fork(prng), &contents, prng);
+            self.check_undo(machine.fork(prng), &contents, events, prng);
         }
         events.clear();
         let server = self.resolve(machine, prng)?;
@@ -291,19 +305,30 @@ impl Round {
         }
     }
 
-    /// Whether records of the topic may have existed only in segments that no checkpoint covers or announces,
-    /// so that their removal is undetectable.
-    fn is_unproven(&self, machine: &Machine, topic: &Topic, offset: i64) -> bool {
-        // A mixture of old and new checkpoints proves nothing, and restored segments may leave a gap.
-        let is_mixed = self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal;
-        let skips_journal =
-            topic.durability != Durability::Disk || machine.options.direct_bytes_min != u64::MAX;
+    /// Whether a crash may have left the record only in a segment, after the last checkpoint.
+    fn is_unproven(&self, topic: &Topic, offset: i64) -> bool {
+        let skips_journal = topic.durability != Durability::Disk || self.ahead.contains(&topic.id);
         let is_unsynced = offset >= self.checkpointed.get(&topic.id).copied().unwrap_or(0);
-        self.stop != Stop::Clean && (is_mixed || skips_journal && is_unsynced)
+        let is_mixed = self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal;
+        self.stop != Stop::Clean && (skips_journal || is_mixed) && is_unsynced
+    }
+
+    /// Requirement 2 for the partitions that no action has touched: they are served as they were.
+    fn check_untouched(&self, machine: &Machine, contents: &Contents) {
+        if self.has(|action| action == Action::RunKafka) || has_duplicate(machine) {
+            return;
+        }
+        for (topic, place) in machine.topics.iter().zip(&self.places) {
+            let (name, served) = (&topic.name, contents.get(&topic.id));
+            if !self.operator.has_touched(place) && self.operator.restored.is_empty() {
+                let reference = self.reference.get(&topic.id);
+                assert_eq!(served, reference, "requirement 2, {self}: {name} is untouched, but has changed");
+            }
+        }
     }
 
     /// Requirement 2: the broker serves every acknowledged record that the remaining files hold, or refuses.
-    fn check_served(&self, machine: &Machine, contents: &Contents) {
+    fn check_served(&self, machine: &Machine, contents: &Contents, events: &Events) {
         let is_harmless = !self.has(|action| !action.is_harmless());
         for topic in machine.topics.iter().filter(|topic| !self.of_other_topic.contains(&topic.id)) {
             let (name, reference) = (&topic.name, &self.reference[&topic.id]);
@@ -339,14 +364,24 @@ impl Round {
             let hidden = held.filter(|batch| !served.batches.contains(batch) && !is_answered(batch));
             // A gap in unsynced records is indistinguishable from one that a power loss left.
             let has_hole = self.has(|action| !action.is_harmless() && action != Action::RunKafka);
-            let hidden = Vec::from_iter(
-                hidden.filter(|batch| !(has_hole && self.is_unproven(machine, topic, batch.offset))),
-            );
+            let has_hole = has_hole && has_reported_gap(machine, topic, events);
+            let follows_hole = |batch: &Batch| {
+                has_hole && batch.offset >= served.end && self.is_unproven(topic, batch.offset)
+            };
+            // A restored segment of an earlier log need not fit into this one.
+            let is_foreign = |batch: &Batch| has_hole && !reference.batches.contains(batch);
+            let hidden = Vec::from_iter(hidden.filter(|batch| !follows_hole(batch) && !is_foreign(batch)));
             assert!(
                 hidden.is_empty(),
                 "requirement 2, {self}: {name} hides {hidden:?}, and serves {served:?}"
             );
         }
+    }
+
+    /// Whether the actions have left no segment with the acknowledged records from `offset` on.
+    fn is_end_removed(&self, topic: &Topic, offset: i64) -> bool {
+        let (stored, reference) = (&self.stored[&topic.name.to_string()], &self.reference[&topic.id]);
+        stored.intersection(&reference.batches).all(|batch| batch.offset < offset)
     }
 
     fn is_ambiguous(&self, topic: &Topic, batch: &Batch) -> bool {
@@ -358,8 +393,9 @@ impl Round {
     }
 
     /// Requirement 3: after a refusal or a start with something missing, undoing the action brings everything back.
-    fn check_undo(&self, mut machine: Machine, meanwhile: &Contents, prng: &mut Prng) {
+    fn check_undo(&self, mut machine: Machine, meanwhile: &Contents, events: &Events, prng: &mut Prng) {
         tracing::debug!("=== undo");
+        events.clear();
         self.operator.undo(&machine.world);
         // The empty log that was created in place of a missing one may be in another log directory.
         for path in self
@@ -370,16 +406,29 @@ impl Round {
         {
             let _ = machine.world.remove(path);
         }
+        let undone = stored(&machine);
         machine.options.shards = prng.pick(&[1, 2]);
         let server = machine.start().unwrap_or_else(|| panic!("requirement 3, {self}: the start is refused"));
-        let contents = machine.contents(&server);
+        let mut contents = machine.contents(&server);
+        // The originals are an older copy once recovery has continued the changed segments. If they are torn
+        // where the log is synced by now, the partition is offline until the operator chooses them.
+        let is_older_copy = |(topic, place): (&Topic, &PathBuf)| {
+            let has_reached_end =
+                meanwhile.get(&topic.id).is_some_and(|it| it.end >= self.reference[&topic.id].end);
+            has_reached_end
+                && self.stop != Stop::Clean
+                && self.has(Action::changes_segments)
+                && self.operator.has_touched(place)
+        };
+        let mut offline =
+            machine.topics.iter().zip(&self.places).filter(|(it, _)| !contents.contains_key(&it.id));
+        if contents.len() < machine.topics.len() && offline.all(is_older_copy) {
+            machine.stop(server, Stop::Kill);
+            let server = recover_all(&mut machine, self, prng);
+            contents = machine.contents(&server);
+        }
         for topic in &machine.topics {
             let (name, reference) = (&topic.name, &self.reference[&topic.id]);
-            let has_reached_end = meanwhile.get(&topic.id).is_some_and(|it| it.end >= reference.end);
-            if has_reached_end && self.stop != Stop::Clean && self.has(Action::changes_segments) {
-                // The journal was replayed into the changed segments, so the originals are now an older copy.
-                continue;
-            }
             let served =
                 contents.get(&topic.id).unwrap_or_else(|| panic!("requirement 3, {self}: {name} is offline"));
             let lost = reference
@@ -389,16 +438,21 @@ impl Round {
             // The journal was replayed into the files that the operator now discards.
             let stored_before = &self.stored_before[&name.to_string()];
             let was_served = |batch| meanwhile.get(&topic.id).is_some_and(|it| it.batches.contains(batch));
-            let lost = lost.filter(|batch| stored_before.contains(batch) || !was_served(*batch));
+            let is_discarded = |batch| {
+                let is_noticed = has_warned(&machine, topic, events) || served.end >= reference.end;
+                let is_overwritten =
+                    self.has(Action::changes_segments) && !undone[&name.to_string()].contains(batch);
+                (is_overwritten || !stored_before.contains(batch)) && was_served(batch) && is_noticed
+            };
+            let lost = lost.filter(|batch| !is_discarded(*batch));
             // A gap looks like the result of a power loss, and the data after it is kept as `.torn`.
             let leaves_hole = self.has(|it| {
                 matches!(it, Action::RemoveSegments | Action::RestoreSegment | Action::RemoveOwnFiles)
             });
             // The latest checkpoint may be the only evidence that the segments have records that the journal
             // lost in a power loss, or that records were deleted before they were flushed.
-            let takes_checkpoint = |it| matches!(it, Action::RestoreCheckpoints | Action::RemoveCheckpoints);
             let needs_checkpoint = self.stop == Stop::PowerLoss || topic.durability != Durability::Disk;
-            let leaves_hole = leaves_hole || needs_checkpoint && self.has(takes_checkpoint);
+            let leaves_hole = leaves_hole || needs_checkpoint && self.has(Action::takes_checkpoints);
             // A power loss may lose the marker that a cached journal file is expected, just as it may lose
             // the file's records.
             let is_unrecorded = self.stop == Stop::PowerLoss && self.has(Action::takes_journals);
@@ -406,9 +460,8 @@ impl Round {
             let had_hole_below = |offset| reference.failures.iter().any(|failure| *failure < offset);
             let is_put_back = self.has_cached_journal && self.has(Action::changes_segments);
             let lost = lost.filter(|batch| !(is_put_back && had_hole_below(batch.offset)));
-            let lost = Vec::from_iter(
-                lost.filter(|batch| !(leaves_hole && self.is_unproven(&machine, topic, batch.offset))),
-            );
+            let lost =
+                Vec::from_iter(lost.filter(|batch| !(leaves_hole && self.is_unproven(topic, batch.offset))));
             assert!(lost.is_empty(), "requirement 3, {self}: {name} lacks {lost:?}");
         }
     }
@@ -417,47 +470,13 @@ impl Round {
     fn resolve(&self, machine: &mut Machine, prng: &mut Prng) -> Option<Server> {
         // These cases need manual work: moving another topic's directory away, mounting or repairing a disk,
         // or removing one of two copies.
-        let is_copied = |topic: &Topic| {
-            machine
-                .options
-                .dirs
-                .iter()
-                .filter(|dir| exists(&machine.world, &dir.join(topic.name.to_string())))
-                .count()
-                > 1
-        };
         if !self.of_other_topic.is_empty()
             || self.has(|it| matches!(it, Action::LinkToMissingDisk | Action::ZeroBlock))
-            || machine.topics.iter().any(is_copied)
+            || has_duplicate(machine)
         {
             return None;
         }
-        // A start without the journal files may reveal further conflicts, so repeat.
-        for _ in 0..3 {
-            tracing::debug!("=== recover");
-            let before = BTreeSet::from_iter(
-                machine.options.dirs.iter().flat_map(|dir| batches_below(&machine.world, dir)),
-            );
-            let (dirs, topics, choices) = (machine.options.dirs.clone(), machine.topics.clone(), prng.fork());
-            let kept = machine.run(async move |io| recover(&io, &dirs, &topics, choices).await);
-            let after = BTreeSet::from_iter(
-                machine.options.dirs.iter().flat_map(|dir| batches_below(&machine.world, dir)),
-            );
-            assert!(before.is_subset(&after), "{self}: thalweg recover has deleted records");
-            let Some(server) = machine.start() else { continue };
-            let contents = machine.contents(&server);
-            for (id, end) in kept {
-                assert!(
-                    contents.get(&id).is_some_and(|served| served.end >= end),
-                    "{self}: {id} is not served up to {end}"
-                );
-            }
-            if contents.len() == machine.topics.len() {
-                return Some(server);
-            }
-            machine.stop(server, Stop::Kill);
-        }
-        panic!("{self}: thalweg recover does not bring all partitions online");
+        Some(recover_all(machine, self, prng))
     }
 
     /// Requirement 4: no offset is given to two different acknowledged records without a warning that says so.
@@ -465,18 +484,19 @@ impl Round {
         &self,
         machine: &Machine,
         server: &Server,
-        has_warned_before: &[bool],
+        warnings: &[(bool, bool)],
         events: &Events,
         prng: &mut Prng,
     ) {
-        for (topic, has_warned_before) in machine.topics.iter().zip(has_warned_before) {
+        for (topic, (has_warned_before, has_reported_gap)) in machine.topics.iter().zip(warnings) {
             let offset = append(server, topic.id, prng);
             let is_reused = offset < self.reference[&topic.id].end;
             // A KRaft broker may have truncated its log legitimately, as a follower.
             let is_kafkas = self.has(|it| it == Action::RunKafka) && machine.handover == Handover::KRaft;
             let lacks_evidence = self.has(Action::restores_log_dir)
                 || is_kafkas && self.stop == Stop::Clean
-                || self.is_unproven(machine, topic, offset);
+                || self.is_unproven(topic, offset)
+                    && (*has_reported_gap || self.is_end_removed(topic, offset));
             let has_warned = *has_warned_before || has_warned(machine, topic, events);
             assert!(
                 !is_reused || has_warned || lacks_evidence,
@@ -487,10 +507,51 @@ impl Round {
     }
 }
 
+fn has_duplicate(machine: &Machine) -> bool {
+    machine.topics.iter().any(|topic| {
+        let places = machine.options.dirs.iter().map(|dir| dir.join(topic.name.to_string()));
+        places.filter(|place| exists(&machine.world, place)).count() > 1
+    })
+}
+
+fn has_reported_gap(machine: &Machine, topic: &Topic, events: &Events) -> bool {
+    events.has(&["segment_torn"], &topic.name.to_string()) || has_warned(machine, topic, events)
+}
+
 fn has_warned(machine: &Machine, topic: &Topic, events: &Events) -> bool {
     let dirs = machine.options.dirs.iter().map(|dir| format!("og directory {} ", dir.display()));
     dirs.chain([topic.name.to_string(), topic.id.to_string()])
         .any(|subject| events.has(&LOSS_EVENTS, &subject))
+}
+
+/// Runs `thalweg recover` until a start has all partitions online.
+fn recover_all(machine: &mut Machine, round: &Round, prng: &mut Prng) -> Server {
+    // A start without the journal files may reveal further conflicts, so repeat.
+    for _ in 0..3 {
+        tracing::debug!("=== recover");
+        let before = BTreeSet::from_iter(
+            machine.options.dirs.iter().flat_map(|dir| batches_below(&machine.world, dir)),
+        );
+        let (dirs, topics, choices) = (machine.options.dirs.clone(), machine.topics.clone(), prng.fork());
+        let kept = machine.run(async move |io| recover(&io, &dirs, &topics, choices).await);
+        let after = BTreeSet::from_iter(
+            machine.options.dirs.iter().flat_map(|dir| batches_below(&machine.world, dir)),
+        );
+        assert!(before.is_subset(&after), "{round}: thalweg recover has deleted records");
+        let Some(server) = machine.start() else { continue };
+        let contents = machine.contents(&server);
+        for (id, end) in kept {
+            assert!(
+                contents.get(&id).is_some_and(|served| served.end >= end),
+                "{round}: {id} is not served up to {end}"
+            );
+        }
+        if contents.len() == machine.topics.len() {
+            return server;
+        }
+        machine.stop(server, Stop::Kill);
+    }
+    panic!("{round}: thalweg recover does not bring all partitions online");
 }
 
 /// Randomly keeps either the directory or the journal of each offline partition. Returns the offset up to
