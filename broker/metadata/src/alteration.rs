@@ -3,6 +3,7 @@
 //! The order of the checks follows `ZkAdminManager` of Kafka 3.2.0.
 
 mod group;
+mod segment_list;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_config::{self as config, DynamicConfig, InvalidDynamicConfig, InvalidTopicConfig, Key, Kind};
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 
+pub use self::segment_list::check_list_edits;
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};
 use crate::dialect::{Dialect, ErrorMessage};
 use crate::error::{ChangeError, ForwardError};
@@ -261,6 +263,7 @@ fn plan_topic(
     wanted.retain(|name, _| !unusable.contains_key(name));
     let config = image.config.topic_config(&wanted).map_err(|error| refused(name, error))?;
     tiering::check_topic(&image.config, name, Some(&topic.config), &config)?;
+    check_list_edits(name, image, &alteration.edits, alteration.replaces)?;
     let config = if unusable.is_empty() { config } else { Arc::new(config.with_unusable(unusable)) };
     let after = config.stored().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     Ok(records(ConfigRecord::TOPIC, name, &set, &after))

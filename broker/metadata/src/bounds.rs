@@ -31,3 +31,6 @@ pub(crate) const GROUP_CONFIG_TEXT_BYTES_MAX: usize = 255;
 
 /// How many topics a warning about many of them names.
 pub(crate) const WARNED_TOPICS_MAX: usize = 10;
+
+/// How many deletions of tiered topics the image of a KRaft broker remembers.
+pub(crate) const DELETED_TIERED_TOPICS_MAX: usize = 4096;

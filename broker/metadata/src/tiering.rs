@@ -47,7 +47,7 @@ pub enum TieringError {
     Default(#[from] InvalidValue),
 }
 
-/// The list of remote segments cannot be deleted or repartitioned, because this tiered topic exists.
+/// The list of remote segments cannot be deleted, truncated or repartitioned, because this tiered topic exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{REMOTE_LOG_METADATA_TOPIC} cannot be deleted or given more partitions while tiered topics such as '{0}' exist, because their \
@@ -57,17 +57,14 @@ pub struct ListInUse(String);
 
 /// Applies what follows from a topic's name to its resolved `config`.
 ///
-/// The list of remote segments must outlive them, so only its own settings of retention apply to it, never the broker's defaults.
+/// The list of remote segments must outlive them, so neither retention nor compaction applies to it, whatever is stored.
 pub(crate) fn restrict(topic: &str, config: &mut Arc<TopicConfig>) {
     if config.tiering.enabled && is_never_tiered(topic) {
         Arc::make_mut(config).tiering.enabled = false;
     }
     if topic == REMOTE_LOG_METADATA_TOPIC {
-        let TopicConfig { log, overrides, .. } = Arc::make_mut(config);
-        let log = Arc::make_mut(log);
-        log.compact = false;
-        log.retention_ms = log.retention_ms.filter(|_| overrides.contains_key("retention.ms"));
-        log.retention_bytes = log.retention_bytes.filter(|_| overrides.contains_key("retention.bytes"));
+        let log = Arc::make_mut(&mut Arc::make_mut(config).log);
+        (log.compact, log.retention_ms, log.retention_bytes) = (false, None, None);
     }
 }
 
@@ -166,8 +163,11 @@ pub(crate) fn check_broker(image: &MetadataImage, after: &BrokerConfig) -> Resul
         .map_or(Ok(()), |topic| Err(TieringError::CompactingDefault(topic.name.clone())))
 }
 
-/// Refuses to delete or repartition `topic` if it is the list of remote segments and still needed.
-pub(crate) fn check_list_is_unused(topic: &str, catalog: &impl Catalog) -> Result<(), ListInUse> {
+/// Refuses to delete, truncate or repartition `topic`.
+///
+/// # Errors
+/// If it is the list of remote segments, and still needed.
+pub fn check_list_is_unused(topic: &str, catalog: &impl Catalog) -> Result<(), ListInUse> {
     let user = (topic == REMOTE_LOG_METADATA_TOPIC).then(|| catalog.tiered_topic()).flatten();
     user.map_or(Ok(()), |user| Err(ListInUse(user)))
 }

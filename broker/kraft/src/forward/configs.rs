@@ -276,6 +276,7 @@ fn plan(alteration: Alteration, image: &MetadataImage) -> Result<Plan, Alteratio
             let set = edits.iter().filter(|edit| edit.kind == EditKind::Set);
             let set = set.filter_map(|edit| Some((edit.name.as_str(), edit.value.as_deref()?)));
             tiering::check_effect(&image.config, &name, image.topic(&name).map(|topic| &*topic.config), set)?;
+            alteration::check_list_edits(&name, image, &edits, replaces)?;
             durability = take_durability(&name, &mut edits, image)?;
             (TOPIC, name)
         }

@@ -1,6 +1,6 @@
 //! The part of the image that exists only under KRaft controllers, and the rules that depend on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -29,9 +29,17 @@ pub(crate) struct QuorumState {
     /// Settings for names that no topic has. As in Kafka, the next topic of that name gets them.
     pub(crate) future_topics: Arc<SettingsByName>,
     pub(crate) durability_keys: Arc<BTreeMap<Uuid, String>>,
+    /// The topics with tiered storage whose deletions were replayed since the last snapshot, oldest first.
+    pub(crate) deleted_tiered_topics: Arc<VecDeque<Uuid>>,
 }
 
 impl MetadataImage {
+    /// Whether this broker has read the controller's deletion of this tiered topic, which may have preceded its start. Mere absence
+    /// from the image proves less, because controllers may have lost their data.
+    pub fn has_seen_deletion(&self, tiered_topic: Uuid) -> bool {
+        self.quorum.as_ref().is_some_and(|quorum| quorum.deleted_tiered_topics.contains(&tiered_topic))
+    }
+
     /// The levels that KRaft controllers have finalized, by feature. None under the other control planes.
     pub fn feature_levels(&self) -> Option<&BTreeMap<String, i16>> {
         self.quorum.as_ref().map(|quorum| &*quorum.levels)

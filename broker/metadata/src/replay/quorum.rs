@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::ImageBuilder;
 use crate::acl::record as acl_record;
+use crate::bounds::DELETED_TIERED_TOPICS_MAX;
 use crate::broker::Broker;
 use crate::error::Contradiction;
 use crate::image::QuorumState;
@@ -160,7 +161,16 @@ impl ImageBuilder {
     }
 
     fn remove_quorum_topic(&mut self, id: Uuid) -> Result<(), Contradiction> {
+        self.close_topic();
+        let tiering = self.image.topic_by_id(id).map(|topic| topic.config.tiering);
         self.remove(id)?;
+        if tiering.is_some_and(|tiering| tiering.is_requested || tiering.delete_on_disable) {
+            let deleted = Arc::make_mut(&mut self.quorum().deleted_tiered_topics);
+            deleted.push_back(id);
+            if deleted.len() > DELETED_TIERED_TOPICS_MAX {
+                deleted.pop_front();
+            }
+        }
         // Logs that outlive their topic are handled as strays at the next start, so the deletion need not be tracked.
         self.image.pending_deletions.remove(id);
         Ok(())

@@ -274,7 +274,29 @@ fn no_default_of_the_broker_weakens_or_shortens_the_list() {
     }
     assert_eq!(config(&later, "t").log.retention_ms, Some(1));
     let own = config(&stored(&weak, &[(LIST, &[("retention.ms", "7")])]), LIST);
-    assert_eq!((own.log.retention_ms, own.log.retention_bytes), (Some(7), None));
+    assert_eq!((own.log.retention_ms, own.log.retention_bytes), (None, None));
+}
+
+#[test]
+fn no_change_gives_the_list_a_retention_or_compaction() {
+    let image = stored(ON, &[(LIST, &[("retention.ms", "7")])]);
+    let is_accepted = |settings: Pairs<'_>, replaces| {
+        change(&image, ConfigResource::Topic(LIST.to_owned()), settings, replaces).is_ok()
+    };
+    for setting in [("retention.ms", "8"), ("retention.bytes", "1"), ("cleanup.policy", "compact,delete")] {
+        assert!(!is_accepted(&[setting], false), "{setting:?}");
+    }
+    let other = ("segment.ms", "60000");
+    assert!(is_accepted(&[other], false) && !is_accepted(&[other], true));
+    assert!(
+        is_accepted(&[("retention.ms", "-1")], false) && is_accepted(&[other, ("retention.ms", "7")], true)
+    );
+    for (name, kind, value) in
+        [("retention.ms", EditKind::Delete, None), ("cleanup.policy", EditKind::Append, Some("compact"))]
+    {
+        let edit = ConfigEdit { name: name.to_owned(), kind, value: value.map(str::to_owned) };
+        assert!(alteration::check_list_edits(LIST, &image, &[edit], false).is_err(), "{kind:?}");
+    }
 }
 
 #[test]
