@@ -58,6 +58,7 @@ pub const TOOLS: &[Tool] = &[
     backup::restore::TOOL,
     verify::TOOL,
     backup::recover::TOOL,
+    backup::claim::TOOL,
     migration::TOOL,
     balance::REBALANCE,
     balance::DECOMMISSION,

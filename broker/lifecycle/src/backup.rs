@@ -27,6 +27,13 @@ pub const SOCKET_NAME: &str = "thalweg.backup.socket";
 /// The file that lists the content of a backup.
 pub const MANIFEST_NAME: &str = "thalweg.backup";
 
+/// The file that a restore leaves in each log directory if the broker may have remote segments.
+pub const UNCLAIMED_NAME: &str = "thalweg.store.unclaimed";
+
+/// While a log directory has one of these files, it is a copy whose original may still use the object store, so its broker deletes
+/// nothing there. `thalweg claim-store` removes them.
+pub const COPY_MARKS: [&str; 2] = [MANIFEST_NAME, UNCLAIMED_NAME];
+
 /// A consistent cut: the state of all partitions of a broker at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {

@@ -18,6 +18,7 @@
 mod arguments;
 mod backup_lock;
 mod batches;
+pub mod claim;
 pub(crate) mod completeness;
 mod contents;
 mod copier;

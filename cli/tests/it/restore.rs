@@ -13,7 +13,7 @@ use thalweg_engine::format::snapshot::{self, ProducerEntry};
 use thalweg_engine::format::{epoch_checkpoint, partition_metadata, topic_id, transaction_index};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{EpochStart, SegmentIndexes};
-use thalweg_lifecycle::backup::{INCOMPLETE_NAME, check_startable};
+use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, UNCLAIMED_NAME, check_startable};
 use thalweg_tiered::layout::{Objects, Source};
 use thalweg_tiered::segment::{RemoteSegment, SegmentId, SegmentState};
 use thalweg_tiered::store::{self, block_on};
@@ -235,4 +235,23 @@ fn no_broker_starts_on_an_interrupted_restore_and_a_second_run_completes_it() {
     fs::remove_dir_all(home.path("more")).unwrap();
     assert!(home.restores(&[]));
     assert!(["data", "more"].iter().all(|dir| check_startable(&home.path(dir), false).is_ok()));
+}
+
+#[test]
+fn each_restored_directory_is_marked_until_the_store_is_claimed_and_a_backup_is_never_claimed() {
+    let home = Home::new("log.dirs=data,more\n");
+    let claims = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+        command.current_dir(home.0.path()).args(["claim-store", "--config", "server.properties"]);
+        command.output().unwrap().status.success()
+    };
+    let marks = || ["data", "more"].map(|dir| home.path(dir).join(UNCLAIMED_NAME).exists());
+    home.upload(500, 0);
+    assert!(!claims() && home.restores(&[]));
+    let manifest = home.path("more").join(MANIFEST_NAME);
+    fs::write(&manifest, "").unwrap();
+    assert!(!claims() && marks() == [true; 2]);
+    // A broker has run on it.
+    fs::write(home.path("more").join(thalweg_engine::checkpoint::BASE_NAME), "").unwrap();
+    assert!(claims() && marks() == [false; 2] && !manifest.exists() && claims());
 }

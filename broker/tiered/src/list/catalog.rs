@@ -63,6 +63,26 @@ impl Catalog {
         deleted
     }
 
+    /// The last wanted segment of each of up to `max` partitions that are not marked for deletion, in the order of their ids.
+    pub(super) fn newest_segments(
+        &self,
+        topic: Uuid,
+        max: usize,
+        is_wanted_topic: impl Fn(Uuid) -> bool,
+        is_wanted: impl Fn(&RemoteSegment) -> bool,
+    ) -> Vec<Arc<RemoteSegment>> {
+        let mut found = Vec::new();
+        for (_, state) in lock(&self.sources).iter().filter(|(source, _)| source.topic == topic) {
+            let State { partitions, marked } = &*lock(state);
+            let wanted =
+                partitions.iter().filter(|(id, _)| !marked.contains(id) && is_wanted_topic(id.topic));
+            let newest = wanted.filter_map(|(_, all)| all.iter().rfind(|one| is_wanted(one)));
+            found.extend(newest.take(max - found.len()).cloned());
+        }
+        found.sort_by_key(|segment| segment.id.partition);
+        found
+    }
+
     /// For each loaded partition of the list's topic with this id: its index, and the partitions that it has had segments of.
     pub(super) fn contents(&self, topic: Uuid) -> Vec<(i32, Vec<PartitionId>)> {
         let sources = lock(&self.sources);

@@ -134,6 +134,26 @@ impl SegmentList {
         self.topic().map_or_else(|_missing| Vec::new(), |topic| self.catalog.deleted_partitions(topic.id))
     }
 
+    /// A finished segment of any existing topic, as far as the list is loaded.
+    pub(crate) fn any_finished_segment(&self) -> Option<Arc<RemoteSegment>> {
+        let (list, image) = (self.topic().ok()?, self.leaders.metadata.image());
+        let is_finished = |segment: &RemoteSegment| segment.state == SegmentState::CopyFinished;
+        self.catalog
+            .newest_segments(list.id, 1, |topic| image.topic_by_id(topic).is_some(), is_finished)
+            .pop()
+    }
+
+    /// The last segment of each partition that is neither in the metadata nor marked for deletion, in the order of their ids.
+    pub(crate) fn orphans(&self) -> Vec<Arc<RemoteSegment>> {
+        let (Ok(list), image) = (self.topic(), self.leaders.metadata.image()) else { return Vec::new() };
+        self.catalog.newest_segments(
+            list.id,
+            usize::MAX,
+            |topic| image.topic_by_id(topic).is_none(),
+            |_| true,
+        )
+    }
+
     /// Durably records the next state of `segment`, with its custom metadata. `CopyStarted` adds it to the list.
     ///
     /// # Errors

@@ -34,3 +34,15 @@ pub(super) const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the objects of a deleted topic stay, so that the requests of cancelled uploads end before their objects are deleted.
 pub(super) const SWEEP_DELAY: Duration = Duration::from_secs(2);
+
+/// How often a broker on a copy looks whether the operator has claimed the store, and how often it warns until then.
+pub(super) const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const UNCLAIMED_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The pause between two probes of the store, the deadline of one, and the pause before a failed one is repeated.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PROBE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// How many unknown topics with remote segments a start looks up in the store and reports.
+pub(super) const UNKNOWN_TOPICS_MAX: usize = 100;

@@ -1,17 +1,22 @@
 //! Removes the objects of deleted topics.
 //!
 //! The deletion of a topic only appends a mark to the list, so it never waits for the store. Any broker that reads the mark
-//! deletes the objects, also after a restart. A topic that is merely absent from the metadata is left alone.
+//! deletes the objects, also after a restart. A start adds the marks for deletions that it finds in the controllers' log. A topic that
+//! is merely absent from the metadata is only reported, because the controllers may have lost their data.
 
 use std::rc::Rc;
 
+use thalweg_engine::format::topic_id;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_metadata::{MetadataImage, Topic};
 use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on, join_all, join_in_batches};
 
 use super::RemoteLogs;
-use super::bounds::{MARK_TIMEOUT, MARKS_MAX, SWEEP_DELAY};
+use super::bounds::{MARK_TIMEOUT, MARKS_MAX, SWEEP_DELAY, UNKNOWN_TOPICS_MAX};
 use super::pacing::Backoff;
+use crate::layout::ObjectError;
+use crate::segment::{RemoteSegment, SegmentState};
+use crate::store::StoreError;
 
 impl RemoteLogs {
     /// Waits a few seconds at most until the list has recorded the topic deletions that the image shows, on all shards. From
@@ -64,11 +69,15 @@ impl RemoteLogs {
     }
 
     pub(super) async fn sweep_deleted_topics(self: Rc<Self>) {
+        self.ownership.wait().await;
         // A mark from before the start may be in a part of the list that no remaining partition reads.
         let mut is_loaded = self.id != CONTROLLER_SHARD || !self.has_list_topic();
         let backoff = Backoff::default();
         loop {
-            is_loaded = is_loaded || self.list.refresh_all().await.is_ok() || !self.has_list_topic();
+            if !is_loaded && (self.list.refresh_all().await.is_ok() || !self.has_list_topic()) {
+                is_loaded = true;
+                self.spawn("missed topic deletions", Rc::clone(&self).mark_missed_deletions());
+            }
             let is_swept = self.sweep().await;
             let delay = if is_swept && is_loaded {
                 backoff.reset();
@@ -77,6 +86,41 @@ impl RemoteLogs {
                 backoff.fail(&self.config(), self.io.random())
             };
             let _elapsed = self.io.timeout(delay, self.marked.notified()).await;
+        }
+    }
+
+    /// Marks the topics that were deleted while none of their brokers could record that. The whole list must be loaded.
+    async fn mark_missed_deletions(self: Rc<Self>) {
+        let (orphans, mut unknown) = (self.list.orphans(), Vec::new());
+        for segments in orphans.chunk_by(|one, next| one.id.partition.topic == next.id.partition.topic) {
+            let first = &segments[0];
+            if self.metadata.snapshot().has_seen_deletion(first.id.partition.topic) {
+                self.mark(&first.id.topic, segments.iter().map(|one| one.id.partition).collect()).await;
+                self.marked.notify_one();
+            } else {
+                unknown.push(
+                    segments.iter().find(|one| one.state == SegmentState::CopyFinished).unwrap_or(first),
+                );
+            }
+        }
+        for segment in unknown.into_iter().take(UNKNOWN_TOPICS_MAX) {
+            self.report_unknown_topic(segment).await;
+        }
+    }
+
+    /// Warns of the objects of the topic of `segment`, unless the operator has removed them.
+    async fn report_unknown_topic(&self, segment: &RemoteSegment) {
+        let manifest = self.shared.objects.manifest(segment).await;
+        let is_gone = matches!(manifest, Err(ObjectError::Store(StoreError::NotFound(_))));
+        if !is_gone && self.check_deleted(segment.id.partition).is_ok() {
+            let (name, id) = (segment.id.topic.escape_debug(), topic_id::format(segment.id.partition.topic));
+            tracing::warn!(
+                event = "remote_segments_orphaned",
+                "The store has segments of topic {name} with id {id}, which is not in the metadata. They are kept, because this \
+                 broker has no record of the topic's deletion. If it was deleted on purpose, delete the objects below \
+                 {}{name}-{id}/.",
+                self.shared.config.key_prefix
+            );
         }
     }
 

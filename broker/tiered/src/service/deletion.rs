@@ -92,6 +92,7 @@ impl RemoteLogs {
     }
 
     async fn delete_segment(&self, segment: &RemoteSegment) -> Result<(), String> {
+        assert!(self.ownership.is_owner(), "only the owner of the store deletes objects");
         let Some(segment) = self.start_deletion(segment).await? else { return Ok(()) };
         self.shared.objects.delete(&segment).await.map_err(|error| error.to_string())?;
         Ok(self.list.record(&segment, SegmentState::DeleteFinished).await?)

@@ -9,20 +9,23 @@
 //! deletions run in tasks of their own. A role change cancels all tasks of the partition.
 //!
 //! Invariants: a log learns what is uploaded only from a list that was read in its current role, and only while it has its
-//! leader's history; an object is deleted only after the log start has passed it durably, on the leader and its live followers.
+//! leader's history; an object is deleted only after the log start has passed it durably, on the leader and its live followers, and
+//! only by a broker that owns the store (`ownership`).
 
 mod bounds;
 mod deleted_topic;
 mod deletion;
 mod discovery;
 mod follower;
+mod ownership;
 mod pacing;
 mod partition;
+mod probe;
 mod round;
 mod statistics;
 mod upload;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,14 +33,17 @@ use std::sync::Arc;
 use thalweg_config::tiered::{RemoteQuota, TieredConfig};
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::{Latch, Notify, WaitGroup};
 use thalweg_metadata::{ControlPlane, Metadata, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_net::{Connector, PeerPool};
 use thalweg_replication::ReplicaManager;
-use thalweg_runtime::{LogLimiter, Shard, first_of};
+use thalweg_runtime::{CONTROLLER_SHARD, LogLimiter, Shard, first_of};
 
 pub(crate) use self::bounds::PIPELINE_SEGMENTS;
 use self::discovery::Known;
+use self::ownership::Ownership;
+pub use self::ownership::UNCLAIMED;
 use self::pacing::{Pool, Slots};
 pub use self::statistics::TopicStatistics;
 use crate::layout::Objects;
@@ -93,6 +99,8 @@ pub struct Dependencies {
     pub connector: Arc<Connector>,
     pub replicas: Rc<ReplicaManager>,
     pub control_plane: Rc<dyn ControlPlane>,
+    /// The names of the files that mark a log directory as a backup or as restored.
+    pub copy_marks: &'static [&'static str],
 }
 
 /// The tiered storage of one shard.
@@ -112,6 +120,10 @@ pub struct RemoteLogs {
     /// The tasks that are recording the deletion of topics.
     marking: WaitGroup,
     marked: Notify,
+    ownership: Ownership,
+    /// The outcome of the last probe.
+    store_error: RefCell<Option<String>>,
+    started_at: Cell<Monotonic>,
     stopped: Latch,
 }
 
@@ -126,7 +138,7 @@ impl Deref for RemoteLogs {
 impl RemoteLogs {
     /// Builds the service, and registers it with `shard` and with the replicas.
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<RemoteLogs> {
-        let Dependencies { shared, metadata, connector, replicas, control_plane } = dependencies;
+        let Dependencies { shared, metadata, connector, replicas, control_plane, copy_marks } = dependencies;
         let (io, pool) = (shard.io.clone(), PeerPool::default());
         let leaders = Leaders { io, metadata: metadata.clone(), connector, replicas: replicas.clone(), pool };
         let SharedTier { config, objects, catalog, fetch_quota, .. } = &*shared;
@@ -146,6 +158,9 @@ impl RemoteLogs {
             retired: RefCell::default(),
             marking: WaitGroup::new(),
             marked: Notify::new(),
+            ownership: Ownership::new(copy_marks),
+            store_error: RefCell::default(),
+            started_at: Cell::new(shard.io.now()),
             stopped: Latch::new(),
         });
         logs.replicas.set_remote_tier(Rc::<RemoteLogs>::downgrade(&logs));
@@ -157,9 +172,14 @@ impl RemoteLogs {
         if self.stopped.is_set() {
             return;
         }
+        self.started_at.set(self.io.now());
+        self.spawn("owner of the store", Rc::clone(self).wait_for_claim());
         self.discover_first();
         self.spawn("tiered partitions", Rc::clone(self).watch());
         self.spawn("objects of deleted topics", Rc::clone(self).sweep_deleted_topics());
+        if self.id == CONTROLLER_SHARD {
+            self.spawn("store probe", Rc::clone(self).watch_store());
+        }
     }
 
     /// Cancels all background work. The next start repeats what was unfinished.
@@ -179,6 +199,13 @@ impl RemoteLogs {
     /// The current settings, with dynamic changes.
     fn config(&self) -> Arc<TieredConfig> {
         Arc::clone(self.metadata.image().config.tiered.config().unwrap_or(&self.shared.config))
+    }
+
+    /// Whether `retention.ms` and `retention.bytes` apply. As for local logs, they first do one check interval after the start, so that
+    /// an operator has time to raise them. On a copy they would hide records whose objects stay anyway.
+    fn applies_retention(&self) -> bool {
+        let delay = self.config().task_interval.max(self.metadata.image().config.retention_check_interval);
+        self.ownership.is_owner() && self.io.now().since(self.started_at.get()) >= delay
     }
 
     /// The object with which a partition's leader checks whether the store takes writes again.

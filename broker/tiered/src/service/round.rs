@@ -153,7 +153,8 @@ impl Rounds {
             }
             let mut failed = failed.borrow_mut();
             failed.retain(|uuid| view.remote.iter().any(|segment| segment.id.uuid == *uuid));
-            let applies = |limit: Option<u64>| limit.filter(|_| topic.deletes() && topic.tiering.enabled);
+            let expires = topic.deletes() && topic.tiering.enabled && logs.applies_retention();
+            let applies = |limit: Option<u64>| limit.filter(|_| expires);
             let (retention_ms, retention_bytes) =
                 (applies(topic.log.retention_ms), applies(topic.log.retention_bytes));
             (plan::retention(view, Limits { retention_ms, retention_bytes }, &failed), !due.is_empty())
@@ -257,7 +258,7 @@ impl Rounds {
         tenure.raise_log_start(local_start).await.map(|()| Next::Never)
     }
 
-    /// Starts to delete `segments`, unless earlier deletions are still running.
+    /// Starts to delete `segments`, unless earlier deletions are still running, or the store is not claimed.
     fn delete(&mut self, mut segments: Vec<Arc<RemoteSegment>>) {
         let tenure = &self.tenure;
         segments.retain(|segment| !tenure.partition.running.borrow().contains(&segment.id.uuid));
@@ -265,7 +266,7 @@ impl Rounds {
         status.expired = (segments.iter().map(|one| u64::from(one.size_bytes)).sum(), segments.len() as u64);
         if segments.is_empty() {
             status.deletion_error = None;
-        } else if is_idle(self.deletions.as_ref()) {
+        } else if tenure.logs.ownership.is_owner() && is_idle(self.deletions.as_ref()) {
             let deletions = Rc::clone(tenure).delete_expired(segments, tenure.partition.log.log_start());
             self.deletions = Some(tenure.logs.io.spawn("remote segment deletions", deletions));
         }

@@ -21,6 +21,7 @@ use super::partition::{Partition, Tenure};
 use crate::layout::Source;
 use crate::list::ListError;
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
+use crate::store::StoreError;
 
 /// One attempt to upload a segment. If it is dropped before "copy finished" was sent, retention removes its objects.
 struct Attempt {
@@ -78,15 +79,24 @@ impl Tenure {
     /// Each attempt adds records to the list for ever. So after a failure, the next one begins only once the store takes a small
     /// object and the segment can be read.
     async fn retry(self: &Rc<Self>, local: LocalSegment) -> Result<(), String> {
-        let (store, key) = (self.logs.shared.objects.store(), self.logs.write_check_key(self.partition.id));
-        store.put(&key, vec![Bytes::from_static(b"\n")]).await.map_err(|error| error.to_string())?;
-        // A store that refuses deletions may still take uploads.
-        let _deleted = store.delete(&key).await;
+        self.check_store_takes_writes().await.map_err(|error| error.to_string())?;
         if self.has_read_failed.take() {
             let mut export = self.export(local).await?;
             while !export.read(READ_BYTES).await.map_err(|error| self.read_failed(&error))?.is_empty() {}
         }
         self.upload_all(&[local]).await
+    }
+
+    async fn check_store_takes_writes(&self) -> Result<(), StoreError> {
+        let (store, key) = (self.logs.shared.objects.store(), self.logs.write_check_key(self.partition.id));
+        if !self.logs.ownership.is_owner() {
+            // The original broker uses the same key. An upload that is dropped changes no object.
+            return store.start_upload(&key).await.map(drop);
+        }
+        store.put(&key, vec![Bytes::from_static(b"\n")]).await?;
+        // A store that refuses deletions may still take uploads.
+        let _deleted = store.delete(&key).await;
+        Ok(())
     }
 
     /// Uploads `due`, and cancels the later ones at the first failure.

@@ -205,6 +205,9 @@ impl Target {
 
     /// Renames the copies into place. The offset checkpoints keep their entries for the topics that `keeps` accepts.
     pub fn move_in(&self, staged: &[Staged], keeps: impl Fn(&str) -> bool) -> Result<()> {
+        if staged.iter().any(|it| it.cut.topic == thalweg_metadata::REMOTE_LOG_METADATA_TOPIC) {
+            crate::backup::claim::mark_unclaimed(&self.dirs, self.access.for_files())?;
+        }
         for dir in &self.dirs {
             let cuts: Vec<&PartitionCut> =
                 staged.iter().filter(|it| it.dir == *dir).map(|it| &it.cut).collect();
