@@ -142,6 +142,17 @@ pub(crate) const ADDRESSES_KEPT_MAX: usize = 4096;
 /// The most bytes of a client id or an address in a log line.
 pub(crate) const LOGGED_BYTES_MAX: usize = 120;
 
+/// How many pairs of topic and error a shard remembers of its refused writes, for how long, and how much of a name or a cause.
+pub(crate) const REFUSED_WRITE_KINDS_MAX: usize = 32;
+pub(crate) const REFUSED_WRITE_AGE_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const REFUSED_WRITE_TEXT_BYTES_MAX: usize = 320;
+
+/// The most lines about refused writes that a shard logs within [`LOG_REPEAT_INTERVAL`].
+pub(crate) const REFUSED_WRITE_LINES_MAX: usize = 10;
+
+/// For how long after a refused write the status page reports it as a problem.
+pub(crate) const REFUSED_WRITE_PROBLEM_AGE: Duration = Duration::from_secs(60);
+
 const _: () = assert!(RECEIVE_BYTES_MIN <= IDLE_RECEIVE_BYTES_MAX);
 const _: () = assert!(IDLE_RECEIVE_BYTES_MAX <= LARGE_REQUEST_BYTES);
 const _: () = assert!(RECEIVE_GROWTH > 1);

@@ -64,7 +64,7 @@
 //
 // ```text
 // broker (startup, shutdown) -> listener, metrics -> connection -> dispatch -> api (one file per request)
-// api -> authorizer, quota, security, conversion, errors, counters, response_memory -> the crates under broker/
+// api -> authorizer, quota, security, conversion, errors, counters, refused_writes, response_memory -> the crates under broker/
 // ```
 //
 // Invariants: a module uses only modules to its right, and none names a control plane (`layering.rs` tests both); a handler
@@ -94,6 +94,7 @@ mod listener;
 mod loggers;
 mod metrics;
 mod quota;
+mod refused_writes;
 mod response_memory;
 #[doc(hidden)]
 pub mod security;

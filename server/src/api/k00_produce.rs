@@ -30,7 +30,10 @@ use thalweg_protocol::{CurrentLeader, NodeEndpoint, TopicRef};
 use thalweg_replication::{ReplicationWait, WaitCondition};
 use thalweg_runtime::{join_all, long_call_on, scatter};
 
-use super::{Api, DataServices, Frame, Handler, Reply, Request, RequestError, leader_hint};
+use super::{
+    Api, DataServices, Frame, Handler, Reply, Request, RequestError, leader_hint, refusal_report,
+    segment_list,
+};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
@@ -136,6 +139,13 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         let error = ResponseError::TransactionalIdAuthorizationFailed;
         let refused = || PartitionResult::Refused(error.into());
         let results: Vec<_> = (0..partitions).map(|_| refused()).collect();
+        refusal_report::report(
+            &services,
+            &request,
+            &produce,
+            results.iter().map(PartitionResult::cause),
+            &[],
+        );
         return if produce.acks() == 0 {
             silent(&results)
         } else {
@@ -162,7 +172,17 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         wait_for_replicas(&services, appended, produce.timeout_ms(), &mut results).await;
     }
     let (mut with_records, mut has_moved) = (0, false);
-    for result in &mut results {
+    let accepted = results.iter().take_while(|result| result.error().is_none()).count();
+    if accepted < results.len() {
+        refusal_report::report(
+            &services,
+            &request,
+            &produce,
+            results.iter().map(PartitionResult::cause),
+            &unverified,
+        );
+    }
+    for result in &mut results[accepted..] {
         if let PartitionResult::Refused(refusal) = result {
             services.counters.refused_produces.count(refusal.code);
             has_moved |= leader_hint::accompanies(refusal.code);
@@ -329,6 +349,11 @@ impl PartitionResult {
     fn error(&self) -> Option<ResponseError> {
         if let PartitionResult::Refused(refusal) = self { Some(refusal.code) } else { None }
     }
+
+    fn cause(&self) -> Option<refusal_report::Cause<'_>> {
+        let PartitionResult::Refused(refusal) = self else { return None };
+        Some((refusal.code, refusal.message.as_deref(), refusal.records.iter().flatten().next()))
+    }
 }
 
 /// Validates every partition. Returns their states and the pending appends, in order. `converted` has the
@@ -407,6 +432,10 @@ fn check(
     }
     if topic.is_internal() && request.client_id != ADMIN_CLIENT_ID {
         return Err(ResponseError::InvalidTopicException.into());
+    }
+    if segment_list::refuses(&topic.name, &request.client_id) {
+        let message = Some(segment_list::BROKERS_ONLY.to_owned());
+        return Err(Refusal { message, ..ResponseError::InvalidTopicException.into() });
     }
     let in_sync_min =
         (produce.acks() == -1).then(|| usize::try_from(image.min_isr(topic, state)).unwrap_or(1));

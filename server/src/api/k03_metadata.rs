@@ -18,8 +18,8 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{
-    Broker, CreationError, CreationFault, Endpoint, MetadataImage, Partition, Topic, TopicSpec,
-    check_topic_name,
+    Broker, CreationError, CreationFault, Endpoint, MetadataImage, Partition, REMOTE_LOG_METADATA_TOPIC,
+    Topic, TopicSpec, check_topic_name,
 };
 use uuid::Uuid;
 
@@ -203,7 +203,9 @@ async fn create_missing(
     {
         let image = services.metadata.image();
         let creatable = |name: &str| {
-            image.topic(name).is_none() && check_topic_name(name).is_ok() && !Topic::is_internal_name(name)
+            // The broker's defaults would give the list of remote segments too few replicas, and a retention.
+            let is_reserved = Topic::is_internal_name(name) || name == REMOTE_LOG_METADATA_TOPIC;
+            image.topic(name).is_none() && check_topic_name(name).is_ok() && !is_reserved
         };
         let is_seen = |name: &str| access.would_allow(Operation::Describe, ResourceKind::Topic, name);
         let creates_all = access.would_allow(Operation::Create, ResourceKind::Cluster, CLUSTER);

@@ -3,7 +3,7 @@
 //! The response guarantees that the new start offset is on stable storage, so neither a restart nor a power loss brings
 //! the records back. Segments are deleted in the background. -1 means the high watermark, and an offset below the start
 //! has no effect. In a cluster the guarantee covers all ISR members and all other live replicas, which are awaited for
-//! up to `timeout_ms`.
+//! up to `timeout_ms`. Unlike Kafka, it refuses `__remote_log_metadata` while tiered topics need that.
 //!
 //! A broker that has lost its log sends the request to the follower that succeeds it, with a [`LogStart`].
 
@@ -19,7 +19,7 @@ use thalweg_engine::canary::Canary;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
-use thalweg_metadata::MetadataImage;
+use thalweg_metadata::{MetadataImage, tiering};
 use thalweg_replication::{LogStart, ReplicationWait, WaitCondition};
 use thalweg_runtime::{detached_call_on, scatter};
 
@@ -139,6 +139,7 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
     match () {
         () if topic.is_internal() => Err(ResponseError::InvalidTopicException),
         () if !topic.config.deletes() => Err(ResponseError::PolicyViolation),
+        () if tiering::check_list_is_unused(name, image).is_err() => Err(ResponseError::PolicyViolation),
         () => Ok(id),
     }
 }

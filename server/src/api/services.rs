@@ -21,6 +21,7 @@ use super::k01_fetch::{FetchSessions, FetchWatches};
 use crate::authorizer::Authorizer;
 use crate::conversion::Conversions;
 use crate::counters::Counters;
+use crate::refused_writes::RefusedWrites;
 use crate::response_memory::ResponseMemory;
 use crate::security::LoginPace;
 use crate::statistics::Statistics;
@@ -43,6 +44,7 @@ pub(crate) struct DataServices {
     pub(crate) fetch_watches: FetchWatches,
     pub(crate) response_memory: Rc<ResponseMemory>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) refused_writes: Rc<RefusedWrites>,
     pub(crate) statistics: Option<Rc<Statistics>>,
 }
 

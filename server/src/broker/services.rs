@@ -100,6 +100,7 @@ impl ShardServices {
         let admin = Rc::clone(&handlers.admin);
         let kafka =
             handlers.data.statistics.clone().map(|statistics| KafkaSampler::new(&shard.io, statistics));
+        let refused_writes = Rc::clone(&handlers.data.refused_writes);
         let connections = connections(shard, &shared, handlers);
         let Backend { control_plane, replicas, tiered, groups, transactions, share_state, share_partitions } =
             backend;
@@ -122,6 +123,7 @@ impl ShardServices {
             share_partitions: Rc::clone(&share_partitions),
             replicas: Rc::clone(&replicas),
             tiered: tiered.clone(),
+            refused_writes,
             kafka,
             surveyor: Surveyor {
                 io: shard.io.clone(),
@@ -192,6 +194,7 @@ impl Backend {
                 connector: Arc::clone(&shared.connector),
                 replicas: Rc::clone(&replicas),
                 control_plane: Rc::clone(&control_plane),
+                copy_marks: &thalweg_lifecycle::backup::COPY_MARKS,
             };
             RemoteLogs::new(shard, dependencies)
         });
@@ -239,6 +242,7 @@ impl Backend {
                 fetch_watches: FetchWatches::default(),
                 response_memory: Rc::clone(&response_memory),
                 counters: Arc::clone(&shared.metrics.counters),
+                refused_writes: Rc::default(),
                 statistics: statistics.clone(),
             }),
             group: Rc::new(GroupServices {

@@ -13,7 +13,7 @@ use kafka_protocol::messages::ApiKey;
 use thalweg_metadata::{ForwardError, Forwarding};
 
 use super::refusal::{self, Refusal};
-use super::throttle_time;
+use super::{list_protection, throttle_time};
 use crate::api::{
     AdminServices, Frame, Reply, Request, RequestError, k19_create_topics, k38_create_delegation_token, token,
 };
@@ -31,7 +31,7 @@ pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Res
     if let Some(error) = token_error(&services, &request)? {
         return refusal::respond(&request, &Refusal { error, message: None });
     }
-    match exchange(forwarding, &request).await? {
+    match exchange(&services, forwarding, &request).await? {
         Ok(reply) => {
             let throttle_ms = u64::try_from(throttle_time::get(&reply, request.api, request.version));
             let throttle = Duration::from_millis(throttle_ms.unwrap_or(0));
@@ -62,9 +62,13 @@ fn token_error(services: &AdminServices, request: &Request) -> Result<Option<Res
 }
 
 async fn exchange(
+    services: &AdminServices,
     forwarding: &dyn Forwarding,
     request: &Request,
 ) -> Result<Result<Reply, ForwardError>, RequestError> {
+    if let Some(exchanged) = list_protection::exchange(services, forwarding, request).await? {
+        return Ok(exchanged);
+    }
     if request.api.key == k19_create_topics::API.key {
         let requested = k19_create_topics::decode(request)?;
         let mut configs = requested.topics.iter().flat_map(|topic| &topic.configs);

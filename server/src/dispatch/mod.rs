@@ -6,6 +6,7 @@
 
 mod cluster_authorization;
 mod forwarding;
+mod list_protection;
 mod refusal;
 mod throttle_time;
 mod throttling;

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use kafka_protocol::error::ResponseError;
-
 use super::exposition::{Exposition, Kind};
 use super::replicas::Replicas;
 use super::view::View;
 use super::{groups, kafka, process, tiered, topics};
 use crate::counters::Counters;
+use crate::errors::kafka_name;
 use crate::security::Encryption;
 
 /// The response to `/metrics`.
@@ -96,18 +95,6 @@ fn refusals(out: &mut Exposition, view: &View<'_>) {
         family.sample(&[("api", api), ("error", &error)], count);
     };
     counted.into_iter().for_each(write);
-}
-
-/// Kafka's name of an error, such as `NOT_LEADER_OR_FOLLOWER`.
-pub(super) fn kafka_name(error: ResponseError) -> String {
-    let mut name = String::new();
-    for letter in format!("{error:?}").chars() {
-        if letter.is_uppercase() && !name.is_empty() {
-            name.push('_');
-        }
-        name.push(letter.to_ascii_uppercase());
-    }
-    name
 }
 
 fn quotas(out: &mut Exposition, view: &View<'_>) {

@@ -22,6 +22,7 @@ mod kafka;
 mod lag;
 mod listener;
 mod process;
+mod refusals;
 mod replicas;
 mod sample;
 mod sample_request;

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thalweg_coordinator::GroupCoordinator;
 use thalweg_coordinator::group::{self, Positions};
@@ -27,6 +28,7 @@ use super::kafka::{KafkaSample, KafkaSampler, ReplicaSample};
 use super::survey::{Findings, Surveyor};
 use crate::bounds::TOPICS_PER_TURN;
 use crate::connection::Connections;
+use crate::refused_writes::{Refused, RefusedWrites};
 use crate::security::Encryption;
 
 /// One shard's state at the time of a scrape.
@@ -52,6 +54,12 @@ pub(super) struct Sample {
     pub survey: Findings,
     /// Present only with tiered storage. The entry without a name has the counts of deleted topics.
     pub tiered: Option<Vec<TopicStatistics>>,
+    /// Why the object store cannot be read.
+    pub store_error: Option<String>,
+    /// The broker runs on a copy, and deletes no object.
+    pub is_store_unclaimed: bool,
+    /// Each with the time since it last happened.
+    pub refused_writes: Vec<(Duration, Refused)>,
     /// The values for Kafka's metric names. Present only with `metrics.kafka.names.enable`.
     pub kafka: Option<KafkaSample>,
 }
@@ -96,6 +104,7 @@ pub(crate) struct Sampler {
     pub kafka: Option<KafkaSampler>,
     pub surveyor: Surveyor,
     pub tiered: Option<Rc<RemoteLogs>>,
+    pub refused_writes: Rc<RefusedWrites>,
 }
 
 /// Serves sample requests, and polls other brokers, until the shard stops.
@@ -154,6 +163,9 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
             .tiered
             .as_ref()
             .map(|logs| [logs.statistics(), vec![logs.retired_statistics()]].concat()),
+        store_error: sampler.tiered.as_ref().and_then(|logs| logs.store_error()),
+        is_store_unclaimed: sampler.tiered.as_ref().is_some_and(|logs| logs.is_unclaimed()),
+        refused_writes: sampler.refused_writes.recent(sampler.shard.io.now()),
         kafka: sampler.kafka.as_ref().map(|kafka| kafka.sample(sampler, replicas)),
     }
 }

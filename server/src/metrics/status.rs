@@ -9,6 +9,7 @@ use thalweg_config::{ConfigSource, Synonym, describe_broker};
 use thalweg_engine::meter::BUCKET_BOUNDS;
 
 use super::cluster::Cluster;
+use super::refusals::Refusals;
 use super::survey::Reassignments;
 use super::view::View;
 use super::{health, lag, process, tiered, topics};
@@ -23,14 +24,26 @@ pub(super) fn write(view: &View<'_>) -> String {
         first_shard.map_or(Reassignments::Pending, |sample| sample.survey.reassignments.clone());
     // A starting broker's image says nothing about the cluster yet.
     let cluster = view.is_serving.then(|| Cluster::of(&view.image, &reassignments));
-    let own_problems = problems(view);
-    let cluster_problems = cluster.as_ref().map(Cluster::problems).unwrap_or_default();
+    let refusals = Refusals::of(view);
+    // The first state with a problem is the page's headline. Only those of the first row fail a probe: a restart cures no other.
+    let faults = [
+        ("unhealthy", problems(view)),
+        ("refusing writes", Vec::from_iter(refusals.problem())),
+        ("tiered storage failing", Vec::from_iter(tiered::problem(view))),
+    ];
+    let warnings = [
+        ("cluster degraded", cluster.as_ref().map(Cluster::problems).unwrap_or_default()),
+        ("object store not claimed", Vec::from_iter(tiered::unclaimed(view))),
+    ];
+    let states = || faults.iter().chain(&warnings).filter(|(_, problems)| !problems.is_empty());
     let status = json!({
         "now": seconds(SystemTime::now()),
         "broker": broker(view),
-        "healthy": own_problems.is_empty(),
+        "healthy": faults.iter().all(|(_, problems)| problems.is_empty()),
+        "state": states().next().map_or("healthy", |(state, _)| *state),
         "ready": view.is_serving && view.source.not_ready().is_none(),
-        "complaints": ([own_problems, cluster_problems].concat()),
+        "complaints": Vec::from_iter(states().flat_map(|(_, problems)| problems)),
+        "refused_writes": refusals.json(),
         "cluster": cluster.as_ref().map(Cluster::json),
         "traffic": {
             "records": traffic.appended_records,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use serde_json::{Value, json};
-use thalweg_tiered::service::TopicStatistics;
+use thalweg_tiered::service::{TopicStatistics, UNCLAIMED};
 
 use super::exposition::{Exposition, Kind};
 use super::view::View;
@@ -164,6 +164,22 @@ pub(super) fn write_kafka_names(out: &mut Exposition, view: &View<'_>) {
             family.sample(&[("topic", topic)], figures.get(index));
         }
     }
+}
+
+/// A line for the operator, while the store cannot be read, or uploads or deletions fail.
+pub(super) fn problem(view: &View<'_>) -> Option<String> {
+    if let Some(error) = view.samples().find_map(|sample| sample.store_error.as_ref()) {
+        return Some(format!("the object store cannot be read: {error}"));
+    }
+    let mut topics = view.samples().flat_map(|sample| sample.tiered.iter().flatten());
+    topics.find_map(|one| {
+        Some(format!("tiered storage of {} is failing: {}", one.topic, one.last_error.as_ref()?))
+    })
+}
+
+/// A line for the operator, until the store is claimed.
+pub(super) fn unclaimed(view: &View<'_>) -> Option<String> {
+    view.samples().any(|sample| sample.is_store_unclaimed).then(|| UNCLAIMED.to_owned())
 }
 
 /// The section of the status page.

@@ -3,7 +3,10 @@
 mod consume;
 mod deletion;
 mod list;
+mod ownership;
+mod protection;
 mod read;
 mod replica;
 mod rig;
+mod status;
 mod upload;

@@ -10,9 +10,10 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     BrokerId, CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, IncrementalAlterConfigsRequest,
-    TopicName,
+    ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 use thalweg_config::resolve;
@@ -36,6 +37,7 @@ use uuid::Uuid;
 
 use crate::broker::rig::open_shard;
 use crate::broker::{BrokerInstance, ShardServices};
+use crate::metrics::testing::scrape;
 use crate::security::Connector;
 
 /// The timeout of each wait, in virtual time.
@@ -97,7 +99,12 @@ impl Rig {
 
     /// Cuts the power of a standalone broker, and starts it again.
     pub(super) fn restart(self) -> Rig {
-        let (world, store, settings) = (self.runner.world().clone(), Arc::clone(&self.store), self.settings);
+        let settings = self.settings;
+        self.restart_with(settings)
+    }
+
+    pub(super) fn restart_with(self, settings: Pairs) -> Rig {
+        let (world, store) = (self.runner.world().clone(), Arc::clone(&self.store));
         drop(self);
         Rig::start(&world.power_loss(), store, settings, false)
     }
@@ -222,6 +229,11 @@ impl Rig {
     }
 
     pub(super) fn alter(&self, topic: &str, settings: &[(&str, &str)]) {
+        let (code, message) = self.try_alter(topic, settings);
+        assert_eq!(code, 0, "{message:?}");
+    }
+
+    pub(super) fn try_alter(&self, topic: &str, settings: &[(&str, &str)]) -> (i16, Option<StrBytes>) {
         let config = |(name, value): &(&str, &str)| {
             AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)))
         };
@@ -229,7 +241,7 @@ impl Rig {
         let resources = vec![resource.with_configs(settings.iter().map(config).collect())];
         let request = IncrementalAlterConfigsRequest::default().with_resources(resources);
         let altered = self.call(1, 1, request).responses.remove(0);
-        assert_eq!(altered.error_code, 0, "{:?}", altered.error_message);
+        (altered.error_code, altered.error_message)
     }
 
     pub(super) fn delete(&self, topic: &str) {
@@ -294,6 +306,27 @@ impl Rig {
             0 => Ok(i64::from_be_bytes(*data.records.unwrap().first_chunk().unwrap())),
             code => Err(code),
         }
+    }
+
+    /// Sends one record without a key to broker 1, and returns the error code.
+    pub(super) fn send(&self, topic: &str, partition: i32) -> i16 {
+        let batch = BatchBuilder::new().record(self.runner.io(0).wall_clock_ms(), None, Some(&VALUE)).build();
+        let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch.into()));
+        let topic =
+            TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(vec![data]);
+        let request =
+            ProduceRequest::default().with_acks(-1).with_timeout_ms(5000).with_topic_data(vec![topic]);
+        self.call(1, 9, request).responses[0].partition_responses[0].error_code
+    }
+
+    /// The body of the response of broker 1 to an HTTP request.
+    pub(super) fn get(&self, path: &'static str) -> String {
+        let sampler = Rc::clone(&self.broker(1).sampler);
+        self.on(1, async move { scrape(&sampler, path).await })
+    }
+
+    pub(super) fn status(&self) -> serde_json::Value {
+        serde_json::from_str(&self.get("/status.json")).unwrap()
     }
 
     /// The segments in the list of broker 1.
