@@ -102,6 +102,7 @@ type Parser = fn(&[String]) -> Result<Outcome, Failure>;
 /// The tools whose help exits with 0: our own, and the subcommand tools that follow Kafka 4, where options have short names.
 const WITH_PARSERS: &[(&str, Parser)] = &[
     (backup::TOOL.name, backup::parse),
+    (backup::claim::TOOL.name, backup::claim::parse),
     (backup::recover::TOOL.name, backup::recover::parse),
     (backup::restore::TOOL.name, backup::restore::parse),
     (cluster::TOOL.name, cluster::parse),

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use thalweg_lifecycle::backup::{COPY_MARKS, MANIFEST_NAME, UNCLAIMED_NAME, check_startable};
 
 use super::files::{self, Access};
-use super::{CONFIG, LOG_DIRS, Result, log_dir};
-use crate::doctor;
+use super::{CONFIG, LOG_DIRS, Result, log_dir, named_log_dirs, status};
 use crate::failure::Failure;
+use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION};
 use crate::tool::Tool;
 
@@ -20,7 +20,7 @@ pub const TOOL: Tool = Tool {
     summary: "Lets a restored broker delete objects from tiered storage. Run it only when the original broker is gone for good.",
     on_nothing: None,
     spec: &SPEC,
-    run,
+    run: |options, out| run(options, out).map_err(status::for_usage),
 };
 
 const SPEC: Spec = Spec { options: &[CONFIG, LOG_DIRS, HELP, VERSION], abbreviations: false };
@@ -34,12 +34,18 @@ pub(super) fn mark_unclaimed(dirs: &[PathBuf], access: Access) -> Result<()> {
     Ok(())
 }
 
+pub(crate) fn parse(arguments: &[String]) -> Result<Outcome> {
+    status::parse(&TOOL, arguments)
+}
+
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     super::arguments::check(&SPEC, options)?;
-    options.exclude_each_other(&["config", "log-dirs"])?;
-    let dirs = doctor::log_dirs(options)?.filter(|dirs| !dirs.is_empty() && options.rest.is_empty());
-    let dirs = dirs.ok_or_else(|| Failure::usage("Specify only the broker's --config or its --log-dirs."))?;
-    let dirs = log_dir::resolve_all(&dirs)?;
+    if let Some(word) = options.rest.first() {
+        return Err(Failure::usage(format!(
+            "Unexpected argument {word}. Name the broker with --config or --log-dirs."
+        )));
+    }
+    let dirs = log_dir::resolve_all(&named_log_dirs(options)?)?;
     dirs.iter().try_for_each(|dir| check_claimable(dir))?;
     let mut was_marked = false;
     for dir in &dirs {
