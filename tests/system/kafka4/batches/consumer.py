@@ -27,7 +27,7 @@ def require(holds: object, what: str) -> None:
 class Content:
     codec: str
     # The timestamp, key, value and headers of each. The timestamp is None if the broker has set it.
-    records: list[tuple[int | None, bytes | None, bytes | None, list[tuple[bytes, bytes | None]]]]
+    records: list[tuple[int | None, bytes | None, bytes | None, list[tuple[str, bytes | None]]]]
 
 
 class Cursor:
@@ -90,7 +90,8 @@ def read(batch: bytes) -> Content:
         fields = Cursor(body.take(body.varint()))
         _attributes, time_delta, offset_delta = fields.take(1), fields.varint(64), fields.varint()
         key, value, header_count = fields.nullable(), fields.nullable(), fields.varint()
-        headers = [(fields.take(fields.varint()), fields.nullable()) for _ in range(header_count)]
+        # A header's key is text. Kafka stores the replacement characters when it compresses a batch again.
+        headers = [(fields.take(fields.varint()).decode(errors="replace"), fields.nullable()) for _ in range(header_count)]
         require(offset_delta == index and header_count >= 0 and not fields.rest, f"a malformed record {index}")
         times.append(header.first_timestamp + time_delta)
         content.records.append((None if is_stamped else times[-1], key, value, headers))
