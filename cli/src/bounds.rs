@@ -91,6 +91,9 @@ pub const BACKUP_HEADROOM_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=2 <<
 pub const BACKUP_PARTITION_OVERHEAD_BYTES: u64 = 32 << 10;
 pub const BACKUP_INDEX_SHARE: u64 = 200;
 
+/// How long `thalweg doctor --config` waits for ZooKeeper or the controllers. It outlasts a broker's wait for a local ZooKeeper.
+pub const DOCTOR_CLUSTER_WAIT: Duration = Duration::from_secs(25);
+
 /// The interval between the progress lines of a backup or a restore, unless they go to a terminal.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -20,6 +20,7 @@ pub mod backup;
 pub mod balance;
 pub mod base64_id;
 pub mod bounds;
+mod broker_config;
 pub mod calendar;
 pub mod client;
 pub mod cluster;

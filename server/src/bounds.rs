@@ -241,10 +241,6 @@ pub(crate) const HELD_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often keystore and truststore files are checked for changes.
 pub(crate) const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most JWKS keys that are tried for a token, and the minimum interval between reloads that clients can trigger.
-pub(crate) const TOKEN_KEYS_MAX: usize = 64;
-pub(crate) const TOKEN_KEYS_RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
-
 /// How long a client's TLS handshake may take.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 

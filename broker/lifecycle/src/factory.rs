@@ -4,7 +4,7 @@ use std::any::Any;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_config::BrokerConfig;
+use thalweg_config::{BrokerConfig, DynamicConfig};
 use thalweg_engine::handover::Handover;
 use thalweg_metadata::{ControlPlane, Metadata, Pending};
 use thalweg_net::Connector;
@@ -54,6 +54,15 @@ pub trait ControlPlaneFactory: Send + Sync {
     /// # Errors
     /// If startup cannot continue.
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError>;
+
+    /// This broker's dynamic settings as far as they can be read without recovery, for a dry run. None if its cluster holds
+    /// them. This call blocks, and writes nothing.
+    ///
+    /// # Errors
+    /// If the broker must not start.
+    fn preview_settings(&self, _context: &BrokerContext) -> Result<Option<DynamicConfig>, FatalError> {
+        Ok(None)
+    }
 
     /// The checks before recovery. They block and write nothing, so a start that fails here has changed nothing.
     ///

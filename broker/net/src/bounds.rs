@@ -40,6 +40,10 @@ pub(crate) const POOL_REQUESTS_PER_BROKER: usize = 8;
 /// The timeout of a pooled connection, for connecting and for each request.
 pub(crate) const POOL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The most JWKS keys that are tried for a token, and the minimum interval between reloads that clients can trigger.
+pub(crate) const TOKEN_KEYS_MAX: usize = 64;
+pub(crate) const TOKEN_KEYS_RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
 /// The minimum time between two refreshes of this broker's OAUTHBEARER token, however soon it expires.
 pub(crate) const TOKEN_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub use thalweg_runtime::bounds::LOG_REPEAT_INTERVAL;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::DynamicConfig;
 use thalweg_engine::recovery::preview;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Selection, SelectionInput, Selector,
@@ -52,6 +53,14 @@ impl ControlPlaneFactory for StandaloneFactory {
 
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {
         Ok(metadata_log(&context.identity).is_some())
+    }
+
+    fn preview_settings(&self, context: &BrokerContext) -> Result<Option<DynamicConfig>, FatalError> {
+        let Some(log) = metadata_log(&context.identity) else { return Ok(Some(DynamicConfig::default())) };
+        let empty = (*context.metadata.snapshot()).clone();
+        with_reactor(context.config.io_driver, async |io| {
+            Ok(Some(preflight::settings(io, &log, empty).await?))
+        })
     }
 
     /// Refuses a damaged metadata log, and a start without data that may be on a failed or unmounted disk.

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use thalweg_config::DynamicConfig;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::reactor::Io;
 use thalweg_engine::recovery::preview::{self, FoundPartition, PreviewDepth};
@@ -26,6 +27,22 @@ pub(crate) struct LogDirs<'a> {
     pub foreign_start_ms: Option<i64>,
 }
 
+const METADATA_PARTITION: PartitionId = PartitionId { topic: METADATA_TOPIC_ID, index: 0 };
+
+/// The dynamic broker settings in the metadata log in `directory`; empty if only recovery can read the log.
+///
+/// # Errors
+/// If the log is damaged.
+pub(crate) async fn settings(
+    io: &Io,
+    directory: &Path,
+    empty: MetadataImage,
+) -> Result<DynamicConfig, MetadataStartError> {
+    let log = preview::log(io, directory, METADATA_PARTITION, PreviewDepth::Journal).await;
+    let Some(log) = log.map_err(SourceError::Corrupt)? else { return Ok(DynamicConfig::default()) };
+    Ok(replay_preview(&log, directory, empty)?.builder.finish().0.config.stored())
+}
+
 /// Checks the metadata log in `directory`. `empty`: an image without topics.
 ///
 /// # Errors
@@ -38,8 +55,9 @@ pub(crate) async fn check(
 ) -> Result<(), MetadataStartError> {
     let LogDirs { usable, unidentified_dirs, foreign_start_ms } = dirs;
     let depth = if unidentified_dirs.is_empty() { PreviewDepth::Segments } else { PreviewDepth::Journal };
-    let id = PartitionId { topic: METADATA_TOPIC_ID, index: 0 };
-    let Some(log) = preview::log(io, directory, id, depth).await.map_err(SourceError::Corrupt)? else {
+    let Some(log) =
+        preview::log(io, directory, METADATA_PARTITION, depth).await.map_err(SourceError::Corrupt)?
+    else {
         return Ok(());
     };
     let mut builder = replay_preview(&log, directory, empty)?.builder;

@@ -1,4 +1,4 @@
-//! `thalweg doctor`: checks the machine of a broker, or whether Thalweg can replace the brokers of a cluster,
+//! `thalweg doctor`: checks the configuration and the machine of a broker, or whether Thalweg can replace the brokers of a cluster,
 //! and names what to change.
 //!
 //! It writes a one-page file into each log directory (or its nearest existing ancestor), and a small object into the
@@ -10,25 +10,28 @@ mod feature_levels;
 mod host;
 mod links;
 mod settings;
+mod start;
 mod store;
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use thalweg_config::tiered::TieredStorage;
+use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
+use thalweg_startup::{Configuration, Sources};
 
 use crate::failure::Failure;
 pub use crate::finding::Finding;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
 use crate::tool::Tool;
-use crate::{finding, session};
+use crate::{broker_config, finding, session};
 pub(crate) use store::describe as describe_store;
 
 pub const TOOL: Tool = Tool {
     name: "doctor",
-    summary: "Checks a machine for a Thalweg broker, or whether Thalweg can replace the brokers of a cluster.",
+    summary: "Checks whether a broker would start on this machine, or whether Thalweg can replace the brokers of a cluster.",
     on_nothing: None,
     spec: &SPEC,
     run,
@@ -39,8 +42,10 @@ const SPEC: Spec = Spec {
         text(
             "config",
             "server.properties",
-            "The broker's properties file, from which the log directories and the store of tiered storage are read.",
+            "The broker's properties file, which is checked as a start would check it.",
         ),
+        broker_config::FROM_ENV,
+        broker_config::OVERRIDE,
         text("log-dirs", "Directories", "A comma-separated list of log directories, instead of --config."),
         text(
             "bootstrap-server",
@@ -58,51 +63,56 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     if options.has("command-config") {
         options.require(&["bootstrap-server"])?;
     }
-    let mut findings = Vec::new();
-    if options.has("config") || options.has("log-dirs") || !options.has("bootstrap-server") {
-        findings.extend(check_machine(options)?);
-    }
-    if options.has("bootstrap-server") {
-        findings.extend(cluster::check(&mut session::connect(options)?)?);
-    }
-    finding::report(&findings, out)
-}
-
-fn check_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
-    let config = options.value("config")?.map(|file| Config::read(Path::new(file))).transpose()?;
-    let dirs = match (options.value("log-dirs")?, &config) {
-        (Some(dirs), _) => split(dirs),
-        (None, Some(config)) => config.log_dirs(),
+    let mut findings = match (broker_config::sources(options)?, options.value("log-dirs")?) {
+        (Some(mut sources), dirs) => {
+            sources.overrides.extend(dirs.map(|dirs| format!("log.dirs={dirs}")));
+            check_broker(&sources)
+        }
+        (None, Some(dirs)) => check_machine(DriverChoice::Auto, &split(dirs)),
+        (None, None) if options.has("bootstrap-server") => Vec::new(),
         (None, None) => {
             return Err(Failure::usage(
                 "Specify the broker's --config or its --log-dirs, or a cluster's --bootstrap-server.",
             ));
         }
     };
-    let driver = config.as_ref().map_or(Ok(DriverChoice::Auto), Config::driver)?;
-    let mut findings = host::check(driver, &dirs);
-    if config.as_ref().is_some_and(|config| config.value("tls.kernel.enable") == Some("true")) {
+    if options.has("bootstrap-server") {
+        findings.extend(cluster::check(&mut session::connect(options)?)?);
+    }
+    finding::report(&findings, out)
+}
+
+fn check_broker(sources: &Sources) -> Vec<Finding> {
+    let configuration = match Configuration::load(sources, CONTROL_PLANES) {
+        Ok(configuration) => configuration,
+        Err(error) => return [vec![start::refusal(error)], check_machine(DriverChoice::Auto, &[])].concat(),
+    };
+    let config = &configuration.config;
+    let mut findings = start::check(&configuration);
+    findings.extend(check_machine(config.io_driver, &config.log_dirs));
+    if config.kernel_tls {
         findings.push(host::check_tls());
     }
-    findings.extend(links::check(&dirs));
-    let other_disks = links::on_other_disks(&dirs);
+    if config.tiered != TieredStorage::Off {
+        findings.extend(store::check(config));
+    }
+    findings
+}
+
+fn check_machine(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {
+    let mut findings = host::check(driver, dirs);
+    findings.extend(links::check(dirs));
+    let other_disks = links::on_other_disks(dirs);
     let reachable = dirs.iter().filter(|dir| links::dangling(dir).is_none());
     findings.extend(reachable.chain(&other_disks).flat_map(|dir| disk::check(dir)));
-    let is_tiered =
-        |config: &Config| config.value(TIERED).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    if let Some(file) = options.value("config")?.filter(|_| config.as_ref().is_some_and(is_tiered)) {
-        findings.extend(store::check(&crate::storage::read_config(Path::new(file))?));
-    }
-    Ok(findings)
+    findings
 }
 
 /// The directories of `--log-dirs` or `--config`; None without either.
 pub(crate) fn log_dirs(options: &Parsed) -> Result<Option<Vec<PathBuf>>, Failure> {
     match options.value("log-dirs")? {
         Some(dirs) => Ok(Some(split(dirs))),
-        None => {
-            options.value("config")?.map(|file| Ok(Config::read(Path::new(file))?.log_dirs())).transpose()
-        }
+        None => options.value("config")?.map(|file| configured_log_dirs(Path::new(file))).transpose(),
     }
 }
 
@@ -110,36 +120,15 @@ fn split(dirs: &str) -> Vec<PathBuf> {
     dirs.split(',').map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from).collect()
 }
 
-const TIERED: &str = "remote.log.storage.system.enable";
-
-/// The keys that the checks depend on.
-const KEYS: [&str; 5] = ["io.driver", "log.dirs", "log.dir", "tls.kernel.enable", TIERED];
-
-/// A broker's settings, read as the broker reads them.
-struct Config(BTreeMap<String, String>);
-
-impl Config {
-    fn read(file: &Path) -> Result<Config, Failure> {
-        let failed = |error: &dyn std::fmt::Display| Failure::message(format!("{}: {error}", file.display()));
-        let mut settings = crate::java::properties(file).map_err(|error| failed(&error))?;
-        // Resolve only the keys that the checks need, since the user may not have access to the broker's secrets.
-        settings.retain(|key, _| KEYS.contains(&key.as_str()) || placeholder::is_key(key));
-        placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
-        Ok(Config(settings))
-    }
-
-    fn value(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
-    }
-
-    fn driver(&self) -> Result<DriverChoice, Failure> {
-        DriverChoice::from_name(self.value("io.driver").unwrap_or("auto"))
-            .ok_or_else(|| Failure::message("io.driver must be one of: auto, uring, epoll"))
-    }
-
-    fn log_dirs(&self) -> Vec<PathBuf> {
-        split(self.value("log.dirs").or(self.value("log.dir")).unwrap_or("/tmp/kafka-logs"))
-    }
+/// The log directories of a broker's file. Other keys are not resolved, since the user may not have access to the broker's secrets.
+fn configured_log_dirs(file: &Path) -> Result<Vec<PathBuf>, Failure> {
+    const KEYS: [&str; 2] = ["log.dirs", "log.dir"];
+    let failed = |error: &dyn std::fmt::Display| Failure::message(format!("{}: {error}", file.display()));
+    let mut settings = crate::java::properties(file).map_err(|error| failed(&error))?;
+    settings.retain(|key, _| KEYS.contains(&key.as_str()) || placeholder::is_key(key));
+    placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
+    let mut values = KEYS.iter().filter_map(|key| settings.get(*key)).map(|value| value.trim());
+    Ok(split(values.find(|value| !value.is_empty()).unwrap_or("/tmp/kafka-logs")))
 }
 
 /// Formats a byte count with a human-readable unit.
@@ -169,10 +158,10 @@ mod tests {
             ("broker.id=1\n", &["/tmp/kafka-logs"]),
         ] {
             std::fs::write(&file, text).unwrap();
-            let found = Config::read(&file).unwrap().log_dirs();
+            let found = configured_log_dirs(&file).unwrap();
             assert_eq!(found, expected.iter().map(PathBuf::from).collect::<Vec<_>>());
         }
-        assert!(Config::read(&dir.path().join("none")).is_err());
+        assert!(configured_log_dirs(&dir.path().join("none")).is_err());
     }
 
     #[test]

@@ -3,6 +3,8 @@
 
 use std::path::PathBuf;
 
+use thalweg_startup::Sources;
+
 /// The usage text, shown for `--help` and for an invalid command line.
 pub(super) const USAGE: &str = "\
 USAGE: thalweg-server server.properties [--override property=value]*
@@ -23,14 +25,6 @@ pub(super) enum Command {
     Serve(Sources),
     Version,
     Help,
-}
-
-/// Where the settings come from. Each source overrides those above it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Sources {
-    pub file: Option<PathBuf>,
-    pub from_env: bool,
-    pub overrides: Vec<String>,
 }
 
 impl Command {

@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 use super::services::ShardServices;
 use crate::broker::BrokerInstance;
-use crate::security::Connector;
+use thalweg_net::Connector;
 
 /// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -11,10 +11,11 @@ use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::runtime::{Hosting, panic_message, spawn_embedded};
 use thalweg_lifecycle::StopRequest;
 use thalweg_metadata::AdvertisedListener;
+use thalweg_startup::Configuration;
 
+use super::BrokerError;
 use super::host::{Addresses, Readiness};
 use super::launch::Launch;
-use super::{BrokerError, configuration};
 use crate::backup::BackupRequests;
 
 /// The settings that let many brokers share a machine, and spare a test the waits of a production broker.
@@ -71,7 +72,8 @@ impl Config {
     /// # Errors
     /// If the file cannot be read or parsed.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Config, Error> {
-        let properties = Properties::load(path.as_ref()).map_err(BrokerError::from)?;
+        let properties =
+            Properties::load(path.as_ref()).map_err(|error| BrokerError::Startup(error.into()))?;
         Ok(Config { properties, directory: Directory::Default })
     }
 
@@ -141,7 +143,9 @@ impl Broker {
     /// Whatever keeps the server program from starting: an invalid setting, a port or a directory in use, damaged metadata.
     pub fn start(config: Config) -> Result<Broker, Error> {
         let (properties, temporary) = config.resolve()?;
-        let (configuration, warnings) = configuration::of_properties(properties, CONTROL_PLANES)?;
+        let configuration =
+            Configuration::of_properties(properties, CONTROL_PLANES).map_err(BrokerError::from)?;
+        let warnings = configuration.warnings.clone();
         let (stop, log_dirs) = (StopRequest::default(), configuration.config.log_dirs.clone());
         let (started, addresses) = mpsc::channel();
         let launch = Launch {
@@ -151,7 +155,7 @@ impl Broker {
             backups: BackupRequests::default(),
             readiness: Readiness { started: Some(started), ..Readiness::default() },
         };
-        let thread = spawn_embedded("thalweg-broker", move || launch.run(configuration))
+        let thread = spawn_embedded("thalweg-broker", move || launch.run(&configuration))
             .map_err(BrokerError::Thread)?;
         match addresses.recv() {
             Ok(addresses) => Ok(Broker {

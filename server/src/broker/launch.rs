@@ -3,11 +3,11 @@
 
 use thalweg_engine::dir_lock::DirLock;
 use thalweg_engine::runtime::Hosting;
-use thalweg_lifecycle::{Selector, StopRequest, identity};
+use thalweg_lifecycle::{Selector, StopRequest};
+use thalweg_startup::{Configuration, Start, take_dirs};
 
-use super::configuration::Configuration;
 use super::host::Readiness;
-use super::{BrokerError, log_dirs, permissions, serve};
+use super::{BrokerError, permissions, serve};
 use crate::backup::BackupRequests;
 
 /// How a broker is tied to its process.
@@ -21,17 +21,13 @@ pub(super) struct Launch<'a> {
 
 impl Launch<'_> {
     /// Runs the broker, and blocks until it has shut down.
-    pub(super) fn run(self, configuration: Configuration) -> Result<(), BrokerError> {
-        let Configuration { config, cluster_id, origins } = configuration;
+    pub(super) fn run(self, configuration: &Configuration) -> Result<(), BrokerError> {
         let serve = || -> Result<(), BrokerError> {
             // The locks are held to the end: the engine must close every file before another broker may start.
-            let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
-            let mut identity = identity::read(&config, &dirs)?;
-            if let Some(wanted) = cluster_id {
-                identity = identity.with_cluster_id(wanted)?;
-            }
+            let (dirs, mut locks) = take_dirs(&configuration.config.log_dirs)?;
             let Launch { control_planes, hosting, stop, backups, readiness } = self;
-            let checked = serve::check(config, identity, stop, control_planes, hosting, readiness);
+            let start = Start { configuration, control_planes, dirs: &dirs, is_restart: false, stop: &stop };
+            let checked = serve::check(start, hosting, readiness);
             // This error tells the operator to copy a file into the empty directory, so the directory must stay.
             if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
                 locks.iter_mut().for_each(DirLock::keep_dirs);
@@ -42,7 +38,7 @@ impl Launch<'_> {
             backups.watch(&dirs);
             Ok(serve::run(broker, backups)?)
         };
-        serve().map_err(|error| match origins.mentioned_in(&error.to_string()) {
+        serve().map_err(|error| match configuration.origins.mentioned_in(&error.to_string()) {
             Some(variables) => BrokerError::OfVariables { variables, source: Box::new(error) },
             None => error,
         })

@@ -4,7 +4,6 @@
 //! clean shutdown, otherwise 1.
 
 mod arguments;
-mod configuration;
 #[cfg(test)]
 mod controller_tests;
 #[warn(missing_docs)]
@@ -17,7 +16,6 @@ mod launch;
 mod limit_tests;
 #[cfg(test)]
 mod listener_tests;
-mod log_dirs;
 #[cfg(test)]
 mod login_tests;
 mod output;
@@ -43,19 +41,16 @@ mod token_expiry;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use arguments::{Command, Sources, USAGE};
+use arguments::{Command, USAGE};
 use host::{Readiness, ReadyLines};
 use launch::Launch;
 pub use serve::{BrokerInstance, ServeError};
 pub use services::ShardServices;
 #[cfg(test)]
 pub(crate) use services::Shared;
-use thalweg_engine::dir_lock::LockError;
 use thalweg_engine::runtime::Hosting;
 use thalweg_lifecycle::Selector;
-use thalweg_lifecycle::identity::IdentityError;
-
-use thalweg_config::{ConfigError, PropertiesError, VariableError};
+use thalweg_startup::{Configuration, Sources, StartupError};
 
 use crate::backup::BackupRequests;
 
@@ -95,27 +90,12 @@ pub fn main(
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BrokerError {
     #[error(transparent)]
-    Properties(#[from] PropertiesError),
-    #[error(transparent)]
-    Variable(#[from] VariableError),
-    /// A configuration error. `place` names the file or the environment variables.
-    #[error("{place}: {source}")]
-    Config { place: String, source: ConfigError },
+    Startup(#[from] StartupError),
     /// An error that mentions keys which environment variables have set.
     #[error("{source} (see {variables})")]
     OfVariables { variables: String, source: Box<BrokerError> },
-    #[error(transparent)]
-    Lock(#[from] LockError),
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    #[error("Duplicate log directory found: {} and {} are the same directory. Remove one from log.dirs", one.display(), other.display())]
-    DuplicateDirectory { one: PathBuf, other: PathBuf },
-    #[error("the symbolic link {} leads to {}, which cannot be opened: {source}. Mount or restore the target", link.display(), target.display())]
-    DanglingLink { link: PathBuf, target: PathBuf, source: std::io::Error },
     #[error("cannot set up signal handling: {0}")]
     Signals(std::io::Error),
-    #[error("cannot determine the number of available CPUs: {0}")]
-    Cores(std::io::Error),
     #[error("cannot create a temporary directory: {0}. Set TMPDIR to a writable directory")]
     TemporaryDirectory(std::io::Error),
     #[error(
@@ -136,8 +116,7 @@ impl BrokerError {
     /// The event code of the log line that reports this error, if it has one.
     pub(crate) fn event(&self) -> Option<&'static str> {
         match self {
-            Self::Lock(LockError::Taken { .. }) => Some("log_dir_locked"),
-            Self::Identity(IdentityError::Cluster { .. }) => Some("cluster_id_mismatch"),
+            Self::Startup(error) => error.event(),
             Self::OfVariables { source, .. } => source.event(),
             Self::Serve(error) => error.event(),
             _ => None,
@@ -148,8 +127,8 @@ impl BrokerError {
 fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError> {
     let backups = BackupRequests::default();
     let stop = signal::listen(backups.clone()).map_err(BrokerError::Signals)?;
-    let configuration = configuration::load(sources, control_planes)?;
+    let configuration = Configuration::load(sources, control_planes)?;
     let lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
     let readiness = Readiness { lines, ..Readiness::default() };
-    Launch { control_planes, hosting: Hosting::Dedicated, stop, backups, readiness }.run(configuration)
+    Launch { control_planes, hosting: Hosting::Dedicated, stop, backups, readiness }.run(&configuration)
 }

@@ -13,22 +13,21 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use nix::sys::resource::{Resource, getrlimit};
-use thalweg_config::{BrokerConfig, StoredListeners};
+use thalweg_config::BrokerConfig;
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::StartError;
 use thalweg_engine::handover::Handover;
 use thalweg_engine::io::SelectedDriver;
 use thalweg_engine::runtime::{self, EngineOptions, Hosting, RunMode};
 use thalweg_engine::volume::SharedSyncs;
-use thalweg_lifecycle::backup::{BackupError, check_startable};
-use thalweg_lifecycle::{
-    BrokerContext, ControlPlaneFactory, FatalError, Identity, Selector, StopRequest, select,
-};
-use thalweg_metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
+use thalweg_lifecycle::backup::BackupError;
+use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Identity, StopRequest};
+use thalweg_metadata::CONTROLLER_SHARD;
 use thalweg_replication::Membership;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
 use thalweg_share::ShareSessions;
+use thalweg_startup::{Checked, Start, StartupError};
 use thalweg_tiered::service::SharedTier;
 use thalweg_tiered::store::Store;
 
@@ -36,10 +35,9 @@ use super::host::{self, Readiness};
 use super::services::{ShardServices, Shared};
 use crate::backup::{self, BackupRequests};
 use crate::bounds::SHUTDOWN_MARKERS_TIMEOUT;
-use crate::listener::{self, Blocking, Setup, Startup, name_listeners};
+use crate::listener::{self, Blocking, Startup};
 use crate::metrics::{self, MetricsListener, ShardMetrics, Source};
 use crate::quota::Meters;
-use crate::security::Connector;
 
 /// Why the broker could not start, or did not shut down cleanly.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +48,7 @@ pub enum ServeError {
     ControlPlane(#[from] FatalError),
     #[error(transparent)]
     Listeners(#[from] listener::StartError),
+    /// Never returned: the checks before recovery refuse such a directory. The variant is part of the released API.
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error("cannot set up tiered storage: {0}")]
@@ -64,8 +63,6 @@ impl ServeError {
     pub(crate) fn event(&self) -> Option<&'static str> {
         match self {
             Self::ControlPlane(error) => error.event(),
-            Self::Backup(BackupError::Incomplete(_)) => Some("log_dir_incomplete"),
-            Self::Backup(BackupError::Member(_)) => Some("member_backup_refused"),
             _ => None,
         }
     }
@@ -73,39 +70,29 @@ impl ServeError {
 
 /// The read-only part of startup. Returns None if `stop` was requested meanwhile.
 pub(super) fn check(
-    mut config: BrokerConfig,
-    identity: Identity,
-    stop: StopRequest,
-    control_planes: &[Selector],
+    start: Start<'_>,
     hosting: Hosting,
     mut readiness: Readiness,
-) -> Result<Option<Arc<BrokerInstance>>, ServeError> {
-    name_listeners(&mut config.listeners);
-    let driver = Some(select_driver(&config)?);
-    let control_plane = select(control_planes, &config, &identity, &stop)?;
-    identity.dirs.iter().try_for_each(|dir| check_startable(dir, control_plane.replicates()))?;
-    let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
-    let memory_limit = Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes()));
-    let mut broker = BrokerInstance {
-        memory_limit,
-        driver,
-        hosting,
-        ..BrokerInstance::new(config, identity, control_plane, stop)
-    };
-    broker.tiered.clone().map_err(ServeError::TieredStorage)?;
-    let listener = metrics::listen(broker.context.config.metrics.listener.as_ref(), broker.metrics_source());
-    readiness.metrics = listener.as_ref().map(MetricsListener::address);
-    broker.readiness = Mutex::new(readiness);
-    match hosting {
-        // The server program answers health checks until it exits.
-        Hosting::Dedicated => listener.into_iter().for_each(MetricsListener::detach),
-        _ => broker.metrics_listener = listener,
-    }
-    let broker = Arc::new(broker);
-    let context = &broker.context;
-    let startup = broker.load_listeners()?;
-    *broker.startup.lock().unwrap_or_else(PoisonError::into_inner) = startup;
-    broker.control_plane.preflight(context)?;
+) -> Result<Option<Arc<BrokerInstance>>, StartupError> {
+    let metrics = ShardMetrics::of_shards(start.configuration.config.shards);
+    let mut metrics_listener = None;
+    // Health checks are answered while the remaining checks wait for the cluster.
+    let checked = thalweg_startup::check(start, |context, driver| {
+        let source = Source {
+            metadata: Arc::clone(&context.metadata),
+            shards: metrics.clone(),
+            started: SystemTime::now(),
+            driver: Some(driver.clone()),
+        };
+        let listener = metrics::listen(context.config.metrics.listener.as_ref(), source);
+        readiness.metrics = listener.as_ref().map(MetricsListener::address);
+        match hosting {
+            // The server program answers health checks until it exits.
+            Hosting::Dedicated => listener.into_iter().for_each(MetricsListener::detach),
+            _ => metrics_listener = listener,
+        }
+    });
+    let Checked { context, control_plane, driver, tiered, listeners } = checked?;
     if context.stop.is_requested() {
         tracing::info!(
             "[KafkaServer id={}] shut down completed before the start",
@@ -113,22 +100,18 @@ pub(super) fn check(
         );
         return Ok(None);
     }
-    Ok(Some(broker))
-}
-
-/// Logs which I/O driver runs, and how to get the faster one.
-fn select_driver(config: &BrokerConfig) -> Result<SelectedDriver, StartError> {
-    let driver =
-        config.io_driver.select().map_err(|error| StartError::Unsupported(error.with_alternative()))?;
-    let name = driver.name();
-    match driver.advice() {
-        None => tracing::info!(event = "io_driver_selected", "Using the {name} I/O driver"),
-        Some(advice) => tracing::info!(
-            event = "io_driver_selected",
-            "Using the {name} I/O driver, which is slower than io_uring: {advice}"
-        ),
-    }
-    Ok(driver)
+    let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
+    Ok(Some(Arc::new(BrokerInstance {
+        startup: Mutex::new(Startup { blocking: Blocking::OnThread, of_file: listeners.ok() }),
+        metrics,
+        tiered,
+        memory_limit: Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes())),
+        hosting,
+        readiness: Mutex::new(readiness),
+        _metrics_listener: metrics_listener,
+        driver: Some(driver),
+        ..BrokerInstance::of(context, control_plane)
+    })))
 }
 
 /// Recovers the directories and serves.
@@ -184,14 +167,14 @@ pub struct BrokerInstance {
     /// The memory budget, computed by the first shard that starts.
     budget: OnceLock<Arc<MemoryBudget>>,
     share_sessions: Arc<ShareSessions>,
-    /// None unless the broker has tiered storage. An error prevents the start; whether the store can be reached is not checked.
-    tiered: Result<Option<Arc<SharedTier>>, String>,
+    /// None unless the broker has tiered storage.
+    tiered: Option<Arc<SharedTier>>,
     /// The process's memory limit in bytes. None in a simulation, where the driver supplies it.
     memory_limit: Option<u64>,
     hosting: Hosting,
     readiness: Mutex<Readiness>,
     /// The metrics endpoint of an embedded broker, which ends with it.
-    metrics_listener: Option<MetricsListener>,
+    _metrics_listener: Option<MetricsListener>,
     /// The selected I/O driver. None in a simulation.
     driver: Option<SelectedDriver>,
     failure: Mutex<Option<ServeError>>,
@@ -199,59 +182,37 @@ pub struct BrokerInstance {
 
 impl BrokerInstance {
     /// Creates the broker without loading certificates and credentials, which wait until the stored settings are known.
+    /// Nothing is checked: a store that cannot be opened is left out, for [`with_store`](Self::with_store) to replace.
     pub fn new(
         config: BrokerConfig,
         identity: Identity,
         control_plane: Box<dyn ControlPlaneFactory>,
         stop: StopRequest,
     ) -> BrokerInstance {
-        let config = match control_plane.why_no_tiered_storage() {
-            Some(reason) if config.tiered.config().is_some() => {
-                tracing::warn!(
-                    event = "config_warning",
-                    "{}",
-                    thalweg_config::tiered::unavailable_warning(reason)
-                );
-                config.without_tiered_storage(reason)
-            }
-            _ => config,
-        };
-        let inter_broker = &config.listeners[config.inter_broker_listener].name;
-        let (membership, connector) = match control_plane.replicates() {
-            true => {
-                let membership =
-                    Membership::new(config.replica_lag_max).with_source(control_plane.role_source());
-                (Some(Arc::new(membership)), Connector::pending(inter_broker))
-            }
-            false => (None, Connector::plain(inter_broker)),
-        };
-        let info = BrokerInfo {
-            id: identity.broker_id,
-            cluster_id: identity.cluster_id.clone(),
-            rack: config.rack.clone(),
-        };
-        let config = Arc::new(config);
-        let metadata = Arc::new(Metadata::new(MetadataImage::new(info, Arc::clone(&config))));
+        let context = thalweg_startup::context(config, identity, &*control_plane, stop);
+        let tiered = context.config.tiered.config().and_then(|config| SharedTier::open(config).ok());
+        BrokerInstance { tiered, ..BrokerInstance::of(context, control_plane) }
+    }
+
+    fn of(context: BrokerContext, control_plane: Box<dyn ControlPlaneFactory>) -> BrokerInstance {
+        let config = &context.config;
+        let membership = control_plane.replicates().then(|| {
+            Arc::new(Membership::new(config.replica_lag_max).with_source(control_plane.role_source()))
+        });
         BrokerInstance {
             startup: Mutex::default(),
             metrics: ShardMetrics::of_shards(config.shards),
             meters: Arc::default(),
             budget: OnceLock::new(),
             share_sessions: Arc::default(),
-            tiered: config.tiered.config().map(SharedTier::open).transpose(),
+            tiered: None,
             memory_limit: None,
             hosting: Hosting::Dedicated,
             readiness: Mutex::default(),
-            metrics_listener: None,
+            _metrics_listener: None,
             driver: None,
             failure: Mutex::default(),
-            context: Arc::new(BrokerContext {
-                config,
-                identity,
-                metadata,
-                connector: Arc::new(connector),
-                stop,
-            }),
+            context: Arc::new(context),
             control_plane,
             membership,
         }
@@ -263,7 +224,7 @@ impl BrokerInstance {
     /// If an encryption key cannot be used.
     pub fn with_store(self, store: Arc<dyn Store>) -> Result<BrokerInstance, ServeError> {
         let tiered = self.context.config.tiered.config().map(|config| SharedTier::with_store(config, store));
-        Ok(BrokerInstance { tiered: Ok(tiered.transpose().map_err(ServeError::TieredStorage)?), ..self })
+        Ok(BrokerInstance { tiered: tiered.transpose().map_err(ServeError::TieredStorage)?, ..self })
     }
 
     /// The engine options for this broker.
@@ -275,31 +236,6 @@ impl BrokerInstance {
     /// The kind of Kafka broker with which the log directories may be exchanged.
     pub fn handover(&self) -> Handover {
         self.control_plane.handover()
-    }
-
-    /// Loads the listeners of `server.properties`. A failure stops the start here unless stored settings may
-    /// override the failed ones: the file may name a key store that is long gone, or lack its password.
-    fn load_listeners(&self) -> Result<Startup, ServeError> {
-        let config = &self.context.config;
-        match Setup::build(config, StoredListeners::default(), self.control_plane.replicates(), None) {
-            Ok(setup) => Ok(Startup { blocking: Blocking::OnThread, of_file: Some(setup) }),
-            Err(_)
-                if config.applies_stored_listeners
-                    && self.control_plane.may_have_listener_settings(&self.context)? =>
-            {
-                Ok(Startup { blocking: Blocking::OnThread, of_file: None })
-            }
-            Err(error) => Err(listener::StartError::File(error).into()),
-        }
-    }
-
-    fn metrics_source(&self) -> Source {
-        Source {
-            metadata: Arc::clone(&self.context.metadata),
-            shards: self.metrics.clone(),
-            started: SystemTime::now(),
-            driver: self.driver.clone(),
-        }
     }
 
     /// Builds the services of one shard.
@@ -314,7 +250,7 @@ impl BrokerInstance {
         });
         let control_plane = self.control_plane.build(shard, &self.context, budget);
         let (budget, share_sessions) = (Arc::clone(budget), Arc::clone(&self.share_sessions));
-        let tiered = self.tiered.clone().unwrap_or_default();
+        let tiered = self.tiered.clone();
         let shared = Shared {
             config,
             metadata,

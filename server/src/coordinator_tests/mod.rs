@@ -40,7 +40,7 @@ use thalweg_standalone::testing::StandalonePlane;
 use uuid::Uuid;
 
 use crate::broker::{ShardServices, Shared};
-use crate::security::Connector;
+use thalweg_net::Connector;
 
 /// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(600);

@@ -14,9 +14,9 @@ use thalweg_metadata::{
 };
 use thalweg_runtime::detached_call_on;
 use thalweg_security::placeholder;
+use thalweg_startup::Setup;
 
 use super::reconfiguration::{apply, endpoints};
-use super::setup::Setup;
 use super::{Blocking, Listeners, SetupError, validation};
 use crate::api::ConfigWriter;
 use crate::connection;

@@ -8,9 +8,8 @@
 //! refuses new connections; a password is encoded before it is stored. Everything but [`ActiveListener`] lives on shard 0.
 
 mod alteration;
-mod host_name;
+mod error;
 mod reconfiguration;
-mod setup;
 mod validation;
 
 use std::cell::RefCell;
@@ -19,13 +18,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(crate) use alteration::read_providers;
+use error::SetupError;
 pub(crate) use reconfiguration::{StartError, Started, Startup, start};
-pub(crate) use setup::{Setup, SetupError, name_listeners};
 use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
 use thalweg_runtime::{Shard, run_blocking};
+use thalweg_startup::Setup;
 
 use crate::connection::Connections;
 use crate::security::{ActiveListener, ListenerSecurity};

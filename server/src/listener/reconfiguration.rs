@@ -9,10 +9,10 @@ use thalweg_config::{Listener, StoredListeners, split_prefix};
 use thalweg_metadata::AdvertisedListener;
 use thalweg_net::LogLimiter;
 use thalweg_runtime::first_of;
+use thalweg_startup::Setup;
 
 use super::alteration::reencode_passwords;
-use super::setup::{Setup, SetupError};
-use super::{ActiveListener, Applied, Blocking, Listeners};
+use super::{ActiveListener, Applied, Blocking, Listeners, SetupError};
 use crate::bounds::{CERTIFICATE_CHECK_INTERVAL, LISTENER_RETRY_EVERY};
 use crate::connection;
 
@@ -122,7 +122,7 @@ async fn build(
 ) -> Result<Setup, SetupError> {
     let (file, connects_to_brokers) =
         (Arc::clone(&listeners.config), listeners.control_plane.connects_to_brokers());
-    blocking.run(move || Setup::build(&file, stored, connects_to_brokers, previous.as_deref())).await
+    blocking.run(move || Ok(Setup::build(&file, stored, connects_to_brokers, previous.as_deref())?)).await
 }
 
 /// Puts `setup` into use. The caller holds the lock.
@@ -322,9 +322,8 @@ async fn watch_stores(listeners: Rc<Listeners>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::listener::host_name;
-    use crate::listener::name_listeners;
     use thalweg_config::resolve;
+    use thalweg_startup::name_listeners;
 
     #[test]
     fn advertised_addresses_fall_back_to_the_host_and_the_bound_port() {
@@ -336,9 +335,10 @@ mod tests {
         ];
         let mut config = resolve(settings.into_iter().collect(), 1).unwrap().0;
         name_listeners(&mut config.listeners);
+        let host = config.listeners[2].advertised.clone().unwrap().0.unwrap();
         let bound = [4321, 9, 8].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let advertised = endpoints(config.listeners.iter().zip(bound));
         let advertised: Vec<_> = advertised.iter().map(|at| (&*at.listener, &*at.host, at.port)).collect();
-        assert_eq!(advertised, [("A", "a.example", 4321), ("C", &*host_name::canonical(), 8)]);
+        assert_eq!(advertised, [("A", "a.example", 4321), ("C", &*host, 8)]);
     }
 }

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use thalweg_config::{TlsSettings, is_store_key, split_prefix};
+use thalweg_startup::Setup;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::setup::Setup;
 use super::{ListenerSecurity, SetupError};
 
 /// Checks the change from `old` to `new`. It blocks for a few TLS handshakes.

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use thalweg_config::{Listener, Protocol};
-use thalweg_net::Acceptor;
-
-use super::KeyRing;
+use thalweg_config::Protocol;
+use thalweg_startup::ListenerSecurity;
 
 /// A listener from when it is added until it is removed. Its connections share it, on all shards.
 pub(crate) struct ActiveListener {
@@ -18,14 +16,6 @@ pub(crate) struct ActiveListener {
     /// Set while the listener's stored settings cannot be applied.
     is_suspended: AtomicBool,
     is_removed: AtomicBool,
-}
-
-/// The settings of a listener, with the certificates and keys loaded for them.
-pub(crate) struct ListenerSecurity {
-    pub settings: Listener,
-    pub tls: Option<Acceptor>,
-    /// The keys for verifying signed tokens, if the listener accepts those.
-    pub token_keys: Option<Arc<KeyRing>>,
 }
 
 impl ActiveListener {

@@ -13,15 +13,15 @@ mod pace;
 mod plain;
 mod session;
 
-pub(crate) use bearer::{KeyRing, KeyRingError, Refusal, TokenIdentity, validate as validate_token};
+pub(crate) use bearer::{Refusal, TokenIdentity, validate as validate_token};
 pub(crate) use failure::LoginFailure;
-pub(crate) use listener::{ActiveListener, ListenerSecurity};
+pub(crate) use listener::ActiveListener;
 pub(crate) use pace::LoginPace;
 pub(crate) use session::{ANONYMOUS, Authenticator, Session, SessionSnapshot, Step};
-pub(crate) use thalweg_net::{
-    Acceptor, Connector, ConnectorError, Encryption, TlsError, Transport, TrialClient,
-};
+pub(crate) use thalweg_net::token::KeyRing;
+pub(crate) use thalweg_net::{Encryption, Transport};
 pub(crate) use thalweg_security::{Denied, scram};
+pub(crate) use thalweg_startup::ListenerSecurity;
 
 /// The name of an authenticated user.
 pub(crate) type User = String;

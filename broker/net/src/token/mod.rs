@@ -1,5 +1,7 @@
 //! JSON Web Tokens: header, claims and signature in base64, separated by dots (RFC 7515, RFC 7519).
 
+pub mod key;
+mod key_ring;
 mod login;
 
 use base64::Engine;
@@ -7,6 +9,7 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Map, Value};
 
+pub use key_ring::{KeyRing, KeyRingError};
 pub(crate) use login::LoginToken;
 
 /// Base64url with optional padding: keys and tokens normally have none, but some do.

@@ -20,7 +20,7 @@ use thalweg_tiered::store::Operation;
 use super::rig::{Pairs, Rig, text};
 use crate::bounds::SHARD_UNSENT_BYTES_MAX;
 use crate::broker::share_tests::member::{ACCEPT, GROUP, Got, Member, REJECT, RELEASE, got};
-use crate::security::Connector;
+use thalweg_net::Connector;
 
 const FAILED: i16 = ResponseError::UnknownServerError.code();
 const SHARE: Pairs = &[("share.coordinator.state.topic.num.partitions", "1")];

@@ -7,17 +7,13 @@
 //! The reason for a rejection is logged; as in Kafka, the client learns only that its token is invalid. A token is a
 //! secret while it is valid, and is never logged.
 
-mod key;
-mod key_ring;
 mod message;
 mod signed;
 mod unsecured;
 
-pub(crate) use key_ring::{KeyRing, KeyRingError};
-
 use message::Message;
 use thalweg_config::TokenRules;
-use thalweg_net::token::Token;
+use thalweg_net::token::{KeyRing, Token, key};
 use thalweg_security::Denied;
 
 use super::User;
@@ -81,7 +77,8 @@ pub(crate) fn validate(
                 (&rules.principal, unsecured::validate(&token, rules, now_ms))
             }
             (TokenRules::Signed(rules), Some(keys)) => {
-                (&rules.principal, keys.verify(&token).and_then(|()| signed::validate(&token, rules, now_ms)))
+                let verified = keys.verify(&token).map_err(Refusal::from);
+                (&rules.principal, verified.and_then(|()| signed::validate(&token, rules, now_ms)))
             }
             (TokenRules::Signed(rules), None) => (&rules.principal, Err("no JWKS keys are loaded".into())),
         };

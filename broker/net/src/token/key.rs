@@ -9,11 +9,12 @@ use ring::signature::{
     self, EcdsaVerificationAlgorithm, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
 };
 use serde_json::{Map, Value};
-use thalweg_net::token::{BASE64, Token};
 
+use super::{BASE64, Token};
 use crate::bounds::TOKEN_KEYS_MAX;
 
-pub(super) struct Key {
+/// A public key of a key set.
+pub struct Key {
     /// The key id (`kid`).
     id: Option<String>,
     /// The algorithm that the key is restricted to (`alg`), if any.
@@ -37,7 +38,7 @@ enum Public {
 ///
 /// # Errors
 /// If the text is not a key set.
-pub(super) fn parse_set(json: &str) -> Result<Vec<Key>, String> {
+pub fn parse_set(json: &str) -> Result<Vec<Key>, String> {
     let set: Value =
         serde_json::from_str(json).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
     let keys = set
@@ -79,7 +80,7 @@ impl Key {
     }
 
     /// Whether the token's signature verifies with this key.
-    pub(super) fn has_signed(&self, token: &Token<'_>) -> bool {
+    pub fn has_signed(&self, token: &Token<'_>) -> bool {
         let message = token.signed.as_bytes();
         match &self.public {
             Public::Rsa { modulus, exponent } => rsa(token.algorithm()).is_some_and(|parameters| {
@@ -132,7 +133,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use thalweg_net::token::written;
+    use crate::token::written;
 
     fn pair() -> EcdsaKeyPair {
         let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());

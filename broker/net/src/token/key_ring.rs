@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use thalweg_config::{KeySource, Listener, TokenRules};
-use thalweg_net::token::Token;
 use thalweg_security::client;
 use thalweg_security::location::HttpTimeouts;
 use thalweg_security::trust::TrustStore;
 
-use super::Refusal;
+use super::Token;
 use super::key::{self, Key};
 use crate::bounds::TOKEN_KEYS_RELOAD_INTERVAL_MIN;
 
@@ -26,7 +25,8 @@ pub struct KeyRingError {
     why: String,
 }
 
-pub(crate) struct KeyRing {
+/// The signing keys that a listener trusts.
+pub struct KeyRing {
     listener: String,
     keys: ArcSwap<Vec<Key>>,
     /// Triggers a reload of the keys.
@@ -38,7 +38,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// If its keys cannot be read.
-    pub(crate) fn of(listener: &Listener) -> Result<Option<Arc<KeyRing>>, KeyRingError> {
+    pub fn of(listener: &Listener) -> Result<Option<Arc<KeyRing>>, KeyRingError> {
         let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
         let Some(TokenRules::Signed(rules)) = tokens else { return Ok(None) };
         let failed = |why| KeyRingError { listener: listener.name.clone(), why };
@@ -65,8 +65,8 @@ impl KeyRing {
     /// Verifies that a token is signed with one of the keys.
     ///
     /// # Errors
-    /// [`Refusal`].
-    pub(crate) fn verify(&self, token: &Token<'_>) -> Result<(), Refusal> {
+    /// The reason for the refusal, for the log.
+    pub fn verify(&self, token: &Token<'_>) -> Result<(), String> {
         if token.header.contains_key("crit") {
             return Err("the token header requires an unsupported extension (crit)".into());
         }
@@ -161,12 +161,10 @@ mod tests {
         };
         let ring = KeyRing::open("A", source.clone()).unwrap();
         std::fs::write(&file, KEY.replace("ID", "new")).unwrap();
-        let token = thalweg_net::token::written(
-            &serde_json::json!({"alg": "RS256", "kid": "new"}),
-            &serde_json::json!({}),
-        );
+        let token =
+            crate::token::written(&serde_json::json!({"alg": "RS256", "kid": "new"}), &serde_json::json!({}));
         let token = token + ".";
-        let why = || ring.verify(&Token::parse(&token).ok().unwrap()).unwrap_err().why;
+        let why = || ring.verify(&Token::parse(&token).ok().unwrap()).unwrap_err();
         assert!(why().contains("jwks"), "{}", why());
         let began = Instant::now();
         while !why().contains("signature") {

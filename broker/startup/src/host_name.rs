@@ -6,7 +6,7 @@
 use std::net::{IpAddr, ToSocketAddrs};
 
 /// The canonical host name, or the closest fallback if a lookup fails.
-pub(super) fn canonical() -> String {
+pub(crate) fn canonical() -> String {
     let Some(own) = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()) else {
         return "localhost".to_owned();
     };

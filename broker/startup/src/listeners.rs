@@ -2,51 +2,46 @@
 
 use std::sync::Arc;
 
-use thalweg_config::{
-    BrokerConfig, EncoderError, Listener, StoredListeners, StoredListenersError, TokenRules,
-};
+use thalweg_config::{BrokerConfig, Listener, StoredListeners, StoredListenersError, TokenRules};
+use thalweg_net::token::{KeyRing, KeyRingError};
+use thalweg_net::{Acceptor, Connector, ConnectorError, TlsError, TrialClient};
 
-use super::host_name;
-use crate::connection::ListenError;
-use crate::security::{
-    Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, ListenerSecurity, TlsError, TrialClient,
-};
+use crate::host_name;
 
-/// Why listener settings cannot be applied.
+/// Why the listeners cannot be loaded.
 #[derive(Debug, thiserror::Error)]
-pub enum SetupError {
+pub enum LoadError {
     #[error(transparent)]
     Stored(#[from] StoredListenersError),
-    #[error(transparent)]
-    Encoder(#[from] EncoderError),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
     Keys(#[from] KeyRingError),
     #[error(transparent)]
     Connector(#[from] ConnectorError),
-    #[error(transparent)]
-    Listen(#[from] ListenError),
     /// Any of the other errors, with the values from config providers redacted.
     #[error("{0}")]
     Redacted(String),
-    /// The settings are valid at startup, but not as a change of running listeners.
-    #[error("{0}")]
-    Change(String),
-    #[error("cannot start a thread to load the listeners' settings: {0}")]
-    Thread(std::io::Error),
+}
+
+/// The settings of a listener, with the certificates and keys loaded for them.
+pub struct ListenerSecurity {
+    pub settings: Listener,
+    pub tls: Option<Acceptor>,
+    /// The keys for verifying signed tokens, if the listener accepts those.
+    pub token_keys: Option<Arc<KeyRing>>,
 }
 
 /// The loaded listeners of one set of stored settings.
-pub(crate) struct Setup {
-    pub(super) stored: StoredListeners,
-    pub(super) listeners: Vec<Arc<ListenerSecurity>>,
+pub struct Setup {
+    pub stored: StoredListeners,
+    pub listeners: Vec<Arc<ListenerSecurity>>,
     /// Index of the inter-broker listener.
-    pub(super) inter_broker: usize,
+    pub inter_broker: usize,
     /// The connector to other brokers. None for a standalone broker.
-    pub(super) connector: Option<Connector>,
+    pub connector: Option<Connector>,
     /// A client with the stores of the inter-broker listener, if it has TLS.
-    pub(super) trial_client: Option<TrialClient>,
+    pub trial_client: Option<TrialClient>,
 }
 
 impl Setup {
@@ -55,17 +50,17 @@ impl Setup {
     ///
     /// # Errors
     /// The first setting that cannot be applied.
-    pub(crate) fn build(
+    pub fn build(
         file: &BrokerConfig,
         stored: StoredListeners,
         connects_to_brokers: bool,
         previous: Option<&Setup>,
-    ) -> Result<Setup, SetupError> {
+    ) -> Result<Setup, LoadError> {
         let mut config = stored.resolve(file)?;
         name_listeners(&mut config.listeners);
         Setup::load(&config, stored, connects_to_brokers, previous).map_err(|error| {
             let (message, redacted) = (error.to_string(), config.properties.redact(&error.to_string()));
-            if redacted == message { error } else { SetupError::Redacted(redacted) }
+            if redacted == message { error } else { LoadError::Redacted(redacted) }
         })
     }
 
@@ -74,7 +69,7 @@ impl Setup {
         stored: StoredListeners,
         connects_to_brokers: bool,
         previous: Option<&Setup>,
-    ) -> Result<Setup, SetupError> {
+    ) -> Result<Setup, LoadError> {
         let previous_connector = previous.and_then(|setup| setup.connector.as_ref());
         let connector =
             connects_to_brokers.then(|| Connector::new(config, previous_connector)).transpose()?;
@@ -92,16 +87,16 @@ impl Setup {
         Ok(Setup { stored, listeners, inter_broker, connector, trial_client })
     }
 
-    pub(super) fn listener(&self, name: &str) -> Option<&ListenerSecurity> {
+    pub fn listener(&self, name: &str) -> Option<&ListenerSecurity> {
         self.listeners.iter().find(|listener| listener.settings.name == name).map(|listener| &**listener)
     }
 
-    pub(super) fn has_tls(&self) -> bool {
+    pub fn has_tls(&self) -> bool {
         self.listeners.iter().any(|listener| listener.tls.is_some())
     }
 
     /// Reloads the key stores whose files have changed.
-    pub(super) fn refresh(&self) {
+    pub fn refresh(&self) {
         self.listeners.iter().filter_map(|listener| listener.tls.as_ref()).for_each(Acceptor::refresh);
         self.connector.iter().for_each(Connector::refresh);
         self.trial_client.iter().for_each(TrialClient::refresh);
@@ -113,7 +108,7 @@ fn token_rules(listener: &Listener) -> Option<&TokenRules> {
 }
 
 /// Gives listeners without a host this machine's host name. The lookup may take seconds.
-pub(crate) fn name_listeners(listeners: &mut [Listener]) {
+pub fn name_listeners(listeners: &mut [Listener]) {
     let mut name = None;
     for listener in listeners {
         if let Some((host @ None, _)) = &mut listener.advertised {

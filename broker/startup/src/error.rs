@@ -1,0 +1,58 @@
+//! The reasons for which a start is refused before recovery.
+
+use std::path::PathBuf;
+
+use thalweg_config::{ConfigError, PropertiesError, VariableError};
+use thalweg_engine::dir_lock::LockError;
+use thalweg_lifecycle::FatalError;
+use thalweg_lifecycle::backup::BackupError;
+use thalweg_lifecycle::identity::IdentityError;
+
+use crate::listeners::LoadError;
+
+/// Why a broker must not start. The message says what to change.
+#[derive(Debug, thiserror::Error)]
+pub enum StartupError {
+    #[error(transparent)]
+    Properties(#[from] PropertiesError),
+    #[error(transparent)]
+    Variable(#[from] VariableError),
+    /// A configuration error. `place` names the file or the environment variables.
+    #[error("{place}: {source}")]
+    Config { place: String, source: ConfigError },
+    #[error("cannot determine the number of available CPUs: {0}")]
+    Cores(std::io::Error),
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    #[error("Duplicate log directory found: {} and {} are the same directory. Remove one from log.dirs", one.display(), other.display())]
+    DuplicateDirectory { one: PathBuf, other: PathBuf },
+    #[error("the symbolic link {} leads to {}, which cannot be opened: {source}. Mount or restore the target", link.display(), target.display())]
+    DanglingLink { link: PathBuf, target: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The configured I/O driver is not available.
+    #[error("{0}")]
+    Driver(String),
+    #[error(transparent)]
+    ControlPlane(#[from] FatalError),
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error("cannot set up tiered storage: {0}")]
+    TieredStorage(String),
+    #[error(transparent)]
+    Listeners(#[from] LoadError),
+}
+
+impl StartupError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::Lock(LockError::Taken { .. }) => Some("log_dir_locked"),
+            Self::Identity(IdentityError::Cluster { .. }) => Some("cluster_id_mismatch"),
+            Self::ControlPlane(error) => error.event(),
+            Self::Backup(BackupError::Incomplete(_)) => Some("log_dir_incomplete"),
+            Self::Backup(BackupError::Member(_)) => Some("member_backup_refused"),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! A broker's start up to recovery. The server and `thalweg doctor` both run it, so they refuse the same configurations.
+//!
+//! ```text
+//! server:  Configuration::load -> take_dirs (creates and locks) -> check -> recovery
+//! doctor:  Configuration::load -> dry_run: inspects the directories -> check
+//! ```
+//!
+//! Invariants: only [`take_dirs`] writes or locks anything. A new reason to refuse a start belongs in [`check()`], or in what it
+//! calls. This crate names no control plane.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod check;
+mod configuration;
+mod dry_run;
+mod error;
+mod host_name;
+mod listeners;
+mod log_dirs;
+
+pub use check::{Checked, Start, check, context};
+pub use configuration::{Configuration, Sources};
+pub use dry_run::{DryRun, dry_run};
+pub use error::StartupError;
+pub use listeners::{ListenerSecurity, LoadError, Setup, name_listeners};
+pub use log_dirs::take_dirs;

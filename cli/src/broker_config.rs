@@ -1,0 +1,41 @@
+//! Loads a broker's configuration from the sources that the server has: `--config`, `--from-env` and `--override`.
+
+use std::path::PathBuf;
+
+use thalweg_control_planes::CONTROL_PLANES;
+use thalweg_startup::{Configuration, Sources};
+
+use crate::failure::Failure;
+use crate::options::{Opt, Parsed, flag, text};
+
+pub(crate) const FROM_ENV: Opt = flag(
+    "from-env",
+    "Also read the KAFKA_* variables, as a broker with --from-env or in the container image does.",
+);
+pub(crate) const OVERRIDE: Opt = text(
+    "override",
+    "property=value",
+    "A setting that the broker gets on its command line. May be repeated.",
+);
+
+/// The sources that the options name. None without `--config` and `--from-env`.
+pub(crate) fn sources(options: &Parsed) -> Result<Option<Sources>, Failure> {
+    let (file, from_env) = (options.value("config")?.map(PathBuf::from), options.has("from-env"));
+    if file.is_some() || from_env {
+        return Ok(Some(Sources { file, from_env, overrides: options.values("override").to_vec() }));
+    }
+    match options.has("override") {
+        true => Err(Failure::usage("--override needs --config or --from-env.")),
+        false => Ok(None),
+    }
+}
+
+pub(crate) fn required_sources(options: &Parsed) -> Result<Sources, Failure> {
+    sources(options)?.ok_or_else(|| Failure::usage("Specify the broker's --config."))
+}
+
+/// The configuration that the options name.
+pub(crate) fn load(options: &Parsed) -> Result<Configuration, Failure> {
+    Configuration::load(&required_sources(options)?, CONTROL_PLANES)
+        .map_err(|error| Failure::message(error.to_string()))
+}

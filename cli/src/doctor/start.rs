@@ -1,0 +1,89 @@
+//! Checks whether a broker would start, with the code that the server runs before recovery.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+
+use thalweg_config::Listener;
+use thalweg_control_planes::CONTROL_PLANES;
+use thalweg_lifecycle::StopRequest;
+use thalweg_startup::{Configuration, DryRun, dry_run};
+
+use super::Finding::{self, Advice, Fault, Good, Unknown};
+use crate::bounds::DOCTOR_CLUSTER_WAIT;
+use crate::finding::listed;
+
+pub(super) fn refusal(error: impl std::fmt::Display) -> Finding {
+    Fault(format!("the broker would not start: {error}"))
+}
+
+pub(super) fn check(configuration: &Configuration) -> Vec<Finding> {
+    let stop = StopRequest::default();
+    let (done, is_done) = mpsc::channel::<()>();
+    let deadline = stop.clone();
+    let timer = thread::Builder::new().spawn(move || {
+        if is_done.recv_timeout(DOCTOR_CLUSTER_WAIT) == Err(RecvTimeoutError::Timeout) {
+            deadline.request("a timeout");
+        }
+    });
+    if let Err(error) = timer {
+        return vec![Unknown(format!(
+            "the start was not checked, because no thread can be started: {error}"
+        ))];
+    }
+    let outcome = dry_run(configuration, CONTROL_PLANES, &stop);
+    drop(done);
+    let mut findings = match outcome {
+        Ok(start) => accepted(&start),
+        Err(error) => vec![match configuration.origins.mentioned_in(&error.to_string()) {
+            Some(variables) => refusal(format!("{error} (see {variables})")),
+            None => refusal(error),
+        }],
+    };
+    if stop.is_requested() {
+        findings.push(Advice(format!(
+            "the cluster has not confirmed within {DOCTOR_CLUSTER_WAIT:?} that this broker may join, and the broker would wait \
+             for that. Check that ZooKeeper or the controllers run, and that no other broker has this id"
+        )));
+    }
+    findings.extend(configuration.warnings.iter().cloned().map(Advice));
+    if !configuration.ignored_variables.is_empty() {
+        findings.push(Advice(format!(
+            "the variables {} are ignored. Add --from-env if the broker starts with it, as in the container image",
+            listed(&configuration.ignored_variables)
+        )));
+    }
+    findings
+}
+
+fn accepted(start: &DryRun) -> Vec<Finding> {
+    let listeners = match &start.listeners {
+        Ok(listeners) => listeners,
+        Err(error) => {
+            return vec![Unknown(format!(
+                "the broker starts only if its dynamic listener settings override this error: {error}"
+            ))];
+        }
+    };
+    let mut findings =
+        Vec::from_iter(listeners.iter().filter_map(|one| check_address(one, start.is_running)));
+    if !findings.iter().any(|finding| matches!(finding, Fault(_))) {
+        let mode = if start.is_member { "a cluster member" } else { "a standalone broker" };
+        let when = if start.is_running { ", once the running one has stopped" } else { "" };
+        findings.push(Good(format!("the settings and log directories allow {mode} to start{when}")));
+    }
+    findings
+}
+
+/// An address that this machine lacks is a fault. Whether a port is free depends on the moment and on the user.
+fn check_address(listener: &Listener, is_running: bool) -> Option<Finding> {
+    let address = listener.address();
+    let describe = |error| format!("listener {}: cannot listen on {address}: {error}", listener.name);
+    if let Err(error) = TcpListener::bind(SocketAddr::new(address.ip(), 0)) {
+        return Some(refusal(describe(error)));
+    }
+    if is_running {
+        return None;
+    }
+    TcpListener::bind(address).err().map(|error| Advice(describe(error)))
+}
