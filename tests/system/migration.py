@@ -18,6 +18,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, answers, free_port, last_line
@@ -33,6 +34,8 @@ except ImportError:
     os.execv(python, [python, str(ROOT / "tests/run"), "migration", *sys.argv[1:]])
 
 PARTITIONS = 3
+# Only the cluster-wide default of SETUP keeps records of this age.
+MONTH_AGO_MS = int(time.time() - 30 * 86_400) * 1000
 # A name that ZooKeeper's paths encode.
 USER = "alice@example.org"
 SECURITY = {"super.users": "User:ANONYMOUS", "delegation.token.secret.key": "a secret"}
@@ -47,7 +50,7 @@ SETUP = f"""
     configs --alter --user {USER} --client app --add-config consumer_byte_rate=8000000
     configs --alter --client-defaults --add-config request_percentage=312.5
     configs --alter --ip 192.0.2.1 --add-config connection_creation_rate=7
-    configs --alter --broker-defaults --add-config log.retention.ms=999999999
+    configs --alter --broker-defaults --add-config log.retention.ms=9999999999
     configs --alter --broker 1002 --add-config log.cleaner.backoff.ms=12345
     acls --add --allow-principal User:{USER} --operation All --topic '*' --group '*' --transactional-id '*'
     acls --add --deny-principal User:{USER} --deny-host 127.0.0.1 --operation Write --topic sec --resource-pattern-type prefixed
@@ -169,7 +172,7 @@ class Clients:
         producer.begin_transaction()
         values = [f"{name}-{len(self.committed)}-{index}" for index in range(30)]
         for index, value in enumerate(values):
-            producer.produce("events", value, partition=index % PARTITIONS)
+            producer.produce("events", value, partition=index % PARTITIONS, timestamp=MONTH_AGO_MS)
         expect("the records are acknowledged", producer.flush(60) == 0, name)
         return producer, values
 

@@ -37,6 +37,7 @@ mod running;
 pub mod scanner;
 mod segment;
 mod source;
+pub(crate) mod standalone;
 mod status;
 mod stopped;
 #[cfg(test)]

@@ -39,6 +39,8 @@ const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.before.max.ms", "message
 pub(super) struct Conversion {
     pub records: Vec<Record>,
     pub findings: Vec<Finding>,
+    /// Whether the metadata is a standalone broker's.
+    pub is_standalone: bool,
     /// For each dropped key, the topics that had it.
     dropped: BTreeMap<String, Vec<String>>,
 }
@@ -62,6 +64,11 @@ impl Conversion {
         }
         conversion.report_omissions(export);
         conversion
+    }
+
+    /// Where the metadata comes from, for messages.
+    pub(super) fn source(&self) -> &'static str {
+        if self.is_standalone { "Thalweg" } else { "ZooKeeper" }
     }
 
     /// How many records there are of each kind.

@@ -1,8 +1,8 @@
-//! `thalweg migrate-to-kraft`: gives a ZooKeeper cluster's metadata to KRaft controllers that have not started yet.
+//! `thalweg migrate-to-kraft`: gives the metadata of a ZooKeeper cluster or a standalone broker to KRaft controllers that have not started yet.
 //!
 //! ```text
-//! ZooKeeper -> Export -> conversion -> records -> bootstrap     --execute: into the controller's directory
-//!                                              -> verification  --verify: compared with the running controller's log
+//! ZooKeeper  -> Export -> conversion -> records -> bootstrap     --execute: into the controller's directory
+//! standalone -/                                 -> verification  --verify: compared with the running controller's log
 //! ```
 //!
 //! The first active controller writes its bootstrap records to the metadata log in one transaction, as it does the users of
@@ -14,15 +14,16 @@
 mod bootstrap;
 mod conversion;
 mod readiness;
+mod standalone;
 #[cfg(test)]
 mod tests;
 mod verification;
+pub mod zookeeper_settings;
 
 use std::io::Write;
-use std::path::Path;
 use std::time::Duration;
 
-use thalweg_config::{BrokerConfig, ConnectString, Properties, resolve_file};
+use thalweg_config::{BrokerConfig, ConnectString, resolve_file};
 use thalweg_engine::io::DriverChoice;
 use thalweg_engine::reactor::Io;
 use thalweg_zookeeper::tools::{ConfigSession, Export};
@@ -36,11 +37,11 @@ use crate::failure::Failure;
 use crate::finding::{self, Finding};
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
-use crate::{java, session};
+use crate::{backup, broker_config, java, session};
 
 pub const TOOL: Tool = Tool {
     name: "migrate-to-kraft",
-    summary: "Copies the metadata of a ZooKeeper cluster to new KRaft controllers. Without --execute or --verify, it only checks.",
+    summary: "Copies the metadata of a ZooKeeper cluster or a standalone broker to new KRaft controllers. Without --execute or --verify, it only checks.",
     on_nothing: None,
     spec: &SPEC,
     run,
@@ -48,7 +49,9 @@ pub const TOOL: Tool = Tool {
 
 const SPEC: Spec = Spec {
     options: &[
-        text("config", "FILE", "REQUIRED: a broker's properties file, with zookeeper.connect."),
+        text("config", "FILE", "REQUIRED: the properties file with which a broker has run so far."),
+        broker_config::FROM_ENV,
+        broker_config::OVERRIDE,
         text("controller-config", "FILE", "The properties file of the new controller on this machine."),
         flag(
             "execute",
@@ -56,7 +59,7 @@ const SPEC: Spec = Spec {
         ),
         flag(
             "verify",
-            "Compare the running controllers' metadata with ZooKeeper's, before the brokers start.",
+            "Compare the running controllers' metadata with the original, before the brokers start.",
         ),
         text("bootstrap-controller", "HOST:PORT", "With --verify: the controllers, comma-separated."),
         text(
@@ -77,14 +80,28 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         "config",
         if options.has("verify") { "bootstrap-controller" } else { "controller-config" },
     ])?;
-    let broker = broker_config(options.value("config")?.unwrap_or_default())?;
-    let export = export(&broker)?;
-    let conversion = Conversion::of(&export, &broker.password_encoder);
+    let broker = broker_settings(options)?;
+    let (export, conversion) = convert(&broker)?;
     if options.has("verify") {
         verify(options, &export, &conversion, out)
     } else {
         prepare(options, &broker, &export, &conversion, out)
     }
+}
+
+fn convert(broker: &BrokerConfig) -> Result<(Export, Conversion), Failure> {
+    if !backup::standalone::is_in(&broker.log_dirs) || broker.cluster.mode == "zookeeper" {
+        let export = export(broker)?;
+        let conversion = Conversion::of(&export, &broker.password_encoder);
+        return Ok((export, conversion));
+    }
+    let stored = backup::standalone::read(&broker.log_dirs)?;
+    let (mut export, mut findings) = standalone::export(&stored, broker);
+    findings.extend(standalone::adapt_to_kraft(&mut export, &stored, broker));
+    let mut conversion = Conversion::of(&export, &broker.password_encoder);
+    conversion.findings.extend(findings);
+    conversion.is_standalone = true;
+    Ok((export, conversion))
 }
 
 /// Runs the checks, and writes the bootstrap records if `--execute` is given.
@@ -125,9 +142,10 @@ fn prepare(
     Ok(writeln!(
         out,
         "Wrote {} records to {}.\nRun this command for every other initial controller. Then start the controllers, and run --verify.\n\
-         ZooKeeper is unchanged: until a broker starts under KRaft, you can go back by starting the brokers as before.",
+         {} is unchanged: until a broker starts under KRaft, you can go back by starting the brokers as before.",
         conversion.records.len(),
-        bootstrap.path.display()
+        bootstrap.path.display(),
+        conversion.source()
     )?)
 }
 
@@ -143,26 +161,32 @@ fn verify(
     findings.extend(conversion.findings.iter().filter(|one| matches!(one, Finding::Fault(_))).cloned());
     findings.extend(readiness::running_brokers(export).map(Finding::Fault));
     finding::report(&findings, out)?;
-    Ok(writeln!(
-        out,
-        "Start all brokers with process.roles=broker. From then on, they cannot return to ZooKeeper."
-    )?)
+    let next = match conversion.is_standalone {
+        true => {
+            "Move __cluster_metadata-0 out of the broker's log.dirs, and start it with process.roles=broker."
+        }
+        false => {
+            "Start all brokers with process.roles=broker. From then on, they cannot return to ZooKeeper."
+        }
+    };
+    Ok(writeln!(out, "{next}")?)
 }
 
 fn about(subject: &str, error: impl std::fmt::Display) -> Failure {
     Failure::message(format!("{subject}: {error}"))
 }
 
-fn broker_config(file: &str) -> Result<BrokerConfig, Failure> {
-    let properties =
-        Properties::load(Path::new(file)).map_err(|error| Failure::message(error.to_string()))?;
-    Ok(resolve_file(properties, 1).map_err(|error| about(file, error))?.0)
+/// No control plane checks the settings, since the file may be half-way between two of them.
+fn broker_settings(options: &Parsed) -> Result<BrokerConfig, Failure> {
+    let sources = broker_config::required_sources(options)?;
+    let (properties, _) = sources.properties().map_err(|error| Failure::message(error.to_string()))?;
+    Ok(resolve_file(properties, 1).map_err(|error| about(&sources.name(), error))?.0)
 }
 
 fn export(broker: &BrokerConfig) -> Result<Export, Failure> {
     let Some(address) = &broker.cluster.zookeeper_connect else {
         return Err(Failure::message(
-            "--config has no zookeeper.connect. Name the file with which a broker has run so far.",
+            "--config has no zookeeper.connect, and its log.dirs are not those of a standalone broker. Name the file with which a broker has run so far.",
         ));
     };
     let failed = |error: &dyn std::fmt::Display| about(&format!("ZooKeeper at {address}"), error);

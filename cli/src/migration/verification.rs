@@ -49,7 +49,8 @@ pub(super) fn differences(expected: &Conversion, found: &[Record]) -> Vec<Findin
     let (wanted, present) = (comparable(&expected.records), comparable(found));
     let mut findings = vec![match counts(wanted.difference(&present)) {
         None => Finding::Good(format!(
-            "the controllers have all of ZooKeeper's metadata ({})",
+            "the controllers have all of {}'s metadata ({})",
+            expected.source(),
             expected.summary()
         )),
         // A snapshot has replaced the migrated records by their current state.
@@ -62,7 +63,7 @@ pub(super) fn differences(expected: &Conversion, found: &[Record]) -> Vec<Findin
     }];
     if let Some(surplus) = counts(present.difference(&wanted)) {
         findings.push(Finding::Advice(format!(
-            "the controllers also have metadata that ZooKeeper lacks ({surplus}), from --add-scram or from changes since --execute"
+            "the controllers also have metadata that {} lacks ({surplus}), from --add-scram or from changes since --execute", expected.source()
         )));
     }
     findings

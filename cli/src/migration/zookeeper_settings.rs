@@ -1,0 +1,201 @@
+//! `thalweg zookeeper-settings`: prints the `zookeeper-shell.sh` commands that give Kafka 3.2.0 the topic and broker settings of
+//! a stopped standalone broker. `scripts/zookeeper_topics.py` runs it, after it has created the nodes.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use thalweg_config::{is_listener_setting, split_prefix, topic_key};
+use thalweg_zookeeper::tools::{Export, Settings};
+
+use super::standalone;
+use crate::failure::Failure;
+use crate::finding::Finding::{self, Advice};
+use crate::finding::{listed, report};
+use crate::options::{HELP, Parsed, Spec, VERSION, text};
+use crate::tool::Tool;
+use crate::{backup, broker_config, doctor};
+
+pub const TOOL: Tool = Tool {
+    name: "zookeeper-settings",
+    summary: "Prints the ZooKeeper commands with a stopped standalone broker's settings, for scripts/zookeeper_topics.py.",
+    on_nothing: None,
+    spec: &SPEC,
+    run,
+};
+
+const SPEC: Spec = Spec {
+    options: &[
+        text("log-dirs", "Directories", "REQUIRED: all log directories, comma-separated."),
+        text(
+            "config",
+            "server.properties",
+            "The broker's file. Without it, the default retention becomes unlimited.",
+        ),
+        broker_config::FROM_ENV,
+        broker_config::OVERRIDE,
+        HELP,
+        VERSION,
+    ],
+    abbreviations: false,
+};
+
+/// The exit code if no settings would keep the records.
+const WOULD_LOSE_RECORDS: u8 = 3;
+
+/// The topic keys that work in Kafka 3.2.0. It refuses to alter a topic that has any other.
+const TOPIC_KEYS: [&str; 26] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "file.delete.delay.ms",
+    "flush.messages",
+    "flush.ms",
+    "follower.replication.throttled.replicas",
+    "index.interval.bytes",
+    "leader.replication.throttled.replicas",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.difference.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "min.insync.replicas",
+    "preallocate",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.index.bytes",
+    "segment.jitter.ms",
+    "segment.ms",
+    "unclean.leader.election.enable",
+];
+
+/// Its dynamic broker keys besides the listeners' and the defaults of [`TOPIC_KEYS`], by prefix. Thread counts and metric
+/// reporters are left out: they have no effect here, and one that Kafka rejects makes it ignore all dynamic settings.
+const BROKER_PREFIXES: [&str; 6] = [
+    "log.cleaner.backoff.ms",
+    "log.cleaner.io.max.bytes.per.second",
+    "max.connection",
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+    options.require(&["log-dirs"])?;
+    let mut findings = Vec::new();
+    let file = if broker_config::sources(options)?.is_some() {
+        broker_config::load(options)?.config
+    } else {
+        findings.push(Advice(
+            "without --config the broker's default retention is unknown, so it counts as unlimited"
+                .to_owned(),
+        ));
+        let unlimited = thalweg_config::resolve([("log.retention.ms", "-1")].into_iter().collect(), 1);
+        unlimited.map_err(|error| Failure::message(error.to_string()))?.0
+    };
+    let stored = backup::standalone::read(&doctor::log_dirs(options)?.unwrap_or_default())?;
+    if !stored.remote_topics.is_empty() {
+        tell!(
+            "Kafka 3.2 has no tiered storage, and would lose the remote records of {}. Copy them with MirrorMaker 2, as \
+             docs/migrate.md describes.",
+            listed(&Vec::from_iter(&stored.remote_topics))
+        );
+        return Err(Failure::Reported(WOULD_LOSE_RECORDS));
+    }
+    let (export, advice) = standalone::export(&stored, &file);
+    findings.extend(advice);
+    findings.extend(stored.offline.iter().map(|what| Advice(format!("Kafka may not serve {what}"))));
+    let (commands, advice) = commands(&export);
+    findings.extend(advice);
+    commands.iter().try_for_each(|command| writeln!(out, "{command}"))?;
+    report(&findings, &mut std::io::stderr())
+}
+
+/// A command for each topic, the cluster's defaults and the broker, and what they leave out.
+fn commands(export: &Export) -> (Vec<String>, Vec<Finding>) {
+    let mut dropped = BTreeSet::new();
+    let mut command = |entity: String, settings: &Settings, is_known: fn(&str) -> bool| {
+        let (known, unknown): (Settings, Settings) =
+            settings.clone().into_iter().partition(|(key, _)| is_known(key));
+        dropped.extend(unknown.into_keys());
+        format!(
+            "set /config/{entity} {}",
+            shell_word(&serde_json::json!({"version": 1, "config": known}).to_string())
+        )
+    };
+    let mut commands = Vec::new();
+    for (id, settings) in &export.brokers {
+        let id = if id.is_empty() { "<default>" } else { id };
+        commands.push(command(format!("brokers/{id}"), settings, is_broker_key));
+    }
+    for topic in &export.topics {
+        commands.push(command(format!("topics/{}", topic.name), &topic.settings, |key| {
+            TOPIC_KEYS.contains(&key)
+        }));
+    }
+    let has_security = !(export.acls.is_empty() && export.clients.is_empty() && export.tokens.is_empty());
+    let advice = [
+        (!dropped.is_empty())
+            .then(|| format!("these settings are not copied to Kafka 3.2: {}", listed(&Vec::from_iter(dropped)))),
+        has_security.then(|| "ACLs, SCRAM users, quotas and tokens are not copied. Set them again".to_owned()),
+        export.has_group_records.then(|| {
+            "Kafka 3.2 WILL LOSE committed offsets, because __consumer_offsets has records of the consumer protocol or share \
+             groups. First follow \"Remove the records of newer groups\" in docs/migrate.md"
+                .to_owned()
+        }),
+    ];
+    (commands, advice.into_iter().flatten().map(Advice).collect())
+}
+
+fn is_broker_key(name: &str) -> bool {
+    let is_default = |key: &&str| topic_key(key).is_some_and(|key| key.synonym == Some(name));
+    TOPIC_KEYS.iter().any(is_default)
+        || BROKER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || is_listener_setting(name)
+        || split_prefix(name).is_some()
+}
+
+/// Escapes all but visible ASCII in compact JSON. ZooKeeper's shell splits a line at spaces, and reads it in the JVM's charset.
+fn shell_word(json: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii_graphic() => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    json.encode_utf16().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::standalone::tests::{broker, file};
+    use super::*;
+
+    #[test]
+    fn kafka_3_2_gets_the_settings_that_it_knows() {
+        let own = "retention.ms=-1 durability=os compression.zstd.level=5 local.retention.ms=1";
+        let stored = broker(&[("a", own), ("b", "")], "log.retention.ms=9 durability=os max.connections=7");
+        let (commands, advice) = commands(&standalone::export(&stored, &file("")).0);
+        let parsed = |command: &String| {
+            let [_, path, json] = command.split(' ').collect::<Vec<_>>()[..] else { panic!("{command}") };
+            format!("{path} {}", serde_json::from_str::<serde_json::Value>(json).unwrap()["config"])
+        };
+        let expected = [
+            r#"/config/brokers/<default> {"log.retention.ms":"9","max.connections":"7"}"#,
+            "/config/brokers/1 {}",
+            r#"/config/topics/a {"retention.ms":"-1"}"#,
+            "/config/topics/b {}",
+        ];
+        assert_eq!(commands.iter().map(parsed).collect::<Vec<_>>(), expected);
+        assert!(matches!(&advice[..], [Advice(text)] if text.contains("compression.zstd.level, durability")));
+    }
+
+    #[test]
+    fn any_value_stays_one_word_of_one_command() {
+        let value = serde_json::json!({"k": "a b\nquit \"\\ \u{e4}\u{85}\u{1f30a}"});
+        let word = shell_word(&value.to_string());
+        assert!(word.bytes().all(|byte| byte.is_ascii_graphic()), "{word}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&word).unwrap(), value);
+    }
+}

@@ -1,0 +1,1 @@
+"""The recipes of docs/migrate.md, run as printed on month-old records."""
