@@ -1,5 +1,7 @@
 //! The conversion and the bootstrap file. `tests/migration` runs them with a real controller.
 
+use std::path::Path;
+
 use proptest::prelude::*;
 use thalweg_messages::metadata::{FeatureLevelRecord, Record};
 use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
