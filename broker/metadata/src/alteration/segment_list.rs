@@ -24,7 +24,7 @@ pub fn check_list_edits(
         let edit = edits.iter().find(|edit| edit.name == key);
         let is_harmless = match edit.map(|edit| (edit.kind, edit.value.as_deref().map(str::trim))) {
             Some((EditKind::Set | EditKind::Append, new)) => new == Some(value) || new == stored,
-            Some((EditKind::Subtract, _)) => true,
+            Some((EditKind::Subtract, removed)) => removed.is_none_or(|removed| !removed.contains(value)),
             Some((EditKind::Delete, _)) => stored.is_none(),
             None => !replaces || stored.is_none(),
         };

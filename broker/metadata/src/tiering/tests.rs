@@ -291,9 +291,11 @@ fn no_change_gives_the_list_a_retention_or_compaction() {
     assert!(
         is_accepted(&[("retention.ms", "-1")], false) && is_accepted(&[other, ("retention.ms", "7")], true)
     );
-    for (name, kind, value) in
-        [("retention.ms", EditKind::Delete, None), ("cleanup.policy", EditKind::Append, Some("compact"))]
-    {
+    for (name, kind, value) in [
+        ("retention.ms", EditKind::Delete, None),
+        ("cleanup.policy", EditKind::Append, Some("compact")),
+        ("cleanup.policy", EditKind::Subtract, Some("delete")),
+    ] {
         let edit = ConfigEdit { name: name.to_owned(), kind, value: value.map(str::to_owned) };
         assert!(alteration::check_list_edits(LIST, &image, &[edit], false).is_err(), "{kind:?}");
     }
