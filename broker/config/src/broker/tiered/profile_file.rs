@@ -14,10 +14,12 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Section>, usize> {
     let mut section = None;
     // The last key without a value, and its indentation.
     let mut parent: Option<(String, usize)> = None;
-    for (number, line) in (1_usize..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    let lines = text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r'));
+    for (number, line) in (1_usize..).zip(lines) {
         let (indentation, line) = (line.len() - line.trim_start().len(), without_comment(line).trim());
         if let Some(header) = line.strip_prefix('[') {
-            let (name, _) = header.split_once(']').ok_or(number)?;
+            let (name, _) =
+                header.split_once(']').filter(|(_, rest)| without_comment(rest).is_empty()).ok_or(number)?;
             let words: Vec<&str> = name.split_whitespace().map(|word| word.trim_matches('"')).collect();
             (section, parent) = (Some(sections.entry(words.join(" ")).or_default()), None);
         } else if !line.is_empty() {
@@ -43,7 +45,7 @@ fn without_comment(line: &str) -> &str {
 #[doc(hidden)]
 pub fn check_profile_file(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    assert_eq!(parse(&text), parse(&format!("\u{feff}{}", text.replace('\n', "\r\n"))));
+    assert_eq!(parse(&text).ok(), parse(&format!("\u{feff}{}", text.replace('\n', "\r\n"))).ok());
 }
 
 #[cfg(test)]
@@ -57,7 +59,7 @@ mod tests {
         fn a_file_means_the_same_however_it_is_typed(
             header in r#"(# \[x\]\n)?\[ ?profile {1,2}(p|"p") ?\]"#,
             margin in "[ \t]{0,2}",
-            ends in prop::array::uniform4(r"( # note|\t; note| )?\r?\n(\n|;key = other\n)?"),
+            ends in prop::array::uniform4(r"( # note|\t; note| )?(\r|\n|\r\n)(\n|;key = other\n)?"),
             sign in "[ \t]?[=:][ \t]?",
         ) {
             let lines = [("key", "a#b;c=d"), ("s3", ""), (" endpoint_url", "http://h:1"), ("Region", "r")];
@@ -72,6 +74,6 @@ mod tests {
 
     #[test]
     fn a_line_that_is_not_understood_is_named() {
-        assert_eq!(["a = b", "[a\n", "[a]\n\nsecret"].map(parse), [Err(1), Err(1), Err(3)]);
+        assert_eq!(["a = b", "[a] b = c\n", "[a]\n\nsecret"].map(parse), [Err(1), Err(1), Err(3)]);
     }
 }
