@@ -58,13 +58,15 @@ def replace_in_place(stage: Stage, is_compressed: bool, is_encrypted: bool) -> N
     store = stage.directory()
     cluster = stage.cluster(store, ["kafka"], transformation(stage, is_compressed, is_encrypted))
     (broker,) = cluster.brokers
-    events, payments = (create(cluster.addresses, topic, TIERED, [[1]])[0] for topic in ("events", "payments"))
+    events, payments, aged = (create(cluster.addresses, topic, TIERED, [[1]])[0] for topic in ("events", "payments", "aged"))
     early = Sequenced(events)
-    early.write(age_s=MONTH_S + 1)
+    early.write(age_s=3600)
+    # In a topic of their own, because a producer with such records has expired.
+    aged.write(1200, age_s=MONTH_S)
     for successor in [stage.kind, "kafka"] * (2 if stage.is_full else 1):
-        events.write(2200, age_s=MONTH_S)
+        events.write(2200)
         payments.transact(*TRANSACTIONS)
-        for partition in (events, payments):
+        for partition in (events, payments, aged):
             partition.await_offloaded()
         before, objects = broker.name, store.names()
         broker.stop()
@@ -74,6 +76,7 @@ def replace_in_place(stage: Stage, is_compressed: bool, is_encrypted: bool) -> N
         broker.start()
         cluster.await_in_sync()
         expect_served(events, payments)
+        aged.verify()
         early.expect_remembered()
         expect(store.names() == objects, f"{broker.name} has uploaded segments again, or has deleted some")
         stage.say(f"{broker.name} serves what {before} has uploaded, by offset, by time and with read_committed")

@@ -194,7 +194,7 @@ fn a_failed_handshake_names_the_endpoint_and_no_tls_provider_is_installed() {
 }
 
 #[test]
-fn an_untrusted_certificate_is_refused_unless_the_check_is_off() {
+fn a_private_certificate_is_refused_unless_a_bundle_has_it_or_the_check_is_off() {
     use rustls::pki_types::pem::PemObject;
     let fixture = |name| format!("{}/tests/fixtures/aiven/{name}", env!("CARGO_MANIFEST_DIR"));
     let certificate = PemObject::from_pem_file(fixture("certificate.pem")).unwrap();
@@ -206,11 +206,11 @@ fn an_untrusted_certificate_is_refused_unless_the_check_is_off() {
     let (tls, listener) = (Arc::new(tls.unwrap()), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let url = format!("https://{}", listener.local_addr().unwrap());
     let server = std::thread::spawn(move || {
-        for socket in listener.incoming() {
+        for socket in listener.incoming().take(3) {
             let session = rustls::ServerConnection::new(Arc::clone(&tls)).unwrap();
             let mut stream = rustls::StreamOwned::new(session, socket.unwrap());
             if stream.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0) {
-                return stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").unwrap();
+                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").unwrap();
             }
         }
     });
@@ -222,6 +222,7 @@ fn an_untrusted_certificate_is_refused_unless_the_check_is_off() {
         ..TieredConfig::for_directory("unused".into())
     };
     assert!(open(&missing).err().unwrap().contains("missing.pem"));
+    assert_eq!(block_on(store(bundled("certificate.pem")).get("a", 9)).unwrap(), "ok");
     let unchecked = store(S3Config { checks_certificate: false, ..config(&url) });
     assert_eq!(block_on(unchecked.get("a", 9)).unwrap(), "ok");
     server.join().unwrap();
