@@ -45,6 +45,8 @@ class Case:
     during: str = ""
     after: str = ""
     keeps_running: bool = False
+    # The earlier broker starts twice. Until a first checkpoint, the doctor sees no dynamic settings.
+    has_checkpoint: bool = False
     options: tuple[str, ...] = ()
     variables: dict[str, str] = field(default_factory=dict)
 
@@ -72,9 +74,9 @@ CASES = {
     "missing key store, running broker": Case(TLS + "none.pem", "none.pem", earlier="", keeps_running=True),
     "stored key store": Case(TLS + "none.pem", earlier=TLS + "server-both.pem", during=STORE_KEYS),
     "stored key store, running broker": Case(TLS + "none.pem", earlier=TLS + "server-both.pem", during=STORE_KEYS,
-                                             keeps_running=True),
+                                             keeps_running=True, has_checkpoint=True),
     "Kerberos": Case(SASL + "GSSAPI", "GSSAPI"),
-    "no login module": Case(SASL + "PLAIN", "PLAIN"),
+    "login module": Case(SASL + "PLAIN listener.name.sasl_plaintext.plain.sasl.jaas.config=broken", "sasl.jaas.config"),
     "missing key set": Case(SASL + BEARER + "file://{keys}/none.json", "none.json"),
     "controller": Case("process.roles=controller node.id=0", "process.roles"),
     "unformatted KRaft broker": Case(KRAFT + "listener.security.protocol.map=C:PLAINTEXT,PLAINTEXT:PLAINTEXT", "format"),
@@ -150,6 +152,9 @@ def compare(case: Case, home: Path, fill: Callable[[str], str]) -> None:
     doctor = None
     if case.earlier is not None:
         configure(case.earlier)
+        if case.has_checkpoint:
+            with broker(home, [*inside, server, "server.properties"]) as first:
+                expect("the first broker starts", first.runs, first.logged())
         with broker(home, [*inside, server, "server.properties"]) as earlier:
             expect("the earlier broker starts", earlier.runs, earlier.logged())
             run(case.during)

@@ -32,7 +32,8 @@ const TOO_FAST: Duration = Duration::from_micros(5);
 pub fn check(dir: &Path) -> Vec<Finding> {
     let shown = dir.display();
     // If the broker has yet to create the directory, check its nearest existing ancestor.
-    let Some(existing_dir) = dir.ancestors().find(|existing_dir| existing_dir.exists()) else {
+    let mut ancestors = dir.ancestors().chain(dir.is_relative().then_some(Path::new(".")));
+    let Some(existing_dir) = ancestors.find(|existing_dir| existing_dir.exists()) else {
         return vec![Fault(format!("{shown} does not exist"))];
     };
     let kind = match statfs(existing_dir) {
