@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use thalweg_config::{Environment, Properties};
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_startup::{Configuration, Sources};
 
@@ -38,4 +39,17 @@ pub(crate) fn required_sources(options: &Parsed) -> Result<Sources, Failure> {
 pub(crate) fn load(options: &Parsed) -> Result<Configuration, Failure> {
     Configuration::load(&required_sources(options)?, CONTROL_PLANES)
         .map_err(|error| Failure::message(error.to_string()))
+}
+
+/// Names the variables that `--from-env` would read, before a tool acts on `--config` without them.
+pub(crate) fn report_ignored_variables(options: &Parsed) {
+    let Some(file) = options.values("config").first().filter(|_| !options.has("from-env")) else { return };
+    // Whoever reads the file reports its faults.
+    let properties = Properties::load(file.as_ref()).unwrap_or_default();
+    let variables = Environment::new(std::env::vars_os()).unread(&properties).join(", ");
+    if !variables.is_empty() {
+        tell!(
+            "Ignoring the variables {variables}. Add --from-env if the broker starts with it, as in the container image."
+        );
+    }
 }

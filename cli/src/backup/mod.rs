@@ -152,7 +152,17 @@ fn explain_limits(source: &Source) {
 
 /// The broker's configuration, if the user has named its file.
 fn broker_config(options: &Parsed) -> Result<Option<BrokerConfig>> {
-    options.value("config")?.map(|file| crate::storage::read_config(Path::new(file))).transpose()
+    match has_other_sources(options) {
+        true => Ok(Some(crate::broker_config::load(options)?.config)),
+        false => {
+            options.value("config")?.map(|file| crate::storage::read_config(Path::new(file))).transpose()
+        }
+    }
+}
+
+/// Whether the broker has settings that are not in its file.
+fn has_other_sources(options: &Parsed) -> bool {
+    options.has_if_known("from-env") || options.has_if_known("override")
 }
 
 /// The log directories, and the backup directory from the option that `backup` names.
@@ -175,6 +185,10 @@ fn paths(options: &Parsed, backup: &'static str) -> Result<(Vec<PathBuf>, PathBu
 
 fn named_log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
     options.exclude_each_other(&["config", "log-dirs"])?;
+    if has_other_sources(options) {
+        options.exclude("log-dirs", &["from-env", "override"])?;
+        return Ok(crate::broker_config::load(options)?.config.log_dirs);
+    }
     let dirs = doctor::log_dirs(options)?.filter(|dirs| !dirs.is_empty());
     dirs.ok_or_else(|| Failure::usage("Specify the broker's --config or its --log-dirs."))
 }

@@ -212,6 +212,23 @@ fn a_dry_run_and_a_mistaken_restore_write_nothing() {
 }
 
 #[test]
+fn the_variables_of_a_container_apply_with_from_env_and_are_named_without_it() {
+    let home = with_uploads(&[0]);
+    let restore = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+        command.current_dir(home.0.path()).env("KAFKA_LOG_DIRS", "volume");
+        command
+            .args(["restore", "--from-store", "--config", "server.properties"])
+            .args(arguments)
+            .output()
+            .unwrap()
+    };
+    assert!(String::from_utf8_lossy(&restore(&["--dry-run"]).stderr).contains("KAFKA_LOG_DIRS"));
+    assert!(restore(&["--from-env"]).status.success());
+    assert!(home.path("volume/t-0").is_dir() && !home.path("data").exists());
+}
+
+#[test]
 fn log_directories_with_data_are_refused() {
     let home = with_uploads(&[0]);
     assert!(home.restores(&[]));

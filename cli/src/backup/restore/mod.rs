@@ -34,6 +34,7 @@ use super::{
     log_dir, named_log_dirs, paths, status,
 };
 use crate::bounds::{RESTORE_EPOCH_CLOCK_MS, RESTORE_EPOCH_SKIP};
+use crate::broker_config::{FROM_ENV, OVERRIDE};
 use crate::failure::Failure;
 use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
@@ -51,6 +52,8 @@ pub const TOOL: Tool = Tool {
 const SPEC: Spec = Spec {
     options: &[
         CONFIG,
+        FROM_ENV,
+        OVERRIDE,
         LOG_DIRS,
         text(
             "from",
@@ -101,6 +104,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Outcome> {
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     super::arguments::check(&SPEC, options)?;
+    crate::broker_config::report_ignored_variables(options);
     if options.has("cancel") {
         return cancel(options, out);
     }
@@ -170,8 +174,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
 }
 
 fn cancel(options: &Parsed, out: &mut dyn Write) -> Result<()> {
-    let others =
-        options.order().iter().copied().filter(|name| !["cancel", "config", "log-dirs"].contains(name));
+    let others = options
+        .order()
+        .iter()
+        .copied()
+        .filter(|name| !["cancel", "config", "from-env", "override", "log-dirs"].contains(name));
     if let Some(word) = others.chain(options.rest.iter().map(String::as_str)).next() {
         return Err(Failure::usage(format!("--cancel takes only --config or --log-dirs, not {word}.")));
     }

@@ -12,7 +12,6 @@ mod survey;
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::Path;
 
 use thalweg_config::BrokerConfig;
 use thalweg_control_planes::CONTROL_PLANES;
@@ -28,7 +27,7 @@ use crate::backup::files::Access;
 use crate::backup::{Result, log_dir};
 use crate::failure::Failure;
 use crate::options::Parsed;
-use crate::{base64_id, doctor};
+use crate::{base64_id, broker_config, doctor};
 use survey::{Survey, Wishes};
 
 /// The options that only this kind of restore has.
@@ -40,7 +39,6 @@ const REQUEST: &str = "from the store";
 pub(super) fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     options
         .exclude("from-store", &["from", "log-dirs", "topic", "overwrite", "throttle", "ignore-damage"])?;
-    options.require(&["config"])?;
     if let Some(word) = options.rest.first() {
         return Err(Failure::usage(format!(
             "Unexpected argument {word}. The store is the one that --config names."
@@ -54,7 +52,7 @@ pub(super) fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         histories: by_name(options, "history", HistoryId::parse)?,
         holes: if options.has("across-holes") { Holes::Include } else { Holes::StartBehind },
     };
-    let config = crate::storage::read_config(Path::new(options.value("config")?.unwrap_or_default()))?;
+    let config = broker_config::load(options)?.config;
     check_standalone(&config)?;
     let tiered = config.tiered.config().ok_or_else(|| {
         Failure::message(format!(
