@@ -18,8 +18,9 @@ pub async fn a_replica_that_copies_a_compacted_log_has_every_key(mut stage: Stag
     cluster.start(2);
     cluster.sleep_ms(3_000).await;
     check::settle(&cluster).await;
-    let read =
-        stage.client.fetch(Route::to(2), &partition, 0, Isolation::Uncommitted).await.expect("a fetch");
+    let fetch =
+        async |client: &mut Client| client.fetch(Route::to(2), &partition, 0, Isolation::Uncommitted).await;
+    let read = eventually(&mut stage.client, "a fetch", fetch).await;
     assert!((read.records.len() as i64) < read.next_offset, "{partition} is not compacted");
 }
 

@@ -28,13 +28,9 @@ const EXPIRING: &str = "expiring";
 const COMPACTED: &str = "compacted";
 const LARGE: &str = "large";
 
-/// The cleaner rewrites the log whenever a segment has been closed. DeleteRecords needs the policy `delete` too.
-pub const COMPACTED_SETTINGS: [(&str, &str); 4] = [
-    ("cleanup.policy", "compact,delete"),
-    ("retention.ms", "-1"),
-    ("segment.bytes", "1000"),
-    ("min.cleanable.dirty.ratio", "0.01"),
-];
+/// Small segments give the cleaner work. DeleteRecords needs the policy `delete` too.
+pub const COMPACTED_SETTINGS: [(&str, &str); 3] =
+    [("cleanup.policy", "compact,delete"), ("retention.ms", "-1"), ("segment.bytes", "1000")];
 pub const LARGE_SETTINGS: [(&str, &str); 2] = [("retention.ms", "-1"), ("segment.bytes", "400000")];
 
 /// The topics and shared state of the model clients.
