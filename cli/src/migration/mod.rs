@@ -80,6 +80,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         "config",
         if options.has("verify") { "bootstrap-controller" } else { "controller-config" },
     ])?;
+    broker_config::report_ignored_variables(options);
     let broker = broker_settings(options)?;
     let (export, conversion) = convert(&broker)?;
     if options.has("verify") {

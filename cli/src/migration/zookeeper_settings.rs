@@ -85,6 +85,7 @@ const BROKER_PREFIXES: [&str; 6] = [
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options.require(&["log-dirs"])?;
+    broker_config::report_ignored_variables(options);
     let mut findings = Vec::new();
     let file = if broker_config::sources(options)?.is_some() {
         broker_config::load(options)?.config

@@ -39,6 +39,7 @@ def replace(machine: Machine) -> None:
     if (machine.data / "__cluster_metadata-0").exists():
         machine.run(f"rm -rf kafka-metadata\n{move}")
     machine.edit({"cluster.mode": "standalone"})
+    machine.run(recipe("## Before you start")[0].splitlines()[0])
     machine.start()
     machine.verify("once Thalweg has adopted the topics")
 
