@@ -377,10 +377,25 @@ mod tests {
         assert_eq!([size("100"), size("-1")], [100, 14]);
     }
 
+    /// The engine's defaults suit batches that a program has built itself.
+    fn validated() -> AppendOptions {
+        let mut options = AppendOptions::DEFAULT;
+        options.validation = Validation::Always;
+        options
+    }
+
+    #[test]
+    fn a_broker_setting_turns_the_decompression_off_for_every_topic() {
+        let broker =
+            crate::resolve([("compression.validation.enable", "false")].into_iter().collect(), 1).unwrap().0;
+        let topic = broker.topic_defaults.with_overrides([("retention.ms", "1")]).unwrap();
+        assert_eq!(topic.append.validation, Validation::Uncompressed);
+    }
+
     #[test]
     fn the_key_table_defaults_match_the_engine_defaults() {
         assert_eq!(*defaults().log, LogOptions::default());
-        assert_eq!(defaults().append, AppendOptions::DEFAULT);
+        assert_eq!(defaults().append, validated());
     }
 
     #[test]
@@ -411,7 +426,7 @@ mod tests {
         let broker = crate::resolve(file.into_iter().collect(), 1).unwrap().0;
         let topic =
             broker.topic_defaults.with_overrides([("message.timestamp.difference.max.ms", "9")]).unwrap();
-        assert_eq!((topic.log.timestamp_difference_max_ms, topic.append), (9, AppendOptions::DEFAULT));
+        assert_eq!((topic.log.timestamp_difference_max_ms, topic.append), (9, validated()));
     }
 
     #[test]

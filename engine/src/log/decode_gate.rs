@@ -10,7 +10,7 @@ use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
 
 pub(crate) struct DecodeGate {
-    /// Held while a batch is scanned up to `SMALL_BODY_BYTES_MAX`. A larger one holds one of the volume's `decompressions`.
+    /// Held while a batch is scanned up to `SMALL_BODY_BYTES_MAX`. A larger compressed one holds one of the volume's `decompressions`.
     pub(super) small: Semaphore,
     /// The work since a validation last yielded.
     work: Cell<usize>,
@@ -30,7 +30,7 @@ impl DecodeGate {
         total <= DECODE_TURN_WORK
     }
 
-    /// Counts `work`, and yields if it ends the turn. The caller holds a permit, so that those behind it wait too.
+    /// Counts `work`, and yields if it ends the turn. Those who wait for the caller's permit wait for that too.
     pub(super) async fn spend(&self, io: &Io, work: usize) {
         if !self.try_spend(work) {
             self.work.set(DECODE_TURN_WORK);

@@ -157,7 +157,12 @@ impl<'a> Intake<'a> {
     /// Scans the batch as a small one, and from its start as a large one if it turns out to be that.
     async fn scan_in_turn(&self) -> Result<(Findings, bool), ProduceError> {
         let volume = self.log.volume();
-        if self.view.body().len() <= SMALL_BODY_BYTES_MAX / 4 {
+        let (bytes, is_plain) = (self.view.body().len(), self.codec == Codec::None);
+        if is_plain && bytes > SMALL_BODY_BYTES_MAX {
+            // It needs no memory, and a request has few of this size.
+            return Ok(self.scan(DECOMPRESSED_BYTES_MAX, None).await?);
+        }
+        if is_plain || bytes <= SMALL_BODY_BYTES_MAX / 4 {
             let _permit = volume.decode_gate.small.acquire(1).await;
             match self.scan(SMALL_BODY_BYTES_MAX, None).await {
                 Err(ScanError::TooLarge(_)) => {}

@@ -213,13 +213,13 @@ fn zeros(bytes: usize) -> Vec<u8> {
 /// Counts how often the shard runs another task.
 fn count_turns(log: &Rc<Log>) -> Rc<Cell<usize>> {
     let turns = Rc::new(Cell::new(0));
-    let (io, counted) = (log.io().clone(), Rc::downgrade(&turns));
+    let (io, counted) = (log.volume().io().clone(), Rc::downgrade(&turns));
     let count = async move {
         while counted.upgrade().map(|turns| turns.set(turns.get() + 1)).is_some() {
             io.yield_now().await;
         }
     };
-    log.io().spawn("turns", count).detach();
+    log.volume().io().spawn("turns", count).detach();
     turns
 }
 
@@ -240,14 +240,23 @@ fn large_batches_yield_and_delay_no_small_one() {
         let (large, turns) = (incomplete(zeros(32 << 20)), count_turns(&logs[0]));
         let start = |log: &Rc<Log>| {
             let (log, large) = (Rc::clone(log), large.clone());
-            log.io().clone().spawn("large", async move { produce(&log, Validation::Always, large).await })
+            log.volume()
+                .io()
+                .clone()
+                .spawn("large", async move { produce(&log, Validation::Always, large).await })
         };
         let running = Vec::from_iter(logs[1..].iter().map(start));
         while turns.get() < 10 {
-            logs[0].io().yield_now().await;
+            logs[0].volume().io().yield_now().await;
         }
         assert!(produce(&logs[0], Validation::Always, incomplete(zeros(100))).await.is_err());
-        assert!(turns.get() < 16, "the small batch has waited until turn {}", turns.get());
+        let plain = BatchBuilder::new().record(NOW_MS, None, Some(&[0; 300_000])).build();
+        assert!(
+            produce(&logs[0], Validation::Always, sealed(&good(), Codec::None, &plain[HEADER_BYTES..]))
+                .await
+                .is_err()
+        );
+        assert!(turns.get() < 20, "the small batches have waited until turn {}", turns.get());
         for task in running {
             assert!(task.await.unwrap_err().contains("declares 3 records but contains 1"));
         }

@@ -1,8 +1,14 @@
 //! gzip (RFC 1952), as Java's `GZIPInputStream` reads it: it continues with further members, and ignores other trailing bytes.
 //!
-//! The framing is read here because `flate2`'s readers take any amount of input for one call.
+//! It does not use `flate2`'s readers. They take any amount of input for one call, and read zeros for a match that refers to
+//! before the start of the output, which zlib refuses.
 
-use flate2::{Crc, Decompress, FlushDecompress, Status};
+use flate2::Crc;
+use miniz_oxide::inflate::TINFLStatus;
+use miniz_oxide::inflate::core::decompress;
+use miniz_oxide::inflate::core::inflate_flags::{
+    TINFL_FLAG_HAS_MORE_INPUT, TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF,
+};
 
 use super::{DecodeError, Scratch, Step, Stream, room};
 use crate::bounds::{DECODE_PIECE_BYTES, GZIP_STEP_INPUT_BYTES};
@@ -14,52 +20,60 @@ const HAS_EXTRA: u8 = 0x04;
 const HAS_NAME: u8 = 0x08;
 const HAS_COMMENT: u8 = 0x10;
 const RESERVED: u8 = 0xe0;
+/// How far back a match may refer.
+const WINDOW_BYTES: usize = 32 << 10;
 
 pub(super) struct Members {
     /// The checksum and size of the current member's output. None between its header and its first step.
     checksum: Option<Crc>,
+    /// The end of the member's output in the buffer. All bytes before it are that member's.
+    end: usize,
     has_ended: bool,
 }
 
 impl Members {
     pub(super) fn open(stream: &mut Stream<'_>) -> Result<Members, DecodeError> {
         read_header(stream)?;
-        Ok(Members { checksum: None, has_ended: false })
+        Ok(Members { checksum: None, end: 0, has_ended: false })
     }
 
     pub(super) fn step(&mut self, stream: &mut Stream<'_>, scratch: &mut Scratch) -> Step {
         if self.has_ended {
             return Ok(None);
         }
-        let inflater = scratch.gzip.get_or_insert_with(|| Decompress::new(false));
+        let inflater = scratch.gzip.get_or_insert_default();
         let checksum = self.checksum.get_or_insert_with(|| {
-            inflater.reset(false);
+            inflater.init();
+            self.end = 0;
             Crc::new()
         });
-        let input = &stream.rest[..stream.rest.len().min(GZIP_STEP_INPUT_BYTES)];
-        let output = room(&mut scratch.output, DECODE_PIECE_BYTES);
-        let (read_before, written_before) = (inflater.total_in(), inflater.total_out());
-        let status = inflater
-            .decompress(input, output, FlushDecompress::None)
-            .map_err(|error| stream.invalid(error))?;
-        let growth = |now: u64, before: u64| usize::try_from(now - before).unwrap_or(usize::MAX);
-        let read = growth(inflater.total_in(), read_before);
-        let written = growth(inflater.total_out(), written_before);
-        stream.take(read)?;
-        checksum.update(&output[..written]);
-        if status == Status::StreamEnd {
-            let trailer = [u32::from_le_bytes(stream.array()?), u32::from_le_bytes(stream.array()?)];
-            if trailer != [checksum.sum(), checksum.amount()] {
-                return Err(stream.invalid("the checksum or the size in the trailer is wrong"));
-            }
-            // librdkafka reads only the first member.
-            stream.is_irregular |= !stream.rest.is_empty();
-            self.checksum = None;
-            self.has_ended = stream.rest.is_empty() || read_header(stream).is_err();
-        } else if read + written == 0 {
-            return Err(stream.truncated());
+        let output = room(&mut scratch.output, 2 * DECODE_PIECE_BYTES);
+        if self.end > DECODE_PIECE_BYTES {
+            output.copy_within(self.end - WINDOW_BYTES..self.end, 0);
+            self.end = WINDOW_BYTES;
         }
-        Ok(Some(0..written))
+        let (start, input) = (self.end, &stream.rest[..stream.rest.len().min(GZIP_STEP_INPUT_BYTES)]);
+        let flags = TINFL_FLAG_HAS_MORE_INPUT | TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF;
+        let (status, read, written) = decompress(inflater, input, output, start, flags);
+        stream.take(read)?;
+        self.end += written;
+        checksum.update(&output[start..self.end]);
+        match status {
+            TINFLStatus::Done => {
+                let trailer = [u32::from_le_bytes(stream.array()?), u32::from_le_bytes(stream.array()?)];
+                if trailer != [checksum.sum(), checksum.amount()] {
+                    return Err(stream.invalid("the checksum or the size in the trailer is wrong"));
+                }
+                // librdkafka reads only the first member.
+                stream.is_irregular |= !stream.rest.is_empty();
+                self.checksum = None;
+                self.has_ended = stream.rest.is_empty() || read_header(stream).is_err();
+            }
+            TINFLStatus::NeedsMoreInput | TINFLStatus::HasMoreOutput if read + written > 0 => {}
+            TINFLStatus::NeedsMoreInput => return Err(stream.truncated()),
+            _ => return Err(stream.invalid("the deflate stream is corrupt")),
+        }
+        Ok(Some(start..self.end))
     }
 }
 

@@ -19,6 +19,9 @@ const IS_STORED: u32 = 1 << 31;
 const EXPANSION_MAX: usize = 255;
 /// A block ends with at least this many literals, unless it is shorter.
 const LAST_LITERALS: usize = 5;
+/// No match starts this near the end of the output buffer.
+const MATCH_FREE_BYTES: usize = 12;
+const MATCH_BYTES_MIN: usize = 4;
 
 pub(super) struct Frame {
     block_bytes_max: usize,
@@ -79,9 +82,8 @@ impl Frame {
             output[..bytes].copy_from_slice(block);
             bytes
         };
-        // The reference decoder relies on this rule of the block format, and `lz4_flex` does not check it.
-        if !block.ends_with(&output[written.saturating_sub(LAST_LITERALS)..written]) {
-            return Err(stream.invalid("a block does not end with five literals"));
+        if length & IS_STORED == 0 && !ends_properly(block, written, self.block_bytes_max) {
+            return Err(stream.invalid("the last match of a block is too near its end"));
         }
         // Some readers take a block without output for the end.
         stream.is_irregular |= written == 0;
@@ -100,4 +102,30 @@ impl Frame {
         stream.is_irregular |= self.content_bytes.is_some_and(|bytes| bytes != stream.produced as u64);
         Ok(())
     }
+}
+
+/// Checks the two rules for the end of a block, on which the reference decoder relies and `lz4_flex` does not.
+/// `block` was decompressed to `written` bytes.
+fn ends_properly(mut block: &[u8], written: usize, capacity: usize) -> bool {
+    fn length(short: u8, block: &mut &[u8]) -> usize {
+        let mut length = usize::from(short);
+        let mut has_more = short == 15;
+        while has_more && let Some(&more) = block.split_off_first() {
+            (length, has_more) = (length + usize::from(more), more == 255);
+        }
+        length
+    }
+    let mut last_match = None;
+    while let Some(&token) = block.split_off_first() {
+        let literals = length(token >> 4, &mut block);
+        // The literals are followed by the offset of a match, except at the end.
+        let Some(rest) = block.get(literals + 2..) else {
+            return last_match.is_none_or(|bytes| {
+                literals >= LAST_LITERALS && written + MATCH_FREE_BYTES <= capacity + literals + bytes
+            });
+        };
+        block = rest;
+        last_match = Some(MATCH_BYTES_MIN + length(token & 15, &mut block));
+    }
+    false
 }

@@ -145,7 +145,7 @@ impl<'a> Stream<'a> {
 #[derive(Default)]
 struct Scratch {
     output: Vec<u8>,
-    gzip: Option<flate2::Decompress>,
+    gzip: Option<Box<miniz_oxide::inflate::core::DecompressorOxide>>,
     zstd: Option<::zstd::zstd_safe::DCtx<'static>>,
 }
 

@@ -90,7 +90,35 @@ fn an_lz4_block_that_ends_with_a_match_is_refused() {
     // Four literals, a match of 15 bytes, and then one literal instead of five.
     let block = [0x4b, b'a', b'b', b'c', b'd', 4, 0, 0x10, b'z'];
     let frame = [&lz4(FrameInfo::new(), b"x")[..7], &[9, 0, 0, 0], &block, &[0; 4]].concat();
-    assert!(decode(Codec::Lz4, &frame).unwrap_err().to_string().contains("five literals"));
+    assert!(decode(Codec::Lz4, &frame).unwrap_err().to_string().contains("too near its end"));
+}
+
+#[test]
+fn the_last_match_of_a_full_lz4_block_starts_twelve_bytes_before_its_end() {
+    for (literals, is_valid) in [(7u8, false), (8, true)] {
+        // One literal, a long match, a match of four bytes, and the literals: 64 KiB in all.
+        let long = (64 << 10) - 1 - 4 - usize::from(literals) - 19;
+        let long = [vec![255; long / 255], vec![(long % 255) as u8]].concat();
+        let end = [vec![0x00, 1, 0, literals << 4], vec![b'z'; literals.into()]].concat();
+        let block = [&[0x1f, b'a', 1, 0][..], &long, &end].concat();
+        let header = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+        let frame = [&header[..], &(block.len() as u32).to_le_bytes(), &block, &[0; 4]].concat();
+        assert_eq!(
+            decode(Codec::Lz4, &frame).ok().map(|(output, _)| output.len()),
+            is_valid.then_some(64 << 10)
+        );
+    }
+}
+
+#[test]
+fn a_gzip_match_before_the_start_of_the_output_is_refused() {
+    let mut checksum = flate2::Crc::new();
+    checksum.update(&[0; 3]);
+    // A last block with fixed codes: a match of three bytes at distance 1, and the end of the block.
+    let deflated = [0x03, 0x02, 0x00];
+    let header = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0];
+    let stream = [&header[..], &deflated, &checksum.sum().to_le_bytes(), &[3, 0, 0, 0]].concat();
+    assert!(decode(Codec::Gzip, &stream).unwrap_err().to_string().contains("deflate stream is corrupt"));
 }
 
 #[test]
@@ -104,6 +132,10 @@ fn faults_that_only_kafka_ignores_make_a_stream_irregular() {
         (Codec::Snappy, [xerial(b"ab"), vec![0; 3]].concat()),
         (Codec::Lz4, [lz4(FrameInfo::new(), b"ab"), lz4(FrameInfo::new(), b"c")].concat()),
         (Codec::Lz4, wrong_checksum),
+        (
+            Codec::Zstd,
+            [b"\x50\x2a\x4d\x18\0\0\0\0".to_vec(), ::zstd::encode_all(&b"ab"[..], 1).unwrap()].concat(),
+        ),
     ] {
         assert_eq!(decode(codec, &stream), Ok((b"ab".to_vec(), true)), "{codec:?}");
     }

@@ -22,6 +22,10 @@ impl Frames {
         if self.is_between_frames && stream.rest.is_empty() {
             return Ok(None);
         }
+        if self.is_between_frames || !self.has_begun {
+            // Not every client reads a skippable frame, or one from before version 0.8 of the format.
+            stream.is_irregular |= !stream.rest.starts_with(&zstd_safe::MAGICNUMBER.to_le_bytes());
+        }
         let failed = |code| stream.invalid(zstd_safe::get_error_name(code));
         let context = scratch.zstd.get_or_insert_with(DCtx::create);
         if !std::mem::replace(&mut self.has_begun, true) {
