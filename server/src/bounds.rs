@@ -54,6 +54,9 @@ pub(crate) const SLOW_READER_BYTES_MIN: usize = 64 << 10;
 /// The largest request body that is decoded with `kafka-protocol`, in bytes. Decoded, it takes about 15 times as much.
 pub(crate) const DECODED_REQUEST_BYTES_MAX: usize = 2 << 20;
 
+/// The total size of a request's strings that are not UTF-8, in bytes. Replacing them takes the shard's time, and may triple them.
+pub(crate) const INVALID_TEXT_BYTES_MAX: usize = 128 << 10;
+
 /// The most array elements in one request that is decoded with `kafka-protocol`.
 pub(crate) const REQUEST_ELEMENTS_MAX: usize = 100_000;
 

@@ -9,7 +9,7 @@ use thalweg_protocol::varint;
 use thalweg_protocol::wire::WireError;
 
 use super::{Api, Request, k00_produce, k01_fetch, k08_offset_commit, shape};
-use crate::bounds::DECODED_REQUEST_BYTES_MAX;
+use crate::bounds::{DECODED_REQUEST_BYTES_MAX, INVALID_TEXT_BYTES_MAX};
 
 // The requests that are decoded by hand, and so have no generated shape.
 const PRODUCE: &Shape = &[
@@ -64,7 +64,8 @@ impl Request {
     }
 }
 
-/// The frame with valid strings. None if it has them already, or if it is malformed, which its decoder then reports.
+/// The frame with valid strings. None if it has them already, or if it is malformed or has too much invalid text, which its
+/// decoder then reports.
 pub(super) fn replaced(api: &Api, version: i16, frame: &[u8], body_at: usize) -> Option<Bytes> {
     let shape = match api.key {
         key if key == k00_produce::API.key => PRODUCE,
@@ -74,7 +75,10 @@ pub(super) fn replaced(api: &Api, version: i16, frame: &[u8], body_at: usize) ->
     };
     let (header, body) = frame.split_at_checked(body_at)?;
     let is_flexible = api.is_flexible(version);
-    let invalid = shape::invalid_strings(shape, body, version, is_flexible).filter(|all| !all.is_empty())?;
+    let invalid = shape::invalid_strings(shape, body, version, is_flexible)?;
+    if !(1..=INVALID_TEXT_BYTES_MAX).contains(&invalid.iter().map(|string| string.text.len()).sum()) {
+        return None;
+    }
     let (mut out, mut copied) = (header.to_vec(), 0);
     for string in invalid {
         out.extend_from_slice(&body[copied..string.length_at]);
@@ -153,6 +157,19 @@ mod tests {
             assert_eq!(replaced(api, version, &sent, 6), Some(frame("\u{fffd}")), "{} {version}", api.name);
             assert_eq!(replaced(api, version, &frame("\u{e9}"), 6), None);
         }
+    }
+
+    #[test]
+    fn too_much_invalid_text_is_left_for_the_decoder_to_refuse() {
+        let is_replaced = |topics: usize| {
+            let topic = [&[4, 0][..], &[0xfc; 1024], &[0; 4]].concat();
+            let body =
+                [&[0; 6][..], &i32::try_from(topics).unwrap().to_be_bytes(), &topic.repeat(topics)].concat();
+            replaced(&k00_produce::API, 2, &body, 0).is_some()
+        };
+        assert!(
+            is_replaced(INVALID_TEXT_BYTES_MAX / 1024) && !is_replaced(INVALID_TEXT_BYTES_MAX / 1024 + 1)
+        );
     }
 
     #[test]
