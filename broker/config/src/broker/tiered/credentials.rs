@@ -62,14 +62,17 @@ pub(super) fn resolve(plugin: &Plugin<'_>, aws: &Aws<'_>) -> Result<Source, Conf
     }
 }
 
-/// The reason and the fix, if neither a setting nor the environment gives credentials.
+/// The reason and the fix, if neither a setting nor the environment gives credentials that can be used.
 pub(super) fn missing(plugin: &Plugin<'_>, aws: &Aws<'_>) -> Result<Option<String>, ConfigError> {
     for key in [KEY_ID, SECRET_KEY, TOKEN, FILE, PROVIDER] {
         if plugin.text(key)?.is_some() {
             return Ok(None);
         }
     }
-    Ok(of_environment(aws)?.is_none().then(|| format!("the {}", none_given(plugin))))
+    Ok(match of_environment(aws) {
+        Ok(source) => source.is_none().then(|| format!("the {}", none_given(plugin))),
+        Err(error) => Some(error.to_string()),
+    })
 }
 
 fn none_given(plugin: &Plugin<'_>) -> String {
@@ -168,6 +171,10 @@ fn of_variables(aws: &Aws<'_>) -> Lookup {
 }
 
 fn of_web_identity(aws: &Aws<'_>) -> Lookup {
+    // The SDKs ignore a role without a token.
+    if aws.variable(WEB_VARIABLES[0]).is_none() {
+        return Ok(None);
+    }
     let Some([token_file, role_arn]) = pair(aws, WEB_VARIABLES)? else { return Ok(None) };
     let (session_name, endpoint) = (aws.variable("AWS_ROLE_SESSION_NAME"), aws.endpoint("sts")?);
     let credentials = S3Credentials::WebIdentity { token_file, role_arn, session_name, endpoint };

@@ -24,7 +24,11 @@ const MEMORY_CACHE: &str = "io.aiven.kafka.tieredstorage.fetch.cache.MemoryChunk
 impl BrokerConfig {
     /// Returns this configuration with the tiered storage that its file asks for. Reads the files of an S3 store's credentials.
     pub(crate) fn with_tiered_storage(self) -> Result<BrokerConfig, ConfigError> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let variable = |name: &str| match name {
+            // A service often has no such variable. Like AWS's SDKs, this then takes the user's entry in /etc/passwd.
+            "HOME" => std::env::home_dir().and_then(|home| home.into_os_string().into_string().ok()),
+            _ => std::env::var(name).ok().filter(|value| !value.is_empty()),
+        };
         let tiered = resolve(&self, &variable)?;
         Ok(self.with_tiered(tiered))
     }

@@ -118,7 +118,7 @@ fn the_default_chain_asks_only_the_servers_that_are_named() {
     assert_eq!(source(CREDENTIALS, &[WEB_VARIABLES, &urls]), web("https://sts.example"));
     let role = "[default]\nrole_arn = role\nweb_identity_token_file = /token";
     assert_eq!(source(role, &[&urls[1..]]), web("https://any.example"));
-    assert!(matches!(source(CREDENTIALS, &[TASK_VARIABLES]), S3Credentials::Static(_)));
+    assert!(matches!(source(CREDENTIALS, &[TASK_VARIABLES, &WEB_VARIABLES[1..]]), S3Credentials::Static(_)));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn what_cannot_be_honoured_is_an_error_instead_of_a_default_of_the_cloud() {
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://own.example"),
         ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", ".example/"),
         KEY_VARIABLES[1],
-        WEB_VARIABLES[1],
+        WEB_VARIABLES[0],
     ] {
         assert!(refusal("", &[variable]).contains(variable.0), "{variable:?}");
     }

@@ -125,6 +125,10 @@ fn a_file_for_kafka_that_relies_on_the_instance_role_starts_without_tiered_stora
     let tiered = resolve::resolve(&BrokerConfig { properties, ..file(&[]) }, &|_| None).unwrap();
     assert!(tiered.why_not().unwrap().contains(PROVIDER), "{tiered:?}");
     assert!(s3(&[&[class]], KEY_VARIABLES).is_ok());
+    let properties = [BUCKET, &[class]].concat().into_iter().collect();
+    let variable = |name: &str| (name == "AWS_PROFILE").then(|| "misspelled".to_owned());
+    let tiered = resolve::resolve(&BrokerConfig { properties, ..file(&[]) }, &variable).unwrap();
+    assert!(tiered.why_not().unwrap().contains("AWS_PROFILE"), "{tiered:?}");
 }
 
 #[test]
