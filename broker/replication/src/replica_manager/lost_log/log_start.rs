@@ -14,6 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::log::Log;
+use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use crate::bounds::DISK_CHECK_INTERVAL;
 use crate::replica_manager::ReplicaManager;
@@ -61,8 +62,12 @@ impl ReplicaManager {
     /// after an unclean election they may have the same offsets. Returns the log start offset.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER if this broker leads the partition or has no log of it, and otherwise KAFKA_STORAGE_ERROR.
+    /// NOT_LEADER_OR_FOLLOWER if this broker leads the partition or has no log of it, POLICY_VIOLATION if
+    /// the topic takes no DeleteRecords, and otherwise KAFKA_STORAGE_ERROR.
     pub async fn adopt_log_start(&self, id: PartitionId, start: LogStart) -> Result<i64, ResponseError> {
+        if !takes_deletions(self, id) {
+            return Err(ResponseError::PolicyViolation);
+        }
         let _role_lock = self.role_locks.lock(id).await;
         let log = self.storage.log(id).filter(|_| !self.is_leader(id));
         let log = log.ok_or(ResponseError::NotLeaderOrFollower)?;
@@ -86,7 +91,7 @@ impl ReplicaManager {
         };
         let offset = start.offset.min(end).min(log.committed());
         if offset > log.log_start() {
-            tracing::info!(
+            tracing::warn!(
                 "Deleting the records of {} below offset {offset}, as another replica has",
                 log.name()
             );
@@ -99,6 +104,13 @@ impl ReplicaManager {
         }
         Ok(log.log_start())
     }
+}
+
+/// Whether clients may delete the partition's records. Otherwise a higher log start offset is not the result of a DeleteRecords.
+fn takes_deletions(replicas: &ReplicaManager, id: PartitionId) -> bool {
+    let image = replicas.metadata.image();
+    let Some(topic) = image.topic_by_id(id.topic) else { return false };
+    topic.config.deletes() && !topic.is_internal() && topic.name != REMOTE_LOG_METADATA_TOPIC
 }
 
 /// Makes the replica on `successor` adopt the highest of `starts`, which has each replica's. Returns false if that must be retried.
@@ -116,7 +128,7 @@ pub(super) async fn pass_on(
     else {
         return true;
     };
-    if Canary::SuccessorKeepsDeletedRecords.is_active() {
+    if !takes_deletions(replicas, id) || Canary::SuccessorKeepsDeletedRecords.is_active() {
         return true;
     }
     let outcome = match successor == replicas.broker_id() {
