@@ -77,12 +77,12 @@ impl Observer {
         for (partition, revision) in self.revisions() {
             let state =
                 match known.remove(&partition).filter(|(before, _)| before.created == revision.created) {
-                    Some((same, state)) if same == revision => state,
+                    Some((same, state)) if same == revision => {
+                        self.note_in_history(cluster, &partition, &state);
+                        state
+                    }
                     before => self.follow(cluster, &partition, before.map(|(_, state)| state).as_ref()),
                 };
-            if let Some(promises) = cluster.history.borrow_mut().partitions.get_mut(&partition) {
-                promises.deletions.observe(&state, |id| self.is_live(id));
-            }
             states.insert(partition, (revision, state));
         }
         self.states.replace(states);
@@ -95,8 +95,16 @@ impl Observer {
         state.leader_since = same_leader.map_or(state.leader_epoch, |before| before.leader_since);
         let State { leader, leader_epoch, isr, elr, .. } = &state;
         tracing::info!("{partition}: leader {leader}, epoch {leader_epoch}, ISR {isr:?}, ELR {elr:?}");
+        // An election may end the guarantee of a deletion, so the history must know of it before the check.
+        self.note_in_history(cluster, partition, &state);
         check::state_change(cluster, partition, before, &state);
         state
+    }
+
+    fn note_in_history(&self, cluster: &Cluster, partition: &Partition, state: &State) {
+        if let Some(promises) = cluster.history.borrow_mut().partitions.get_mut(partition) {
+            promises.deletions.observe(state, |id| self.is_live(id));
+        }
     }
 
     pub fn state(&self, partition: &Partition) -> Option<State> {
