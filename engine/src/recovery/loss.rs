@@ -23,9 +23,12 @@ const CONSEQUENCE: &str = "Unless another replica has the missing records, their
 
 impl Directory {
     /// The partitions that had synced records here, and whose directories were removed externally and not by
-    /// the broker.
+    /// the broker. That includes a directory that seems to have moved in although the partition has never left:
+    /// it is a copy from the time of an earlier move.
     pub(super) fn externally_removed(&self) -> Vec<&Stored> {
-        let here = self.partitions.iter().map(|partition| partition.id);
+        let is_copy =
+            |partition: &Partition| self.checkpoints.has_sidecars && self.has_just_arrived(partition);
+        let here = self.partitions.iter().filter(|it| !is_copy(it)).map(|partition| partition.id);
         let known: HashSet<_> =
             here.chain(self.tombstones.iter().map(|tombstone| tombstone.partition)).collect();
         let is_taken = |stored: &&Stored| {
@@ -97,7 +100,7 @@ impl Directory {
         self.note_rewound(&[*id]).await
     }
 
-    /// Warns of recovered logs that end before the offset that another log directory's checkpoint has for them.
+    /// Warns of recovered logs that end before the offset up to which a removed directory of theirs was synced.
     pub(super) async fn report_older_copies(
         &mut self,
         written: &HashMap<PartitionId, i64>,
@@ -109,7 +112,7 @@ impl Directory {
         for (log, written) in older.iter().map(|id| (&self.logs[id], written[id])) {
             tracing::warn!(
                 event = "offsets_reused",
-                "Partition {}: serving {}, whose log end offset is {}. This broker had synced up to {written} in another log \
+                "Partition {}: serving {}, whose log end offset is {}. This broker had synced up to {written} in another \
                  directory. {CONSEQUENCE}",
                 log.name(),
                 log.directory().display(),

@@ -81,12 +81,19 @@ impl Directory {
             Arrival::None if self.checkpoints.is_outdated(partition.id) && !partition.is_refused => None,
             Arrival::None => stored,
             // A checkpoint from before the partition was moved away does not apply once it has been moved back.
-            Arrival::Whole(arrival) => stored
-                .filter(|stored| arrival.moves <= stored.moves)
-                .or_else(|| Some(Cow::Owned(Stored::without_identity((**arrival).clone())))),
+            Arrival::Whole(arrival) if self.has_just_arrived(partition) => {
+                Some(Cow::Owned(Stored::without_identity((**arrival).clone())))
+            }
+            Arrival::Whole(_) => stored,
             // The checkpoint's entry may be from before the partition was moved away and back.
             Arrival::Damaged => None,
         }
+    }
+
+    /// Whether the partition's directory has the checkpoint of a move that the log directory's checkpoints lack.
+    pub(super) fn has_just_arrived(&self, partition: &Partition) -> bool {
+        let Arrival::Whole(arrival) = &partition.arrival else { return false };
+        self.checkpoints.partitions.get(&partition.id).is_none_or(|stored| arrival.moves > stored.moves)
     }
 
     pub(super) fn trust(&self, partition: &Partition) -> Trust {

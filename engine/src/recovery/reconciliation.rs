@@ -40,6 +40,16 @@ pub(super) struct Plan {
     journaled: Batches,
 }
 
+impl Plan {
+    /// Whether the broker has moved the log after the checkpoint `earlier`, and has synced it up to offset `end`.
+    fn has_moved_since(&self, earlier: &Stored, end: i64) -> bool {
+        let is_later = |own: &Stored| own.moves > earlier.moves && own.synced.offset >= end;
+        self.mismatch.is_none()
+            && self.comparison.as_ref().is_some_and(|comparison| comparison.is_anchored)
+            && self.stored.as_ref().is_some_and(is_later)
+    }
+}
+
 impl Directory {
     /// Compares each partition with its checkpoint, and opens its log.
     pub(super) async fn reconcile(&mut self, held: &HeldFiles) -> Result<(), StartError> {
@@ -175,6 +185,18 @@ impl Directory {
         let mut others = others.chain(is_journal_replayed.then_some(&plan.journaled));
         if let offset @ Some(_) = others.find_map(|other| claim.batches.diverges_from(other)) {
             comparison.fit = Fit::Diverged { offset };
+        }
+        let is_conflict = !comparison.fit.allows_replay() && !held.id.is_aside;
+        if is_conflict && held.dir != self.path && plan.has_moved_since(&stored, claim.batches.end) {
+            let aside = held.rename(&self.io, true).await?;
+            tracing::warn!(
+                event = "journal_held",
+                "The journal's records of {} are not replayed: the partition has moved to {} since. They are kept in {}",
+                partition.name,
+                self.path.display(),
+                aside.path().display()
+            );
+            return Ok(());
         }
         if !comparison.fit.allows_replay() || held.id.is_aside && comparison.has_gap {
             plan.conflict = plan

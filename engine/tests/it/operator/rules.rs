@@ -16,7 +16,7 @@ use super::events::Events;
 use super::files::{Copy, batches_below, entries, exists, name_of, put};
 use super::machine::{Machine, Stop, Topic};
 use crate::faults::{append, ids, numbered, partition};
-use crate::harness::{Server, engine_options, small_options};
+use crate::harness::{LIMIT, Server, engine_options, small_options};
 
 const DIRECTORY: &str = "/data/orders-0";
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
@@ -443,6 +443,30 @@ fn an_older_copy_in_another_log_directory_is_noticed() {
     machine.options.dirs.push("/new".into());
     machine.world.make_dirs("/new").unwrap();
     machine.world.rename(DIRECTORY, "/new/orders-0").unwrap();
+    assert_eq!(served(&mut machine), Some(vec![1]));
+    assert!(events.has(&["offsets_reused"], "orders-0"));
+}
+
+/// The copy has `thalweg.arrival`, and the move by hand has reset the count of moves that would show its age.
+#[test]
+fn an_older_copy_from_the_time_of_a_move_is_noticed() {
+    let (mut machine, moved) = (machine(), Path::new("/new/orders-0"));
+    produce(&mut machine, &[1], Stop::Clean);
+    machine.options.dirs.push("/new".into());
+    let server = machine.start().unwrap();
+    let (storage, log) = (Rc::clone(server.storage_of(id())), server.log(id()).unwrap());
+    server.run(id(), async move { storage.relocate(id(), Path::new("/new")).await }).unwrap().unwrap();
+    server.runner.run_until(LIMIT, || log.relocation().is_none()).unwrap();
+    let copy = Copy::of(&machine.world, &[moved.into()], true);
+    assert!(copy.0.contains_key(&moved.join("thalweg.arrival")));
+    machine.stop(server, Stop::Clean);
+    produce(&mut machine, &[2], Stop::Clean);
+    machine.world.rename(moved, DIRECTORY).unwrap();
+    produce(&mut machine, &[3], Stop::Clean);
+
+    machine.world.remove(DIRECTORY).unwrap();
+    copy.restore(&machine.world, moved, Path::new(DIRECTORY));
+    let events = Events::collect();
     assert_eq!(served(&mut machine), Some(vec![1]));
     assert!(events.has(&["offsets_reused"], "orders-0"));
 }
