@@ -85,6 +85,19 @@ pub fn shadowed_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> {
     &batches_in(world, &segments(world, directory)) - &reachable_batches(world, directory)
 }
 
+/// The batches of a partition's segments that start within an earlier segment.
+pub fn overlapping_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> {
+    let (mut overlapping, mut end) = (BTreeSet::new(), 0);
+    for segment in segments(world, directory) {
+        let batches = batches_in(world, std::slice::from_ref(&segment));
+        if base_offset(&segment) < end {
+            overlapping.extend(&batches);
+        }
+        end = end.max(batches.last().map_or(0, |last| last.end));
+    }
+    overlapping
+}
+
 /// The batches in all segments below a directory, including segment data that was moved aside.
 pub fn batches_below(world: &SimWorld, dir: &Path) -> BTreeSet<Batch> {
     let mut files = files(world, dir);

@@ -2,9 +2,13 @@
 
 mod action;
 mod events;
+mod exemption;
 mod files;
 mod kafka;
 mod machine;
+mod recover;
+mod requirement;
+mod round;
 mod rules;
 mod search;
 
@@ -28,13 +32,20 @@ fn no_operator_action_loses_data() {
     }
 }
 
-/// Rare cases that a search of 20,000 seeds found.
+/// Rare cases that long searches have found.
 #[test]
 fn rare_operator_actions_lose_no_data() {
-    for seed in [586, 5616, 6589, 9926, 14291, 15907, 17664] {
+    for seed in [586, 5616, 6589, 9926, 14291, 15907, 17664, 20478, 21174, 21801, 22156, 24364, 26569, 27381]
+    {
         search::run(seed, None);
     }
     search::run(586, Some(Action::RestoreCheckpoints));
+}
+
+/// The checkpoint brings back journal records from before the move, which the moved log has deleted since.
+#[test]
+fn an_outdated_checkpoint_does_not_take_a_partition_offline_that_has_moved_away() {
+    search::run(100_595, Some(Action::RestoreCheckpoints));
 }
 
 /// Canaries, which each disable one fix, and the action with which the search must then fail.
