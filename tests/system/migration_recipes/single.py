@@ -88,8 +88,8 @@ def remove_newer_groups(machine: Machine) -> None:
     machine.verify("without the consumer protocol")
     machine.tool("consumer-groups --delete --group modern")
     expect("the records are found", bool(machine.run(find)), "nothing")
-    machine.run(compact + roll)
-    eventually("the records are gone", lambda: not machine.run(f"set +eo pipefail\n{find}sleep 2"))
+    machine.run(compact)
+    eventually("the records are gone", lambda: not machine.run(f"{{\n{roll}}} >/dev/null\nsleep 5\n{find.rstrip()} || :"))
     machine.run(clean_up)
 
 
