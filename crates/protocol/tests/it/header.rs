@@ -59,6 +59,9 @@ fn the_oldest_header_has_no_client_id() {
 }
 
 #[test]
-fn a_client_id_that_is_not_utf8_is_refused() {
-    assert!(RequestHeader::parse(&[0, 3, 0, 0, 0, 0, 0, 1, 0, 1, 0xff]).is_err());
+fn a_client_id_that_is_not_utf8_is_available_as_bytes() {
+    let frame = [0, 3, 0, 0, 0, 0, 0, 1, 0, 1, 0xff];
+    let header = RequestHeader::parse(&frame).unwrap();
+    assert_eq!((header.client_id, header.body_at), (None, frame.len()));
+    assert_eq!(RequestHeader::client_id_bytes(&frame), [0xff]);
 }
