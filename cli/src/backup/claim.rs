@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use thalweg_lifecycle::backup::{COPY_MARKS, MANIFEST_NAME, UNCLAIMED_NAME, check_startable};
 
 use super::files::{self, Access};
+use super::lineage::Version;
 use super::{CONFIG, LOG_DIRS, Result, log_dir, named_log_dirs, status};
+use crate::broker_config::{FROM_ENV, OVERRIDE};
 use crate::failure::Failure;
 use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION};
@@ -23,7 +25,8 @@ pub const TOOL: Tool = Tool {
     run: |options, out| run(options, out).map_err(status::for_usage),
 };
 
-const SPEC: Spec = Spec { options: &[CONFIG, LOG_DIRS, HELP, VERSION], abbreviations: false };
+const SPEC: Spec =
+    Spec { options: &[CONFIG, FROM_ENV, OVERRIDE, LOG_DIRS, HELP, VERSION], abbreviations: false };
 
 /// Marks restored log directories. The marks are durable once the directories are synced.
 pub(super) fn mark_unclaimed(dirs: &[PathBuf], access: Access) -> Result<()> {
@@ -40,6 +43,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Outcome> {
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     super::arguments::check(&SPEC, options)?;
+    crate::broker_config::report_ignored_variables(options);
     if let Some(word) = options.rest.first() {
         return Err(Failure::usage(format!(
             "Unexpected argument {word}. Name the broker with --config or --log-dirs."
@@ -47,6 +51,12 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     }
     let dirs = log_dir::resolve_all(&named_log_dirs(options)?)?;
     dirs.iter().try_for_each(|dir| check_claimable(dir))?;
+    // Only the manifest shows that the broker began on a backup, which later updates must know. A damaged one stops no claim.
+    if dirs.iter().any(|dir| dir.join(MANIFEST_NAME).exists())
+        && let Ok(version) = Version::read(&dirs)
+    {
+        version.lineage.write(&dirs, Access::at(&dirs[0])?.for_files())?;
+    }
     let mut was_marked = false;
     for dir in &dirs {
         for mark in COPY_MARKS.map(|name| dir.join(name)) {

@@ -4,6 +4,7 @@
 
 A standalone broker on S3:
     recipe       all settings and commands of docs/tiered-storage.md, on month-old records
+    variables    the AWS_* variables and the profile name the endpoint
     reads        uploads, both log starts, ListOffsets, consumers, read_committed and a share group, also after restarts
     retention    DeleteRecords, retention by size and time, an idle partition, and turning tiering off
     crash        kill -9 under load and during uploads
@@ -12,6 +13,8 @@ A standalone broker on S3:
     mistakes     a wrong bucket or key is named, and the secret is shown nowhere
     unused       no thread without tiered topics; a start without tiered storage is refused
     restore      `thalweg restore --from-store` after the loss of the disk
+    backup       a backup is restored only with its store
+    claim        a claim does not hide that the broker began on an older backup
 Three brokers on S3, under a Kafka controller:
     cluster      kill -9, an empty disk and outages of the store, under load
 With Kafka, on the plugin's file back end:
@@ -45,8 +48,8 @@ from system.tiered.stores import SeaweedFs, Unavailable
 
 # Each scenario is a function of this module.
 SCENARIOS = {name: module for module, names in {
-    "recipes": "recipe", "standalone": "reads retention crash unused restore", "faults": "outage deletion mistakes",
-    "cluster": "cluster",
+    "recipes": "recipe variables", "standalone": "reads retention crash unused restore", "faults": "outage deletion mistakes",
+    "backups": "backup claim", "cluster": "cluster",
     "with_kafka": "replace replace-transformed replace-compressed replace-encrypted followers"}.items() for name in names.split()}
 ONLY_FULL = ("replace-compressed", "replace-encrypted")
 

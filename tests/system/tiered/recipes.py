@@ -6,11 +6,12 @@ Apart from its ports and `log.dirs`, a broker has only settings that the page na
 import json
 import re
 import shutil
+import subprocess
 import time
 from pathlib import Path
 
 from system.harness.broker import ROOT, free_port, program
-from system.harness.expectation import await_true, expect
+from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.node import Node, write_properties
 from system.harness.shell import shell, shell_environment
 from system.kafka4.single_broker import Settings
@@ -165,3 +166,27 @@ def recipe(stage: Stage) -> None:
     transform(operator, directory, first_commands)
     stage.say("a directory takes compressed and encrypted segments, which stay readable after a key rotation")
     expect(not page.blocks, f"no test runs these blocks of {MANUAL}: {page.blocks}")
+
+
+def variables(stage: Stage) -> None:
+    bucket, requests = stage.bucket(), list[tuple[str, str]]()
+    bucket.proxy.requests = requests
+    settings, profile = bucket.settings() | {"log.dirs": stage.home / "data"}, stage.home / "config"
+    url = str(settings.pop(ENDPOINT_SETTING))
+    file = write_properties(stage.home / "server.properties", settings)
+
+    def dry_run(source: str, value: str, *options: str) -> str:
+        is_variable = source.startswith("AWS_")
+        profile.write_text("[default]\n" + ("" if is_variable else f"{source} = {value}\n"), encoding="utf-8")
+        given = {"HOME": str(stage.home), "AWS_CONFIG_FILE": str(profile)} | ({source: value} if is_variable else {})
+        command = [program("thalweg"), "restore", "--from-store", "--dry-run", "--config", str(file), *options]
+        return subprocess.run(command, env=given, capture_output=True, text=True, timeout=DEADLINE_S, check=False).stderr
+
+    for source in ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "endpoint_url"):
+        # A log directory with other files is refused before any request, so an ignored source sends none to a cloud.
+        said = dry_run(source, "no-url", "--override", f"log.dirs={stage.home}")
+        expect(source in said, f"{source} is not read: {said}")
+        requests.clear()
+        said = dry_run(source, url)
+        expect(requests and "no usable segment" in said, f"no request has reached the server that {source} names: {said}")
+    stage.say("requests go to the endpoint that a variable or the profile names")

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-from system.harness.broker import free_port, program
+from system.harness.broker import ROOT, free_port, program
 from system.harness.expectation import DEADLINE_S, expect
 from system.harness.node import write_properties
 from system.kafka4.single_broker import Settings, Single
@@ -90,9 +90,15 @@ class Stage(ExitStack):
         self.callback(broker.check)
         return broker
 
-    def cluster(self, store: Store, kinds: list[str], more: Settings | None = None) -> Deployment:
-        """Brokers with ids from 1 under a Kafka controller. Each has a replica of `__remote_log_metadata`."""
-        settings = store.settings() | QUICK | list_settings(3, len(kinds), max(len(kinds) - 1, 1)) | (more or {})
+    def cluster(self, store: Store, kinds: list[str], more: Settings | None = None, as_printed: bool = False) -> Deployment:
+        """Brokers with ids from 1 under a Kafka controller. Each has a replica of `__remote_log_metadata`.
+
+        `as_printed` leaves out the tuning that the manual does not name."""
+        tuning = QUICK | list_settings(3, len(kinds), max(len(kinds) - 1, 1))
+        if as_printed:
+            page = (ROOT / "docs/tiered-storage.md").read_text(encoding="utf-8")
+            tuning = {key: value for key, value in tuning.items() if f"`{key}`" in page}
+        settings = store.settings() | tuning | (more or {})
         controller: Settings = {"remote.log.storage.system.enable": "true", "auto.leader.rebalance.enable": "false"}
         cluster = Deployment(self.home, Layout(kinds=kinds, controller_settings=controller,
                                                broker_settings=settings | (FOR_KAFKA if "kafka" in kinds else {})))

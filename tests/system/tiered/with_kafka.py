@@ -56,7 +56,8 @@ def expect_store_accepted(config: Path) -> None:
 
 def replace_in_place(stage: Stage, is_compressed: bool, is_encrypted: bool) -> None:
     store = stage.directory()
-    cluster = stage.cluster(store, ["kafka"], transformation(stage, is_compressed, is_encrypted))
+    cluster = stage.cluster(store, ["kafka"], transformation(stage, is_compressed, is_encrypted),
+                            as_printed=not (is_compressed or is_encrypted))
     (broker,) = cluster.brokers
     events, payments, aged = (create(cluster.addresses, topic, TIERED, [[1]])[0] for topic in ("events", "payments", "aged"))
     early = Sequenced(events)
