@@ -65,6 +65,8 @@ pub enum Canary {
     UnclearProposalForgotten,
     /// The replica that succeeds a lost log keeps records that other replicas have deleted.
     SuccessorKeepsDeletedRecords,
+    /// A replica whose first segments are missing reports their records as deleted.
+    MissingSegmentsCountAsDeleted,
     /// A transaction coordinator confirms a repeated request from its memory, although it may have been replaced.
     RetryConfirmedFromMemory,
     /// A coordinator does not tell the partitions that its marker must raise the producer's epoch.

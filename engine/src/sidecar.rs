@@ -82,6 +82,28 @@ impl Rewound {
     }
 }
 
+/// `thalweg-trimmed.TOPICID.N.OFFSET`: a replica's log starts at this offset, and no deletion is known to explain
+/// that. Its first segments may have been removed by hand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Trimmed {
+    pub partition: PartitionId,
+    pub log_start: i64,
+}
+
+impl Trimmed {
+    const PREFIX: &str = "thalweg-trimmed.";
+
+    pub fn file_name(self) -> String {
+        format!("{}{}.{}", Self::PREFIX, partition_name(self.partition), self.log_start)
+    }
+
+    pub fn parse(name: &str) -> Option<Trimmed> {
+        let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
+        let trimmed = Trimmed { partition: partition(parts)?, log_start: number(parts)? };
+        (trimmed.file_name() == name).then_some(trimmed)
+    }
+}
+
 /// `thalweg-held.TOPICID.N.GENERATION[.aside]`: a [held file](crate::journal::held).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -147,6 +169,9 @@ mod tests {
             prop_assert_eq!(Tombstone::parse(&tombstone.file_name()), Some(tombstone));
             prop_assert_eq!(Rewound::parse(&Rewound(partition).file_name()), Some(Rewound(partition)));
             prop_assert_eq!(HeldId::parse(&held.file_name()), Some(held));
+            let trimmed = Trimmed { partition, log_start: i64::from(index) };
+            prop_assert_eq!(Trimmed::parse(&trimmed.file_name()), Some(trimmed));
+            prop_assert_eq!(Trimmed::parse(&(trimmed.file_name() + &suffix)), None);
             prop_assert_eq!(Expected::parse(&(expected.file_name() + &suffix)), None);
             prop_assert_eq!(Tombstone::parse(&(tombstone.file_name() + &suffix)), None);
             prop_assert_eq!(Rewound::parse(&(Rewound(partition).file_name() + &suffix)), None);

@@ -292,7 +292,7 @@ impl Segments {
         let has_no_place =
             first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
         // Whether some of the journal's batches would fall into a gap between the segments.
-        let skips_batches = claim.batches.is_attested() && walk.matched < claim.batches.count_below(walk.end);
+        let skips_batches = claim.batches.is_durable() && walk.matched < claim.batches.count_below(walk.end);
         let fit = match walk.diverges_at {
             offset @ Some(_) => Fit::Diverged { offset },
             None if has_gap && claim.batches.is_attested() => Fit::Behind,

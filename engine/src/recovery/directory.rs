@@ -124,8 +124,8 @@ pub(super) struct Directory {
     pub doubtful_indexes: Vec<(PartitionId, i64)>,
     /// The offset of the last abort marker in each partition's transaction indexes.
     pub last_indexed_aborts: HashMap<PartitionId, i64>,
-    /// Partitions that had segments renamed for deletion.
-    pub deleting: HashSet<PartitionId>,
+    /// By partition: the base offset of the last segment that was renamed for deletion.
+    pub deleting: HashMap<PartitionId, i64>,
     /// Partitions that were truncated in the last generation.
     pub truncated: HashSet<PartitionId>,
     /// The directories of removed partitions that were not deleted before the shutdown.
@@ -237,7 +237,7 @@ impl Directory {
             derived: DerivedFiles::default(),
             doubtful_indexes: Vec::new(),
             last_indexed_aborts: HashMap::new(),
-            deleting: HashSet::new(),
+            deleting: HashMap::new(),
             truncated: HashSet::new(),
             removed: Vec::new(),
             topic_ids,
@@ -341,7 +341,7 @@ impl Directory {
     /// Recovers a log from its first segment that has data. None if that gains nothing over the current log.
     ///
     /// If a checkpoint was corrupt and no journal added to the log, the segments may continue after a gap. If
-    /// a deletion was in progress, the log starts after the gap, because a power loss may bring some deleted
+    /// a deletion had got that far, the log starts after the gap, because a power loss may bring some deleted
     /// segments back. Otherwise it keeps both sides of the gap, as in Kafka.
     async fn seed_of_segments(
         &self,
@@ -360,7 +360,8 @@ impl Directory {
         };
         let at = on_disk.iter().position(is_first).or((end == 0 && !on_disk.is_empty()).then_some(0));
         let Some(at) = at else { return Ok(None) };
-        if end > 0 && !self.deleting.contains(&id) {
+        let last_base = log.with_state(|state| state.synced()).segment;
+        if end > 0 && self.deleting.get(&id).is_none_or(|deleted| *deleted < last_base) {
             return self.seed_across_gap(log, on_disk).await;
         }
         let first = on_disk[at].base_offset;

@@ -1,4 +1,5 @@
-//! Reports logs that lack records which this broker has acknowledged, and leaves a durable [`Rewound`] file for each.
+//! Reports logs that lack records which this broker has acknowledged, and leaves a durable [`Rewound`] file for each, or
+//! a [`Trimmed`] file if they are the oldest ones.
 //!
 //! Invariant: that file is durable before the new base checkpoint replaces the record of how far the log had
 //! been written.
@@ -8,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 
 use super::checkpoints::Stored;
+use super::comparison::Trust;
 use super::directory::Directory;
 use super::partition::Partition;
 use super::reconciliation::Plan;
@@ -15,7 +17,7 @@ use crate::error::IoFailure;
 use crate::handover::sync;
 use crate::id::PartitionId;
 use crate::log::LogSeed;
-use crate::sidecar::Rewound;
+use crate::sidecar::{Rewound, Trimmed};
 use crate::small_file::write_file;
 
 const CONSEQUENCE: &str = "Unless another replica has the missing records, their offsets will be assigned again or have other \
@@ -98,6 +100,50 @@ impl Directory {
             return Ok(());
         }
         self.note_rewound(&[*id]).await
+    }
+
+    /// The checkpoint's local start, if the segments from there on are missing. Retention stores the new local start
+    /// before it deletes a file, so it explains no missing segment.
+    pub(super) fn start_of_missing(&self, seed: &LogSeed, plan: &Plan) -> Option<i64> {
+        let stored = plan.stored.as_ref().filter(|_| plan.trust != Trust::Outdated && !self.has_kafka_run)?;
+        (stored.log_start.max(stored.identity.first_file) < seed.log_start).then_some(stored.log_start)
+    }
+
+    /// Warns if the first segments of a log without a remote part are missing. Marks a replica as trimmed if no
+    /// checkpoint explains its start.
+    pub(super) async fn report_trimmed(
+        &self,
+        partition: &Partition,
+        seed: &LogSeed,
+        plan: &Plan,
+    ) -> Result<(), IoFailure> {
+        let missing = self.start_of_missing(seed, plan);
+        if let Some(start) = missing
+            && !(self.checkpoints.clean && self.has_kafka_written(seed, partition).await?)
+        {
+            tracing::warn!(
+                event = "log_start_raised",
+                "The segments of {} from offset {start} up to {} are missing in {}, so its log starts after them. If that is not \
+                 intended, stop the broker and put them back",
+                partition.name,
+                seed.log_start,
+                partition.path.display()
+            );
+        }
+        let is_replica = |stored: &Stored| stored.high_watermark().is_some();
+        let is_unexplained = match &plan.stored {
+            Some(stored) => {
+                is_replica(stored) && stored.log_start.max(stored.identity.first_file) < seed.log_start
+            }
+            // The directory was moved here by hand.
+            None => seed.log_start > 0 && self.checkpoints.partitions.values().any(is_replica),
+        };
+        if is_unexplained {
+            let trimmed = Trimmed { partition: partition.id, log_start: seed.log_start };
+            write_file(&self.io, &self.path.join(trimmed.file_name()), Bytes::new()).await?;
+            sync(&self.io, &self.path).await?;
+        }
+        Ok(())
     }
 
     /// Warns of recovered logs that end before the offset up to which a removed directory of theirs was synced.

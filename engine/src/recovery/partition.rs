@@ -1,7 +1,7 @@
 //! Inspects one partition's directory, and opens its log before the journals are replayed.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use super::adopt::TrailingBytes;
@@ -41,16 +41,15 @@ impl Directory {
         parsed: PartitionDirectory,
     ) -> Result<(), StartError> {
         let files = list(&self.io, &path)?;
-        let is_deleting = files
-            .iter()
-            .filter_map(|file| SegmentFile::parse(&file.name))
-            .any(|file| file.stage == FileStage::Deleted);
+        let parsed_files = files.iter().filter_map(|file| SegmentFile::parse(&file.name));
+        let last_deleted =
+            parsed_files.filter(|file| file.stage == FileStage::Deleted).map(|file| file.base_offset).max();
         let files = self.settle_replacements(&path, files).await?;
         let on_disk = segments_on_disk(&files);
         let Some(topic) = self.topic_id(&path, &parsed, &files).await? else { return Ok(()) };
         let id = PartitionId { topic, index: parsed.partition };
         let name = TopicPartition { topic: parsed.topic, partition: parsed.partition };
-        self.deleting.extend(is_deleting.then_some(id));
+        self.deleting.extend(last_deleted.map(|base_offset| (id, base_offset)));
         let arrival = self.arrival(&path, &files).await?;
         let is_refused = files.iter().any(|file| file.name == REFUSED_MARK);
         let mut partition = Partition { id, name, path, files, on_disk, arrival, is_refused };
@@ -165,6 +164,9 @@ impl Directory {
             self.refused_before.insert(id);
         } else if seed.corruption.is_none() {
             self.report_mismatch(&partition, &seed, &plan).await?;
+            if remote_start.is_none() {
+                self.report_trimmed(&partition, &seed, &plan).await?;
+            }
             self.keep_unexplained_segments(&mut partition, &seed, &plan).await?;
         }
         self.leader_epoch = self.leader_epoch.max(seed.epochs.latest().unwrap_or(-1));
@@ -330,8 +332,8 @@ impl Directory {
         self.last_use.has_clean_mark && !is_copy && !self.rewound.contains(&partition.id)
     }
 
-    /// Renames the segments that have unknown batches and are not part of the log, because a replay would
-    /// overwrite or delete them.
+    /// Renames the segments that are not part of the log and may have the only copy of a batch, because a replay would
+    /// overwrite or delete them: those with unknown batches, and those that the scan has skipped as overlapping.
     async fn keep_unexplained_segments(
         &self,
         partition: &mut Partition,
@@ -340,9 +342,15 @@ impl Directory {
     ) -> Result<(), IoFailure> {
         let unexplained = plan.comparison.iter().flat_map(|comparison| &comparison.unexplained);
         let is_in_log = |base_offset: i64| {
-            base_offset == seed.active_base || seed.segments.iter().any(|it| it.base_offset == base_offset)
+            base_offset == seed.active_base
+                || seed.segments.binary_search_by_key(&base_offset, |it| it.base_offset).is_ok()
         };
-        let later: Vec<i64> = unexplained.copied().filter(|base_offset| !is_in_log(*base_offset)).collect();
+        let inside =
+            seed.segments.first().map_or(seed.active_base, |first| first.base_offset)..seed.active_base;
+        let found = partition.on_disk.iter().map(|segment| segment.base_offset);
+        let skipped = found.filter(|base_offset| inside.contains(base_offset));
+        let later: BTreeSet<i64> =
+            unexplained.copied().chain(skipped).filter(|base_offset| !is_in_log(*base_offset)).collect();
         for base_offset in &later {
             self.keep_as_torn(&FileKind::Log.path(&partition.path, *base_offset)).await?;
             for kind in [FileKind::Index, FileKind::TimeIndex] {
@@ -381,7 +389,9 @@ fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> 
     let is_unexplained =
         plan.comparison.as_ref().is_some_and(|comparison| !comparison.unexplained.is_empty());
     let is_journaled = stored.log_start < first && plan.journal_start == Some(stored.synced.offset);
-    if stored.may_exceed_journal() && first > stored.synced.segment && is_unexplained && !is_journaled {
+    let needs_segments =
+        is_unexplained || plan.journal_start.is_some_and(|start| start > stored.synced.offset);
+    if stored.may_exceed_journal() && first > stored.synced.segment && needs_segments && !is_journaled {
         let checkpoint = &mut stored.checkpoint;
         checkpoint.synced = LogPosition::start_of(first);
         // The deleted segments may have ended these transactions, or held later batches of these producers.

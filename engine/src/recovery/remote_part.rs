@@ -80,13 +80,6 @@ impl Directory {
         Ok(epochs.with_exact_from(seed.epochs.exact_from()))
     }
 
-    /// The checkpoint's local start, if the segments from there on are missing. Retention stores the new local start
-    /// before it deletes a file, so it explains no missing segment.
-    fn start_of_missing(&self, seed: &LogSeed, plan: &Plan) -> Option<i64> {
-        let stored = plan.stored.as_ref().filter(|_| plan.trust != Trust::Outdated && !self.has_kafka_run)?;
-        (stored.log_start.max(stored.identity.first_file) < seed.log_start).then_some(stored.log_start)
-    }
-
     fn report_missing_segments(&self, seed: &LogSeed, partition: &Partition, plan: &Plan) {
         if let Some(start) = self.start_of_missing(seed, plan) {
             tracing::error!(

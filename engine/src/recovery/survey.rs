@@ -47,6 +47,11 @@ impl Batches {
         self.first.is_some_and(|first| first.unattested.is_none())
     }
 
+    /// Whether the first batch is from the durable lane, where even the last commit may have been acknowledged as durable.
+    pub fn is_durable(&self) -> bool {
+        self.first.is_some_and(|first| !matches!(first.unattested, Some((Lane::Cached, _))))
+    }
+
     fn add(&mut self, first: FirstBatch, last_offset: i64, crc: u32) {
         self.sorted.push((first.base_offset, crc));
         self.end = self.end.max(last_offset + 1);

@@ -79,6 +79,7 @@ impl Storage {
         target.begin_use().await?;
         self.make_directory(directory).await?;
         mark_with_id(&self.io, directory, id.topic).await?;
+        self.copy_trimmed(id, target.dir()).await?;
         self.sync_names(target.dir()).await
     }
 

@@ -1,7 +1,7 @@
 //! Handles the [sidecar files](crate::sidecar) of a shard's partitions at run time.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use crate::error::{Corruption, IoFailure, StorageError};
 use crate::format::topic_id;
 use crate::handover::{sync, unlink};
 use crate::id::{PartitionId, TopicPartition};
-use crate::sidecar::{HeldId, Rewound};
+use crate::sidecar::{HeldId, Rewound, Trimmed};
 use crate::small_file::write_synced;
 use crate::volume::Volume;
 
@@ -21,6 +21,7 @@ use crate::volume::Volume;
 pub(super) struct Sidecars {
     held: HashMap<PartitionId, Vec<(PathBuf, HeldId)>>,
     rewound: HashMap<PartitionId, Vec<PathBuf>>,
+    trimmed: HashMap<PartitionId, Vec<(PathBuf, Trimmed)>>,
 }
 
 impl Storage {
@@ -40,8 +41,28 @@ impl Storage {
                 if !self.in_cluster {
                     self.accept_rewound(id).await;
                 }
+            } else if let Some(it) = Trimmed::parse(&entry.name).filter(|it| is_own(it.partition)) {
+                self.sidecars.borrow_mut().trimmed.entry(it.partition).or_default().push((dir.into(), it));
             }
         }
+        Ok(())
+    }
+
+    /// Whether the log may start at `log_start` only because its first segments were removed from the disk. Other replicas
+    /// may have the last copy of those records.
+    pub fn is_trimmed(&self, id: PartitionId, log_start: i64) -> bool {
+        let sidecars = self.sidecars.borrow();
+        sidecars.trimmed.get(&id).into_iter().flatten().any(|(_, trimmed)| log_start <= trimmed.log_start)
+    }
+
+    /// Copies the marks of a trimmed log to the log directory `dir`. The caller syncs that.
+    pub(super) async fn copy_trimmed(&self, id: PartitionId, dir: &Path) -> Result<(), IoFailure> {
+        let marks = self.sidecars.borrow().trimmed.get(&id).cloned().unwrap_or_default();
+        let Some(trimmed) = marks.iter().map(|(_, it)| *it).max_by_key(|it| it.log_start) else {
+            return Ok(());
+        };
+        write_synced(&self.io, &dir.join(trimmed.file_name()), Bytes::new()).await?;
+        self.sidecars.borrow_mut().trimmed.entry(id).or_default().push((dir.into(), trimmed));
         Ok(())
     }
 
@@ -117,6 +138,11 @@ impl Storage {
     /// Deletes the sidecar files of a deleted partition.
     pub(super) async fn remove_sidecars(&self, id: PartitionId) -> Result<(), IoFailure> {
         self.accept_rewound(id).await;
+        let trimmed = self.sidecars.borrow_mut().trimmed.remove(&id);
+        for (dir, trimmed) in trimmed.into_iter().flatten() {
+            // Ignore errors: a file that stays can only keep records from being deleted.
+            let _ = unlink(&self.io, &dir.join(trimmed.file_name())).await;
+        }
         let files = self.sidecars.borrow().held.get(&id).cloned();
         for (dir, held) in files.into_iter().flatten() {
             unlink(&self.io, &dir.join(held.file_name())).await?;

@@ -11,6 +11,8 @@
 //!
 //! Replicas get the log end offset. A new leader returns OFFSET_NOT_AVAILABLE to clients until its high watermark has
 //! reached the start of its epoch, so the latest offset never moves backwards (KIP-207).
+//!
+//! A broker that has lost its log asks the other replicas for [`DELETED_END`], which Kafka does not know.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -27,7 +29,7 @@ use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTo
 use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_protocol::wire::{Reader, WireError};
-use thalweg_replication::DEBUGGING_REPLICA;
+use thalweg_replication::{DEBUGGING_REPLICA, DELETED_END, LogStart};
 use thalweg_runtime::{by_shard, detached_call_on, join_all, join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
@@ -188,7 +190,11 @@ fn plan(
             } else if repeated.contains(&(topic.name.clone(), index)) {
                 Err(ResponseError::InvalidRequest)
             } else {
-                check_timestamp(partition.timestamp, version.max(OLDEST)).and_then(|()| {
+                let supported = match partition.timestamp {
+                    DELETED_END if is_debugging => Ok(()),
+                    timestamp => check_timestamp(timestamp, version.max(OLDEST)),
+                };
+                supported.and_then(|()| {
                     image.partition(&topic.name, index).ok_or(ResponseError::UnknownTopicOrPartition)
                 })
             };
@@ -292,6 +298,10 @@ async fn run_query(services: &DataServices, query: Query, deadline: Option<Monot
             }));
         }
         EARLIEST => return Ok(Some(at(log.log_start()))),
+        DELETED_END => {
+            let LogStart { offset, leader_epoch } = services.replicas.deleted_end(&log);
+            return Ok(Some(QueryResult { offset, timestamp: DELETED_END, leader_epoch }));
+        }
         EARLIEST_LOCAL => return Ok(Some(at(log.local_start()))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             let image = services.metadata.image();

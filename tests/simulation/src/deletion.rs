@@ -5,6 +5,8 @@
 //!   replica is elected before it has rejoined the ISR.
 //! - The leader does not wait for `min.insync.replicas`. The guarantee ends with the disks of all replicas that have been in
 //!   the ISR since.
+//!
+//! With `durability=os`, a power loss may end a log below its start. Those offsets are then assigned to new records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,6 +63,11 @@ impl Deletions {
         }
         let holders = self.isr.iter().copied().chain([broker]).collect();
         self.acknowledged.push(Deletion { log_start, exempt, holders });
+    }
+
+    /// Records that the offsets from `end` on may be assigned again.
+    pub fn lose_records(&mut self, end: i64) {
+        self.acknowledged.iter_mut().for_each(|deletion| deletion.log_start = deletion.log_start.min(end));
     }
 
     /// Records that `broker` has lost its copy of the partition.

@@ -39,7 +39,7 @@ use crate::electability::Electability;
 use crate::fetcher::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
 use choice::{Choice, LogEnd};
-pub use log_start::LogStart;
+pub use log_start::{DELETED_END, LogStart};
 
 /// The next step for a replica that has lost its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,13 +95,26 @@ async fn run_recovery_round(
     for (id, name, now) in lost {
         let members = members(replicas, id, &now);
         let bounds_of = |broker| bounds.get(&(name.clone(), broker)).copied();
-        let found = all_ends(replicas, id, &now, |broker| bounds_of(broker).map(|(_, end)| end));
-        let own_start = replicas.storage.log(id).map(|log| (broker_id, LogStart::of(&log)));
-        let starts = now.replicas.iter().filter_map(|broker| Some((*broker, bounds_of(*broker)?.0)));
-        let starts = Vec::from_iter(starts.chain(own_start));
-        let passes_on_start = |successor| log_start::pass_on(replicas, (id, &name), &starts, successor);
-        let recovery_action = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch))
-        {
+        let found = all_ends(replicas, id, &now, |broker| bounds_of(broker).map(|bounds| bounds.end));
+        // This broker's log is incomplete, so only the others can tell what was deleted.
+        let deleted = now.replicas.iter().filter_map(|broker| bounds_of(*broker)?.deleted);
+        let deleted = deleted.max_by_key(|deleted| deleted.offset);
+        let start_of = |broker| match broker == broker_id {
+            true => replicas.storage.log(id).map(|log| log.log_start()),
+            false => bounds_of(broker).map(|bounds: LogBounds| bounds.start),
+        };
+        let passes_on_start =
+            |successor| log_start::pass_on(replicas, (id, &name), deleted, (successor, start_of(successor)));
+        let is_trimmed = |broker: &i32| {
+            let deleted = match *broker == broker_id {
+                true => replicas.storage.log(id).map(|log| replicas.deleted_end(&log)),
+                false => bounds_of(*broker).and_then(|bounds| bounds.deleted),
+            };
+            deleted.is_some_and(|deleted| Some(deleted.offset) < start_of(*broker))
+        };
+        let trimmed = Vec::from_iter(now.replicas.iter().copied().filter(is_trimmed));
+        let choice = found.map(|ends| Choice::of(broker_id, &ends, &members, &trimmed, now.leader_epoch));
+        let recovery_action = match choice {
             Ok(Choice::Lead) if !passes_on_start(broker_id).await => RecoveryAction::Wait,
             Ok(Choice::Lead) => RecoveryAction::Create,
             Ok(Choice::Wait) => RecoveryAction::Wait,
@@ -228,22 +241,29 @@ async fn connect(replicas: &ReplicaManager, broker: i32) -> io::Result<Peer> {
     Peer::connect(&replicas.io, &replicas.connector, &endpoint, "log-recovery", LOG_RECOVERY_TIMEOUT).await
 }
 
+/// What another broker reports of its log.
+#[derive(Clone, Copy)]
+struct LogBounds {
+    start: i64,
+    /// None if the broker is Kafka, which cannot tell deleted records from missing segments.
+    deleted: Option<LogStart>,
+    end: LogEnd,
+}
+
 /// Where the logs of `broker` start and end.
 async fn log_bounds(
     replicas: &ReplicaManager,
     broker: i32,
     names: &[&TopicPartition],
-) -> io::Result<Vec<(TopicPartition, (LogStart, LogEnd))>> {
+) -> io::Result<Vec<(TopicPartition, LogBounds)>> {
     let mut peer = connect(replicas, broker).await?;
     let starts = list_offsets(&mut peer, names, EARLIEST_TIMESTAMP).await?;
+    let deleted = list_offsets(&mut peer, names, DELETED_END).await?;
     let ends = list_offsets(&mut peer, names, LATEST_TIMESTAMP).await?;
     let bounds = ends.into_iter().filter_map(|(name, end)| {
-        let (leader_epoch, offset) = *starts.get(&name)?;
-        // An empty log reports the partition's current epoch for its start.
-        Some((
-            name,
-            (LogStart { offset, leader_epoch: if offset < end.1 { leader_epoch } else { end.0 } }, end),
-        ))
+        let (_, start) = *starts.get(&name)?;
+        let deleted = deleted.get(&name).map(|&(leader_epoch, offset)| LogStart { offset, leader_epoch });
+        Some((name, LogBounds { start, deleted, end }))
     });
     Ok(bounds.collect())
 }
@@ -270,7 +290,8 @@ async fn list_offsets(
         .with_topics(topics.collect());
     let response: ListOffsetsResponse = peer.client_request(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
     let offsets = response.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().filter(|found| found.error_code == 0).map(|found| {
+        let found = topic.partitions.iter().filter(|found| found.error_code == 0);
+        found.filter(|found| timestamp != DELETED_END || found.timestamp == DELETED_END).map(|found| {
             (
                 TopicPartition { topic: topic.name.to_string(), partition: found.partition_index },
                 (found.leader_epoch, found.offset),

@@ -36,7 +36,7 @@ use crate::tier::{RemoteTier, Tier};
 
 pub use acknowledgement::{ReplicationWait, WaitCondition};
 pub use lookup::check_leader_epoch;
-pub use lost_log::LogStart;
+pub use lost_log::{DELETED_END, LogStart};
 pub use metadata_role::UpdateReason;
 pub use role::{RoleAssignment, RoleChange};
 

@@ -37,6 +37,13 @@ impl Round {
         has_reached_end && self.stop != Stop::Clean && self.has(Action::changes_segments)
     }
 
+    /// Whether the start may have taken the partition offline for a gap that only the latest checkpoint explains.
+    pub fn may_need_recover(&self, topic: &Topic, meanwhile: &Contents) -> bool {
+        let may_have_gap =
+            self.stop == Stop::PowerLoss && self.has_cached_journal || self.had_gap_below(topic, i64::MAX);
+        may_have_gap && self.has(Action::takes_checkpoints) && !meanwhile.contains_key(&topic.id)
+    }
+
     /// Whether the start may have ended the log at a gap below the batch, which undoing the action does not revert.
     pub fn may_stay_torn(&self, topic: &Topic, warning: Warning, batch: &Batch) -> bool {
         let removes_segments = self
@@ -71,6 +78,7 @@ impl Round {
         let (stored, reference) = (&self.stored[&topic.name.to_string()], &self.reference[&topic.id]);
         let is_end_removed = stored.intersection(&reference.batches).all(|batch| batch.offset < offset);
         self.has(Action::restores_log_dir)
+            || self.has(|it| it == Action::RenamePartitionAway) && self.returned.contains(&topic.id)
             || is_kafkas && self.stop == Stop::Clean
             || self.is_unproven(topic, offset) && (is_end_removed || warning >= Warning::Torn)
     }

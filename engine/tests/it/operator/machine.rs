@@ -229,8 +229,8 @@ async fn transaction(log: Rc<Log>, mut prng: Prng) {
 async fn consume(log: Rc<Log>) -> Served {
     let (mut offset, end) = (log.log_start(), log.high_watermark());
     let aborted = log.aborted_in(offset..end).into_iter().filter(|it| it.last_offset >= offset);
-    let mut served = Served { end, ..Served::default() };
-    served.aborted.extend(aborted.map(|it| (it.producer_id, it.first_offset, it.last_offset)));
+    let aborted = Vec::from_iter(aborted.map(|it| (it.producer_id, it.first_offset, it.last_offset)));
+    let mut served = Served { end, aborted, ..Served::default() };
     while offset < end {
         match log.read(ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false }).await {
             Ok(slice) => {
@@ -243,5 +243,8 @@ async fn consume(log: Rc<Log>) -> Served {
             }
         }
     }
+    // An entry for a transaction whose segments were removed hides nothing, and cannot be rebuilt.
+    let has_batch = |first, last| served.batches.iter().any(|batch| (first..=last).contains(&batch.offset));
+    served.aborted.retain(|(_, first, last)| has_batch(*first, *last));
     served
 }

@@ -39,6 +39,9 @@ fn rare_operator_actions_lose_no_data() {
     {
         search::run(seed, None);
     }
+    for seed in [200_760, 202_472, 203_176, 204_520, 204_612, 309_725, 311_860] {
+        search::run(seed, None);
+    }
     search::run(586, Some(Action::RestoreCheckpoints));
 }
 

@@ -210,6 +210,7 @@ impl Round {
         let is_explained = machine.topics.iter().zip(&self.places).all(|(topic, place)| {
             contents.contains_key(&topic.id)
                 || self.operator.has_touched(place) && self.has_replayed_into_changes(topic, meanwhile)
+                || self.may_need_recover(topic, meanwhile)
         });
         if contents.len() == machine.topics.len() || !is_explained {
             return contents;

@@ -38,6 +38,8 @@ pub struct Round {
     pub checkpointed: BTreeMap<PartitionId, i64>,
     /// Partitions whose segments were ahead of the journal, according to a checkpoint.
     pub ahead: BTreeSet<PartitionId>,
+    /// Partitions whose log directory still had the tombstone of an earlier stay.
+    pub returned: BTreeSet<PartitionId>,
     /// Partitions whose directory is now that of an earlier topic with the same name.
     pub of_other_topic: BTreeSet<PartitionId>,
 }
@@ -72,6 +74,15 @@ impl Round {
         let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine));
         let ahead = checkpoint_entries(machine).into_iter().filter(PartitionCheckpoint::may_exceed_journal);
         let ahead = ahead.map(|partition| partition.id).collect();
+        let has_returned = |topic: &&Topic| {
+            let beside = machine.directory_of(&topic.name.to_string());
+            let mut names = beside.iter().flat_map(|place| entries(&machine.world, place.parent().unwrap()));
+            let id = topic.id.topic.simple().to_string();
+            names.any(|(path, _)| {
+                name_of(&path).starts_with("thalweg-removed.") && name_of(&path).contains(&id)
+            })
+        };
+        let returned = machine.topics.iter().filter(has_returned).map(|topic| topic.id).collect();
         let places =
             machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string())).collect();
         tracing::debug!("=== {actions:?}");
@@ -111,6 +122,7 @@ impl Round {
             stored: stored(machine),
             checkpointed,
             ahead,
+            returned,
             of_other_topic,
         }
     }

@@ -46,8 +46,8 @@ pub async fn watch_replicas(cluster: Rc<Cluster>) {
 /// A replica whose log is lost, or known to be corrupt or an older copy, may stay in the ISR until the
 /// controller is informed.
 fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
-    let history = cluster.history.borrow();
-    let Some(promises) = history.partitions.get(partition) else { return };
+    let mut history = cluster.history.borrow_mut();
+    let Some(promises) = history.partitions.get_mut(partition) else { return };
     for id in cluster.brokers() {
         let Some(log) = cluster.log(id, partition).filter(|log| log.corruption().is_none()) else { continue };
         let (start, end, committed) = (log.log_start(), log.committed(), promises.high_watermark);
@@ -61,6 +61,9 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
                 end >= committed || cluster.plan.loses_records,
                 "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"
             );
+            if cluster.plan.loses_records && start == end {
+                promises.deletions.lose_records(end);
+            }
             let deleted_below = promises.deletions.log_start();
             assert!(
                 start >= deleted_below || !state.isr.contains(&id),

@@ -1,9 +1,11 @@
 //! Disks that are replaced, damaged or full.
 
 use nix::errno::Errno;
+use thalweg_engine::io::Driver;
 use thalweg_engine::io::sim::{Fault, OpKind};
 
 use super::Stage;
+use crate::check;
 use crate::machine::Host;
 use crate::workload::{admin, create_topic, eventually};
 
@@ -108,6 +110,34 @@ pub async fn the_successor_of_a_lost_log_deletes_what_others_have_deleted(mut st
     cluster.replace_disk(1);
     cluster.brokers().for_each(|id| cluster.start(id));
     stage.wait_for_leader(&partition, 2).await;
+}
+
+/// An operator removes the first segment of broker 3, which starts twice before it is asked. Broker 2 has the last copy.
+pub async fn the_successor_of_a_lost_log_keeps_what_was_removed_by_hand_elsewhere(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, std::rc::Rc::clone(&stage.cluster));
+    let directory = cluster.log(3, &partition).expect("a replica").directory().to_path_buf();
+    for id in [2, 3, 1] {
+        cluster.stop(id).await;
+    }
+    let files = cluster.disk(3).driver().list_dir(&directory).expect("a directory");
+    let bases: Vec<i64> =
+        files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect();
+    for file in files.iter().filter(|file| file.name.starts_with(&format!("{:020}.", 0))) {
+        cluster.disk(3).remove(directory.join(&file.name)).expect("a listed file");
+    }
+    cluster.history.borrow_mut().of(&partition).deletable_below = bases[1];
+    cluster.start(3);
+    cluster.sleep_ms(10_000).await;
+    cluster.stop(3).await;
+    cluster.replace_disk(1);
+    cluster.brokers().for_each(|id| cluster.start(id));
+    stage.wait_for_leader(&partition, 2).await;
+    let start_of = |id| cluster.log(id, &partition).expect("a replica").log_start();
+    assert_eq!([2, 3].map(start_of), [0, bases[1]], "the log start offsets of brokers 2 and 3");
+    // The final check expects identical replicas.
+    check::settle(&cluster).await;
+    let leader = cluster.observer.state(&partition).expect("a partition").leader;
+    assert_eq!(admin::delete_below(&mut stage.client, leader, &partition, bases[1]).await, Ok(bases[1]));
 }
 
 /// As in Kafka, DeleteRecords does not wait for `min.insync.replicas`. The records stay, and so do the deleted ones.

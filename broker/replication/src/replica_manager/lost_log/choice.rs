@@ -23,9 +23,15 @@ pub(super) enum Choice {
 
 impl Choice {
     /// The choice of broker `own`. `members` are the ISR and the eligible leader replicas. Both lists include
-    /// `own` where applicable.
-    pub(super) fn of(own: i32, ends: &[(i32, LogEnd)], members: &[i32], leader_epoch: i32) -> Choice {
-        let ranked = ranking(ends, members, leader_epoch);
+    /// `own` where applicable, and so does `trimmed`: the replicas whose first segments are missing.
+    pub(super) fn of(
+        own: i32,
+        ends: &[(i32, LogEnd)],
+        members: &[i32],
+        trimmed: &[i32],
+        leader_epoch: i32,
+    ) -> Choice {
+        let ranked = ranking(ends, members, trimmed, leader_epoch);
         let best_member = ranked.iter().find(|id| members.contains(id));
         match ranked.first().filter(|best| **best != own) {
             None => Choice::Lead,
@@ -35,8 +41,9 @@ impl Choice {
     }
 }
 
-/// The replicas that have records, the most complete first. Among equal logs a member comes first, and then the lowest id.
-fn ranking(ends: &[(i32, LogEnd)], members: &[i32], leader_epoch: i32) -> Vec<i32> {
+/// The replicas that have records, the most complete first. Among equal logs a member comes first, then one that is
+/// not trimmed, and then the lowest id.
+fn ranking(ends: &[(i32, LogEnd)], members: &[i32], trimmed: &[i32], leader_epoch: i32) -> Vec<i32> {
     // A Kafka broker responds with the partition's current leader epoch rather than its log's last one. Then
     // only offsets are compared.
     let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < leader_epoch);
@@ -46,7 +53,7 @@ fn ranking(ends: &[(i32, LogEnd)], members: &[i32], leader_epoch: i32) -> Vec<i3
     let mut logs: Vec<_> = ends.iter().filter(|(_, (_, end))| *end > 0).collect();
     logs.sort_unstable_by_key(|(id, (epoch, end))| {
         let completeness = (Some(*end) >= committed, has_epochs.then_some(*epoch), *end);
-        (Reverse((completeness, members.contains(id))), *id)
+        (Reverse((completeness, members.contains(id))), trimmed.contains(id), *id)
     });
     logs.into_iter().map(|(id, _)| *id).collect()
 }
@@ -58,7 +65,7 @@ mod tests {
 
     /// The choice of broker 1.
     fn choice(ends: &[(i32, LogEnd)], members: &[i32]) -> Choice {
-        Choice::of(1, ends, members, 9)
+        Choice::of(1, ends, members, &[], 9)
     }
 
     #[test]
@@ -72,6 +79,12 @@ mod tests {
     }
 
     #[test]
+    fn among_equal_logs_one_with_all_its_segments_leads() {
+        assert_eq!(Choice::of(1, &[(2, (4, 10)), (3, (4, 10))], &[1], &[2], 9), HandOverTo(3));
+        assert_eq!(Choice::of(1, &[(2, (4, 11)), (3, (4, 10))], &[1], &[2], 9), HandOverTo(2));
+    }
+
+    #[test]
     fn a_log_emptied_by_retention_ranks_above_one_with_a_lower_end_offset() {
         assert_eq!(choice(&[(2, (6, 7)), (3, (-1, 10))], &[1]), HandOverTo(3));
         assert_eq!(choice(&[(2, (6, 12)), (3, (-1, 10))], &[1]), HandOverTo(2));
@@ -82,7 +95,7 @@ mod tests {
         assert_eq!(choice(&[(1, (2, 100)), (2, (6, 300))], &[1]), HandOverTo(2));
         assert_eq!(choice(&[(1, (2, 100)), (2, (2, 101))], &[1]), HandOverTo(2));
         assert_eq!(choice(&[(1, (2, 100)), (2, (2, 99))], &[1]), Lead);
-        assert_eq!(Choice::of(2, &[(1, (2, 100)), (2, (2, 100))], &[2], 9), Lead);
+        assert_eq!(Choice::of(2, &[(1, (2, 100)), (2, (2, 100))], &[2], &[], 9), Lead);
     }
 
     /// Tries every combination of four logs on three brokers, with every set of members, all of which lack records.
@@ -96,7 +109,7 @@ mod tests {
                 // Each broker lists its own log last.
                 let mut ends = [1, 2, 3].map(|id| (id, log_of(id)));
                 ends.sort_by_key(|(id, _)| id == own);
-                match Choice::of(*own, &ends, &members, 9) {
+                match Choice::of(*own, &ends, &members, &[], 9) {
                     Lead => Some(*own),
                     Wait => None,
                     HandOverTo(best) => Some(best),

@@ -1,8 +1,11 @@
 //! Carries deletions over to the replica that succeeds a lost log.
 //!
 //! The most complete log may have missed a DeleteRecords that other replicas have applied, because it was outside the ISR.
-//! So before it leads, it adopts the highest log start offset of the others. Kafka has no request for that: it is a
-//! DeleteRecords to a follower, with a tagged field that Kafka ignores.
+//! So before it leads, it deletes what any of them has deleted. A higher log start offset alone is no proof of that, since
+//! segments may have been removed by hand.
+//!
+//! Kafka has no requests for this. The question is a ListOffsets for [`DELETED_END`]. The order is a DeleteRecords to a
+//! follower, whose offset is in a tagged field, so a broker that does not know the field deletes nothing.
 
 use std::io;
 
@@ -22,35 +25,35 @@ use crate::replica_manager::ReplicaManager;
 /// The first flexible version.
 const DELETE_RECORDS: (i16, i16) = (21, 2);
 
-/// The tag of the partition's field that holds [`LogStart::leader_epoch`]. Kafka numbers its own tags from 0.
-const EPOCH_TAG: i32 = 10_000;
+/// The tag of the partition's field that holds a [`LogStart`]. Kafka numbers its own tags from 0.
+const LOG_START_TAG: i32 = 10_000;
+
+/// The ListOffsets timestamp that selects [`ReplicaManager::deleted_end`], in a request of the debugging replica. The
+/// response repeats it, because Kafka 3 takes it for a time and returns the first record's.
+pub const DELETED_END: i64 = -10_000;
 
 /// Where a replica's log starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStart {
-    pub(super) offset: i64,
+    pub offset: i64,
     /// The epoch at that offset, or -1 if it is unknown. No deleted record has a later one.
-    pub(super) leader_epoch: i32,
+    pub leader_epoch: i32,
 }
 
 impl LogStart {
-    pub(super) fn of(log: &Log) -> LogStart {
-        let offset = log.log_start();
-        let leader_epoch = if offset < log.end() { log.epoch_of(offset) } else { log.last_epoch() };
-        LogStart { offset, leader_epoch }
-    }
-
     /// The log start that another broker passes on in a DeleteRecords. None in a client's request.
     pub fn of_request(partition: &DeleteRecordsPartition) -> Option<LogStart> {
-        let epoch = partition.unknown_tagged_fields.get(&EPOCH_TAG)?.first_chunk()?;
-        Some(LogStart { offset: partition.offset, leader_epoch: i32::from_be_bytes(*epoch) })
+        let (offset, rest) = partition.unknown_tagged_fields.get(&LOG_START_TAG)?.split_first_chunk()?;
+        let leader_epoch = i32::from_be_bytes(*rest.first_chunk()?);
+        Some(LogStart { offset: i64::from_be_bytes(*offset), leader_epoch })
     }
 
     fn request(self, name: &TopicPartition) -> DeleteRecordsRequest {
+        let field = [&self.offset.to_be_bytes()[..], &self.leader_epoch.to_be_bytes()].concat();
         let partition = DeleteRecordsPartition::default()
             .with_partition_index(name.partition)
-            .with_offset(self.offset)
-            .with_unknown_tagged_field(EPOCH_TAG, Bytes::copy_from_slice(&self.leader_epoch.to_be_bytes()));
+            .with_offset(0)
+            .with_unknown_tagged_field(LOG_START_TAG, Bytes::from(field));
         let topic = TopicName(StrBytes::from_string(name.topic.clone()));
         let topic = DeleteRecordsTopic::default().with_name(topic).with_partitions(vec![partition]);
         DeleteRecordsRequest::default().with_topics(vec![topic])
@@ -58,6 +61,16 @@ impl LogStart {
 }
 
 impl ReplicaManager {
+    /// The offset below which the records of `log` are known to be deleted: its start, or 0 if segments are missing there.
+    pub fn deleted_end(&self, log: &Log) -> LogStart {
+        let offset = log.log_start();
+        if self.storage.is_trimmed(log.id(), offset) && !Canary::MissingSegmentsCountAsDeleted.is_active() {
+            return LogStart { offset: 0, leader_epoch: -1 };
+        }
+        let leader_epoch = if offset < log.end() { log.epoch_of(offset) } else { log.last_epoch() };
+        LogStart { offset, leader_epoch }
+    }
+
     /// Durably deletes the records that another replica, whose log starts at `start`, has deleted. Records of later epochs stay:
     /// after an unclean election they may have the same offsets. Returns the log start offset.
     ///
@@ -113,18 +126,15 @@ fn takes_deletions(replicas: &ReplicaManager, id: PartitionId) -> bool {
     topic.config.deletes() && !topic.is_internal() && topic.name != REMOTE_LOG_METADATA_TOPIC
 }
 
-/// Makes the replica on `successor` adopt the highest of `starts`, which has each replica's. Returns false if that must be retried.
+/// Makes the replica on `successor`, whose log starts at `current`, delete the records below `deleted`. Returns false if that
+/// must be retried.
 pub(super) async fn pass_on(
     replicas: &ReplicaManager,
     (id, name): (PartitionId, &TopicPartition),
-    starts: &[(i32, LogStart)],
-    successor: i32,
+    deleted: Option<LogStart>,
+    (successor, current): (i32, Option<i64>),
 ) -> bool {
-    let current = starts.iter().find(|(broker, _)| *broker == successor).map(|(_, start)| start.offset);
-    // This broker's log is incomplete, so its first segments may be missing without a deletion.
-    let others = starts.iter().filter(|(broker, _)| *broker != replicas.broker_id());
-    let highest = others.map(|(_, start)| *start).max_by_key(|start| start.offset);
-    let Some(highest) = highest.filter(|highest| current.is_some_and(|current| current < highest.offset))
+    let Some(highest) = deleted.filter(|highest| current.is_some_and(|current| current < highest.offset))
     else {
         return true;
     };
@@ -162,4 +172,19 @@ async fn send(
     let result = response.topics.iter().flat_map(|topic| &topic.partitions).next();
     let result = result.ok_or_else(|| io::Error::other("the response lacks the partition"))?;
     Ok(ResponseError::try_from_code(result.error_code))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_that_ignores_the_tagged_field_is_asked_to_delete_nothing() {
+        let start = LogStart { offset: 1 << 40, leader_epoch: 7 };
+        let request = start.request(&TopicPartition { topic: "orders".to_owned(), partition: 3 });
+        let partition = &request.topics[0].partitions[0];
+        assert_eq!((partition.partition_index, partition.offset), (3, 0));
+        assert_eq!(LogStart::of_request(partition), Some(start));
+        assert_eq!(LogStart::of_request(&DeleteRecordsPartition::default().with_offset(9)), None);
+    }
 }
