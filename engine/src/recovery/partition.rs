@@ -272,6 +272,10 @@ impl Directory {
                 true if !self.has_later_run() || plan.is_held && !self.has_kafka_run => {
                     TrailingBytes::Leading
                 }
+                // The scan must not cross a gap that the journal fills.
+                false if self.may_have_holes() && plan.journal_start == Some(stored.synced.offset) => {
+                    TrailingBytes::Leading
+                }
                 false if self.may_have_holes() => TrailingBytes::Journaled,
                 _ => TrailingBytes::Kafkas,
             };
@@ -302,12 +306,13 @@ impl Directory {
     async fn adopt_partition(&mut self, seed: &mut LogSeed, partition: &Partition) -> Result<(), IoFailure> {
         // The clean shutdown file does not cover a partition that was absent at that shutdown.
         let was_present = self.checkpoints.base.is_none() || self.recovery_point(seed).await?.is_some();
-        if !self.has_kafka_written(seed, partition).await? {
-            // Kafka's offset checkpoints describe the log that had this name at the last shutdown, and would
-            // hide this one's records.
+        let is_kafkas = self.has_kafka_written(seed, partition).await?;
+        if !is_kafkas {
+            // Kafka's offset checkpoints, like the clean shutdown file, describe the log that had this name at the last
+            // shutdown. They would hide this one's records.
             self.ignored_kafka_offsets.insert(partition.name.clone());
         }
-        self.adopt(seed, &partition.on_disk, was_present && self.is_closed(partition)).await
+        self.adopt(seed, &partition.on_disk, was_present && is_kafkas && self.is_closed(partition)).await
     }
 
     /// Whether Kafka, and not Thalweg's last clean shutdown, wrote this partition's entries in the offset checkpoints.

@@ -187,7 +187,8 @@ impl Directory {
             comparison.fit = Fit::Diverged { offset };
         }
         let is_conflict = !comparison.fit.allows_replay() && !held.id.is_aside;
-        if is_conflict && held.dir != self.path && plan.has_moved_since(&stored, claim.batches.end) {
+        let has_moved = held.dir != self.path && plan.has_moved_since(&stored, claim.batches.end);
+        if is_conflict && has_moved {
             let aside = held.rename(&self.io, true).await?;
             tracing::warn!(
                 event = "journal_held",
@@ -205,7 +206,8 @@ impl Directory {
                 .or((!held.id.is_aside).then(|| conflict(partition, held, comparison.fit)));
             return Ok(());
         }
-        if !is_journal_replayed && self.applied_batches.last().is_none_or(|(id, _)| *id != partition.id) {
+        let is_first = self.applied_batches.last().is_none_or(|(id, _)| *id != partition.id);
+        if is_first && !is_journal_replayed && !has_moved {
             // The directory's own checkpoint may describe a log that temporarily replaced this one.
             self.not_replayed.insert(partition.id);
             (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
