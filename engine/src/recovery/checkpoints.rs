@@ -163,6 +163,13 @@ impl Checkpoints {
         }
     }
 
+    /// The synced offset of each name. The base may still have a deleted topic of the same name, which does not count.
+    pub fn synced_by_name(&self) -> HashMap<TopicPartition, i64> {
+        let mut all = Vec::from_iter(self.partitions.values());
+        all.sort_unstable_by_key(|stored| (!self.superseded.contains(&stored.id), stored.id));
+        all.into_iter().map(|stored| (stored.name.clone(), stored.synced.offset)).collect()
+    }
+
     pub fn knows(&self, partition: PartitionId) -> bool {
         self.partitions.contains_key(&partition)
     }

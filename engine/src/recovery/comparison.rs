@@ -125,6 +125,7 @@ struct Walk {
     has_first_batch: bool,
     /// How many of the journal's batches were found in the segments.
     matched: usize,
+    matched_in_closed: usize,
     diverges_at: Option<i64>,
     unexplained: Vec<i64>,
 }
@@ -174,12 +175,21 @@ impl Segments {
 
                 let fit = match walk.diverges_at {
                     offset @ Some(_) => Fit::Diverged { offset },
-                    None if walk.has_first_batch => Fit::Detached,
+                    None if walk.has_first_batch && self.has_all_closed(&walk, &claim.batches) => {
+                        Fit::Detached
+                    }
                     None => fit,
                 };
                 Ok(Comparison::of(fit, false))
             }
         }
+    }
+
+    /// Whether the closed segments have the journal's batches that belong in them. A replay only appends to the last one.
+    fn has_all_closed(&self, walk: &Walk, batches: &Batches) -> bool {
+        let below =
+            |segment: Option<&SegmentSeed>| segment.map_or(0, |it| batches.count_below(it.base_offset));
+        walk.matched_in_closed >= below(self.on_disk.last()) - below(self.on_disk.first())
     }
 
     /// The start of the segment in which `offset` would be.
@@ -298,7 +308,9 @@ impl Segments {
             None if has_gap && claim.batches.is_attested() => Fit::Behind,
             None if walk.unexplained.is_empty() || claim.leads => Fit::Exact,
             // Retention has deleted the first of the journal's batches, and the checkpoint that recorded that is gone.
-            None if has_no_place && walk.matched > 0 => Fit::Detached,
+            None if has_no_place && walk.matched > 0 && self.has_all_closed(&walk, &claim.batches) => {
+                Fit::Detached
+            }
             None if has_no_place || skips_batches => Fit::Diverged { offset: None },
             None => Fit::Ahead,
         };
@@ -327,6 +339,7 @@ impl Segments {
             while let Some(header) = scan.next_header(end).await? {
                 if batches.has(header.base_offset, header.crc) {
                     walk.matched += 1;
+                    walk.matched_in_closed += usize::from(self.on_disk.last() != Some(segment));
                     walk.has_first_batch |=
                         batches.first.is_some_and(|it| it.base_offset == header.base_offset);
                 } else {

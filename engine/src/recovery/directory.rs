@@ -199,11 +199,7 @@ impl Directory {
             is_tiered: false,
             has_remote_mark: crate::remote_part::is_marked(&entries),
             journal_files: last_use.journal_files.clone(),
-            synced_by_name: checkpoints
-                .partitions
-                .values()
-                .map(|it| (it.name.clone(), it.synced.offset))
-                .collect(),
+            synced_by_name: checkpoints.synced_by_name(),
             checkpoints,
             last_use,
             partitions: Vec::new(),

@@ -238,7 +238,8 @@ impl Directory {
     ) -> Result<(), IoFailure> {
         let on_disk = &partition.on_disk;
         if self.has_kafka_rolled(seed, stored, on_disk).await? {
-            return self.adopt(seed, on_disk, self.is_closed(partition)).await;
+            let is_closed = self.is_closed(partition) && self.has_kafka_written(seed, partition).await?;
+            return self.adopt(seed, on_disk, is_closed).await;
         }
         self.seed_from(seed, stored, on_disk);
         let last = (stored.synced.position > 0).then_some((stored.synced.segment, stored.synced.position));

@@ -89,6 +89,8 @@ impl Round {
         let skips_journal = topic.durability != Durability::Disk || self.ahead.contains(&topic.id);
         let is_outdated = self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal;
         let is_unsynced = offset >= self.checkpointed.get(&topic.id).copied().unwrap_or(0);
-        self.stop != Stop::Clean && (skips_journal || is_outdated) && is_unsynced
+        // The copy may be of a running broker.
+        let has_crashed = self.stop != Stop::Clean || self.has(|it| it == Action::CopyOverLogDir);
+        has_crashed && (skips_journal || is_outdated) && is_unsynced
     }
 }

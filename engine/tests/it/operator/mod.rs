@@ -39,10 +39,13 @@ fn rare_operator_actions_lose_no_data() {
     {
         search::run(seed, None);
     }
-    for seed in [200_760, 202_472, 203_176, 204_520, 204_612, 309_725, 311_860, 403_153, 405_381] {
+    for seed in [200_760, 202_472, 203_176, 204_520, 204_612, 309_725, 311_860, 403_153, 405_381, 408_462] {
         search::run(seed, None);
     }
     search::run(586, Some(Action::RestoreCheckpoints));
+    search::run(500_462, Some(Action::RestoreCheckpoints));
+    search::run(500_399, Some(Action::RestorePartition));
+    search::run(500_170, Some(Action::RestoreSegment));
 }
 
 /// The checkpoint brings back journal records from before the move, which the moved log has deleted since.
