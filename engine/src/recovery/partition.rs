@@ -305,8 +305,8 @@ impl Directory {
 
     /// Recovers a partition from its own files only, as Kafka would.
     async fn adopt_partition(&mut self, seed: &mut LogSeed, partition: &Partition) -> Result<(), IoFailure> {
-        // The clean shutdown file does not cover a partition that was absent at that shutdown.
-        let was_present = self.checkpoints.base.is_none() || self.recovery_point(seed).await?.is_some();
+        // The clean shutdown file does not cover a partition that was absent or empty at that shutdown.
+        let was_present = self.checkpoints.base.is_none() || self.recovery_point(seed).await? > Some(0);
         let is_kafkas = self.has_kafka_written(seed, partition).await?;
         if !is_kafkas {
             // Kafka's offset checkpoints, like the clean shutdown file, describe the log that had this name at the last
