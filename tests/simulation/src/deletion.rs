@@ -6,9 +6,10 @@
 //! - The leader does not wait for `min.insync.replicas`. The guarantee ends with the disks of all replicas that have been in
 //!   the ISR since.
 //!
-//! With `durability=os`, a power loss may end a log below its start. Those offsets are then assigned to new records.
+//! With `durability=os`, a power loss may end a log below its start. If that replica leads, those offsets are assigned again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::control::State;
 
@@ -19,6 +20,8 @@ pub struct Deletions {
     epochs: BTreeMap<i32, (i32, BTreeSet<i32>)>,
     isr: BTreeSet<i32>,
     acknowledged: Vec<Deletion>,
+    /// The replicas whose logs a power loss has ended below their start, and that have not caught up.
+    fallen: BTreeSet<i32>,
 }
 
 #[derive(Clone, Debug)]
@@ -65,9 +68,18 @@ impl Deletions {
         self.acknowledged.push(Deletion { log_start, exempt, holders });
     }
 
-    /// Records that the offsets from `end` on may be assigned again.
-    pub fn lose_records(&mut self, end: i64) {
-        self.acknowledged.iter_mut().for_each(|deletion| deletion.log_start = deletion.log_start.min(end));
+    /// Whether a power loss may explain that the replica on `broker` starts too early. If it leads, the guarantee ends there.
+    pub fn has_fallen(&mut self, broker: i32, log: Range<i64>, is_leader: bool) -> bool {
+        if log.start >= self.log_start() {
+            self.fallen.remove(&broker);
+        } else if log.is_empty() {
+            self.fallen.insert(broker);
+        }
+        let has_fallen = self.fallen.contains(&broker);
+        if has_fallen && is_leader {
+            self.acknowledged.iter_mut().for_each(|it| it.log_start = it.log_start.min(log.start));
+        }
+        has_fallen
     }
 
     /// Records that `broker` has lost its copy of the partition.

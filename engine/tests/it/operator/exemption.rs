@@ -39,8 +39,9 @@ impl Round {
 
     /// Whether the start may have taken the partition offline for a gap that only the latest checkpoint explains.
     pub fn may_need_recover(&self, topic: &Topic, meanwhile: &Contents) -> bool {
-        let may_have_gap =
-            self.stop == Stop::PowerLoss && self.has_cached_journal || self.had_gap_below(topic, i64::MAX);
+        let skips_journal = topic.durability != Durability::Disk || self.ahead.contains(&topic.id);
+        let may_have_gap = self.stop == Stop::PowerLoss && skips_journal
+            || self.stop != Stop::Clean && self.had_gap_below(topic, i64::MAX);
         may_have_gap && self.has(Action::takes_checkpoints) && !meanwhile.contains_key(&topic.id)
     }
 
@@ -77,8 +78,9 @@ impl Round {
         let is_kafkas = self.has(|it| it == Action::RunKafka) && machine.handover == Handover::KRaft;
         let (stored, reference) = (&self.stored[&topic.name.to_string()], &self.reference[&topic.id]);
         let is_end_removed = stored.intersection(&reference.batches).all(|batch| batch.offset < offset);
+        let is_taken = self.has(|it| it == Action::RenamePartitionAway) && stored.is_empty();
         self.has(Action::restores_log_dir)
-            || self.has(|it| it == Action::RenamePartitionAway) && self.returned.contains(&topic.id)
+            || self.stop != Stop::Clean && is_taken && self.returned.contains(&topic.id)
             || is_kafkas && self.stop == Stop::Clean
             || self.is_unproven(topic, offset) && (is_end_removed || warning >= Warning::Torn)
     }
@@ -89,8 +91,8 @@ impl Round {
         let skips_journal = topic.durability != Durability::Disk || self.ahead.contains(&topic.id);
         let is_outdated = self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal;
         let is_unsynced = offset >= self.checkpointed.get(&topic.id).copied().unwrap_or(0);
-        // The copy may be of a running broker.
-        let has_crashed = self.stop != Stop::Clean || self.has(|it| it == Action::CopyOverLogDir);
+        let has_crashed =
+            self.stop != Stop::Clean || self.is_copy_running && self.has(|it| it == Action::CopyOverLogDir);
         has_crashed && (skips_journal || is_outdated) && is_unsynced
     }
 }

@@ -22,6 +22,8 @@ pub struct Round {
     pub stop: Stop,
     /// Whether any topic has had a durability other than `disk`, so that a power loss may have caused gaps.
     pub has_cached_journal: bool,
+    /// Whether the earlier copy was taken from a running broker.
+    pub is_copy_running: bool,
     /// The partitions' directories before the actions.
     pub places: Vec<PathBuf>,
     pub operator: Operator,
@@ -123,6 +125,7 @@ impl Round {
             checkpointed,
             ahead,
             returned,
+            is_copy_running: !earlier.0.keys().any(|path| name_of(path) == ".kafka_cleanshutdown"),
             of_other_topic,
         }
     }

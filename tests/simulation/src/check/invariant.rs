@@ -61,12 +61,11 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
                 end >= committed || cluster.plan.loses_records,
                 "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"
             );
-            if cluster.plan.loses_records && start == end {
-                promises.deletions.lose_records(end);
-            }
+            let has_fallen = cluster.plan.loses_records
+                && promises.deletions.has_fallen(id, start..end, id == state.leader);
             let deleted_below = promises.deletions.log_start();
             assert!(
-                start >= deleted_below || !state.isr.contains(&id),
+                start >= deleted_below || has_fallen || !state.isr.contains(&id),
                 "{partition}: records below {deleted_below} were deleted, and broker {id} is in the ISR and starts at {start}"
             );
         }
