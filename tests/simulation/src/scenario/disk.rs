@@ -116,9 +116,7 @@ pub async fn the_successor_of_a_lost_log_deletes_what_others_have_deleted(mut st
 pub async fn the_successor_of_a_lost_log_keeps_what_was_removed_by_hand_elsewhere(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, std::rc::Rc::clone(&stage.cluster));
     let directory = cluster.log(3, &partition).expect("a replica").directory().to_path_buf();
-    for id in [2, 3, 1] {
-        cluster.stop(id).await;
-    }
+    cluster.stop(3).await;
     let files = cluster.disk(3).driver().list_dir(&directory).expect("a directory");
     let bases: Vec<i64> =
         files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect();
@@ -127,8 +125,10 @@ pub async fn the_successor_of_a_lost_log_keeps_what_was_removed_by_hand_elsewher
     }
     cluster.history.borrow_mut().of(&partition).deletable_below = bases[1];
     cluster.start(3);
-    cluster.sleep_ms(10_000).await;
-    cluster.stop(3).await;
+    check::settle(&cluster).await;
+    cluster.stop(2).await;
+    cluster.kill(3);
+    stage.wait_for_isr(&partition, &[1]).await;
     cluster.replace_disk(1);
     cluster.brokers().for_each(|id| cluster.start(id));
     stage.wait_for_leader(&partition, 2).await;
@@ -136,8 +136,11 @@ pub async fn the_successor_of_a_lost_log_keeps_what_was_removed_by_hand_elsewher
     assert_eq!([2, 3].map(start_of), [0, bases[1]], "the log start offsets of brokers 2 and 3");
     // The final check expects identical replicas.
     check::settle(&cluster).await;
-    let leader = cluster.observer.state(&partition).expect("a partition").leader;
-    assert_eq!(admin::delete_below(&mut stage.client, leader, &partition, bases[1]).await, Ok(bases[1]));
+    eventually(&mut stage.client, "DeleteRecords", async |client| {
+        let leader = cluster.observer.state(&partition).expect("a partition").leader;
+        admin::delete_below(client, leader, &partition, bases[1]).await
+    })
+    .await;
 }
 
 /// As in Kafka, DeleteRecords does not wait for `min.insync.replicas`. The records stay, and so do the deleted ones.
