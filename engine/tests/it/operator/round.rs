@@ -75,7 +75,7 @@ impl Round {
         assert!(!events.has(&["partition_missing"], ""), "a missing partition without any action");
         let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine));
         let ahead = checkpoint_entries(machine).into_iter().filter(PartitionCheckpoint::may_exceed_journal);
-        let ahead = ahead.map(|partition| partition.id).collect();
+        let mut ahead = BTreeSet::from_iter(ahead.map(|partition| partition.id));
         let has_returned = |topic: &&Topic| {
             let beside = machine.directory_of(&topic.name.to_string());
             let mut names = beside.iter().flat_map(|place| entries(&machine.world, place.parent().unwrap()));
@@ -87,13 +87,18 @@ impl Round {
         let returned = machine.topics.iter().filter(has_returned).map(|topic| topic.id).collect();
         let places =
             machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string())).collect();
+        let arrivals = overriding_arrivals(machine);
         tracing::debug!("=== {actions:?}");
         let mut operator = Operator::default();
         actions.iter().for_each(|action| operator.apply(*action, machine, earlier, prng));
         let mut files = machine.options.dirs.iter().flat_map(|dir| entries(&machine.world, dir));
         let has_cached_journal = files
             .any(|(path, _)| JournalFileId::parse(name_of(&path)).is_some_and(|it| it.lane == Lane::Cached));
-        let restored = self::checkpointed(machine);
+        let mut restored = self::checkpointed(machine);
+        for arrival in overriding_arrivals(machine).into_iter().filter(|it| !arrivals.contains(it)) {
+            restored.insert(arrival.id, arrival.synced.offset);
+            ahead.extend(arrival.may_exceed_journal().then_some(arrival.id));
+        }
         checkpointed
             .iter_mut()
             .for_each(|(id, offset)| *offset = restored.get(id).copied().unwrap_or(0).min(*offset));
@@ -160,6 +165,16 @@ fn checkpoint_entries(machine: &Machine) -> Vec<PartitionCheckpoint> {
     let files = files.filter(|(path, _)| is_in_place(name_of(path)));
     let decoded = files.filter_map(|(path, _)| checkpoint::decode(&machine.world.read_file(path)?).ok());
     decoded.flat_map(|decoded| decoded.partitions).collect()
+}
+
+/// The checkpoints that moves have left in the partitions' directories, and that a start prefers to the others.
+fn overriding_arrivals(machine: &Machine) -> Vec<PartitionCheckpoint> {
+    let others = checkpoint_entries(machine);
+    let directories = machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string()));
+    let files =
+        directories.filter_map(|directory| machine.world.read_file(directory.join("thalweg.arrival")));
+    let arrivals = files.filter_map(|bytes| checkpoint::decode(&bytes).ok()).flat_map(|it| it.partitions);
+    arrivals.filter(|it| others.iter().all(|other| other.id != it.id || other.moves < it.moves)).collect()
 }
 
 fn checkpointed(machine: &Machine) -> BTreeMap<PartitionId, i64> {
