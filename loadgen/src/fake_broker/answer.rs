@@ -1,26 +1,35 @@
 //! Decodes requests and encodes responses for the fake broker, at the API versions that `run` uses.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::{Shared, locked, share};
+use crate::batch::BATCH_HEAD;
 use crate::wire::decode::Decoder;
 use crate::wire::{self, WireError, error};
 
-/// The fields that the fake broker needs from a Produce request with one batch.
+/// The fields that the fake broker needs from a Produce request.
 #[derive(Debug)]
-pub struct Produce<'a> {
+pub struct ProduceRequest<'a> {
     correlation: i32,
     pub acks: i16,
+    pub batches: Vec<Produce<'a>>,
+}
+
+/// One batch of a Produce request.
+#[derive(Debug)]
+pub struct Produce<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub count: i32,
     pub producer_id: i64,
     pub base_sequence: i32,
-    /// Where the batch begins in the frame.
-    pub batch_at: usize,
+    /// Where the batch is in the frame.
+    pub bytes: Range<usize>,
 }
 
-pub fn produce(frame: &[u8]) -> Result<Produce<'_>, WireError> {
+/// `frame` may end after the header of the last batch.
+pub fn produce(frame: &[u8]) -> Result<ProduceRequest<'_>, WireError> {
     let mut d = Decoder::new(frame);
     d.i32("api key and version")?;
     let correlation = d.i32("correlation id")?;
@@ -28,17 +37,31 @@ pub fn produce(frame: &[u8]) -> Result<Produce<'_>, WireError> {
     d.nullable_string("transactional id")?;
     let acks = d.i16("acks")?;
     d.i32("timeout")?;
-    d.i32("topics")?;
-    let topic = d.string("topic")?;
-    d.i32("partitions")?;
-    let partition = d.i32("partition")?;
-    d.i32("batch bytes")?;
-    let batch_at = frame.len() - d.remaining();
-    d.take(43, "batch head")?;
-    let producer_id = d.i64("producer id")?;
-    d.i16("producer epoch")?;
-    let (base_sequence, count) = (d.i32("base sequence")?, d.i32("record count")?);
-    Ok(Produce { correlation, acks, topic, partition, count, producer_id, base_sequence, batch_at })
+    let (mut batches, mut unread) = (Vec::new(), 0);
+    for _ in 0..d.i32("topics")? {
+        d.take(std::mem::take(&mut unread), "records")?;
+        let topic = d.string("topic")?;
+        for _ in 0..d.i32("partitions")? {
+            d.take(unread, "records")?;
+            let partition = d.i32("partition")?;
+            let length = d.u32("batch bytes")? as usize;
+            let at = frame.len() - d.remaining();
+            d.take(43, "batch head")?;
+            let producer_id = d.i64("producer id")?;
+            d.i16("producer epoch")?;
+            let (base_sequence, count) = (d.i32("base sequence")?, d.i32("record count")?);
+            batches.push(Produce {
+                topic,
+                partition,
+                count,
+                producer_id,
+                base_sequence,
+                bytes: at..at + length,
+            });
+            unread = length.saturating_sub(BATCH_HEAD);
+        }
+    }
+    Ok(ProduceRequest { correlation, acks, batches })
 }
 
 /// A response frame under construction.
@@ -75,16 +98,19 @@ impl Reply {
     }
 }
 
-pub fn produced(p: &Produce<'_>, outcome: Result<i64, i16>) -> Vec<u8> {
-    let mut r = Reply::new(p.correlation);
-    r.i32(1);
-    r.string(p.topic);
-    r.i32(1);
-    r.i32(p.partition);
-    r.i16(outcome.err().unwrap_or(error::NONE));
-    r.i64(outcome.unwrap_or(-1));
-    r.i64(-1);
-    r.i64(0);
+/// Lists the batches in reverse, each under a topic entry of its own, because a client must not rely on the order.
+pub fn produced(request: &ProduceRequest<'_>, outcomes: &[Result<i64, i16>]) -> Vec<u8> {
+    let mut r = Reply::new(request.correlation);
+    r.i32(outcomes.len() as i32);
+    for (p, outcome) in request.batches.iter().zip(outcomes).rev() {
+        r.string(p.topic);
+        r.i32(1);
+        r.i32(p.partition);
+        r.i16(outcome.err().unwrap_or(error::NONE));
+        r.i64(outcome.unwrap_or(-1));
+        r.i64(-1);
+        r.i64(0);
+    }
     r.i32(0);
     r.finish()
 }

@@ -258,8 +258,7 @@ impl Session<'_> {
             *locked(&self.shared.late) = Some(frame);
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        let batch = if self.shared.script.store { &frame[parsed.batch_at..] } else { &[] };
-        let outcome = self.shared.write(self.broker, &parsed, batch, number);
+        let outcomes = self.shared.write(self.broker, &parsed.batches, &frame, number);
         self.shared.append_late()?;
         let every = self.shared.script.drop_every;
         if every > 0 && number % every == every - 1 {
@@ -270,7 +269,7 @@ impl Session<'_> {
             let client = self.stream.peer_addr()?;
             locked(&self.shared.held).entry(client).or_default().push(received..Instant::now());
         }
-        Ok((parsed.acks != 0).then(|| answer::produced(&parsed, outcome)))
+        Ok((parsed.acks != 0).then(|| answer::produced(&parsed, &outcomes)))
     }
 
     /// Discards bytes inside the kernel: with MSG_TRUNC, TCP does not copy them (tcp(7)).
@@ -296,25 +295,33 @@ impl Shared {
         if self.script.changes.is_empty() { State::Up } else { locked(&self.topology).state(broker) }
     }
 
-    /// The base offset, or an error code. Leadership and sequence numbers are checked only in a script with changes.
-    fn write(&self, broker: usize, p: &answer::Produce<'_>, batch: &[u8], number: u64) -> Result<i64, i16> {
+    /// The base offset or the error code of each batch. Leadership and sequence numbers are checked only in a
+    /// script with changes.
+    fn write(
+        &self,
+        broker: usize,
+        batches: &[answer::Produce<'_>],
+        frame: &[u8],
+        number: u64,
+    ) -> Vec<Result<i64, i16>> {
         if self.script.changes.is_empty() {
-            return Ok(self.append(p, batch, number));
+            return batches.iter().map(|p| Ok(self.append(p, frame, number))).collect();
         }
         let mut topology = locked(&self.topology);
-        let outcome = match topology.write_error(broker, p.partition) {
+        let write = |p: &answer::Produce<'_>| match topology.write_error(broker, p.partition) {
             error::NONE if locked(&self.log(p.topic, p.partition)).is_ahead(p) => {
                 Err(error::OUT_OF_ORDER_SEQUENCE_NUMBER)
             }
-            error::NONE => Ok(self.append(p, batch, number)),
+            error::NONE => Ok(self.append(p, frame, number)),
             code => Err(code),
         };
+        let outcomes = batches.iter().map(write).collect();
         self.script
             .changes
             .iter()
             .filter(|(at, _)| *at == number)
             .for_each(|(_, change)| topology.apply(*change));
-        outcome
+        outcomes
     }
 
     fn log(&self, topic: &str, partition: i32) -> SharedLog {
@@ -325,7 +332,8 @@ impl Shared {
         logs.entry((topic.to_string(), partition)).or_default().clone()
     }
 
-    fn append(&self, p: &answer::Produce<'_>, batch: &[u8], number: u64) -> i64 {
+    fn append(&self, p: &answer::Produce<'_>, frame: &[u8], number: u64) -> i64 {
+        let batch = frame.get(p.bytes.clone()).filter(|_| self.script.store).unwrap_or_default();
         let fault = self.script.fault.filter(|f| f.at == number || f.at + 1 == number);
         let partition = match fault {
             Some(f) => f.partition_for(number, p.partition, self.script.partitions as i32),
@@ -339,7 +347,9 @@ impl Shared {
         let Some(number) = self.script.late else { return Ok(()) };
         let Some(frame) = locked(&self.late).take() else { return Ok(()) };
         let parsed = answer::produce(&frame).map_err(invalid)?;
-        self.append(&parsed, &frame[parsed.batch_at..], number);
+        for batch in &parsed.batches {
+            self.append(batch, &frame, number);
+        }
         Ok(())
     }
 

@@ -17,7 +17,7 @@ pub enum Change {
     Kill(usize),
     /// The broker keeps its connections open, and responds to nothing.
     Freeze(usize),
-    /// The next `count` Produce requests fail with `code`.
+    /// The next `count` batches fail with `code`.
     Refuse { code: i16, count: u32 },
 }
 
