@@ -108,6 +108,7 @@ document.addEventListener("DOMContentLoaded", () => {
     ["bytes_per_second", "Throughput, MB/s", 1e-6], ["records_per_second", "Throughput, records/s", 1],
     ["consumed_bytes_per_second", "Consumed, MB/s", 1e-6], ["catch_up_seconds", "Seconds to catch up", 1], ["p99_us", "p99", 1], ["server_cpu_seconds_per_gb", "Server CPU, s/GB", 1],
     ["server_resident_bytes_peak", "Server memory, peak MiB", 1 / 1048576],
+    ["bytes_per_batch", "Batch size, bytes", 1], ["batches_per_request", "Batches per request", 1],
   ];
   const lines = ["solid", "dashed", "dotted", [12, 3, 2, 3]];
   const parameterChart = (parameter, [metric, title, factor]) => () => {
@@ -266,14 +267,15 @@ document.addEventListener("DOMContentLoaded", () => {
     make(box, "h3", "How much each parameter matters (its best value against its worst)");
     table(box, answer.effects.map((e) => [e.parameter, e.average, e.largest, e.verdict]), ["parameter", "on average", "at most", ""]);
   }
-  const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB"]];
+  const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB", "bytes/batch", "batches/request"]];
   for (const p of data.points) {
     const m = (k) => median(p.metrics[k] ?? []), l = (kind, k) => time(p.latencies[kind]?.percentiles[k]);
     const produced = p.has_lag ? null : m("records_per_second"), rates = p.metrics[produced == null ? "consumed_records_per_second" : "records_per_second"] ?? [];
     const spread = rates.length > 1 ? `${count(Math.min(...rates))}..${count(Math.max(...rates))}` : "-";
     cells.push([legendName(p), rates.length, count(median(rates)), spread, count((m(produced == null ? "consumed_bytes_per_second" : "bytes_per_second") ?? 0) / 1e6), count(m("requests_per_second")),
       l("latency", "p50"), l("latency", "p99"), l("latency", "p99_9"), l("latency", "p99_99"), l("latency", "max"), l("service", "p99"), l("end_to_end", "p99"),
-      count(m("server_cpu_seconds_per_gb")), m("server_resident_bytes_peak") == null ? "-" : count(m("server_resident_bytes_peak") / 1048576)]);
+      count(m("server_cpu_seconds_per_gb")), m("server_resident_bytes_peak") == null ? "-" : count(m("server_resident_bytes_peak") / 1048576),
+      count(m("bytes_per_batch")), count(m("batches_per_request"))]);
   }
   // Columns in which nothing stands are left out, and service time where it is the latency: in closed loops.
   const has = (column) => cells.slice(1).some((c) => c[column] !== "-" && !(cells[0][column] === "service p99" && c[column] === c[7]));

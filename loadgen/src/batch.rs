@@ -32,6 +32,8 @@ pub struct Shape {
     /// The key that a producer starts with, modulo `keys`.
     pub first_key: u64,
     pub verifiable: bool,
+    /// See [`payload::fill_value`].
+    pub compressible_percent: Option<u8>,
     /// Whether each send carries new timestamps. Without consumers, a compressed batch need not be compressed again.
     pub timed: bool,
 }
@@ -73,7 +75,7 @@ pub struct Builder {
     packed_count: u32,
 }
 
-fn put_varint(value: i64, out: &mut Vec<u8>) {
+pub(crate) fn put_varint(value: i64, out: &mut Vec<u8>) {
     let mut raw = ((value << 1) ^ (value >> 63)) as u64;
     while raw >= 0x80 {
         out.push(raw as u8 | 0x80);
@@ -114,7 +116,8 @@ impl Builder {
         loop {
             let delta = ends.len();
             let (mut body, key_at, value_at) = record_body(delta, shape.keys > 0, shape.record_bytes);
-            payload::fill(delta as u64, &mut body[value_at..value_at + shape.record_bytes]);
+            let value = &mut body[value_at..value_at + shape.record_bytes];
+            payload::fill_value(delta as u64, shape.compressible_percent, value);
             let mut length = Vec::with_capacity(5);
             put_varint(body.len() as i64, &mut length);
             let end = records.len() + length.len() + body.len();
@@ -245,6 +248,19 @@ impl Builder {
     }
 }
 
+/// Builds a batch from encoded records, the last of which is `last_delta_ms` newer than the first.
+pub fn assemble(stamp: &Stamp, codec: Codec, last_delta_ms: i64, records: &[u8]) -> io::Result<Vec<u8>> {
+    let mut batch = Vec::with_capacity(BATCH_HEAD + if codec == Codec::None { records.len() } else { 0 });
+    batch.resize(BATCH_HEAD, 0);
+    codec.compress(records, &mut batch)?;
+    let length = batch.len();
+    write_head(&mut batch[..BATCH_HEAD], stamp, codec, length);
+    batch[35..43].copy_from_slice(&(stamp.timed.first_unix_us / 1000 + last_delta_ms).to_be_bytes());
+    let crc = crc32c::crc32c(&batch[CRC_FROM..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    Ok(batch)
+}
+
 /// Attribute bit of a batch in a transaction.
 pub const TRANSACTIONAL: i16 = 0x10;
 
@@ -297,7 +313,16 @@ mod tests {
     use crate::log_reader::{Checks, batches};
 
     fn shape(codec: Codec, verifiable: bool) -> Shape {
-        Shape { record_bytes: 100, batch_bytes: 4096, codec, keys: 3, first_key: 1, verifiable, timed: true }
+        Shape {
+            record_bytes: 100,
+            batch_bytes: 4096,
+            codec,
+            keys: 3,
+            first_key: 1,
+            verifiable,
+            compressible_percent: None,
+            timed: true,
+        }
     }
 
     fn stamp(count: u32, at: i64) -> Stamp {

@@ -11,7 +11,8 @@ use crate::compress::Codec;
 use crate::driver::DriverChoice;
 use crate::page::ReportOptions;
 use crate::payload::VERIFIABLE_HEADER_BYTES;
-use crate::plan::{From, Goal, Traffic};
+use crate::plan::{From, Goal, Keyed, Traffic};
+use crate::producer::keyed::single_record_batch_bytes;
 use crate::sweep::options::SweepOptions;
 use crate::units::{self, Rate};
 
@@ -85,6 +86,9 @@ pub struct RunOptions {
     /// Consumers; the partitions are divided among them
     #[arg(long, default_value_t = 0)]
     pub consumers: usize,
+    /// Groups of --consumers consumers each; every group reads all records. They commit no offsets
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub groups: u32,
     /// Threads that the producers and consumers are spread over
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub threads: u32,
@@ -98,7 +102,7 @@ pub struct RunOptions {
     /// Size of a record's value
     #[arg(long, default_value = "1KiB", value_parser = units::bytes)]
     pub record_size: u64,
-    /// Upper bound of an uncompressed batch; a request carries one batch
+    /// Upper bound of an uncompressed batch; a request carries one batch. With --keyed: batch.size
     #[arg(long, default_value = "16KiB", value_parser = units::bytes)]
     pub batch_bytes: u64,
     /// With a rate: how long the oldest record of a batch may wait for it to fill
@@ -114,6 +118,22 @@ pub struct RunOptions {
     /// Number of distinct record keys, used round-robin; 0 for no keys
     #[arg(long, default_value_t = 0)]
     pub keys: u64,
+    /// Send as the Java producer does: random keys select the partitions, each partition has its own batch, and
+    /// a request carries the batches of all partitions of a broker
+    #[arg(long)]
+    pub keyed: bool,
+    /// With --keyed: draw the keys from this many [default: a new key for each record]
+    #[arg(long, value_name = "N", requires = "keyed", value_parser = clap::value_parser!(u64).range(1..))]
+    pub distinct_keys: Option<u64>,
+    /// With --keyed: max.request.size of each producer
+    #[arg(long, value_name = "SIZE", default_value = "1MiB", requires = "keyed", value_parser = units::bytes)]
+    pub max_request_bytes: u64,
+    /// With --keyed: buffer.memory of each producer
+    #[arg(long, value_name = "SIZE", default_value = "32MiB", requires = "keyed", value_parser = units::bytes)]
+    pub buffer_bytes: u64,
+    /// This percentage of each value is zeros, and the rest is random [default: values are text]
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub compressible: Option<u8>,
     /// Total rate of all producers: max, 100000/s (records) or 50MB/s (bytes of record values)
     #[arg(long, default_value = "max", value_parser = units::rate)]
     pub rate: Rate,
@@ -271,6 +291,7 @@ impl RunOptions {
             driver: self.io_driver.resolve(),
             producers: self.producers,
             consumers: self.consumers,
+            groups: self.groups as usize,
             record_bytes: self.record_size as usize,
             batch_bytes: self.batch_bytes as usize,
             linger: self.linger,
@@ -282,6 +303,8 @@ impl RunOptions {
             },
             codec: self.compression,
             keys: self.keys,
+            keyed: self.keyed_settings(),
+            compressible_percent: self.compressible,
             rate: self.rate,
             warmup: self.warmup,
             duration: self.duration,
@@ -297,6 +320,14 @@ impl RunOptions {
             transaction_records: self.transaction,
             abort_every: self.abort_every,
             committed: self.transaction > 0,
+        })
+    }
+
+    pub fn keyed_settings(&self) -> Option<Keyed> {
+        self.keyed.then_some(Keyed {
+            distinct_keys: self.distinct_keys,
+            max_request_bytes: self.max_request_bytes as usize,
+            buffer_bytes: self.buffer_bytes as usize,
         })
     }
 
@@ -367,9 +398,48 @@ impl RunOptions {
             ),
             (self.topic.is_empty() || self.topic.len() > 240, "--topic must have 1 to 240 characters".into()),
         ];
-        match rules.into_iter().find(|(broken, _)| *broken) {
-            Some((_, message)) => Err(message),
-            None => Ok(()),
-        }
+        first_broken(rules)?;
+        self.check_application_options(verifiable)
     }
+
+    /// Checks `--keyed`, `--groups` and `--compressible`.
+    fn check_application_options(&self, verifiable: bool) -> Result<(), String> {
+        let writes = self.producers > 0 || self.lag.is_some_and(|bytes| bytes > 0);
+        let one_record = single_record_batch_bytes(self.record_size as usize) as u64;
+        let one_batch = self.batch_bytes.max(one_record);
+        first_broken([
+            (
+                (self.keyed || self.compressible.is_some()) && !writes,
+                "--keyed and --compressible need --producers above 0, or a --lag to write".to_string(),
+            ),
+            (self.keyed && self.keys > 0, "--keyed cannot be used with --keys: use --distinct-keys".into()),
+            (self.keyed && self.transaction > 0, "--keyed cannot be used with --transaction".into()),
+            (
+                self.keyed && !(one_record..=200 << 20).contains(&self.max_request_bytes),
+                format!("--max-request-bytes must be between {one_record}B (one record) and 200MiB"),
+            ),
+            (
+                self.keyed && !(one_batch..=4 << 30).contains(&self.buffer_bytes),
+                format!("--buffer-bytes must be between {one_batch}B (one batch) and 4GiB"),
+            ),
+            (
+                self.compressible.is_some() && verifiable,
+                "--compressible cannot be used with --verify or --ledger, whose values are text".into(),
+            ),
+            (self.groups > 1 && self.consumers == 0, "--groups needs --consumers above 0".into()),
+            (
+                self.groups > 1 && (self.share_group.is_some() || self.lag.is_some()),
+                "--groups cannot be used with --share-group or --lag".into(),
+            ),
+            (
+                self.consumers * self.groups as usize > 100_000,
+                "at most 100000 consumers are supported over all --groups".into(),
+            ),
+        ])
+    }
+}
+
+/// Fails with the message of the first rule that is broken.
+fn first_broken(rules: impl IntoIterator<Item = (bool, String)>) -> Result<(), String> {
+    rules.into_iter().find(|(broken, _)| *broken).map_or(Ok(()), |(_, message)| Err(message))
 }

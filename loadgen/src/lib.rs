@@ -4,9 +4,9 @@
 //! that all acknowledged records exist. The crate deliberately shares no code with the server or its protocol
 //! crate, so that a protocol bug cannot hide on both sides. Only the security code is shared.
 //!
-//! A *lane* is the task of one producer or consumer for the partitions that one broker led at the start. The
-//! *window* is the measured time of a run, between the warm-up and the *drain*, which waits for the last
-//! responses.
+//! A *lane* is the task of one producer or consumer for the partitions that one broker led at the start; a
+//! [keyed](producer::keyed) producer has one lane for all partitions. The *window* is the measured time of a
+//! run, between the warm-up and the *drain*, which waits for the last responses.
 //!
 //! Flow: [`cli`] -> [`run`] -> one [`worker`] per thread -> [`producer`] and [`consumer`] lanes over
 //! [`connection`]s -> [`stats`] -> [`measured`] -> [`report`].

@@ -47,6 +47,15 @@ pub struct Measured {
     pub audit: Option<Audit>,
 }
 
+/// How the records were packed into batches and requests.
+#[derive(Debug, Clone, Copy, serde::Serialize)]
+pub struct Batching {
+    /// As sent, with the batch header and after compression.
+    pub bytes_per_batch: f64,
+    pub records_per_batch: f64,
+    pub batches_per_request: f64,
+}
+
 /// A worker's utilization or send delay beyond these limits means that the load generator was itself a bottleneck.
 const BUSY_MAX: f64 = 0.9;
 const SLIP_US_MAX: u64 = 1000;
@@ -65,6 +74,21 @@ impl Measured {
     /// Bytes of record values per second, from the same source.
     pub fn bytes_per_second(&self) -> f64 {
         self.records_per_second() * self.record_bytes as f64
+    }
+
+    pub fn requests_per_second(&self) -> f64 {
+        self.stats.window_acked_requests as f64 / self.window_seconds.max(1e-9)
+    }
+
+    /// The means over the batches acknowledged in the window; `None` if there are none.
+    pub fn batching(&self) -> Option<Batching> {
+        let s = &self.stats;
+        let batches = s.window_acked_batches as f64;
+        (s.window_acked_requests > 0).then(|| Batching {
+            bytes_per_batch: s.acked_bytes as f64 / batches,
+            records_per_batch: s.window_acked_records as f64 / batches,
+            batches_per_request: batches / s.window_acked_requests as f64,
+        })
     }
 
     pub fn keep_over_time(&mut self, intervals: Vec<Interval>) {

@@ -5,6 +5,8 @@
 //! (`--verify`): every record carries its run, producer, partition, sequence, time and a CRC-32C. Its filler
 //! is a function of these, so a reader can check every byte. Filler is word-like text that compresses about
 //! as well as logs do, and is the same in every run.
+//!
+//! The records of a keyed batch are not evenly spaced in time, so each of them has a *timed* header.
 
 use std::sync::LazyLock;
 
@@ -65,6 +67,17 @@ fn filler(key: u64, len: usize, mut each: impl FnMut(std::ops::Range<usize>, &[u
 
 pub fn fill(key: u64, out: &mut [u8]) {
     filler(key, out.len(), |range, bytes| out[range].copy_from_slice(bytes));
+}
+
+/// Fills a value with text, or with random bytes followed by `compressible_percent` of zeros.
+pub fn fill_value(key: u64, compressible_percent: Option<u8>, out: &mut [u8]) {
+    let Some(percent) = compressible_percent else { return fill(key, out) };
+    let (noise, zeros) = out.split_at_mut(out.len() - out.len() * usize::from(percent) / 100);
+    let mut random = SplitMix(key);
+    for chunk in noise.chunks_mut(8) {
+        chunk.copy_from_slice(&random.next_u64().to_le_bytes()[..chunk.len()]);
+    }
+    zeros.fill(0);
 }
 
 fn is_filled(key: u64, found: &[u8]) -> bool {

@@ -37,12 +37,24 @@ pub enum Goal {
     CatchUp,
 }
 
+/// The settings of producers that batch as the Java producer does.
+#[derive(Debug, Clone, Copy, serde::Serialize)]
+pub struct Keyed {
+    /// `None` for a new random key in each record.
+    pub distinct_keys: Option<u64>,
+    pub max_request_bytes: usize,
+    pub buffer_bytes: usize,
+}
+
 /// The workload options; sizes are in bytes.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     pub driver: Driver,
     pub producers: usize,
+    /// Consumers in each group.
     pub consumers: usize,
+    /// Sets of consumers, each of which reads every record.
+    pub groups: usize,
     pub record_bytes: usize,
     pub batch_bytes: usize,
     pub linger: Duration,
@@ -51,6 +63,9 @@ pub struct Traffic {
     pub acks: i16,
     pub codec: Codec,
     pub keys: u64,
+    pub keyed: Option<Keyed>,
+    /// See [`fill_value`](crate::payload::fill_value).
+    pub compressible_percent: Option<u8>,
     pub rate: Rate,
     pub warmup: Duration,
     pub duration: Duration,

@@ -16,7 +16,7 @@ use crate::audit::Audit;
 use crate::catch_up::CatchUp;
 use crate::consumer::share_group::ShareStats;
 use crate::host::Host;
-use crate::measured::Measured;
+use crate::measured::{Batching, Measured};
 use crate::stats::{Latency, median, range};
 
 /// The commit that the program was built from. `main` sets it, so that a new commit does not recompile this library.
@@ -51,7 +51,11 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         let rate = format!("{:.0} records/s, {:.1} MB/s", m.records_per_second(), m.bytes_per_second() / 1e6);
         let source = if m.broker.is_some() { "from end offsets" } else { "from acknowledgements" };
         row("produced", format!("{rate} ({source}, {:.2} s)", m.broker.map_or(m.window_seconds, |b| b.1)));
-        row("requests", format!("{:.0}/s", s.window_acked_batches as f64 / m.window_seconds.max(1e-9)));
+        row("requests", format!("{:.0}/s", m.requests_per_second()));
+    }
+    if let Some(Batching { bytes_per_batch, records_per_batch, batches_per_request }) = m.batching() {
+        let size = format!("{bytes_per_batch:.0} bytes and {records_per_batch:.1} records each");
+        row("batches", format!("{size}, {batches_per_request:.1} per request"));
     }
     let transactions = s.commit.histogram().len();
     if transactions > 0 {
@@ -168,11 +172,11 @@ pub fn measured_json(m: &Measured) -> Value {
     for (key, _, latency) in m.latencies() {
         latencies[key] = latency_json(latency);
     }
-    json!({
+    let mut out = json!({
         "records_per_second": m.records_per_second(),
         "bytes_per_second": m.bytes_per_second(),
         "throughput_source": if m.broker.is_some() { "end_offsets" } else { "acknowledgements" },
-        "requests_per_second": s.window_acked_batches as f64 / m.window_seconds.max(1e-9),
+        "requests_per_second": m.requests_per_second(),
         "transactions_per_second": s.commit.histogram().len() as f64 / m.window_seconds.max(1e-9),
         "consumed_records_per_second": s.window_consumed_records as f64 / m.window_seconds.max(1e-9),
         "consumed_bytes_per_second": s.window_consumed_bytes as f64 / m.window_seconds.max(1e-9),
@@ -210,7 +214,9 @@ pub fn measured_json(m: &Measured) -> Value {
         "interrupted": m.interrupted,
         "audit": m.audit,
         "warnings": m.warnings(),
-    })
+    });
+    out["batching"] = json!(m.batching());
+    out
 }
 
 /// One repeat as JSON. Unlike the pooled result, it includes the time series.

@@ -30,7 +30,7 @@ use crate::producer::Transactional;
 use crate::report;
 use crate::stats::Stats;
 use crate::wire::request::{NewTopic, OffsetSpec};
-use crate::worker::{self, Jobs, Outcome, ProducerJob};
+use crate::worker::{self, ConsumerJob, Jobs, Outcome, ProducerJob};
 use crate::{verify, wire};
 
 /// How long to wait for leaders. A busy Kafka takes half a minute to create 2,000 partitions.
@@ -172,7 +172,7 @@ fn at(path: &std::path::Path, e: &io::Error) -> io::Error {
 /// The effective workload as JSON. `partitions` is the total over all topics.
 fn config(o: &RunOptions, access: &Access, partitions: usize) -> serde_json::Value {
     let topics = o.topic_names().len();
-    json!({
+    let mut config = json!({
         "label": o.label, "bootstrap_server": o.bootstrap_server, "topics": topics, "partitions": partitions / topics.max(1),
         "topic_config": o.topic_config, "producers": o.producers, "consumers": o.consumers, "threads": o.threads,
         "record_size": o.record_size, "batch_bytes": o.batch_bytes, "linger_us": o.linger.as_micros() as u64,
@@ -184,7 +184,11 @@ fn config(o: &RunOptions, access: &Access, partitions: usize) -> serde_json::Val
         "lag_bytes": o.lag, "reread": o.reread, "transaction": o.transaction, "abort_every": o.abort_every,
         "share_group": o.share_group, "share_max_records": o.share_group.as_ref().map(|_| o.share_max_records),
         "security_protocol": access.protocol().name(), "sasl_mechanism": access.mechanism(),
-    })
+    });
+    config["keyed"] = json!(o.keyed_settings());
+    config["groups"] = json!(o.groups);
+    config["compressible_percent"] = json!(o.compressible);
+    config
 }
 
 fn prepare_topics(
@@ -442,14 +446,15 @@ impl Repeat<'_> {
     }
 
     /// Compares acknowledgements with what the consumers saw; without consumers, with what the log now holds.
+    /// Each group is verified separately, and the result is that of the group with the most faults.
     fn verify_records(&self, plan: &Plan, outcomes: Vec<Outcome>) -> Result<Audit, RunError> {
         let mut acked: Vec<(u32, Acked)> = Vec::new();
         let mut transacted: Vec<(u32, TransactionEntry)> = Vec::new();
-        let mut seen = Seen::default();
+        let mut seen = vec![Seen::default(); self.traffic.groups];
         for o in outcomes {
             transacted.extend(o.transacted.into_iter().map(|t| (plan.run, t)));
             acked.extend(o.acked.iter().map(|a| (plan.run, *a)));
-            seen.merge(o.seen);
+            seen.iter_mut().zip(o.seen).for_each(|(all, of_worker)| all.merge(of_worker));
         }
         if self.traffic.consumers == 0 {
             let log = verify::Written {
@@ -460,13 +465,15 @@ impl Repeat<'_> {
                 committed: self.traffic.committed,
                 driver: self.traffic.driver,
             };
-            seen =
+            seen[0] =
                 verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;
         }
         let abandoning = self.traffic.may_abandon_batches(plan.leaders.has_peers()).then_some(plan.run);
         let run_audit = |seen| audit(&acked, &transacted, abandoning.as_slice(), seen);
-        let Some(group) = &plan.share_group else { return Ok(run_audit(seen)) };
-        let acceptances = group.acceptances();
+        let Some(group) = &plan.share_group else {
+            return Ok(seen.into_iter().map(run_audit).max_by_key(Audit::faults).unwrap_or_default());
+        };
+        let (acceptances, mut seen) = (group.acceptances(), seen.swap_remove(0));
         acceptances.keep_accepted(&mut seen);
         Ok(acceptances.add_repeats(run_audit(seen)))
     }
@@ -520,7 +527,7 @@ pub fn collect(workers: Vec<JoinHandle<io::Result<Outcome>>>) -> Result<Vec<Outc
 }
 
 /// Distributes producers and consumers over the workers. Each gets one task (lane) per broker that leads any
-/// of its partitions; a share group member gets a single task.
+/// of its partitions; a keyed producer or a share group member gets a single task.
 fn divide(
     traffic: &Traffic,
     is_share_group: bool,
@@ -529,10 +536,14 @@ fn divide(
     cpus: &[usize],
 ) -> Vec<Jobs> {
     let by_leader = by_leader(placed);
-    let of = (traffic.producers * by_leader.len()) as u32;
+    let lanes: Vec<Vec<u32>> = match traffic.keyed {
+        Some(_) => vec![(0..placed.len() as u32).collect()],
+        None => by_leader.values().cloned().collect(),
+    };
+    let of = (traffic.producers * lanes.len()) as u32;
     let mut producers = Vec::new();
     for _ in 0..traffic.producers {
-        for partitions in by_leader.values() {
+        for partitions in &lanes {
             producers.push(ProducerJob {
                 number: producers.len() as u32,
                 of,
@@ -544,7 +555,9 @@ fn divide(
     for partitions in by_leader.values().filter(|_| !is_share_group) {
         // A consumer without a partition would have nothing to do.
         for c in 0..traffic.consumers.min(partitions.len()) {
-            consumers.push(partitions.iter().copied().skip(c).step_by(traffic.consumers).collect::<Vec<_>>());
+            let share: Vec<u32> = partitions.iter().copied().skip(c).step_by(traffic.consumers).collect();
+            consumers
+                .extend((0..traffic.groups).map(|group| ConsumerJob { group, partitions: share.clone() }));
         }
     }
     let mut jobs = vec![Jobs::default(); threads.min((producers.len() + consumers.len() + members).max(1))];

@@ -72,7 +72,7 @@ pub struct Stats {
     pub service: Latency,
     /// Intended send time to arrival at a consumer, per record, in the window.
     pub end_to_end: Latency,
-    /// How late a send began after it could have (due, and a slot free), per batch, in the window.
+    /// How late a send began after it could have (due, and a slot free), per request, in the window.
     pub slip: Latency,
     /// The latency of EndTxn requests, per transaction, in the window.
     pub commit: Latency,
@@ -83,6 +83,7 @@ pub struct Stats {
     pub acked_bytes: u64,
     pub window_acked_records: u64,
     pub window_acked_batches: u64,
+    pub window_acked_requests: u64,
     /// Records in the window that were never acknowledged. The histograms include their age at the end of the run.
     pub censored_records: u64,
     /// Records of the window that were due and never sent.
@@ -119,6 +120,7 @@ impl Stats {
         self.acked_bytes += o.acked_bytes;
         self.window_acked_records += o.window_acked_records;
         self.window_acked_batches += o.window_acked_batches;
+        self.window_acked_requests += o.window_acked_requests;
         self.censored_records += o.censored_records;
         self.unsent_records += o.unsent_records;
         self.unread_consumers += o.unread_consumers;

@@ -16,6 +16,11 @@ use crate::text_file;
 /// The size limit of a result file. This program writes none that is larger.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
+/// The number of groups in a run's config. Consume rates are the sum over all groups.
+pub fn groups(config: &Value) -> u64 {
+    config["groups"].as_u64().unwrap_or(1)
+}
+
 /// One point measured on one broker: all its repeats.
 #[derive(Debug, Clone, Default)]
 pub struct Point {

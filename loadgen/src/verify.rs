@@ -23,7 +23,7 @@ use crate::report;
 use crate::run::{RunError, collect};
 use crate::units::Rate;
 use crate::wire::request::OffsetSpec;
-use crate::worker::{self, Jobs};
+use crate::worker::{self, ConsumerJob, Jobs};
 
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for a leader. It exceeds a ZooKeeper session timeout, after which a killed broker is replaced.
@@ -34,6 +34,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         driver,
         producers: 0,
         consumers: 1,
+        groups: 1,
         record_bytes: 1,
         batch_bytes: 1,
         linger: Duration::ZERO,
@@ -41,6 +42,8 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         acks: -1,
         codec: Codec::None,
         keys: 0,
+        keyed: None,
+        compressible_percent: None,
         rate: Rate::Max,
         warmup: Duration::ZERO,
         duration: timeout,
@@ -106,7 +109,9 @@ pub fn read_back(
     });
     plan.targets.get_or_init(|| ends);
     let gates = Arc::new((Barrier::new(2), Barrier::new(2)));
-    let jobs = Jobs { consumers: by_leader(&plan.placed).into_values().collect(), ..Jobs::default() };
+    let consumers =
+        by_leader(&plan.placed).into_values().map(|partitions| ConsumerJob { group: 0, partitions });
+    let jobs = Jobs { consumers: consumers.collect(), ..Jobs::default() };
     let worker = worker::spawn(plan.clone(), 0, jobs, gates.clone())?;
     gates.0.wait();
     plan.window.get_or_init(|| Window::new(plan.clock.now(), &plan.traffic));
@@ -122,7 +127,7 @@ pub fn read_back(
         if let Some(error) = outcome.errors.into_iter().next() {
             return Err(RunError::Worker(error));
         }
-        seen.merge(outcome.seen);
+        outcome.seen.into_iter().for_each(|of_group| seen.merge(of_group));
     }
     Ok(seen)
 }

@@ -16,6 +16,7 @@ use crate::consumer::share_group::Member;
 use crate::consumer::{Consumer, Share};
 use crate::ledger::{Acked, TransactionEntry};
 use crate::plan::{Plan, Window};
+use crate::producer::keyed::KeyedProducer;
 use crate::producer::{Assignment, Producer};
 use crate::route::Route;
 use crate::stats::Stats;
@@ -30,11 +31,18 @@ pub struct ProducerJob {
     pub partitions: Vec<u32>,
 }
 
+/// A consumer's share of the partitions within its group.
+#[derive(Debug, Clone)]
+pub struct ConsumerJob {
+    pub group: usize,
+    pub partitions: Vec<u32>,
+}
+
 /// The producers and consumers that one worker runs.
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
     pub producers: Vec<ProducerJob>,
-    pub consumers: Vec<Vec<u32>>,
+    pub consumers: Vec<ConsumerJob>,
     /// Numbers of members of the share group.
     pub members: Vec<usize>,
     pub cpu: Option<usize>,
@@ -46,7 +54,8 @@ pub struct Outcome {
     pub stats: Stats,
     pub acked: Vec<Acked>,
     pub transacted: Vec<TransactionEntry>,
-    pub seen: Seen,
+    /// What the consumers of each group have read.
+    pub seen: Vec<Seen>,
     /// The fraction of the measurement window in which this thread ran on a CPU, excluding busy-waiting.
     pub busy: f64,
     /// The fraction of the measurement window in which this thread was runnable but waited for a CPU.
@@ -90,15 +99,20 @@ struct Cells {
     stats: Rc<RefCell<Stats>>,
     acked: Rc<RefCell<Vec<Acked>>>,
     transacted: Rc<RefCell<Vec<TransactionEntry>>>,
-    seen: Rc<RefCell<Seen>>,
+    seen: Vec<Rc<RefCell<Seen>>>,
     spun_ns: Rc<Cell<u64>>,
     errors: Rc<RefCell<Vec<String>>>,
 }
 
 struct Lanes {
-    producers: Vec<(Producer, Route)>,
+    producers: Vec<(Writer, Route)>,
     consumers: Vec<(Consumer, Route)>,
     members: Vec<Member>,
+}
+
+enum Writer {
+    RoundRobin(Box<Producer>),
+    Keyed(Rc<KeyedProducer>),
 }
 
 enum Reader {
@@ -111,7 +125,7 @@ async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barr
         stats: Rc::default(),
         acked: Rc::default(),
         transacted: Rc::default(),
-        seen: Rc::default(),
+        seen: (0..plan.traffic.groups).map(|_| Rc::default()).collect(),
         spun_ns: Rc::default(),
         errors: Rc::default(),
     };
@@ -127,14 +141,21 @@ async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barr
         return Ok(Outcome::default());
     }
     let Some(window) = plan.window.get() else { return Ok(Outcome::default()) };
-    let settlements: Vec<_> = lanes.producers.iter().map(|(p, _)| p.settlement()).collect();
+    let (mut settlements, mut keyed) = (Vec::new(), Vec::new());
+    for (writer, _) in &lanes.producers {
+        match writer {
+            Writer::RoundRobin(producer) => settlements.push(producer.settlement()),
+            Writer::Keyed(producer) => keyed.push(producer.clone()),
+        }
+    }
     let (busy, starved) = run_lanes(&plan, number, lanes, &cells, window).await;
     settlements.into_iter().for_each(|s| s.settle());
+    keyed.iter().for_each(|producer| producer.settle());
     Ok(Outcome {
         stats: cells.stats.take(),
         acked: cells.acked.take(),
         transacted: cells.transacted.take(),
-        seen: cells.seen.take(),
+        seen: cells.seen.iter().map(|seen| seen.take()).collect(),
         busy,
         starved,
         errors: cells.errors.take(),
@@ -144,7 +165,7 @@ async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barr
 async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -> io::Result<Lanes> {
     let mut lanes = Lanes { producers: Vec::new(), consumers: Vec::new(), members: Vec::new() };
     for job in &jobs.producers {
-        let producer = Producer::new(Assignment {
+        let assignment = Assignment {
             plan: plan.clone(),
             number: job.number,
             of: job.of,
@@ -154,22 +175,31 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
             acked: cells.acked.clone(),
             transacted: cells.transacted.clone(),
             spun_ns: cells.spun_ns.clone(),
-        })?;
-        let route = producer.connect().await?;
-        lanes.producers.push((producer, route));
+        };
+        let writer = match plan.traffic.keyed {
+            Some(keyed) => Writer::Keyed(KeyedProducer::new(assignment, keyed)),
+            None => Writer::RoundRobin(Box::new(Producer::new(assignment)?)),
+        };
+        let route = match &writer {
+            Writer::RoundRobin(producer) => producer.connect().await?,
+            Writer::Keyed(producer) => producer.connect().await?,
+        };
+        lanes.producers.push((writer, route));
     }
-    let share = |partitions| Share {
+    let share = |group: usize, partitions| Share {
         plan: plan.clone(),
         partitions,
         worker: number,
         stats: cells.stats.clone(),
-        seen: cells.seen.clone(),
+        seen: cells.seen[group].clone(),
     };
     if let Some(group) = &plan.share_group {
-        lanes.members.extend(jobs.members.iter().map(|n| Member::new(share(Vec::new()), group.clone(), *n)));
+        lanes
+            .members
+            .extend(jobs.members.iter().map(|n| Member::new(share(0, Vec::new()), group.clone(), *n)));
     }
-    for partitions in &jobs.consumers {
-        let consumer = Consumer::new(share(partitions.clone()));
+    for job in &jobs.consumers {
+        let consumer = Consumer::new(share(job.group, job.partitions.clone()));
         let route = consumer.connect().await?;
         lanes.consumers.push((consumer, route));
     }
@@ -186,11 +216,14 @@ async fn run_lanes(
     window: &Window,
 ) -> (f64, f64) {
     let mut tasks = Vec::new();
-    for (producer, route) in lanes.producers {
+    for (writer, route) in lanes.producers {
         let (plan, errors) = (plan.clone(), cells.errors.clone());
         tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
-                let result = producer.run(route, window).await;
+                let result = match writer {
+                    Writer::RoundRobin(producer) => producer.run(route, window).await,
+                    Writer::Keyed(producer) => producer.run(route, window).await,
+                };
                 finish(&plan, window, &errors, "producer", result);
             }
             plan.producers_left.fetch_sub(1, Ordering::AcqRel);

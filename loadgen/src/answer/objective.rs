@@ -1,7 +1,7 @@
 //! The metric by which a sweep's points are ranked. The kind of load determines it.
 
 use super::noise::Sample;
-use crate::stored::Point;
+use crate::stored::{self, Point};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Objective {
@@ -68,7 +68,8 @@ fn has_tail_readers(point: &Point) -> bool {
 fn delivered(point: &Point) -> Vec<f64> {
     let of_repeat = |repeat: &serde_json::Value| {
         let number = |name: &str| repeat[name].as_f64();
-        let share = number("consumed_records_per_second")? / number("records_per_second")?;
+        let per_group = number("consumed_records_per_second")? / stored::groups(&point.config) as f64;
+        let share = per_group / number("records_per_second")?;
         Some(number("bytes_per_second")? * share.min(1.0))
     };
     point.repeats.iter().filter_map(of_repeat).collect()

@@ -203,6 +203,14 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
         };
         unlike.push(format!("A has {} and B has {}", consumers(a), consumers(b)));
     }
+    // A result that lacks these fields was measured without their options.
+    for key in ["keyed", "compressible_percent"].into_iter().filter(|key| a.config[*key] != b.config[*key]) {
+        unlike.push(format!("{key} is {} in A and {} in B", a.config[key], b.config[key]));
+    }
+    let groups = [a, b].map(|point| stored::groups(&point.config));
+    if groups[0] != groups[1] {
+        unlike.push(format!("groups is {} in A and {} in B", groups[0], groups[1]));
+    }
     if catch_up(a) != catch_up(b) {
         unlike.push(format!("A has {} and B has {}", catch_up(a), catch_up(b)));
     }

@@ -1,6 +1,6 @@
 //! One consumer. It reads the partitions assigned to it, with a [`fetcher`] for each broker that leads any of
-//! them. Each partition has only one consumer. After a leader change it continues at the offsets that it had
-//! reached.
+//! them. Each partition has only one consumer in each group. After a leader change it continues at the
+//! offsets that it had reached.
 
 mod fetcher;
 mod records;

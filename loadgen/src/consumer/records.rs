@@ -59,7 +59,8 @@ impl Share {
         wanted.end - wanted.start
     }
 
-    /// Records the end-to-end latency of a batch whose first record carries the send times of all its records.
+    /// Records the end-to-end latency of a batch whose first record carries the send times of all its records,
+    /// or in which each record carries its own (`--keyed`).
     fn time(
         &self,
         batch: &BatchView<'_>,
@@ -72,6 +73,14 @@ impl Share {
         let Some(timed) = payload::read_timed(first.value) else { return Ok(()) };
         // `--replay` reads a record repeatedly, so its age is meaningless.
         if timed.run != self.plan.run || self.plan.traffic.replay {
+            return Ok(());
+        }
+        if self.plan.traffic.keyed.is_some() {
+            for record in records.iter().take(wanted.end as usize).skip(wanted.start as usize) {
+                if let Some(timed) = payload::read_timed(record?.value) {
+                    self.time_record(timed.first_unix_us, now, window);
+                }
+            }
             return Ok(());
         }
         let start = self.plan.clock.from_unix_us(timed.first_unix_us);
@@ -132,7 +141,9 @@ impl Share {
                 }
                 Ok(Ok(p)) => {
                     seen.note(&p, index, offset);
-                    self.time_verifiable(&p, now, window);
+                    if p.run == self.plan.run {
+                        self.time_record(p.unix_us, now, window);
+                    }
                 }
                 Ok(Err(PayloadError::Foreign)) => seen.foreign += 1,
                 Ok(Err(e)) => {
@@ -152,9 +163,9 @@ impl Share {
         p.run == self.plan.run && p.partition != index
     }
 
-    fn time_verifiable(&self, p: &payload::Verifiable, now: u64, window: &Window) {
-        let intended = self.plan.clock.from_unix_us(p.unix_us);
-        if p.run == self.plan.run && intended >= 0 && window.contains(intended as u64) {
+    fn time_record(&self, unix_us: i64, now: u64, window: &Window) {
+        let intended = self.plan.clock.from_unix_us(unix_us);
+        if intended >= 0 && window.contains(intended as u64) {
             self.stats.borrow_mut().end_to_end.record(now.saturating_sub(intended as u64), 1);
             self.progress().end_to_end.add(now.saturating_sub(intended as u64), 1);
         }

@@ -111,6 +111,11 @@ const METRICS: [(&str, &str); 10] = [
     ("catch_up_seconds", "/catch_up/seconds"),
     ("p99_us", "/latencies/latency/p99"),
 ];
+/// Shown only with `--keyed`, where the size of batches is a result rather than a setting.
+const KEYED_METRICS: [(&str, &str); 2] = [
+    ("bytes_per_batch", "/batching/bytes_per_batch"),
+    ("batches_per_request", "/batching/batches_per_request"),
+];
 
 impl Page {
     pub fn of(title: &str, points: &[Point]) -> Result<Self, String> {
@@ -199,7 +204,8 @@ impl PointData {
                 latencies.insert(kind, Curve::of(&histogram));
             }
         }
-        let metrics = METRICS.iter().map(|(name, pointer)| (*name, p.values(pointer)));
+        let keyed = KEYED_METRICS.iter().filter(|_| p.config["keyed"].is_object());
+        let metrics = METRICS.iter().chain(keyed).map(|(name, pointer)| (*name, p.values(pointer)));
         let series = series(p);
         Ok(Self {
             broker: p.label.clone(),

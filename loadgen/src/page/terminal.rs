@@ -40,6 +40,11 @@ pub fn summary(page: &Page) -> String {
             sparkline(&p.over_time.p99_us)
         );
     }
+    out.extend(page.points.iter().filter_map(|p| {
+        let typical = |name: &str| p.metrics.get(name).map(|values| median(values));
+        let (bytes, batches) = (typical("bytes_per_batch")?, typical("batches_per_request")?);
+        Some(format!("{}: batches of {bytes:.0} bytes, {batches:.1} per request\n", label(page, p)))
+    }));
     let searched =
         page.points.iter().filter_map(|p| Some(format!("{}: {}\n", label(page, p), p.search.as_ref()?)));
     let warned = page.warnings.iter().map(|w| format!("warning: {w}\n"));

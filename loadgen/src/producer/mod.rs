@@ -7,8 +7,11 @@
 //! Without idempotence nothing is resent: batches in flight when a connection breaks or a leader changes
 //! count as `unknown`. With idempotence, the same batches go to the current leaders in the same order, with
 //! the same sequence numbers, until each is acknowledged.
+//!
+//! With `--keyed`, the producer in [`keyed`] runs instead.
 
 mod flight;
+pub mod keyed;
 mod latency;
 mod receiver;
 mod settlement;
@@ -51,7 +54,7 @@ pub struct Assignment {
     /// Number of this producer in the run, and how many there are.
     pub number: u32,
     pub of: u32,
-    /// Indices into [`Plan::placed`], all led by one broker at the start.
+    /// Indices into [`Plan::placed`], all led by one broker at the start. A keyed producer has every partition.
     pub partitions: Vec<u32>,
     pub worker: usize,
     pub stats: Rc<RefCell<Stats>>,
@@ -70,6 +73,18 @@ impl Assignment {
         let Goal::Backlog { records } = self.plan.traffic.goal else { return u64::MAX };
         let (number, of) = (u64::from(self.number), u64::from(self.of));
         records / of + u64::from(number < records % of)
+    }
+
+    fn producer_id(&self) -> ProducerId {
+        let none = ProducerId { id: -1, epoch: -1 };
+        self.plan.producer_ids.get(self.number as usize).copied().unwrap_or(none)
+    }
+
+    /// This producer's share of the rate; `None` in a closed loop.
+    fn schedule(&self, window: &Window) -> Option<Schedule> {
+        let rate = self.plan.traffic.rate.records_per_second(self.plan.traffic.record_bytes)?;
+        let (share, of) = (self.number as usize, self.of as usize);
+        Some(Schedule::new(window.traffic_start_ns, rate / of as f64, share, of))
     }
 
     fn router(&self, partitions: &[u32]) -> Router {
@@ -111,10 +126,10 @@ impl Producer {
             keys: traffic.keys,
             first_key: traffic.keys / u64::from(assignment.of) * u64::from(assignment.number),
             verifiable: traffic.verifiable,
+            compressible_percent: traffic.compressible_percent,
             timed: traffic.consumers > 0,
         });
-        let none = ProducerId { id: -1, epoch: -1 };
-        let id = assignment.plan.producer_ids.get(assignment.number as usize).copied().unwrap_or(none);
+        let id = assignment.producer_id();
         let alarm = Alarm::new(traffic.driver, assignment.plan.clock, assignment.spun_ns.clone())?;
         let cursor = assignment.partitions.len() * assignment.number as usize / assignment.of as usize;
         let flight = Rc::new(InFlight::default());
@@ -151,12 +166,7 @@ impl Producer {
     /// Sends until the measurement window ends and every response has arrived. `route` was connected before
     /// the run started.
     pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
-        let traffic = &self.assignment.plan.traffic;
-        let schedule = traffic.rate.records_per_second(traffic.record_bytes).map(|rate| {
-            let (share, of) = (self.assignment.number as usize, self.assignment.of as usize);
-            Schedule::new(window.traffic_start_ns, rate / of as f64, share, of)
-        });
-        self.flight.schedule.set(schedule);
+        self.flight.schedule.set(self.assignment.schedule(window));
         self.alarm.until(window.traffic_start_ns).await?;
         while let Some(disruption) = self.session(route, window).await? {
             let Some(next) = self.router.reroute(disruption, || self.has_work(window)).await? else { break };
@@ -397,7 +407,7 @@ impl Producer {
         self.buffer = self.write(route, link, buffer, request).await;
         if plan.traffic.acks == 0 && !route.is_broken() {
             let now = plan.clock.now();
-            record_ack(&self.assignment, &sent, self.flight.schedule.get().as_ref(), now);
+            record_ack(&self.assignment, &sent, self.flight.schedule.get(), now);
             self.router.resume(now);
         }
         Ok(())

@@ -8,8 +8,9 @@ use super::Assignment;
 use super::flight::{InFlight, Sent};
 use super::latency::record_ack;
 use crate::ledger::Acked;
+use crate::plan::Plan;
 use crate::route::{Cause, Route, Router};
-use crate::wire::response;
+use crate::wire::response::{self, ProduceAck};
 use crate::wire::{WireError, error};
 
 /// Whether the error code is one of Kafka's retriable errors, after which an idempotent producer resends.
@@ -32,6 +33,55 @@ fn is_retriable(code: i16) -> bool {
             | error::FENCED_LEADER_EPOCH
             | error::UNKNOWN_LEADER_EPOCH
     )
+}
+
+/// What the broker's result means for a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The base offset is -1 if the broker only reported a duplicate.
+    Stored {
+        base_offset: i64,
+    },
+    /// The batch must be resent on a new route.
+    Retry,
+    /// The leader has changed. The old one may have appended the batch, and the new one may have replicated it.
+    Unknown,
+    Rejected,
+}
+
+impl Verdict {
+    pub fn of(ack: &ProduceAck, plan: &Plan) -> Self {
+        match (ack.error, plan.traffic.idempotent) {
+            (error::NONE, _) => Self::Stored { base_offset: ack.base_offset },
+            (error::DUPLICATE_SEQUENCE_NUMBER, true) => Self::Stored { base_offset: -1 },
+            (code, true) if is_retriable(code) => Self::Retry,
+            (code, false) if error::is_leader_change(code) && plan.may_reroute() => Self::Unknown,
+            _ => Self::Rejected,
+        }
+    }
+}
+
+impl Assignment {
+    /// Counts rejected records. An idempotent producer cannot continue after the gap in its sequence numbers.
+    pub(super) fn reject(&self, route: &Route, records: u64, code: i16) -> io::Result<()> {
+        route.suspect();
+        *self.stats.borrow_mut().produce_errors.entry(code).or_default() += records;
+        self.progress().errors.fetch_add(records, Ordering::Relaxed);
+        if self.plan.traffic.idempotent {
+            return Err(invalid(format!("idempotent batch rejected: {} ({code})", error::name(code))));
+        }
+        Ok(())
+    }
+}
+
+pub fn invalid(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+pub fn unexpected_correlation(correlation: i32) -> io::Error {
+    invalid(format!(
+        "unexpected correlation id {correlation}: the broker sent a response out of order or without a request"
+    ))
 }
 
 /// Receives the responses of one connection. A new connection gets a new receiver.
@@ -106,38 +156,33 @@ impl Receiver<'_> {
 
     /// Handles one response. Returns `Break` if this batch and all later ones on the connection must be resent.
     fn handle_response(&self, frame: &[u8], now: u64, fresh: &mut Vec<Acked>) -> io::Result<ControlFlow<()>> {
-        let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
         let unreadable = |e: WireError| invalid(format!("Produce response: {e}"));
         let (correlation, mut d) = response::correlation(frame).map_err(unreadable)?;
         let ack = response::produce(&mut d).map_err(unreadable)?;
         let oldest = self.flight.oldest(self.link);
         let Some((position, sent)) = oldest.filter(|(_, s)| s.correlation == correlation) else {
-            return Err(invalid(format!(
-                "unexpected correlation id {correlation}: the broker sent a response out of order or without a request"
-            )));
+            return Err(unexpected_correlation(correlation));
         };
-        let idempotent = self.assignment.plan.traffic.idempotent;
-        if idempotent && is_retriable(ack.error) {
-            self.end_route(&sent, ack.error);
-            return Ok(Break(()));
+        let (verdict, count) = (Verdict::of(&ack, &self.assignment.plan), u64::from(sent.batch.count));
+        if verdict != Verdict::Retry {
+            self.flight.queue.borrow_mut().remove(position);
         }
-        self.flight.queue.borrow_mut().remove(position);
-        if ack.error == 0 || (idempotent && ack.error == error::DUPLICATE_SEQUENCE_NUMBER) {
-            let offset = if ack.error == 0 { ack.base_offset } else { -1 };
-            self.acknowledge(&sent, offset, now, fresh);
-            return Ok(Continue(()));
-        }
-        if !idempotent && error::is_leader_change(ack.error) && self.assignment.plan.may_reroute() {
-            // The old leader may have appended the batch, and the new one may have replicated it.
-            self.assignment.stats.borrow_mut().unknown_records += u64::from(sent.batch.count);
-            self.assignment.progress().settled_batches.fetch_add(1, Ordering::Relaxed);
-            self.end_route(&sent, ack.error);
-            return Ok(Continue(()));
-        }
-        self.refuse(&sent, ack.error);
-        if idempotent {
-            let name = error::name(ack.error);
-            return Err(invalid(format!("idempotent batch rejected: {name} ({})", ack.error)));
+        let settled = &self.assignment.progress().settled_batches;
+        match verdict {
+            Verdict::Retry => {
+                self.end_route(&sent, ack.error);
+                return Ok(Break(()));
+            }
+            Verdict::Stored { base_offset } => self.acknowledge(&sent, base_offset, now, fresh),
+            Verdict::Unknown => {
+                self.assignment.stats.borrow_mut().unknown_records += count;
+                settled.fetch_add(1, Ordering::Relaxed);
+                self.end_route(&sent, ack.error);
+            }
+            Verdict::Rejected => {
+                settled.fetch_add(1, Ordering::Relaxed);
+                self.assignment.reject(self.route, count, ack.error)?;
+            }
         }
         Ok(Continue(()))
     }
@@ -148,7 +193,7 @@ impl Receiver<'_> {
     }
 
     fn acknowledge(&self, sent: &Sent, base_offset: i64, now: u64, fresh: &mut Vec<Acked>) {
-        record_ack(self.assignment, sent, self.flight.schedule.get().as_ref(), now);
+        record_ack(self.assignment, sent, self.flight.schedule.get(), now);
         if self.router.is_paused() && self.flight.resend.borrow().is_empty() && !self.route.is_broken() {
             self.router.resume(now);
         }
@@ -161,14 +206,5 @@ impl Receiver<'_> {
                 base_offset,
             });
         }
-    }
-
-    fn refuse(&self, sent: &Sent, code: i16) {
-        self.route.suspect();
-        let count = u64::from(sent.batch.count);
-        *self.assignment.stats.borrow_mut().produce_errors.entry(code).or_default() += count;
-        let live = self.assignment.progress();
-        live.errors.fetch_add(count, Ordering::Relaxed);
-        live.settled_batches.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -27,7 +27,7 @@ impl Settlement {
         let mut stats = self.stats.borrow_mut();
         let again = self.flight.resend.take();
         for sent in self.flight.queue.take().into_iter().chain(again) {
-            let inside = record_latency(window, &mut stats, &sent, schedule.as_ref(), now);
+            let inside = record_latency(window, &mut stats, &sent.timing(schedule), now);
             stats.censored_records += inside;
             stats.unknown_records += u64::from(sent.batch.count);
         }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::range;
+use crate::stored;
 
 /// The fraction of the scheduled records that must be acknowledged within the measurement window. With a
 /// growing backlog, fewer are.
@@ -66,7 +67,8 @@ impl Search {
         let p99 = number(&result["latencies"]["latency"]["p99"]);
         // Consumers with `--replay` also read old records, so their rate is independent of the producers'.
         let follows = config["consumers"].as_u64().is_some_and(|n| n > 0) && config["replay"] != true;
-        let is_read = !follows || number(&result["consumed_records_per_second"]) >= rate * ACKED_FRACTION_MIN;
+        let consumed = number(&result["consumed_records_per_second"]) / stored::groups(config) as f64;
+        let is_read = !follows || consumed >= rate * ACKED_FRACTION_MIN;
         is_read
             && result["unread_consumers"].as_u64().unwrap_or(0) == 0
             && number(&result["records_per_second"]) >= rate * ACKED_FRACTION_MIN
@@ -149,6 +151,16 @@ mod tests {
         };
         assert!(held(500.0, 0, false) && held(100.0, 0, true));
         assert!(!held(450.0, 0, false) && !held(500.0, 1, false) && !held(500.0, 1, true));
+    }
+
+    #[test]
+    fn every_group_must_follow_a_sustained_rate() {
+        for (consumed, expected) in [(1500.0, true), (1000.0, false)] {
+            let mut document = simulated(500.0, 1000.0);
+            document["config"] = json!({ "consumers": 1, "groups": 3 });
+            document["result"]["consumed_records_per_second"] = json!(consumed);
+            assert_eq!(Search::new(&document["result"], None).is_sustained(500.0, &document), expected);
+        }
     }
 
     #[test]

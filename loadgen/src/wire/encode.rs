@@ -50,6 +50,15 @@ impl Encoder {
         self.bytes.extend_from_slice(s.as_bytes());
     }
 
+    pub fn bytes(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    pub fn reserve(&mut self, additional_bytes: usize) {
+        self.bytes.reserve(additional_bytes);
+    }
+
     pub fn null_string(&mut self) {
         self.i16(-1);
     }

@@ -183,6 +183,34 @@ pub fn produce_head(correlation: i32, head: &ProduceHead<'_>) -> Vec<u8> {
     e.finish_with_tail(head.batch_bytes)
 }
 
+/// One of the batches of a Produce request.
+#[derive(Debug, Clone, Copy)]
+pub struct PartitionBatch<'a> {
+    pub topic: &'a str,
+    pub partition: i32,
+    pub bytes: &'a [u8],
+}
+
+/// A whole Produce request, outside a transaction. The batches of each topic must be adjacent.
+pub fn produce(correlation: i32, acks: i16, timeout_ms: i32, batches: &[PartitionBatch<'_>]) -> Vec<u8> {
+    let mut e = Encoder::request(PRODUCE, correlation);
+    e.null_string();
+    e.i16(acks);
+    e.i32(timeout_ms);
+    let topics = || batches.chunk_by(|a, b| a.topic == b.topic);
+    e.count(topics().count());
+    for topic in topics() {
+        e.string(topic[0].topic);
+        e.count(topic.len());
+        e.reserve(topic.iter().map(|batch| 8 + batch.bytes.len()).sum());
+        for batch in topic {
+            e.i32(batch.partition);
+            e.bytes(batch.bytes);
+        }
+    }
+    e.finish()
+}
+
 /// The top-level fields of a Fetch request. For the session (KIP-227), id 0 with epoch 0 requests a new one,
 /// and epoch -1 means none.
 #[derive(Debug, Clone, Copy)]

@@ -200,7 +200,7 @@ pub fn list_offsets(d: &mut Decoder<'_>, mut each: impl FnMut(&str, i32, i16, i6
     Ok(())
 }
 
-/// The response to a Produce request with one batch.
+/// The result of one batch of a Produce request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProduceAck {
     pub partition: i32,
@@ -208,6 +208,7 @@ pub struct ProduceAck {
     pub base_offset: i64,
 }
 
+/// Decodes the response to a request with one batch.
 pub fn produce(d: &mut Decoder<'_>) -> Result<ProduceAck, WireError> {
     let topics = d.count("topics")?;
     if topics != 1 {
@@ -220,6 +221,20 @@ pub fn produce(d: &mut Decoder<'_>) -> Result<ProduceAck, WireError> {
     }
     let (partition, error) = (d.i32("partition index")?, d.i16("partition error")?);
     Ok(ProduceAck { partition, error, base_offset: d.i64("base offset")? })
+}
+
+/// Calls `each(topic, result)` for every partition of a Produce response.
+pub fn produce_each(d: &mut Decoder<'_>, mut each: impl FnMut(&str, ProduceAck)) -> Result<(), WireError> {
+    for _ in 0..d.count("topics")? {
+        let topic = d.string("topic name")?;
+        for _ in 0..d.count("partitions")? {
+            let (partition, error) = (d.i32("partition index")?, d.i16("partition error")?);
+            let base_offset = d.i64("base offset")?;
+            d.take(8 + 8, "log append time and log start offset")?;
+            each(topic, ProduceAck { partition, error, base_offset });
+        }
+    }
+    Ok(())
 }
 
 /// One partition of a Fetch response; `records` is still encoded.

@@ -5,6 +5,7 @@
 
 mod driver;
 mod failover;
+mod keyed;
 mod lag;
 mod output;
 mod pauses;

@@ -1,0 +1,203 @@
+//! The records of one keyed producer. A record's key, partition and bytes are functions of its number.
+
+use std::io;
+use std::ops::Range;
+
+use super::accumulator::Batch;
+use crate::batch::{self, Stamp, put_varint};
+use crate::clock::Clock;
+use crate::compress::Codec;
+use crate::payload::{self, SplitMix, Timed, Verifiable};
+use crate::plan::ProducerId;
+
+const KEY_BYTES: usize = 8;
+/// The largest size of a record's length, attributes and deltas: Java's `DefaultRecord.MAX_RECORD_OVERHEAD`.
+const RECORD_OVERHEAD_MAX: usize = 21;
+const NS_PER_MS: u64 = 1_000_000;
+
+pub struct Records {
+    pub clock: Clock,
+    pub run: u32,
+    /// The number of the producer in the run.
+    pub producer: u32,
+    pub id: ProducerId,
+    /// The indices of each topic's partitions among those of the run.
+    pub topics: Vec<Range<usize>>,
+    pub distinct_keys: Option<u64>,
+    pub value_bytes: usize,
+    pub compressible_percent: Option<u8>,
+    pub verifiable: bool,
+    pub codec: Codec,
+}
+
+impl Records {
+    fn random(&self, number: u64) -> u64 {
+        let seed = SplitMix(u64::from(self.run) << 32 | u64::from(self.producer)).next_u64();
+        SplitMix(seed.wrapping_add(number)).next_u64()
+    }
+
+    fn key(&self, number: u64) -> [u8; KEY_BYTES] {
+        let random = self.random(number);
+        self.distinct_keys.map_or(random, |keys| random % keys).to_be_bytes()
+    }
+
+    /// Records go to the topics round-robin, and to the partition that Java's partitioner picks for their key.
+    pub fn partition(&self, number: u64) -> usize {
+        let topic = &self.topics[(number % self.topics.len() as u64) as usize];
+        topic.start + (murmur2(self.key(number)) & 0x7fff_ffff) as usize % topic.len()
+    }
+
+    /// Encodes a batch. `time_ns` returns the intended send time of a record.
+    pub fn encode(&self, batch: &Batch, time_ns: impl Fn(u64) -> u64) -> io::Result<Vec<u8>> {
+        let first_ns = time_ns(batch.numbers[0]);
+        let first = Verifiable {
+            run: self.run,
+            producer: self.producer,
+            partition: batch.partition as u32,
+            sequence: batch.first_sequence,
+            unix_us: self.clock.unix_us(first_ns),
+        };
+        let mut out = Vec::with_capacity(batch.numbers.len() * record_bytes_max(self.value_bytes));
+        let mut delta_ns = 0;
+        for (index, &number) in batch.numbers.iter().enumerate() {
+            delta_ns = time_ns(number) - first_ns;
+            put_varint(body_bytes(index, delta_ns, self.value_bytes) as i64, &mut out);
+            out.push(0);
+            put_varint((delta_ns / NS_PER_MS) as i64, &mut out);
+            put_varint(index as i64, &mut out);
+            put_varint(KEY_BYTES as i64, &mut out);
+            out.extend_from_slice(&self.key(number));
+            put_varint(self.value_bytes as i64, &mut out);
+            let value = out.len()..out.len() + self.value_bytes;
+            // The zero after the value is the number of headers.
+            out.resize(value.end + 1, 0);
+            let unix_us = self.clock.unix_us(first_ns + delta_ns);
+            let identity = Verifiable { sequence: first.sequence + index as u64, unix_us, ..first };
+            self.write_value(number, &identity, &mut out[value]);
+        }
+        batch::assemble(&self.stamp(batch, first), self.codec, (delta_ns / NS_PER_MS) as i64, &out)
+    }
+
+    fn write_value(&self, number: u64, identity: &Verifiable, value: &mut [u8]) {
+        if self.verifiable {
+            return payload::write_verifiable(identity, value);
+        }
+        payload::fill_value(self.random(number), self.compressible_percent, value);
+        if value.len() >= payload::TIMED_HEADER_BYTES {
+            payload::write_timed(
+                &Timed { run: self.run, first_unix_us: identity.unix_us, step_ns: 0 },
+                value,
+            );
+        }
+    }
+
+    fn stamp(&self, batch: &Batch, first: Verifiable) -> Stamp {
+        Stamp {
+            count: batch.numbers.len() as u32,
+            is_transactional: false,
+            producer_id: self.id.id,
+            producer_epoch: self.id.epoch,
+            // Sequence numbers wrap from i32::MAX to 0 (KIP-98).
+            base_sequence: if self.id.id < 0 { -1 } else { (first.sequence & i32::MAX as u64) as i32 },
+            timed: Timed { run: self.run, first_unix_us: first.unix_us, step_ns: 0 },
+            verifiable: first,
+        }
+    }
+}
+
+fn varint_bytes(value: u64) -> usize {
+    (value << 1 | 1).ilog2() as usize / 7 + 1
+}
+
+/// The size of the key, the value and the header count, with their length prefixes.
+fn fields_bytes(value_bytes: usize) -> usize {
+    1 + KEY_BYTES + varint_bytes(value_bytes as u64) + value_bytes + 1
+}
+
+fn body_bytes(index: usize, delta_ns: u64, value_bytes: usize) -> usize {
+    1 + varint_bytes(delta_ns / NS_PER_MS) + varint_bytes(index as u64) + fields_bytes(value_bytes)
+}
+
+/// The encoded size of record `index` of a batch, which is scheduled `delta_ns` after the first.
+pub fn record_bytes(index: usize, delta_ns: u64, value_bytes: usize) -> usize {
+    let body = body_bytes(index, delta_ns, value_bytes);
+    varint_bytes(body as u64) + body
+}
+
+/// The upper bound of a record's size that the Java producer checks against its limits.
+pub fn record_bytes_max(value_bytes: usize) -> usize {
+    RECORD_OVERHEAD_MAX + fields_bytes(value_bytes)
+}
+
+/// Kafka's `Utils.murmur2` of a key.
+fn murmur2(key: [u8; KEY_BYTES]) -> u32 {
+    const FACTOR: u32 = 0x5bd1_e995;
+    let words = u64::from_le_bytes(key);
+    let mut hash = 0x9747_b28c ^ KEY_BYTES as u32;
+    for word in [words as u32, (words >> 32) as u32] {
+        let word = word.wrapping_mul(FACTOR);
+        hash = hash.wrapping_mul(FACTOR) ^ (word ^ (word >> 24)).wrapping_mul(FACTOR);
+    }
+    hash = (hash ^ (hash >> 13)).wrapping_mul(FACTOR);
+    hash ^ (hash >> 15)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::batch::BATCH_HEAD;
+    use crate::log_reader::{Checks, batches};
+
+    fn records() -> Records {
+        Records {
+            clock: Clock::start(),
+            run: 9,
+            producer: 1,
+            id: ProducerId { id: 7, epoch: 0 },
+            topics: vec![0..16, 16..19],
+            distinct_keys: None,
+            value_bytes: 55,
+            compressible_percent: None,
+            verifiable: false,
+            codec: Codec::None,
+        }
+    }
+
+    /// The expected values are those of `Utils.murmur2` in Kafka 4.4.0.
+    #[test]
+    fn keys_hash_as_in_the_java_client() {
+        let hashes = [0, 1, 0x0123_4567_89ab_cdef, u64::MAX].map(|key| murmur2(key.to_be_bytes()) as i32);
+        assert_eq!(hashes, [-522759933, 2100486060, -759915943, 185950397,]);
+    }
+
+    #[test]
+    fn random_keys_reach_every_partition_and_one_key_reaches_one_of_each_topic() {
+        let reached = |distinct_keys| {
+            let records = Records { distinct_keys, ..records() };
+            Vec::from_iter((0..1000).map(|number| records.partition(number)).collect::<BTreeSet<_>>())
+        };
+        assert_eq!(reached(None), Vec::from_iter(0..19));
+        let hash = (murmur2([0; 8]) & 0x7fff_ffff) as usize;
+        assert_eq!(reached(Some(1)), [hash % 16, 16 + hash % 3]);
+    }
+
+    #[test]
+    fn a_batch_has_the_predicted_size_and_each_record_has_its_key_and_time() {
+        let (records, mut batch) = (records(), Batch::default());
+        (batch.numbers, batch.first_sequence) = ((0..100).map(|n| n * 3).collect(), (1 << 31) + 5);
+        let bytes = records.encode(&batch, |number| number * NS_PER_MS).unwrap();
+        let predicted: usize = (0..100).map(|n| record_bytes(n, n as u64 * 3 * NS_PER_MS, 55)).sum();
+        assert_eq!(bytes.len(), BATCH_HEAD + predicted);
+        assert_eq!(payload::be_u64(&bytes[35..43]) - payload::be_u64(&bytes[27..35]), 297, "max timestamp");
+        assert_eq!(payload::be_u32(&bytes[53..57]), 5, "base sequence");
+        let view = batches(&bytes, Checks::Crc).next().unwrap().unwrap();
+        assert!(view.is_intact && view.count == 100);
+        for (record, number) in view.unpack().unwrap().iter().map(Result::unwrap).zip(batch.numbers) {
+            assert_eq!(record.key, records.key(number));
+            let unix_us = payload::read_timed(record.value).unwrap().first_unix_us;
+            assert_eq!(unix_us, records.clock.unix_us(number * NS_PER_MS));
+        }
+    }
+}
