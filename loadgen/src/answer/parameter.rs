@@ -61,6 +61,8 @@ fn setting(parameter: &str) -> Option<Setting<'_>> {
         ("linger", _) => Setting::Producer("linger.ms"),
         ("in-flight", _) => Setting::Producer("max.in.flight.requests.per.connection"),
         ("compression", _) => Setting::Producer("compression.type"),
+        ("max-request-bytes", _) => Setting::Producer("max.request.size"),
+        ("buffer-bytes", _) => Setting::Producer("buffer.memory"),
         ("fetch-max-bytes", _) => Setting::Consumer("fetch.max.bytes"),
         ("partition-fetch-bytes", _) => Setting::Consumer("max.partition.fetch.bytes"),
         _ => return None,
@@ -122,7 +124,9 @@ pub fn blocks(varied: &BTreeMap<String, String>) -> Vec<Block> {
 /// A `key=value` line without units, which neither brokers nor clients accept.
 fn line(key: &str, value: &str) -> String {
     let plain = match key {
-        "batch.size" => units::bytes(value).map(|bytes| bytes.to_string()),
+        "batch.size" | "max.request.size" | "buffer.memory" => {
+            units::bytes(value).map(|bytes| bytes.to_string())
+        }
         "linger.ms" => units::duration(value).map(|time| time.as_micros().div_ceil(1000).to_string()),
         _ => units::setting(key, value),
     };

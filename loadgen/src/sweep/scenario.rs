@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::{text_file, units};
 
 /// Options that a point can set, by the name that `run` gives them.
-const RUN_OPTIONS: [&str; 21] = [
+const RUN_OPTIONS: [&str; 26] = [
     "topics",
     "partitions",
     "producers",
@@ -34,8 +34,13 @@ const RUN_OPTIONS: [&str; 21] = [
     "replication-factor",
     "transaction",
     "abort-every",
+    "groups",
+    "distinct-keys",
+    "max-request-bytes",
+    "buffer-bytes",
+    "compressible",
 ];
-const RUN_SWITCHES: [&str; 4] = ["replay", "reread", "verify", "idempotent"];
+const RUN_SWITCHES: [&str; 5] = ["replay", "reread", "verify", "idempotent", "keyed"];
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {
@@ -46,6 +51,7 @@ macro_rules! shipped {
 }
 shipped!(
     "partitions",
+    "keyed",
     "segments",
     "shards",
     "small-records",
