@@ -29,6 +29,8 @@ pub(super) struct Partition {
     pub files: Vec<DirEntry>,
     pub on_disk: Vec<SegmentSeed>,
     arrival: Arrival,
+    /// The number of moves according to the arrival file, even if that is not trusted.
+    arrival_moves: u32,
     /// Whether an earlier recovery has taken the partition offline as corrupt.
     pub is_refused: bool,
 }
@@ -51,8 +53,11 @@ impl Directory {
         let name = TopicPartition { topic: parsed.topic, partition: parsed.partition };
         self.deleting.extend(last_deleted.map(|base_offset| (id, base_offset)));
         let arrival = self.arrival(&path, &files).await?;
+        let arrival_moves = if let Arrival::Whole(arrived) = &arrival { arrived.moves } else { 0 };
+        // Without a base checkpoint, changes since the move are unknown, so the file cannot be trusted.
+        let arrival = if self.checkpoints.base.is_some() { arrival } else { Arrival::None };
         let is_refused = files.iter().any(|file| file.name == REFUSED_MARK);
-        let mut partition = Partition { id, name, path, files, on_disk, arrival, is_refused };
+        let mut partition = Partition { id, name, path, files, on_disk, arrival, arrival_moves, is_refused };
         self.set_aside_put_back(&mut partition).await?;
         self.partitions.push(partition);
         Ok(())
@@ -68,8 +73,7 @@ impl Directory {
         if let Ok(name) = file.strip_prefix(&self.path) {
             self.stale_names.push(name.to_string_lossy().into_owned());
         }
-        // Without a base checkpoint, changes since the move are unknown, so the file cannot be trusted.
-        if self.checkpoints.base.is_some() { read_arrival(&self.io, path).await } else { Ok(Arrival::None) }
+        read_arrival(&self.io, path).await
     }
 
     /// The latest checkpoint of a partition.
@@ -157,6 +161,8 @@ impl Directory {
             plan.comparison
         );
         self.seed(&mut seed, &partition, &plan).await?;
+        // A power loss may undo the deletion of the arrival file, which must not override the new checkpoint then.
+        seed.moves = seed.moves.max(partition.arrival_moves);
         let remote_start = self.recover_remote_part(&mut seed, &partition, &plan).await?;
         self.note_stray_snapshots(&partition, remote_start.map(|start| start..=seed.log_start));
         if partition.is_refused {
@@ -204,6 +210,15 @@ impl Directory {
             (_, Some(Fit::Ahead), _) if is_foreign => self.adopt_partition(seed, partition).await?,
             (Trust::Clean, Some(Fit::Exact | Fit::Ahead), Some(stored)) => {
                 self.seed_clean(seed, partition, &stored).await?
+            }
+            // Neither the segments nor the journal continue the checkpoint. After a clean shutdown no power loss explains
+            // that, so the checkpoint is a restored one.
+            (_, Some(Fit::Exact), Some(_))
+                if self.last_use.has_clean_mark
+                    && plan.journal_start > Some(synced.offset)
+                    && on_disk.first().is_some_and(|first| first.base_offset > synced.segment) =>
+            {
+                self.adopt_partition(seed, partition).await?
             }
             (_, Some(Fit::Exact), Some(stored)) => {
                 self.seed_unclean(seed, on_disk, &after_deletions(stored, on_disk, plan), plan).await?
