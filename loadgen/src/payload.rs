@@ -69,10 +69,10 @@ pub fn fill(key: u64, out: &mut [u8]) {
     filler(key, out.len(), |range, bytes| out[range].copy_from_slice(bytes));
 }
 
-/// Fills a value with text, or with random bytes followed by `compressible_percent` of zeros.
+/// Fills a value with text, or with `compressible_percent` of zeros, which a timed header replaces first, and random bytes.
 pub fn fill_value(key: u64, compressible_percent: Option<u8>, out: &mut [u8]) {
     let Some(percent) = compressible_percent else { return fill(key, out) };
-    let (noise, zeros) = out.split_at_mut(out.len() - out.len() * usize::from(percent) / 100);
+    let (zeros, noise) = out.split_at_mut(out.len() * usize::from(percent) / 100);
     let mut random = SplitMix(key);
     for chunk in noise.chunks_mut(8) {
         chunk.copy_from_slice(&random.next_u64().to_le_bytes()[..chunk.len()]);

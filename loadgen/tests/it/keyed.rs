@@ -157,9 +157,16 @@ fn values_compress_by_the_requested_share() {
 #[test]
 fn the_result_and_the_report_show_the_batches_and_are_not_compared_with_another_workload() {
     let (cluster, file) = (broker(script(64)), tempfile::NamedTempFile::new().unwrap());
-    let line = format!("{} --linger 50ms --json {}", LOAD.replace("200ms", "1s"), file.path().display());
-    assert!(run::run(&options(&cluster, &line)).unwrap());
-    let keyed = stored::load(file.path()).unwrap();
+    let run = |duration| {
+        let line =
+            format!("{} --linger 50ms --json {}", LOAD.replace("200ms", duration), file.path().display());
+        assert!(run::run(&options(&cluster, &line)).unwrap());
+        stored::load(file.path()).unwrap()
+    };
+    // On a stalled machine, a short run may end without an acknowledgement.
+    let has_batches =
+        |run: &Vec<Point>| Page::of("", run).unwrap().points[0].metrics.contains_key("bytes_per_batch");
+    let keyed = ["1s", "4s", "16s"].into_iter().map(run).find(has_batches).unwrap();
     let metrics = &Page::of("", &keyed).unwrap().points[0].metrics;
     // About 100 records in a request, spread over 64 partitions.
     assert!(

@@ -136,3 +136,14 @@ fn no_batch_fills_within_the_headroom() {
         }
     }
 }
+
+#[test]
+fn only_retries_outlast_a_closed_loop() {
+    let mut accumulator = Accumulator::new(LIMITS, &[0]);
+    append(&mut accumulator, 0, 20, 0);
+    let sent = drain_shrunk(&mut accumulator, 0, 100).remove(0);
+    accumulator.requeue(sent);
+    accumulator.discard_unsent();
+    assert_eq!(drain(&mut accumulator, 0), [(0, 0, 8)]);
+    assert!(accumulator.is_empty());
+}
