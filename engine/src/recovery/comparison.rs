@@ -115,6 +115,8 @@ pub(super) struct Extent {
     /// The offset after the last batch.
     pub end: i64,
     pub has_transactions: bool,
+    /// Whether the file goes on after the last batch.
+    is_padded: bool,
 }
 
 /// The result of comparing segments with the journal's batches.
@@ -150,8 +152,14 @@ impl Segments {
             (Trust::Outdated, _) => {
                 // Compare only the last segment, which is never compacted.
                 let last = self.on_disk.last().map_or(0, |last| last.base_offset);
-                let offset = self.walk(LogPosition::start_of(last), &claim.batches).await?.diverges_at;
-                Ok(Comparison::of(offset.map_or(Fit::Detached, |_| Fit::Diverged { offset }), is_anchored))
+                let Walk { diverges_at: offset, unexplained, .. } =
+                    self.walk(LogPosition::start_of(last), &claim.batches).await?;
+                let conflicts =
+                    offset.is_some() || !unexplained.is_empty() && self.ends_in_gap(&claim.batches).await?;
+                Ok(Comparison::of(
+                    if conflicts { Fit::Diverged { offset } } else { Fit::Detached },
+                    is_anchored,
+                ))
             }
             (Trust::Clean, _) if is_anchored => {
                 let last = self.on_disk.last().map(|last| (last.base_offset, last.bytes));
@@ -185,6 +193,18 @@ impl Segments {
         }
     }
 
+    /// Whether the durable journal's last batch belongs after the end of a segment that was never closed, although later
+    /// segments exist. A running broker's files were then copied over a later state, and a replay would end the log there.
+    async fn ends_in_gap(&self, batches: &Batches) -> Result<bool, IoFailure> {
+        let is_at_end =
+            |pair: &&[SegmentSeed]| pair[0].base_offset < batches.end && batches.end <= pair[1].base_offset;
+        let Some(pair) = self.on_disk.windows(2).find(is_at_end).filter(|_| batches.is_durable()) else {
+            return Ok(false);
+        };
+        let extent = self.extent(&pair[0]).await?;
+        Ok(extent.end < batches.end && extent.is_padded)
+    }
+
     /// Whether the closed segments have the journal's batches that belong in them. A replay only appends to the last one.
     fn has_all_closed(&self, walk: &Walk, batches: &Batches) -> bool {
         let below =
@@ -208,13 +228,13 @@ impl Segments {
     /// Reads the headers of a segment's batches.
     pub async fn extent(&self, segment: &SegmentSeed) -> Result<Extent, IoFailure> {
         let mut scan = self.open(segment, 0).await?;
-        let mut extent = Extent { end: segment.base_offset, has_transactions: false };
+        let mut extent = Extent { end: segment.base_offset, has_transactions: false, is_padded: false };
         while let Some(header) = scan.next_header(extent.end).await? {
             extent.end = header.last_offset + 1;
             extent.has_transactions |= header.is_transactional;
             scan.position += header.total_bytes as u64;
         }
-        Ok(extent)
+        Ok(Extent { is_padded: scan.position < segment.bytes, ..extent })
     }
 
     /// [`Fit::Exact`] if the directory has the log up to the synced position.

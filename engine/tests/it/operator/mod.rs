@@ -42,7 +42,7 @@ fn rare_operator_actions_lose_no_data() {
     for seed in [200_760, 202_472, 203_176, 204_520, 204_612, 309_725, 311_860, 403_153, 405_381, 408_462] {
         search::run(seed, None);
     }
-    for seed in [801_055, 911_357, 915_943] {
+    for seed in [801_055, 911_357, 915_943, 1_009_308] {
         search::run(seed, None);
     }
     search::run(586, Some(Action::RestoreCheckpoints));
