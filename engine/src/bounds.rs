@@ -371,9 +371,12 @@ pub const SLABS_RELEASED_AT_ONCE: usize = 4;
 
 const _: () = assert!(SLABS_AHEAD <= SLABS_KEPT);
 
-/// Smallest and largest tail chunk, bytes. A chunk doubles when the one before filled quickly.
+/// Usual smallest and largest tail chunk, bytes. A chunk doubles when the one before filled quickly.
 pub const CHUNK_BYTES_MIN: usize = 16 << 10;
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
+
+/// Chunks get smaller, down to one page, if one for each log would exceed the tails' budget divided by this.
+pub(crate) const SLOW_CHUNKS_SHARE: usize = 4;
 
 /// However many logs share a shard's memory, a chunk may grow to this, bytes, unless appends wait for memory.
 pub const CHUNK_SHARE_MIN: usize = 64 << 10;
@@ -422,8 +425,23 @@ pub const SEGMENT_CLOSINGS_MAX: usize = 8;
 /// Backoff before the failed close of a segment is retried, milliseconds.
 pub const CLOSING_RETRY_MS: u64 = 500;
 
-/// Longest time between two checkpoints of a shard that has appended, milliseconds.
+/// Longest time between two checkpoints of a shard that has appended, milliseconds, unless they are large.
 pub const CHECKPOINT_EVERY_MS: u64 = 5_000;
+
+/// A checkpoint above this size, which takes about 3,000 partitions or 10,000 producers, is repeated only when
+/// that multiple of its size has been appended, or after that interval.
+pub(crate) const LARGE_CHECKPOINT_BYTES: u64 = 512 << 10;
+pub(crate) const APPENDED_PER_CHECKPOINT_BYTE: u64 = 4;
+pub(crate) const LARGE_CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+/// The same in a cluster, where a restarted leader serves consumers up to the high watermark in its checkpoint.
+pub(crate) const REPLICA_CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// Logs that a periodic task looks at before it yields to the shard's other tasks.
+pub(crate) const SCANNED_LOGS_PER_TURN: usize = 1024;
+
+/// Deleted segments whose files are renamed before the log's flushes and appends get the flush lock.
+pub(crate) const DELETED_SEGMENTS_PER_LOCK: usize = 8;
 
 /// Partitions that are removed or moved from a shard's log directory concurrently. No checkpoint runs meanwhile.
 pub const CONCURRENT_REMOVALS_MAX: usize = 32;
@@ -433,6 +451,9 @@ pub const CHECKPOINT_SYNCS_MAX: usize = 16;
 
 /// Logs whose state a checkpoint captures before it yields to the shard's other tasks.
 pub const SNAPSHOT_LOGS_PER_TURN: usize = 32;
+
+/// For that purpose, this many producers count as another log.
+pub(crate) const SNAPSHOT_PRODUCERS_PER_LOG: usize = 128;
 
 /// Free disk space below which appends are refused, bytes.
 pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
@@ -468,7 +489,7 @@ const _: () = assert!(DISCARD_STEP_BYTES_MAX.is_multiple_of(DISCARD_STEP_BYTES))
 pub const DISCARD_PAUSE_SHARE: u32 = 3;
 pub const DISCARD_PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Size of the reserve file that a shard keeps in each directory so that it can write checkpoints on a full
+/// Minimum size of the reserve file that a shard keeps in each directory so that it can write checkpoints on a full
 /// disk, bytes. A checkpoint of 10,000 idempotent producers takes about 1 MB.
 pub const RESERVE_FILE_BYTES: u64 = 2 << 20;
 
@@ -488,11 +509,19 @@ pub const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 /// segments may be growing.
 pub const ALLOCATE_FREE_SPACE_DIVISOR: u64 = 16;
 
-/// Producers whose state a partition keeps; the least recently used go first.
+/// Producers that a partition remembers while their first batch is being verified, or has failed that. Producers with a
+/// stored batch are limited only by the [`ProducerBudget`](crate::log::ProducerBudget).
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
+/// The memory that a producer's state takes in one partition, bytes: its five batches, and its slot in a half-empty table.
+pub const PRODUCER_STATE_BYTES: usize = 384;
+
+/// After a partition has refused a producer for lack of memory, new producers must start at sequence 0 for this
+/// long. It outlasts the requests that the refused producer had in flight.
+pub(crate) const REFUSED_PRODUCER_WINDOW: Duration = Duration::from_secs(60);
+
 /// The largest producer snapshot or list of leader epochs that a follower takes from remote storage, bytes.
-pub const RECEIVED_STATE_BYTES_MAX: usize = 64 << 20;
+pub const RECEIVED_STATE_BYTES_MAX: usize = 128 << 20;
 
 /// The longest wait for the checkpoint that makes closed segments uploadable.
 pub const EXPORT_CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(CHECKPOINT_EVERY_MS);
@@ -511,6 +540,12 @@ pub const SEND_FILE_BYTES_MIN: usize = 64 << 10;
 
 /// Bytes of one sendfile call, which runs on the shard's thread.
 pub const SEND_FILE_STEP_BYTES: u64 = 1 << 20;
+
+/// The bytes of a file range that a connection holds in memory at a time, if the range has left the page cache.
+pub(crate) const EVICTED_PIECE_BYTES: usize = 64 << 10;
+
+/// Such ranges that a shard reads as a whole, to validate them, at the same time.
+pub(crate) const REVALIDATIONS_MAX: usize = 2;
 
 /// A span of validated batches grows up to this size. A response that uses sendfile may fall short of its
 /// size limit by as much.
@@ -734,6 +769,10 @@ pub const CLEAN_PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Minimum interval between two searches for a log to clean, whatever `log.cleaner.backoff.ms` says: each
 /// search visits all logs.
 pub const CLEAN_BACKOFF_MIN: Duration = Duration::from_millis(10);
+
+/// One search selects the logs that are due, divided by this. It yields after looking at that many logs.
+pub(crate) const CLEAN_ROUND_SHARE: usize = 8;
+pub(crate) const CLEAN_SEARCH_LOGS_PER_TURN: usize = 256;
 
 /// How long compaction waits for replaced segments to free their disk space, and how often it checks.
 pub const CLEAN_DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -272,6 +272,11 @@ impl Journal {
         self.space.shrink().await;
     }
 
+    /// From the next release on, the target size lets `bytes` be committed before a checkpoint is needed.
+    pub(crate) fn hold_between_checkpoints(&self, bytes: u64) {
+        self.space.demand.hold_between_checkpoints(bytes);
+    }
+
     /// Frees the files that hold only commits below `needed`. The checkpoint that allows this began at
     /// `committed_bytes`.
     pub fn release(&self, needed: u64, committed_bytes: u64) {

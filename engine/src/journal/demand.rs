@@ -2,24 +2,33 @@
 //!
 //! Every new file is pre-written with zeros, and blocks that were never written before are the most expensive
 //! for the device. So a journal reuses its files for as long as checkpoints free them in time. The size that
-//! this takes depends only on the bytes committed *during* a checkpoint, which grow with faster appends and
-//! slower syncs.
+//! this takes depends on the bytes committed *during* a checkpoint, which grow with faster appends and
+//! slower syncs. Large checkpoints raise it too, so that they are rare.
 
 use std::cell::Cell;
 
-use crate::bounds::{JOURNAL_BYTES_PER_CHECKPOINTED, JOURNAL_INITIAL_BYTES};
+use crate::bounds::{JOURNAL_BYTES_PER_CHECKPOINTED, JOURNAL_FLUSH_PERCENT, JOURNAL_INITIAL_BYTES};
 
 pub(super) struct Demand {
     /// The value of `journal.bytes`.
     bytes_max: u64,
     wanted: Cell<u64>,
+    /// The lower bound of `wanted`.
+    least: Cell<u64>,
     /// Total bytes of all commits so far.
     committed: Cell<u64>,
 }
 
 impl Demand {
     pub fn new(bytes_max: u64) -> Demand {
-        Demand { bytes_max, wanted: Cell::new(JOURNAL_INITIAL_BYTES.min(bytes_max)), committed: Cell::new(0) }
+        let (wanted, least) =
+            (Cell::new(JOURNAL_INITIAL_BYTES.min(bytes_max)), Cell::new(JOURNAL_INITIAL_BYTES));
+        Demand { bytes_max, wanted, least, committed: Cell::new(0) }
+    }
+
+    /// Sets the bytes that should be committed before the journal needs a checkpoint.
+    pub fn hold_between_checkpoints(&self, bytes: u64) {
+        self.least.set(JOURNAL_INITIAL_BYTES.max(bytes * 100 / JOURNAL_FLUSH_PERCENT));
     }
 
     /// The limit on the total size of the journal's files.
@@ -41,7 +50,7 @@ impl Demand {
     pub fn checkpointed(&self, committed_bytes: u64) {
         let meanwhile = self.committed.get().saturating_sub(committed_bytes);
         let wanted = meanwhile.saturating_mul(JOURNAL_BYTES_PER_CHECKPOINTED);
-        self.wanted.set(wanted.max(JOURNAL_INITIAL_BYTES).min(self.bytes_max));
+        self.wanted.set(wanted.max(self.least.get()).min(self.bytes_max));
     }
 
     /// The total file size at which a checkpoint frees some files before the others are full.
@@ -67,6 +76,9 @@ mod tests {
         assert_eq!(demand.wanted_bytes(), 1 << 30);
         demand.checkpointed(demand.committed_bytes());
         assert_eq!(demand.wanted_bytes(), JOURNAL_INITIAL_BYTES);
+        demand.hold_between_checkpoints(100 << 20);
+        demand.checkpointed(demand.committed_bytes());
+        assert_eq!(demand.wanted_bytes(), 200 << 20);
         assert_eq!(Demand::new(1 << 20).wanted_bytes(), 1 << 20);
     }
 }

@@ -61,7 +61,7 @@ pub(super) struct Space {
     journal: Uuid,
     shard: ShardId,
     lane: Lane,
-    demand: Demand,
+    pub demand: Demand,
     cached_size: CachedSize,
     overflow: Overflow,
     checkpoint_wanted: Notify,

@@ -321,6 +321,9 @@ impl Log {
         {
             return Ok(Placed::Duplicate { appended: duplicate(state, &batch) });
         }
+        if let (Origin::Producer(_), Some(Produced::Records { claim, .. })) = (origin, &produced) {
+            self.admit_producer(state, claim)?;
+        }
         let base_offset = state.offsets.end();
         let Some(last_offset) =
             base_offset.checked_add(i64::from(view.last_offset_delta())).filter(|o| *o < i64::MAX)
@@ -374,6 +377,7 @@ impl Log {
         if let Some(produced) = produced {
             let now_ms = self.io.wall_clock_ms();
             produced.note(&mut state.producers, &mut state.transactions, place, now_ms);
+            state.recharge_producers();
         }
         if !state.options.uses_reserve {
             // Offset commits do not count as producer load, or a consumer would be throttled by its own commits.
@@ -402,6 +406,7 @@ impl Log {
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
         self.disk_space().appended(entry.bytes.len() as u64);
+        self.volume().checkpoint_pace.note_append(entry.bytes.len());
         state.direct.load.add(entry.bytes.len());
         let admitted = match self.submit_direct(state, entry.bytes.len(), admitted) {
             Ok(ticket) => {
@@ -444,7 +449,11 @@ impl Log {
         }
         let carry = state.carry.take().filter(|(at, _)| at.segment == segment && at.position == position);
         let sealed = state.tail.chunks().back().map(Chunk::first_offset);
-        let bytes = ChunkRequest { bytes, chunk_bytes_max: self.tails.chunk_bytes_max() };
+        let bytes = ChunkRequest {
+            bytes,
+            chunk_bytes_min: self.tails.chunk_bytes_min(),
+            chunk_bytes_max: self.tails.chunk_bytes_max(),
+        };
         let carry = carry.as_ref().map(|(_, bytes)| bytes.as_slice());
         state.tail.open(segment, position, bytes, carry, now, state.offsets.end());
         let opened = state.tail.chunks().back().map_or(0, Chunk::capacity);

@@ -111,6 +111,10 @@ impl Log {
             }
             self.rebuild_index_in_background(closed.start);
         }
+        if self.state.borrow().options.compact {
+            // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
+            self.volume().checkpoint_stale.set(true);
+        }
         self.count_open_index_entries();
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The cache for cold reads: fixed-size chunks of segments, read through the page cache and shared by all
+//! The cache for cold reads: aligned chunks of segments, read through the page cache and shared by all
 //! readers of a shard.
 //! Its size is bounded (`cold_size`). So are readahead and the number of reads in flight, so that a consumer
 //! that catches up at full speed does not starve the journal of disk bandwidth.
@@ -34,12 +34,14 @@ type Key = (u64, i64, u64);
 struct Cached {
     /// The valid bytes. A chunk at the end of a growing segment is read again once more of it is written.
     chunk: ColdChunk,
+    /// The size of its buffer, which is smaller at the end of a segment.
+    memory_bytes: usize,
     used: u64,
 }
 
 #[derive(Default)]
 struct Contents {
-    chunks: HashMap<Key, Cached, FixedState>,
+    chunks: BTreeMap<Key, Cached>,
     by_use: BTreeMap<u64, Key>,
     bytes: usize,
     loading: HashMap<Key, Notify, FixedState>,
@@ -49,7 +51,7 @@ impl Contents {
     fn remove(&mut self, key: Key) {
         if let Some(cached) = self.chunks.remove(&key) {
             self.by_use.remove(&cached.used);
-            self.bytes -= COLD_CHUNK_BYTES;
+            self.bytes -= cached.memory_bytes;
         }
     }
 }
@@ -276,7 +278,7 @@ impl ColdCache {
         if origin.is_disk {
             self.detach_later_chunks(key);
         }
-        let (read, buf) = file.read_at(AlignedBuf::recycled(COLD_CHUNK_BYTES), wanted, offset).await;
+        let (read, buf) = file.read_at(AlignedBuf::recycled(wanted), wanted, offset).await;
         let read = read.map_err(|error| IoFailure::new("read", source.path, error))?;
         self.reads(source.volume).note_latency(self.io.cached_now().since(began));
         self.totals.borrow_mut().read_bytes += read as u64;
@@ -285,8 +287,9 @@ impl ColdCache {
                 std::io::Error::other(format!("unexpected end of file: {} bytes are missing", wanted - read));
             return Err(IoFailure::new("read", source.path, error));
         }
+        let memory_bytes = buf.len();
         let chunk = ColdChunk::new(buf.freeze().slice(..wanted), origin, began);
-        self.insert(key, chunk.clone());
+        self.insert(key, chunk.clone(), memory_bytes);
         drop(loading);
         Ok(chunk)
     }
@@ -301,14 +304,12 @@ impl ColdCache {
         }
     }
 
-    fn insert(&self, key: Key, chunk: ColdChunk) {
+    fn insert(&self, key: Key, chunk: ColdChunk, memory_bytes: usize) {
         let used = self.tick();
         let mut contents = self.contents.borrow_mut();
-        contents.bytes += COLD_CHUNK_BYTES;
-        if let Some(old) = contents.chunks.insert(key, Cached { chunk, used }) {
-            contents.by_use.remove(&old.used);
-            contents.bytes -= COLD_CHUNK_BYTES;
-        }
+        contents.remove(key);
+        contents.bytes += memory_bytes;
+        contents.chunks.insert(key, Cached { chunk, memory_bytes, used });
         contents.by_use.insert(used, key);
         drop(contents);
         self.size.borrow_mut().note_read(key);
@@ -377,17 +378,12 @@ impl ColdCache {
     pub(crate) fn forget(&self, log: u64, before: Option<i64>) {
         let mut contents = self.contents.borrow_mut();
         let contents = &mut *contents;
-        let is_gone = |key: &SegmentKey| key.0 == log && before.is_none_or(|before| key.1 < before);
-        self.trusted.forget(is_gone);
-        let gone = |key: &Key| is_gone(&(key.0, key.1));
-        contents.chunks.retain(|key, cached| {
-            let keep = !gone(key);
-            if !keep {
-                contents.by_use.remove(&cached.used);
-                contents.bytes -= COLD_CHUNK_BYTES;
-            }
-            keep
-        });
+        let (first, end) = ((log, i64::MIN), before.map_or((log + 1, i64::MIN), |before| (log, before)));
+        self.trusted.forget(first..end);
+        for (_, cached) in contents.chunks.extract_if((first.0, first.1, 0)..(end.0, end.1, 0), |_, _| true) {
+            contents.by_use.remove(&cached.used);
+            contents.bytes -= cached.memory_bytes;
+        }
     }
 
     fn tick(&self) -> u64 {

@@ -3,18 +3,20 @@
 //! The range keeps its file open, and those bytes of the file never change: deletion, compaction and a move
 //! only unlink or rename it, and a truncation replaces it with a copy. But a slow reader gives the kernel
 //! time to evict the pages. So each step checks that they are still cached and trusted. If not, the range is
-//! read in a thread, validated, and sent from memory.
+//! read in a thread and validated. It is then sent from memory in small pieces, because a slow reader must not
+//! hold much: each piece is read once more, and compared with the bytes that were validated.
 
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use thalweg_protocol::checksum::crc32c;
 
 use super::span::Span;
 use super::trusted::Trust;
 use crate::batch::StoredBatch;
-use crate::bounds::{SEND_FILE_STEP_BYTES, SPAN_LIFETIME};
+use crate::bounds::{EVICTED_PIECE_BYTES, SEND_FILE_STEP_BYTES, SPAN_LIFETIME};
 use crate::canary::Canary;
 use crate::io::SharedFile;
 use crate::reactor::{Io, Socket};
@@ -64,8 +66,29 @@ impl FileRange {
         if position == end {
             return Ok(());
         }
-        let rest = self.read_again(io).await?.split_off((position - self.span.position) as usize);
-        socket.send_counting(vec![rest], false, sent_bytes).await
+        self.send_from_memory(io, socket, position, sent_bytes).await
+    }
+
+    /// Validates the range, and sends it from `position` on.
+    async fn send_from_memory(
+        &self,
+        io: &Io,
+        socket: &Socket,
+        mut position: u64,
+        mut sent_bytes: impl FnMut(usize),
+    ) -> io::Result<()> {
+        let is_intact = |bytes: &[u8]| self.is_intact(bytes) || Canary::EvictedRangeNotValidated.is_active();
+        let permit = io.revalidations().acquire(1).await;
+        let whole = self.read_again(io, self.span.range(), is_intact).await?;
+        let pieces = whole[(position - self.span.position) as usize..].chunks(EVICTED_PIECE_BYTES);
+        let pieces: Vec<(u64, u32)> = pieces.map(|piece| (piece.len() as u64, crc32c(piece))).collect();
+        drop((whole, permit));
+        for (len, crc) in pieces {
+            let piece = self.read_again(io, position..position + len, |bytes| crc32c(bytes) == crc).await?;
+            socket.send_counting(vec![piece], false, &mut sent_bytes).await?;
+            position += len;
+        }
+        Ok(())
     }
 
     /// A cached page may carry the kernel's readahead mark. Sending it then brings evicted pages after it back from the disk.
@@ -82,16 +105,24 @@ impl FileRange {
         self.trust.holds() && io.cached_now().since(self.span.since) < SPAN_LIFETIME
     }
 
-    async fn read_again(&self, io: &Io) -> io::Result<Bytes> {
+    async fn read_again(
+        &self,
+        io: &Io,
+        range: Range<u64>,
+        is_valid: impl Fn(&[u8]) -> bool,
+    ) -> io::Result<Bytes> {
         // The read may go to the disk or start readahead, so revoke the trust. Skip that if this read is only
         // due to an earlier revocation, or ranges would revoke each other forever.
-        if self.trust.holds() || !io.driver().is_cached(self.file.id(), self.span.range()) {
+        if self.trust.holds() || !io.driver().is_cached(self.file.id(), range.clone()) {
             self.trust.revoke();
         }
-        let read = io.driver().read_shared(&self.path, &self.file, self.span.range()).await;
+        let read = io.driver().read_shared(&self.path, &self.file, range).await;
         let validated = read.and_then(|bytes| {
-            let is_intact = self.is_intact(&bytes) || Canary::EvictedRangeNotValidated.is_active();
-            if is_intact { Ok(Bytes::from(bytes)) } else { Err(io::Error::other("a batch is corrupt")) }
+            if is_valid(&bytes) {
+                Ok(Bytes::from(bytes))
+            } else {
+                Err(io::Error::other("a batch is corrupt"))
+            }
         });
         validated.inspect_err(|error| {
             self.trust.revoke();

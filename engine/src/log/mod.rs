@@ -50,6 +50,7 @@ mod old_format;
 pub mod options;
 mod produced;
 pub mod producer;
+mod producer_budget;
 mod producer_snapshot;
 mod read;
 mod read_ends;
@@ -114,6 +115,7 @@ pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, Time
 pub use produced::TransactionMarker;
 pub(crate) use produced::{Produced, note_stored};
 pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
+pub use producer_budget::ProducerBudget;
 pub(crate) use producer_snapshot::ProducerState;
 pub use read::{Isolation, LogSlice, ReadRequest};
 pub(crate) use relocate::WrittenSegment;
@@ -150,6 +152,7 @@ use identity::IdentityState;
 use index_cache::IndexCharge;
 use index_reader::StoredIndex;
 use offsets::LogOffsets;
+use producer_budget::ProducerCharge;
 use spill::Spill;
 use tail::Tail;
 use tiering::TieringState;
@@ -261,6 +264,8 @@ pub(crate) struct LogState {
     /// The log end at open, if the last segment file is a link; see `shared_segment`.
     linked_end: Option<LogPosition>,
     producers: Producers,
+    /// None if their memory is not limited.
+    producer_charge: Option<ProducerCharge>,
     transactions: Transactions,
     epochs: EpochHistory,
     lane: Lane,
@@ -322,6 +327,8 @@ pub struct Log {
     progress: Notify,
     /// Serializes flushes and everything else that moves the written position.
     flushing: Semaphore,
+    /// Keeps a truncation, which may reuse their names, from running amid the deletion of segments. Taken before `flushing`.
+    deleting: Semaphore,
     /// Whether the log waits in its volume's backlog.
     queued: Cell<bool>,
     /// Whether the last segment write failed.
@@ -422,6 +429,7 @@ impl Log {
             trimmed_segment: (at_end.position > 0).then_some(at_end.segment),
             linked_end: shared_segment::if_linked(volume.io(), &seed.directory, at_end),
             producers: seed.producers,
+            producer_charge: None,
             transactions,
             epochs,
             lane: Lane::Durable,
@@ -452,6 +460,7 @@ impl Log {
             state: RefCell::new(state),
             progress: Notify::new(),
             flushing: Semaphore::new(1),
+            deleting: Semaphore::new(1),
             queued: Cell::new(false),
             failing: Cell::new(false),
             append_lock: Semaphore::new(1),
@@ -815,6 +824,11 @@ impl LogState {
     /// The number of bytes that are not written to a segment file yet.
     pub(crate) fn unwritten_bytes(&self) -> u64 {
         self.tail.unwritten_bytes()
+    }
+
+    /// Whether unflushed records are in a spill file, in which case appends are refused until a checkpoint ends that.
+    pub(crate) fn is_spilled(&self) -> bool {
+        self.spill.is_some()
     }
 
     /// Whether the cached lane must keep all of this log's entries until the next checkpoint.

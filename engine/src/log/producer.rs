@@ -3,7 +3,7 @@
 //! The rules are those of KIP-98 and Kafka's `ProducerStateManager`: an unknown producer may begin at any
 //! sequence (KIP-360), a new epoch of a known one begins at 0, and after that sequences must be consecutive.
 //! An exact retry of one of the last five batches is a duplicate and gets the original's offsets. State that
-//! was unused for `producer.id.expiration.ms` is dropped, and the number of producers is bounded.
+//! was unused for `producer.id.expiration.ms` is dropped, and no other (see `producer_budget`).
 //!
 //! An unknown producer whose batch has entered verification may not begin above that batch, and with transaction version 2
 //! it begins at 0 (KIP-890). Otherwise a later batch could overtake one that is being retried.
@@ -114,6 +114,11 @@ impl Producers {
         self.entries.is_empty()
     }
 
+    /// The number of known producers.
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
     /// The producer's current epoch, if it is known.
     pub(crate) fn epoch(&self, producer_id: i64) -> Option<i16> {
         self.entries.get(&producer_id).map(|entry| entry.epoch)
@@ -198,11 +203,11 @@ impl Producers {
             return;
         }
         let known = &mut self.first_sequences;
-        if known.len() >= PRODUCERS_PER_PARTITION_MAX
-            && !known.contains_key(&producer_id)
-            && let Some((_, oldest)) = known.iter().map(|(id, first)| (first.used_ms, *id)).min()
-        {
-            known.remove(&oldest);
+        if known.len() >= PRODUCERS_PER_PARTITION_MAX && !known.contains_key(&producer_id) {
+            // Evict the oldest eighth at once, because finding them takes a pass over all.
+            let mut ages = Vec::from_iter(known.iter().map(|(id, first)| (first.used_ms, *id)));
+            let kept_from = *ages.select_nth_unstable(PRODUCERS_PER_PARTITION_MAX / 8).1;
+            known.retain(|id, first| (first.used_ms, *id) >= kept_from);
         }
         let new = FirstSequence { epoch, lowest: base_sequence, bumps_epoch, used_ms: now_ms };
         let first = known.entry(producer_id).or_insert(new);
@@ -216,6 +221,10 @@ impl Producers {
         let entry = self.entry(claim.producer_id, claim.epoch, now_ms);
         if entry.batches.len() == PRODUCER_BATCHES_MAX {
             entry.batches.pop_front();
+        } else if entry.batches.len() == entry.batches.capacity() {
+            // A short-lived producer may send only one batch, and none needs the eight that doubling gives.
+            let len = entry.batches.len();
+            entry.batches.reserve_exact(if len == 0 { 1 } else { PRODUCER_BATCHES_MAX.saturating_sub(len) });
         }
         entry.batches.push_back(batch);
     }
@@ -226,11 +235,8 @@ impl Producers {
     }
 
     fn entry(&mut self, producer_id: i64, epoch: i16, now_ms: i64) -> &mut ProducerEntry {
-        if !self.entries.contains_key(&producer_id) {
+        if !self.first_sequences.is_empty() && !self.entries.contains_key(&producer_id) {
             self.first_sequences.remove(&producer_id);
-            if self.entries.len() >= PRODUCERS_PER_PARTITION_MAX {
-                self.drop_least_recent();
-            }
         }
         let entry = self.entries.entry(producer_id).or_insert_with(|| ProducerEntry {
             producer_id,
@@ -282,13 +288,8 @@ impl Producers {
         let is_fresh = |used_ms: i64| now_ms.saturating_sub(used_ms) < expiration_ms;
         self.entries.retain(|_, entry| is_fresh(entry.used_ms) || is_open(entry.producer_id));
         self.first_sequences.retain(|_, first| is_fresh(first.used_ms));
-    }
-
-    fn drop_least_recent(&mut self) {
-        let oldest = self.entries.values().min_by_key(|entry| (entry.used_ms, entry.producer_id));
-        if let Some(producer_id) = oldest.map(|entry| entry.producer_id) {
-            self.entries.remove(&producer_id);
-        }
+        self.entries.shrink_to(2 * self.entries.len());
+        self.first_sequences.shrink_to(2 * self.first_sequences.len());
     }
 }
 
@@ -431,8 +432,9 @@ mod tests {
                 producer_id,
             );
         }
-        assert_eq!(producers.first_sequences.len(), PRODUCERS_PER_PARTITION_MAX);
-        assert_eq!(producers.first_sequences.keys().min(), Some(&2));
+        let evicted = PRODUCERS_PER_PARTITION_MAX / 8;
+        assert_eq!(producers.first_sequences.len(), PRODUCERS_PER_PARTITION_MAX + 2 - evicted);
+        assert_eq!(producers.first_sequences.keys().min(), Some(&(evicted as i64)));
     }
 
     #[test]

@@ -1,10 +1,8 @@
 //! The producer and transaction state at one offset, and its conversion from and to Kafka's producer snapshot.
 
-use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use super::{OpenTransaction, ProducedBatch, ProducerEntry, ProducerMarker, Producers, Transactions};
-use crate::bounds::PRODUCERS_PER_PARTITION_MAX;
 use crate::format::snapshot::{self, ABSENT};
 
 /// The producers of a log at one offset, and the transactions that are open there.
@@ -53,7 +51,7 @@ impl ProducerState {
         if bytes.is_empty() {
             return Ok(ProducerState::default());
         }
-        let mut entries = snapshot::decode(bytes).map_err(|fault| fault.to_string())?;
+        let entries = snapshot::decode(bytes).map_err(|fault| fault.to_string())?;
         let mut seen = HashSet::new();
         for entry in &entries {
             let has_batch = (0..end).contains(&entry.last_offset)
@@ -66,10 +64,6 @@ impl ProducerState {
                 return Err(format!("the snapshot's entry of producer {id} is impossible at offset {end}"));
             }
         }
-        // Kafka does not limit its producers. Keep those with an open transaction, and then the latest.
-        entries.sort_by_key(|entry| Reverse((entry.current_txn_first_offset >= 0, entry.last_offset)));
-        let open = entries.partition_point(|entry| entry.current_txn_first_offset >= 0);
-        entries.truncate(open.max(PRODUCERS_PER_PARTITION_MAX));
         let used_now = |entry| ProducerEntry { used_ms: now_ms, ..producer(entry, end) };
         let producers = Producers::from_entries(entries.iter().map(used_now));
         Ok(ProducerState { producers, ..ProducerState::of(&entries, end) })

@@ -155,6 +155,7 @@ impl LogState {
         self.producers.truncate_to(end);
         self.producers.forget(|id| rebuilt.producer_ids.contains(&id));
         self.producers.merge_missing(rebuilt.producers);
+        self.recharge_producers();
         self.transactions.truncate_to(end);
         for open in rebuilt.transactions.open_at(end) {
             self.transactions.begin(open.producer_id, open.first_offset);

@@ -54,6 +54,7 @@ impl Log {
             let unwritten = state.tail.unwritten_bytes();
             while self.drop_front(&mut state) {}
             state.evicted.clear();
+            state.producer_charge = None;
             unwritten
         };
         let (volume, directory) = (self.volume(), self.directory());
@@ -63,7 +64,10 @@ impl Log {
         volume.forget_files(&directory);
         // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
         volume.checkpoint_stale.set(true);
-        volume.checkpoint_wanted.notify_one();
+        // A large one waits for its interval, because many partitions may be removed in a row.
+        if !volume.checkpoint_pace.is_large() {
+            volume.checkpoint_wanted.notify_one();
+        }
         self.cold.forget(self.content.get(), None);
     }
 

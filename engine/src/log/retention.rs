@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use super::segment::{FileKind, Phase};
 use super::{Log, LogPosition, LogState};
+use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
 use crate::canary::Canary;
 use crate::error::ReadError;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
@@ -75,6 +76,7 @@ impl Log {
             let state = &mut *state;
             let is_open = |producer_id| state.transactions.of_producer(producer_id).is_some();
             state.producers.expire(now_ms, state.options.producer_id_expiration_ms, is_open);
+            state.recharge_producers();
             state.limits().ms.is_some()
         };
         let content = self.content.get();
@@ -336,13 +338,15 @@ impl Log {
                 return;
             }
         }
-        let one = self.flushing.acquire(1).await;
-        if self.is_removed() {
-            return;
-        }
         let (mut renamed, mut are_all_gone) = (Vec::new(), true);
-        for &base in &gone {
-            for kind in FileKind::ALL {
+        let deleting = self.deleting.acquire(1).await;
+        // Release the flush lock between groups, because appends may wait for it.
+        for group in gone.chunks(DELETED_SEGMENTS_PER_LOCK) {
+            let _lock = self.flushing.acquire(1).await;
+            if self.is_removed() {
+                return;
+            }
+            for (base, kind) in group.iter().flat_map(|base| FileKind::ALL.map(|kind| (*base, kind))) {
                 let path = kind.path(&self.directory(), base);
                 self.volume().forget_files(&path);
                 let mut deleted = path.clone().into_os_string();
@@ -353,7 +357,7 @@ impl Log {
                 }
             }
         }
-        drop(one);
+        drop(deleting);
         if are_all_gone && self.sync_names().await.is_ok() {
             self.state.borrow_mut().identity.end_deletion(&gone);
             self.volume().checkpoint_stale.set(true);

@@ -11,7 +11,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::batch::BatchHeader;
-use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS};
+use crate::bounds::{CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS};
 use crate::io::{AlignedBuf, Monotonic, PAGE_BYTES, SharedRegion};
 
 /// The location of a batch in a chunk.
@@ -153,7 +153,9 @@ impl Chunk {
 pub struct ChunkRequest {
     /// The size of the batch that the chunk must hold.
     pub bytes: usize,
-    /// The maximum size of the chunk, unless the batch needs more; at least [`CHUNK_BYTES_MIN`].
+    /// The size of the chunk of a log that is written slowly.
+    pub chunk_bytes_min: usize,
+    /// The maximum size of the chunk, unless the batch needs more; at least `chunk_bytes_min`.
     pub chunk_bytes_max: usize,
 }
 
@@ -213,7 +215,7 @@ impl Tail {
         end: i64,
     ) {
         let carried = usize::try_from(position % PAGE_BYTES as u64).unwrap_or(0);
-        let bytes_wanted = (carried + wanted.bytes).max(self.size_next(now, wanted.chunk_bytes_max));
+        let bytes_wanted = (carried + wanted.bytes).max(self.size_next(now, wanted));
         let region = SharedRegion::with_capacity(bytes_wanted);
         let from_disk = carry.is_some();
         let mut counted_from = carried;
@@ -250,16 +252,17 @@ impl Tail {
         });
     }
 
-    fn size_next(&mut self, now: Monotonic, bytes_max: usize) -> usize {
+    fn size_next(&mut self, now: Monotonic, wanted: ChunkRequest) -> usize {
         if self.steady {
             return self.next_bytes;
         }
-        let quick = self
-            .chunks
-            .back()
-            .is_some_and(|last| now.since(last.created).as_millis() < u128::from(CHUNK_GROWS_WITHIN_MS));
+        // The end of a small segment seals a chunk that has not filled.
+        let has_filled = |last: &&Chunk| 2 * (last.filled() + wanted.bytes) > last.capacity();
+        let last = self.chunks.back().filter(has_filled);
+        let quick =
+            last.is_some_and(|last| now.since(last.created).as_millis() < u128::from(CHUNK_GROWS_WITHIN_MS));
         let next = if quick { self.next_bytes * 2 } else { self.next_bytes / 2 };
-        self.next_bytes = next.clamp(CHUNK_BYTES_MIN, bytes_max);
+        self.next_bytes = next.clamp(wanted.chunk_bytes_min, wanted.chunk_bytes_max);
         self.next_bytes
     }
 
@@ -411,9 +414,13 @@ fn whole_batches(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bounds::CHUNK_BYTES_MAX;
+    use crate::bounds::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 
     const NOW: Monotonic = Monotonic(0);
+
+    fn request(bytes: usize) -> ChunkRequest {
+        ChunkRequest { bytes, chunk_bytes_min: CHUNK_BYTES_MIN, chunk_bytes_max: CHUNK_BYTES_MAX }
+    }
 
     fn filled(sizes: &[usize]) -> Tail {
         let mut tail = Tail::default();
@@ -421,8 +428,7 @@ mod tests {
         for (offset, size) in sizes.iter().enumerate() {
             let offset = offset as i64;
             if !tail.has_room(0, *size) {
-                let wanted = ChunkRequest { bytes: *size, chunk_bytes_max: CHUNK_BYTES_MAX };
-                tail.open(0, position, wanted, None, NOW, offset);
+                tail.open(0, position, request(*size), None, NOW, offset);
             }
             let mark = Mark { base_offset: offset, start: 0, sequence: offset as u64 + 1 };
             tail.append(&vec![offset as u8; *size], mark, offset + 1, |_| (), NOW);
@@ -460,6 +466,24 @@ mod tests {
         }
         let total: usize = lengths(tail.read(0, 12, usize::MAX, true)).iter().sum();
         assert_eq!(total, 12 * size);
+    }
+
+    #[test]
+    fn chunks_grow_when_they_fill_and_not_when_tiny_segments_end_them() {
+        assert_eq!(filled(&[1000; 3000]).chunks().back().unwrap().capacity(), CHUNK_BYTES_MAX);
+        let mut tail = Tail::default();
+        for segment in 0..20 {
+            tail.open(segment, 0, request(100), None, NOW, segment);
+            tail.append(
+                &[0; 100],
+                Mark { base_offset: segment, start: 0, sequence: 1 },
+                segment + 1,
+                |_| (),
+                NOW,
+            );
+            tail.seal();
+        }
+        assert!(tail.chunks().iter().all(|chunk| chunk.capacity() == CHUNK_BYTES_MIN));
     }
 
     #[test]

@@ -7,13 +7,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::rc::{Rc, Weak};
 
 use super::Log;
 use crate::bounds::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, SCANNED_LOGS_PER_TURN, SEGMENT_BACKLOG_BYTES,
+    SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
 };
 use crate::id::PartitionId;
+use crate::io::PAGE_BYTES;
 use crate::reactor::sync::{Notified, Notify};
 
 /// The tail memory that the logs of one log directory use.
@@ -47,6 +50,8 @@ pub struct TailCache {
     holders: Cell<usize>,
     /// The ids of the logs that hold chunks, or have dropped their last one since the last [`trim`](Self::trim).
     tracked: RefCell<BTreeSet<PartitionId>>,
+    /// The log with which the next `trim` begins; None for the first.
+    trim_from: Cell<Option<PartitionId>>,
 }
 
 impl TailCache {
@@ -70,9 +75,19 @@ impl TailCache {
         full_bytes: usize,
         directories: usize,
     ) -> Rc<TailCache> {
-        let (bytes, holders, freed, tracked) = Default::default();
+        let (bytes, holders, freed, tracked, trim_from) = Default::default();
         let share_bytes = full_bytes / directories.max(1);
-        Rc::new(TailCache { bytes_max, full_bytes, share_bytes, freed, chunk_bytes, bytes, holders, tracked })
+        Rc::new(TailCache {
+            bytes_max,
+            full_bytes,
+            share_bytes,
+            freed,
+            chunk_bytes,
+            bytes,
+            holders,
+            tracked,
+            trim_from,
+        })
     }
 
     pub(super) fn chunk_bytes(&self) -> Option<usize> {
@@ -104,6 +119,12 @@ impl TailCache {
         self.bytes.get()
     }
 
+    /// The chunk size of a log that is written slowly. It shrinks to one page if there are thousands of them.
+    pub(super) fn chunk_bytes_min(&self) -> usize {
+        let share = self.bytes_max / SLOW_CHUNKS_SHARE / self.holders.get().max(1);
+        1 << share.clamp(PAGE_BYTES, CHUNK_BYTES_MIN).ilog2()
+    }
+
     /// The maximum size of a log's next chunk, chosen so that the open chunks of all logs fit the budget.
     pub(super) fn chunk_bytes_max(&self) -> usize {
         let least = if self.is_full() { CHUNK_BYTES_MIN } else { CHUNK_SHARE_MIN };
@@ -124,12 +145,18 @@ impl TailCache {
     }
 
     /// Drops the chunks that have been idle for long. It visits only logs that hold some, so idle partitions cost nothing.
+    /// If there are many, each call continues where the last one has stopped.
     pub(crate) fn trim(&self, log: impl Fn(PartitionId) -> Option<Rc<Log>>) {
         let keeps_chunks = |log: Rc<Log>| {
             log.drop_idle_chunks();
             log.has_tail()
         };
-        self.tracked.borrow_mut().retain(|id| log(*id).is_some_and(keeps_chunks));
+        let mut tracked = self.tracked.borrow_mut();
+        let from = self.trim_from.get().map_or(Bound::Unbounded, Bound::Included);
+        let next = tracked.range((from, Bound::Unbounded)).nth(SCANNED_LOGS_PER_TURN).copied();
+        let visited = (from, next.map_or(Bound::Unbounded, Bound::Excluded));
+        tracked.extract_if(visited, |id| !log(*id).is_some_and(keeps_chunks)).for_each(drop);
+        self.trim_from.set(next);
     }
 
     /// Accounts for an evicted chunk. `was_last` means that its log has none left.
@@ -186,6 +213,14 @@ impl TailCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_chunks_of_20_000_logs_fit_the_default_budget() {
+        let (tails, share) = (TailCache::new(128 << 20, 0, 1), &TailShare::default());
+        assert_eq!(tails.chunk_bytes_min(), CHUNK_BYTES_MIN);
+        (0..20_000).for_each(|_| tails.opened(share, tails.chunk_bytes_min(), true));
+        assert!(!tails.is_over(), "{}", tails.memory_bytes());
+    }
 
     #[test]
     fn many_logs_get_smaller_chunks() {

@@ -203,6 +203,7 @@ impl Log {
             );
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
+        let _deleting = self.deleting.acquire(1).await;
         let _lock = self.flushing.acquire(1).await;
         self.check_appendable()?;
         while let Err(failure) = self.truncate_files(at, &gone).await {
@@ -297,6 +298,7 @@ impl LogState {
         let Predecessor { remote_start, epochs, state } = predecessor;
         self.offsets.restart(remote_start.unwrap_or(at.offset), at);
         (self.epochs, self.producers, self.transactions) = (epochs, state.producers, state.transactions);
+        self.recharge_producers();
         self.finish_truncation(at, gone)
     }
 

@@ -9,12 +9,10 @@
 //! That misses a page which is evicted and then read by another process. So a span expires after [`SPAN_LIFETIME`].
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-use foldhash::fast::FixedState;
 
 use super::span::{Limit, Span, Spans, runs};
 use crate::bounds::{COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
@@ -115,7 +113,7 @@ pub(super) struct ReadOrigin {
 
 /// The trusted spans of one shard, by segment.
 pub(super) struct TrustedSpans {
-    segments: RefCell<HashMap<SegmentKey, Segment, FixedState>>,
+    segments: RefCell<BTreeMap<SegmentKey, Segment>>,
     bytes: Cell<usize>,
     bytes_max: usize,
     next_expiry: Cell<Monotonic>,
@@ -193,8 +191,10 @@ impl TrustedSpans {
         self.with(key, |segment| segment.spans.retain_within(&(position..u64::MAX), |_| false));
     }
 
-    pub fn forget(&self, is_gone: impl Fn(&SegmentKey) -> bool) {
-        self.retain(|key, _| !is_gone(key));
+    pub fn forget(&self, keys: Range<SegmentKey>) {
+        let mut segments = self.segments.borrow_mut();
+        let gone: usize = segments.extract_if(keys, |_, _| true).map(|(_, it)| it.memory_bytes()).sum();
+        self.bytes.set(self.bytes.get().saturating_sub(gone));
     }
 
     /// Must be called right before each read of a segment through the page cache. `end` is the segment's written size.

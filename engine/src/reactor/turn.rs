@@ -16,9 +16,10 @@ use super::deferred::Deferred;
 use super::op::Operations;
 use super::queue::{Gate, Root, RunQueue};
 use super::stall::{StallDetector, Stalls};
+use super::sync::Semaphore;
 use super::task::{Task, TaskName, Tasks};
 use super::timer::{Elapsed, Sleep, Timers};
-use crate::bounds::{DEFERRED_PER_TURN_MAX, TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
+use crate::bounds::{DEFERRED_PER_TURN_MAX, REVALIDATIONS_MAX, TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
 use crate::io::{Completion, Driver, Monotonic, Park, ZeroCopyStats};
 
 /// Handle of this shard's reactor. Cheap to clone; every clone names the same reactor.
@@ -55,6 +56,8 @@ struct Reactor {
     completions: RefCell<Vec<Completion>>,
     stalls: StallDetector,
     zero_copy: Rc<Cell<ZeroCopyStats>>,
+    /// Limits the evicted file ranges that the shard's connections hold in memory as a whole.
+    revalidations: Semaphore,
     stepping: Cell<bool>,
     /// The most recent clock reading.
     last_now: Cell<Monotonic>,
@@ -83,6 +86,10 @@ impl Drop for Stepping<'_> {
 }
 
 impl Io {
+    pub(crate) fn revalidations(&self) -> &Semaphore {
+        &self.0.revalidations
+    }
+
     /// A reactor over `driver`, on the calling thread.
     pub fn new(driver: Rc<dyn Driver>) -> Io {
         let gate = Arc::new(Gate::new(driver.doorbell()));
@@ -94,6 +101,7 @@ impl Io {
             tasks: Rc::default(),
             operations: Operations::new(),
             timers: Timers::default(),
+            revalidations: Semaphore::new(REVALIDATIONS_MAX),
             inboxes: RefCell::default(),
             yielded: RefCell::default(),
             deferred: Deferred::default(),

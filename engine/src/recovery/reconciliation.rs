@@ -150,7 +150,13 @@ impl Directory {
         partition: &Partition,
         plan: &mut Plan,
     ) -> Result<(), IoFailure> {
+        // A power loss leaves segments ahead of a cached journal too. A replica may then have fetched the records before
+        // the held ones again, from a leader that no longer has those.
+        let may_have_refetched = plan.trust == Trust::Unclean
+            && self.may_have_holes()
+            && plan.stored.as_ref().is_some_and(|stored| stored.high_watermark().is_some());
         let is_replaced = match &plan.comparison {
+            Some(Comparison { fit: Fit::Ahead, .. }) if may_have_refetched => false,
             Some(comparison) => comparison.fit != Fit::Exact && plan.trust != Trust::Outdated,
             None => partition.on_disk.iter().any(|segment| segment.bytes > 0),
         };

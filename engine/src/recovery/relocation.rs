@@ -16,6 +16,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::directory::{REFUSED_MARK, list, segments_on_disk};
+use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, PartitionCheckpoint};
 use crate::error::IoFailure;
 use crate::format::names::{DirectoryStage, PartitionDirectory};
@@ -27,7 +28,7 @@ use crate::log::purge;
 use crate::partition_mark::topic_of;
 use crate::reactor::Io;
 use crate::relocation::ARRIVAL_NAME;
-use crate::small_file::{read_file, replace_file};
+use crate::small_file::{read_file_within, replace_file};
 
 /// A partition that is to be moved to a log directory.
 pub type Intent = (PartitionId, PathBuf);
@@ -270,7 +271,9 @@ async fn put_in_place(io: &Io, copy: &Path, live: &Path) -> Result<(), IoFailure
 
 pub(super) async fn read_arrival(io: &Io, path: &Path) -> Result<Arrival, IoFailure> {
     let file = path.join(ARRIVAL_NAME);
-    let Some(bytes) = read_file(io, &file).await? else { return Ok(Arrival::None) };
+    let Some(bytes) = read_file_within(io, &file, CHECKPOINT_BYTES_MAX).await? else {
+        return Ok(Arrival::None);
+    };
     match checkpoint::decode(&bytes).map(|arrival| arrival.partitions.into_iter().next()) {
         Ok(Some(arrived)) => Ok(Arrival::Whole(Box::new(arrived))),
         Ok(None) => Ok(Arrival::Damaged),

@@ -86,14 +86,9 @@ impl Storage {
     /// The first commit of the cached journal that a log still needs.
     fn first_needed(&self, volume: &Rc<Volume>, journal: &Journal) -> u64 {
         let logs = self.logs.borrow();
-        let logs = logs.values().filter(|log| Rc::ptr_eq(&log.volume(), volume));
+        let logs = logs.values().filter(|log| self.is_on(log, volume));
         let needed = logs.filter_map(|log| log.first_needed_sequence(Lane::Cached));
         needed.fold(journal.committed_sequence() + 1, u64::min)
-    }
-
-    /// The volume's logs that match `wanted`, ordered by id.
-    pub(super) fn logs_on(&self, volume: &Rc<Volume>, wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
-        self.logs_where(|log| wanted(log) && Rc::ptr_eq(&log.volume(), volume))
     }
 
     /// Syncs the cached lane's logs periodically, which bounds both the loss at a power failure and the recovery scan.
@@ -103,16 +98,26 @@ impl Storage {
             if let Some(journal) = volume.cached_journal() {
                 journal.shrink().await;
             }
-            let due = self.logs_on(&volume, |log| log.is_dirty() && !log.waits_for_checkpoint());
+            let is_due =
+                |log: &Log| log.is_dirty() && !log.waits_for_checkpoint() && self.is_on(log, &volume);
+            let due = self.find_logs(is_due).await;
             if due.is_empty() || volume.failure().is_some() {
                 continue;
             }
-            for (log, failure) in failures(self.each(due, CHECKPOINT_SYNCS_MAX, sync_cached).await) {
+            let done = self.each(due, CHECKPOINT_SYNCS_MAX, sync_cached).await;
+            // After a power loss, recovery looks for such a log's synced records only if a checkpoint tells it to.
+            if done
+                .iter()
+                .any(|(log, _)| log.with_state(|state| state.awaits_checkpoint() || state.is_spilled()))
+            {
+                volume.checkpoint_stale.set(true);
+            }
+            volume.has_synced_logs.set(true);
+            for (log, failure) in failures(done) {
                 if !failure.is_no_space() {
                     tracing::error!("Failed to sync {}: {failure}. Retrying", log.name());
                 }
             }
-            volume.checkpoint_stale.set(true);
         }
     }
 }

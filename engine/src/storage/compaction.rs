@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use super::Storage;
-use crate::bounds::CLEAN_BACKOFF_MIN;
+use crate::bounds::{CLEAN_BACKOFF_MIN, CLEAN_ROUND_SHARE, CLEAN_SEARCH_LOGS_PER_TURN};
 use crate::clean::{self, CleanError, CleanerOptions, Range};
 use crate::id::PartitionId;
 use crate::log::Log;
@@ -47,37 +47,40 @@ impl Storage {
         let (mut uncleanable, mut backing_off) = (HashSet::new(), HashSet::new());
         while !run.over.is_set() {
             let left_out = |id: PartitionId| uncleanable.contains(&id) || backing_off.contains(&id);
-            let Some((log, range)) = self.dirtiest(left_out).await else {
+            let dirtiest = self.dirtiest(left_out).await;
+            if dirtiest.is_empty() {
                 backing_off.clear();
                 let backoff = run.options.backoff.max(CLEAN_BACKOFF_MIN);
                 let _over = self.io.timeout(backoff, run.over.wait()).await;
-                continue;
-            };
-            let failed = self.clean(&log, &range, run).await.err();
-            if let Some(error) = failed {
-                let is_final = matches!(error, CleanError::Uncleanable(_) | CleanError::TooLarge { .. });
-                if is_final { &mut uncleanable } else { &mut backing_off }.insert(log.id());
+            }
+            for log in dirtiest.into_iter().take_while(|_| !run.over.is_set()) {
+                // The log may have changed while the others were compacted.
+                let Some(range) = due_range(&log).await else {
+                    backing_off.insert(log.id());
+                    continue;
+                };
+                if let Err(error) = self.clean(&log, &range, run).await {
+                    let is_final = matches!(error, CleanError::Uncleanable(_) | CleanError::TooLarge { .. });
+                    if is_final { &mut uncleanable } else { &mut backing_off }.insert(log.id());
+                }
             }
         }
     }
 
-    /// The log with the greatest share of dirty bytes among those that are due.
-    async fn dirtiest(&self, left_out: impl Fn(PartitionId) -> bool) -> Option<(Rc<Log>, Range)> {
-        let mut dirtiest: Option<(Rc<Log>, Range)> = None;
-        for log in self.logs_where(|log| log.options().compact && !left_out(log.id())) {
-            match Range::of(&log).await {
-                Ok(Some(range)) if range.is_due => {
-                    if dirtiest.as_ref().is_none_or(|(_, other)| range.dirty_ratio > other.dirty_ratio) {
-                        dirtiest = Some((log, range));
-                    }
-                }
-                Ok(_) => (),
-                Err(error) => {
-                    tracing::warn!("Failed to determine the range to compact in {}: {error}", log.name())
-                }
+    /// The logs with the greatest shares of dirty bytes among those that are due, the dirtiest first. The more
+    /// are due, the more it returns, because each search visits all logs.
+    async fn dirtiest(&self, left_out: impl Fn(PartitionId) -> bool) -> Vec<Rc<Log>> {
+        let mut due = Vec::new();
+        let compacted = self.find_logs(|log| log.options().compact && !left_out(log.id())).await;
+        for (done, log) in (1..).zip(compacted) {
+            due.extend(due_range(&log).await.map(|range| (range.dirty_ratio, log)));
+            if done % CLEAN_SEARCH_LOGS_PER_TURN == 0 {
+                self.io.yield_in_background().await;
             }
         }
-        dirtiest
+        due.sort_by(|one, other| other.0.total_cmp(&one.0));
+        due.truncate(due.len().div_ceil(CLEAN_ROUND_SHARE));
+        due.into_iter().map(|(_, log)| log).collect()
     }
 
     /// Runs one compaction pass over a log.
@@ -105,4 +108,15 @@ impl Storage {
         }
         outcome.map(drop)
     }
+}
+
+/// The log's cleanable range, if compaction is due. An error is logged.
+async fn due_range(log: &Rc<Log>) -> Option<Range> {
+    if log.is_removed() {
+        return None;
+    }
+    let range = Range::of(log).await.inspect_err(|error| {
+        tracing::warn!("Failed to determine the range to compact in {}: {error}", log.name());
+    });
+    range.ok().flatten().filter(|range| range.is_due)
 }

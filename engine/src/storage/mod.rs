@@ -9,6 +9,7 @@ mod indexes;
 mod relocate;
 mod removal;
 mod sidecars;
+mod table;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -21,17 +22,18 @@ use bytes::Bytes;
 
 use crate::bounds::{
     CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
-    OTHER_FILES_SHARE, SHUTDOWN_LOGS_MAX, SNAPSHOT_LOGS_PER_TURN,
+    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
+    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
 };
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::clean::CleanerOptions;
 use crate::error::{AppendError, IoFailure, StorageError};
-use crate::id::{ByPartition, PartitionId, ShardId};
+use crate::id::{PartitionId, ShardId};
 use crate::io::trim_recycled;
 use crate::journal::{FirstFile, Lane};
 use crate::log::{
-    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, TailCache, Written,
-    purge_slowly, unlink_all,
+    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
+    Written, purge_slowly, unlink_all,
 };
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
@@ -41,6 +43,7 @@ use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 
 use compaction::CleanerRun;
+use table::LogTable;
 
 /// The recovered state and settings from which a shard's storage is opened.
 #[derive(Clone, Debug)]
@@ -81,7 +84,8 @@ pub struct Storage {
     in_cluster: bool,
     volumes: Vec<Rc<Volume>>,
     cold: Rc<ColdCache>,
-    logs: RefCell<ByPartition<Rc<Log>>>,
+    logs: RefCell<LogTable>,
+    producer_budget: RefCell<Option<Arc<ProducerBudget>>>,
     tails: Rc<TailCache>,
     /// The partitions whose creation has begun, and their directories. A retry must use the same one, or
     /// recovery could find the partition twice.
@@ -139,6 +143,7 @@ impl Storage {
             in_cluster: seed.in_cluster,
             cold,
             logs: RefCell::default(),
+            producer_budget: RefCell::default(),
             tails: TailCache::new(seed.cache_bytes / 2, seed.write_behind_bytes, volumes.len()),
             volumes,
             begun: RefCell::default(),
@@ -165,7 +170,7 @@ impl Storage {
         for log in seed.logs {
             storage.adopt(log, &seed.options);
         }
-        storage.removals.borrow_mut().at_start = storage.logs.borrow().keys().copied().collect();
+        storage.removals.borrow_mut().at_start = storage.logs.borrow().values().map(|log| log.id()).collect();
         if storage.in_cluster {
             for log in storage.logs.borrow().values() {
                 log.await_options();
@@ -191,7 +196,8 @@ impl Storage {
         };
         let (cold, tails) = (Rc::clone(&self.cold), Rc::clone(&self.tails));
         let log = Log::open(seed, Rc::clone(volume), cold, tails, Arc::clone(options), self.leader_epoch);
-        self.logs.borrow_mut().insert(log.id(), log);
+        self.producer_budget.borrow().iter().for_each(|budget| log.charge_producers_to(budget));
+        self.logs.borrow_mut().insert(log);
         self.placement_changed();
     }
 
@@ -209,25 +215,10 @@ impl Storage {
         self.broker_epoch.set(Some(broker_epoch));
     }
 
-    /// The partition, if this shard has it.
-    pub fn log(&self, id: PartitionId) -> Option<Rc<Log>> {
-        self.logs.borrow().get(&id).cloned()
-    }
-
-    /// All partitions of this shard, by id.
-    pub fn logs(&self) -> Vec<Rc<Log>> {
-        self.logs_where(|_| true)
-    }
-
-    /// The matching logs, sorted by the map's keys: reading the id from each log would miss the CPU cache in
-    /// every comparison.
-    fn logs_where(&self, is_wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
-        let logs = self.logs.borrow();
-        let mut wanted = Vec::from_iter(
-            logs.iter().filter(|(_, log)| is_wanted(log)).map(|(id, log)| (*id, Rc::clone(log))),
-        );
-        wanted.sort_unstable_by_key(|(id, _)| *id);
-        wanted.into_iter().map(|(_, log)| log).collect()
+    /// Limits the memory for the producer state of present and future logs. Without a budget it is unlimited.
+    pub fn set_producer_budget(&self, budget: &Arc<ProducerBudget>) {
+        self.logs.borrow().values().for_each(|log| log.charge_producers_to(budget));
+        self.producer_budget.replace(Some(Arc::clone(budget)));
     }
 
     pub fn leader_epoch(&self) -> i32 {
@@ -313,8 +304,17 @@ impl Storage {
         self.io.spawn("cache trim", Rc::clone(self).trim_periodically()).detach();
     }
 
+    /// Whether a checkpoint may wait that nothing has asked for. It also frees tails, and finds a removed directory.
+    async fn may_postpone_checkpoint(&self, volume: &Volume) -> bool {
+        let interval_max =
+            if self.in_cluster { REPLICA_CHECKPOINT_INTERVAL_MAX } else { LARGE_CHECKPOINT_INTERVAL_MAX };
+        volume.checkpoint_pace.may_postpone(self.io.cached_now(), interval_max)
+            && !self.tails.is_over()
+            && !volume.is_gone().await
+    }
+
     async fn checkpoint_periodically(self: Rc<Self>, volume: Rc<Volume>) {
-        let mut failing_since = None;
+        let (mut failing_since, mut has_failed) = (None, false);
         // Keep running until a shutdown is complete, because it may have to wait for journal space too.
         while !volume.closed.get() {
             if !self.closing.get() {
@@ -326,15 +326,20 @@ impl Storage {
             if volume.closed.get() {
                 return;
             }
-            if is_early && !volume.needs_flush() && !volume.checkpoint_stale.get() {
+            let is_needed = volume.needs_flush() || volume.checkpoint_stale.get();
+            if is_early && !is_needed {
                 // The request came from commits during the checkpoint that has just finished, so it is obsolete.
+                continue;
+            }
+            if !is_needed && !has_failed && self.may_postpone_checkpoint(&volume).await {
                 continue;
             }
             let durable = volume.durable_checkpoint();
             let Err(failure) = self.checkpoint(&volume, false).await else {
-                failing_since = None;
+                (failing_since, has_failed) = (None, false);
                 continue;
             };
+            has_failed = true;
             if volume.failure().is_none() {
                 tracing::error!(
                     "Failed to write the checkpoint in {}: {failure}. Retrying",
@@ -369,17 +374,16 @@ impl Storage {
     pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
         let _alone = volume.checkpointing.acquire(CONCURRENT_REMOVALS_MAX).await;
         let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
-        let dirty = self.logs_on(volume, is_due);
-        let has_news = !dirty.is_empty() || volume.checkpoint_stale.get() || volume.needs_flush();
+        let dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
+        let is_stale = volume.checkpoint_stale.get() || volume.has_synced_logs.get();
+        let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
         if !(has_news || clean) || volume.closed.get() {
             return Ok(());
         }
         volume.checkpoint_stale.set(true);
         let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
         let (reached, failed) = self.settle(dirty).await;
-        for (log, position) in &reached {
-            log.note_synced(*position);
-        }
+        self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
         if let Some((_, failure)) = failed.first()
             && clean
         {
@@ -389,6 +393,7 @@ impl Storage {
         let number = volume.begin_checkpoint();
         // List the logs again: one that was created meanwhile has commits that must not be released.
         let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
+        volume.note_checkpoint_size(bytes.len());
         if let Some(failure) = volume.failure() {
             // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
             return Err(failure);
@@ -406,9 +411,7 @@ impl Storage {
         }
         written.inspect_err(|_| volume.checkpoint_stale.set(true))?;
         volume.closed.set(clean);
-        for (log, checkpointed) in &synced {
-            log.note_checkpointed(*checkpointed);
-        }
+        self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
         self.removals.borrow_mut().checkpointed(volume, needed);
         volume.end_checkpoint(number);
         for (place, journal) in volume.journals().enumerate() {
@@ -510,8 +513,11 @@ impl Storage {
         let mut encoder = checkpoint::Encoder::new(&head);
         self.removals.borrow().declared_on(volume).iter().for_each(|empty| encoder.push(empty));
         let mut synced = Vec::with_capacity(logs.len());
-        for some in logs.chunks(SNAPSHOT_LOGS_PER_TURN) {
-            for log in some {
+        let mut logs = logs.iter().peekable();
+        while logs.peek().is_some() {
+            let mut work = 0;
+            while let Some(log) = logs.next_if(|_| work < SNAPSHOT_LOGS_PER_TURN) {
+                work += 1 + log.with_state(|state| state.producers().count()) / SNAPSHOT_PRODUCERS_PER_LOG;
                 for lane in [Lane::Durable, Lane::Cached] {
                     let first = log.first_needed_sequence(lane).unwrap_or(u64::MAX);
                     needed[lane.index()] = needed[lane.index()].min(first);

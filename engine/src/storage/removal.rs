@@ -95,7 +95,7 @@ impl Storage {
     }
 
     fn take_log(&self, id: PartitionId) -> Option<Rc<Log>> {
-        let log = self.logs.borrow_mut().remove(&id)?;
+        let log = self.logs.borrow_mut().remove(id)?;
         self.removals.borrow_mut().traffic += log.take_traffic();
         let (volume, recent) = (log.volume(), &mut self.removals.borrow_mut().recent);
         recent.entry(volume.dir().to_path_buf()).or_default().insert(id, volume.next_sequences());

@@ -1,8 +1,8 @@
 //! A bounded cache of open segment files. A file is opened on demand, and the least recently used ones are closed.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -31,11 +31,17 @@ impl Opened {
 }
 
 /// Closes the least recently used eighth of the files. Evicting one at a time would scan all entries for each.
-fn evict_oldest(opened: &mut HashMap<PathBuf, Opened>) {
+fn evict_oldest(opened: &mut BTreeMap<PathBuf, Opened>) {
     let mut used: Vec<u64> = opened.values().map(|entry| entry.used).collect();
     let last = used.len() / 8;
     let (_, last, _) = used.select_nth_unstable(last);
     opened.retain(|_, entry| entry.used > *last);
+}
+
+/// The keys that are `path`, or below it. Paths are ordered by component, so these are adjacent.
+pub(super) fn paths_below<T>(files: &BTreeMap<PathBuf, T>, path: &Path) -> Vec<PathBuf> {
+    let from = files.range::<Path, _>((Bound::Included(path), Bound::Unbounded)).map(|(key, _)| key);
+    from.take_while(|key| key.starts_with(path)).cloned().collect()
 }
 
 /// A cache of descriptors by path. A file handed out stays open for as long as its user keeps it.
@@ -44,7 +50,7 @@ pub struct SegmentFiles {
     opened_max: usize,
     /// The number of segment files that are open outside this cache, for write-behind.
     open_elsewhere: Rc<Cell<usize>>,
-    opened: RefCell<HashMap<PathBuf, Opened>>,
+    opened: RefCell<BTreeMap<PathBuf, Opened>>,
     descriptors: Cell<usize>,
     clock: Cell<u64>,
     /// Counts calls of `forget`. An open that began before the count changed may refer to a removed file, and
@@ -155,8 +161,8 @@ impl SegmentFiles {
     pub fn forget(&self, path: &Path) {
         self.invalidations.set(self.invalidations.get() + 1);
         let mut opened = self.opened.borrow_mut();
-        let gone = opened.extract_if(|opened, _| opened.starts_with(path));
-        self.descriptors.set(self.descriptors.get() - gone.map(|(_, it)| it.descriptors()).sum::<usize>());
+        let gone = paths_below(&opened, path).into_iter().filter_map(|path| opened.remove(&path));
+        self.descriptors.set(self.descriptors.get() - gone.map(|it| it.descriptors()).sum::<usize>());
     }
 }
 
@@ -166,6 +172,16 @@ mod tests {
     use std::time::Duration;
 
     use crate::io::sim::{SimOptions, SimRunner, SimWorld};
+
+    /// By bytes, `t-1.x` and `t-1-0` would lie between `t-1` and its files.
+    #[test]
+    fn the_files_below_a_directory_are_found_among_similar_names() {
+        let paths = ["/d/t-0/a", "/d/t-1-0/a", "/d/t-1.x/a", "/d/t-1/a", "/d//t-1/a.b", "/d/t-10/a"];
+        let files = BTreeMap::from_iter(paths.map(|path| (PathBuf::from(path), ())));
+        assert_eq!(paths_below(&files, Path::new("/d/t-1/")), ["/d/t-1/a", "/d/t-1/a.b"].map(PathBuf::from));
+        assert_eq!(paths_below(&files, Path::new("/d/t-1/a")), [PathBuf::from("/d/t-1/a")]);
+        assert!(paths_below(&files, Path::new("/d/t")).is_empty());
+    }
 
     #[test]
     fn the_least_recently_used_files_are_closed_first() {

@@ -4,6 +4,7 @@
 //! A failed sync fences the volume: no append to it is acknowledged after that, but reads continue. Other
 //! volumes of the shard are not affected.
 
+mod checkpoint_pace;
 mod cold_reads;
 mod core_use;
 mod discard;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use checkpoint_pace::CheckpointPace;
 use core_use::CoreUse;
 use other_disks::OtherDisks;
 use reserve_file::ReserveFile;
@@ -148,6 +150,9 @@ pub struct Volume {
     pub(crate) cached_journal_filled: Notify,
     /// The state has changed since the last durable checkpoint.
     pub(crate) checkpoint_stale: Cell<bool>,
+    /// Logs were synced since the last checkpoint. Recovery finds their records without a new one, by a longer scan.
+    pub(crate) has_synced_logs: Cell<bool>,
+    pub(crate) checkpoint_pace: CheckpointPace,
     /// A checkpoint takes all permits, so only one runs at a time. A partition that is being removed or moved
     /// takes one.
     pub(crate) checkpointing: Semaphore,
@@ -260,6 +265,8 @@ impl Volume {
             checkpoint_wanted: Notify::new(),
             cached_journal_filled: Notify::new(),
             checkpoint_stale: Cell::new(false),
+            has_synced_logs: Cell::new(false),
+            checkpoint_pace: CheckpointPace::default(),
             checkpointing: Semaphore::new(CONCURRENT_REMOVALS_MAX),
             checkpoints: Cell::new((0, 0)),
             checkpoint_done: Notify::new(),
@@ -425,7 +432,8 @@ impl Volume {
 
     /// Allocates or refills the reserve file for checkpoints, if the disk has space.
     pub(crate) async fn allocate_reserve_file(&self) {
-        let bytes = if self.is_in_use() { RESERVE_FILE_BYTES } else { RESERVE_FILE_UNUSED_BYTES };
+        let least = if self.is_in_use() { RESERVE_FILE_BYTES } else { RESERVE_FILE_UNUSED_BYTES };
+        let bytes = least.max(self.checkpoint_pace.bytes().next_power_of_two());
         self.reserve_file.allocate(self.disk_space(), bytes).await;
     }
 
@@ -548,7 +556,16 @@ impl Volume {
         let (begun, durable) = self.checkpoints.get();
         self.checkpoints.set((begun + 1, durable));
         self.checkpoint_stale.set(false);
+        self.has_synced_logs.set(false);
         begun + 1
+    }
+
+    /// Records the size of a checkpoint, and lets the journal grow so that a large one is rare under load too.
+    pub(crate) fn note_checkpoint_size(&self, bytes: usize) {
+        self.checkpoint_pace.note_checkpoint(bytes, self.io.cached_now());
+        if let Some(journal) = self.durable.get() {
+            journal.hold_between_checkpoints(self.checkpoint_pace.interval_bytes());
+        }
     }
 
     /// Records that the checkpoint with this number is durable.

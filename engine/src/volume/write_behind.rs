@@ -6,11 +6,12 @@
 //! memory is free again soon after.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::files::paths_below;
 use crate::bounds::{
     WRITE_BACK_BYTES, WRITE_BACK_QUEUED, WRITE_BACK_QUEUED_BYTES, WRITE_BEHIND_EXHAUSTED_SHARE,
     WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE, WRITE_BEHIND_SYNC_SHARE,
@@ -47,7 +48,7 @@ pub(crate) struct BufferedFile {
 /// never all wait for the same file.
 #[derive(Default)]
 struct Queue {
-    files: HashMap<PathBuf, Unwritten>,
+    files: BTreeMap<PathBuf, Unwritten>,
     /// Files with dirty ranges and none under writeback, in round-robin order.
     ready: VecDeque<PathBuf>,
 }
@@ -189,7 +190,9 @@ impl WriteBehind {
     pub fn forget(&self, path: &Path) {
         self.invalidations.set(self.invalidations.get() + 1);
         let mut queue = self.queue.borrow_mut();
-        queue.files.iter_mut().filter(|(of, _)| of.starts_with(path)).for_each(|(_, file)| file.file = None);
+        for path in paths_below(&queue.files, path) {
+            queue.files.entry(path).and_modify(|file| file.file = None);
+        }
     }
 
     /// A live count of the files that are kept open for writeback.

@@ -49,6 +49,7 @@ mod removal;
 mod replica;
 mod replication;
 mod retention;
+mod scale;
 mod seeds;
 mod send_file;
 mod shard_panic;

@@ -233,6 +233,12 @@ fn truncated_records_never_reappear() {
     });
 }
 
+/// The follower fetches the records before those that were set aside, and loses power again.
+#[test]
+fn records_that_a_power_loss_has_set_aside_do_not_return_to_a_replica() {
+    crash_and_rejoin(3, Durability::Os, 0.0);
+}
+
 /// The process is killed after it truncated a file, but before that is durable. A later power loss must not
 /// bring the truncated records back in place of their successors.
 #[test]
