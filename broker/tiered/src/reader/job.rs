@@ -97,7 +97,7 @@ impl RemoteReader {
         if is_sequential
             && self.prefetch_bytes > 0
             && next.offset < log.local_start().min(log.visible_end(taken.isolation))
-            && !self.memory.has_waiters()
+            && !self.is_contended()
         {
             self.job(log, &ReadRequest { max_bytes: taken.bytes_max, ..next }, taken.isolation);
         }
@@ -238,7 +238,7 @@ impl RemoteReader {
     pub(super) fn is_abandoned(&self, job: &Job) -> bool {
         let idle_max = match () {
             () if job.has_failed() => READER_IDLE_SHORT,
-            () if self.memory.has_waiters() => READER_IDLE_CONTENDED,
+            () if self.is_contended() => READER_IDLE_CONTENDED,
             () if self.jobs.borrow().len() >= JOBS_MAX => READER_IDLE_SHORT,
             () => READER_IDLE,
         };

@@ -10,7 +10,8 @@
 //! for a [change](RemoteReader::changed) as it waits for an append, and then [takes](RemoteReader::take) what is ready.
 //!
 //! Of a shard's memory for blocks, a quarter may be lent to unsent responses, and the rest is the cache. Half of the cache
-//! may be unread read-ahead, and reads may hold the other half. Only a batch or chunk that is larger exceeds that.
+//! may be unread read-ahead, and reads may hold the other half. Only a batch or chunk that is larger exceeds that,
+//! and one read of a cached block.
 //! With many shards that is too little for a fast replay, so they also share a reserve for read-ahead.
 
 mod aborted;
@@ -113,6 +114,8 @@ pub struct RemoteReader {
     /// The bytes of blocks that reads may still hold, out of `memory_max`.
     memory: Semaphore,
     memory_max: usize,
+    /// Admits one more read, if its first block is cached.
+    cached_reads: Semaphore,
     prefetch_bytes: usize,
     /// Each topic's counters, and the partitions that have added to them.
     statistics: RefCell<BTreeMap<Uuid, (ReadStatistics, BTreeSet<i32>)>>,
@@ -151,6 +154,7 @@ impl RemoteReader {
             jobs: RefCell::default(),
             memory: Semaphore::new(memory_max),
             memory_max,
+            cached_reads: Semaphore::new(1),
             prefetch_bytes,
             statistics: RefCell::default(),
         };

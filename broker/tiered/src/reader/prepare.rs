@@ -67,12 +67,12 @@ impl RemoteReader {
         while offset < job.log.local_start() {
             let located = view.locate(offset).await?;
             let opened = self.downloads.open(&located.segment).get().await?;
-            let Some(memory) = self.admit(job, &opened).await else { return Ok(None) };
             let anchor = cursor.as_ref().and_then(|cursor| cursor.anchor(opened.segment.id.uuid, offset));
             let mut streak =
                 cursor.as_ref().map_or_else(Streak::default, |cursor| cursor.streak_at(job.started));
             let known =
                 anchor.map(|anchor| anchor.position).or((offset == opened.segment.start_offset).then_some(0));
+            let Some(memory) = self.admit(job, &opened, known).await else { return Ok(None) };
             if let Some(position) = known.filter(|_| !job.has_failed()) {
                 self.read_ahead(&view, &opened, position, located.end, &streak);
             }
@@ -115,19 +115,31 @@ impl RemoteReader {
     }
 
     /// Waits for the memory of a read. A read holds no block while it waits, so reads cannot block each other.
-    async fn admit(&self, job: &Job, opened: &Opened) -> Option<OwnedPermit> {
+    async fn admit(&self, job: &Job, opened: &Opened, position: Option<usize>) -> Option<OwnedPermit> {
         let bytes = self.reservation(opened, job.bytes_max);
         if let Some(memory) = self.memory.try_acquire(bytes) {
             return Some(memory);
         }
+        // A read whose first block is cached does not queue behind reads that wait for the store.
+        let is_cached =
+            position.is_some_and(|at| self.downloads.blocks.borrow().class(&opened.block_key(at)).is_some());
+        let (queue, permits) = if is_cached { (&self.cached_reads, 1) } else { (&self.memory, bytes) };
+        if let Some(memory) = queue.try_acquire(permits) {
+            return Some(memory);
+        }
         job.mark_slow();
-        let memory = self.memory.acquire(bytes).await;
+        let memory = queue.acquire(permits).await;
         if self.is_abandoned(job) {
             // A reader that returns must find a new read, not one that pauses before its next attempt.
             self.end(job);
             return None;
         }
         Some(memory)
+    }
+
+    /// Whether reads wait for [`admit`](Self::admit).
+    pub(super) fn is_contended(&self) -> bool {
+        self.memory.has_waiters() || self.cached_reads.has_waiters()
     }
 
     /// The size of the blocks that a read of `bytes` holds, unless its first batch is larger.

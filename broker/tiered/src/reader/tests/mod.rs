@@ -205,7 +205,10 @@ fn cache_space_is_reserved_first_and_many_consumers_all_make_progress() {
             let (mut offset, mut unsent) = (number * 12, Vec::new());
             while offset < (number + 1) * 12 {
                 let records = reader.read(&log, &request(offset, MIB), UNCOMMITTED).await.unwrap();
-                assert!(reader.downloads.blocks.borrow().bytes() <= BLOCK_MEMORY_MIN / 4 * 3);
+                let one_read_bytes = 2 * BLOCK_BYTES as usize;
+                assert!(
+                    reader.downloads.blocks.borrow().bytes() <= BLOCK_MEMORY_MIN / 4 * 3 + one_read_bytes
+                );
                 assert!(reader.lender.lent.bytes() < BLOCK_MEMORY_MIN / 4 + BLOCK_BYTES as usize);
                 offset = records.next_offset;
                 unsent.push(records);

@@ -99,3 +99,23 @@ fn a_replay_is_charged_once_to_the_throttle_that_protects_producers() {
     let bytes = rig.replay(0, MIB).len();
     assert_eq!(rig.log.throttled_bytes.get(), bytes);
 }
+
+#[test]
+fn a_read_of_a_cached_block_does_not_wait_behind_downloads() {
+    let rig = with_segments(1);
+    let next = rig.read(0, 1).unwrap().next_offset;
+    rig.store.set_paused(true);
+    // The memory suffices for one of these reads, which then waits for the store.
+    for offset in [10, 20] {
+        poll(&rig, offset);
+    }
+    rig.pass_ms(1);
+    assert!(rig.reader.memory.has_waiters());
+    poll(&rig, next);
+    rig.pass_ms(10);
+    assert_eq!(poll(&rig, next), Progress::Ready);
+    rig.store.set_paused(false);
+    for offset in [next, 10, 20] {
+        assert!(rig.read(offset, MIB).unwrap().next_offset > offset);
+    }
+}
