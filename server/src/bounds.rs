@@ -93,6 +93,17 @@ pub(crate) const SHARD_UNSENT_BYTES: usize = 64 << 20;
 /// may be larger than its share.
 pub(crate) const SHARD_UNSENT_BYTES_MAX: usize = 2 * SHARD_UNSENT_BYTES;
 
+/// The same limit for a response that is known to fit [`FETCH_RESPONSE_BYTES_MIN`], as that of a reader that keeps up does.
+pub(crate) const SHARD_UNSENT_BYTES_MAX_IF_SMALL: usize = SHARD_UNSENT_BYTES_MAX + (16 << 20);
+
+/// What a range of a segment file counts as among a shard's unsent bytes. It holds no records, but it keeps its file open.
+pub(crate) const FILE_RANGE_CHARGE_BYTES: usize = 16 << 10;
+
+/// A slice of records keeps its whole buffer in memory. So a Fetch that reads more partitions than this copies the slices that
+/// are shorter than half of a cold chunk.
+pub(crate) const SLICED_PARTITIONS_MAX: usize = 8;
+pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine::bounds::COLD_CHUNK_BYTES / 2;
+
 /// How long a Fetch that has records to send waits for remote reads that have just begun.
 pub(crate) const REMOTE_READ_GRACE: Duration = Duration::from_millis(150);
 
@@ -187,8 +198,12 @@ pub(crate) const REPLICAS_MAX: usize = 1000;
 pub(crate) const CLUSTER_ADDRESSES_MAX: usize = 50_000;
 pub(crate) const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
 
-/// Topics that a shard samples for metrics before it yields.
+/// Topics that a shard samples for metrics, or lists in a response, before it yields.
 pub(crate) const TOPICS_PER_TURN: usize = 200;
+
+/// Resources whose settings a shard describes, and bytes of a long list that it encodes, before it yields.
+pub(crate) const CONFIGS_PER_TURN: usize = 16;
+pub(crate) const ENCODED_BYTES_PER_TURN: usize = 32 << 10;
 
 /// How long a shard's metrics sample is reused.
 pub(crate) const SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);

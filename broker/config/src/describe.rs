@@ -198,6 +198,8 @@ fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Desc
     let synonyms = broker_synonyms(config, key.name);
     let value = match key.name {
         "broker.id" | "node.id" => Some(broker_id.to_string()),
+        // The default depends on the memory.
+        "cache.bytes" if set_value(config, key.name).is_none() => Some(config.cache_bytes.to_string()),
         name => set_value(config, name).map(|text| canonical(key, text)).or(key.default.map(str::to_owned)),
     };
     Described {

@@ -30,6 +30,7 @@ const OWN_KEYS: &[&str] = &[
     "metrics.listener",
     "metrics.topics.max",
     "num.shards",
+    "producer.state.bytes",
     "socket.zero.copy.enable",
     "tls.kernel.enable",
     "write.behind.bytes",

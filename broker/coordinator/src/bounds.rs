@@ -26,6 +26,9 @@ const _: () = assert!(RETRY_BACKOFF_MIN.as_millis() <= MARKER_BACKOFF_MAX.as_mil
 /// How many records a load replays before it yields to other tasks.
 pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 
+/// How many transactional ids are checked for expiry, and removed, together.
+pub(crate) const EXPIRED_IDS_AT_ONCE: usize = 1000;
+
 /// How many groups a scan visits before it yields to other tasks.
 pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 

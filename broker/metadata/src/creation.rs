@@ -4,7 +4,7 @@
 //! In a cluster an assignment may name brokers that are down. A partition without any live replica, for which Kafka 3.2.0 times
 //! out, is rejected as KRaft rejects it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
@@ -17,6 +17,7 @@ use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replicas, chec
 use crate::dialect::ErrorMessage;
 use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
+pub use crate::metric_names::MetricNames;
 use crate::name::{METADATA_TOPIC, check_topic_name};
 use crate::tiering;
 
@@ -132,34 +133,6 @@ impl From<ForwardError> for CreationError {
 
 fn refuse<T>(fault: CreationFault, message: impl Into<ErrorMessage>) -> Result<T, CreationError> {
     Err(CreationError::new(fault, message))
-}
-
-/// Topic names by their metric names: `a.b` and `a_b` would collide.
-#[derive(Default)]
-pub struct MetricNames(HashMap<String, Vec<String>>);
-
-impl MetricNames {
-    pub fn of(image: &MetadataImage) -> MetricNames {
-        let mut names = MetricNames::default();
-        image.topics().for_each(|topic| names.insert(&topic.name));
-        names
-    }
-
-    pub fn insert(&mut self, topic: &str) {
-        if let Some(metric) = MetricNames::metric(topic) {
-            self.0.entry(metric).or_default().push(topic.to_owned());
-        }
-    }
-
-    /// The topics whose metric names would collide with those of `name`.
-    fn colliding(&self, name: &str) -> &[String] {
-        MetricNames::metric(name).and_then(|metric| self.0.get(&metric)).map_or(&[], Vec::as_slice)
-    }
-
-    /// The topic's name in metrics. None if no other name can collide with it.
-    fn metric(topic: &str) -> Option<String> {
-        topic.contains(['.', '_']).then(|| topic.replace('.', "_"))
-    }
 }
 
 /// Counts the partitions of one request, to bound the work and the memory that the request takes.
@@ -400,11 +373,15 @@ mod tests {
     #[test]
     fn topic_names_collide_if_their_metric_names_do() {
         let specs = ["a.b", "plain"].map(|name| TopicSpec::with_defaults(name.to_owned()));
-        let names = MetricNames::of(&MetadataImage::sample(7, &[]).with_topics(&specs));
+        let mut image = MetadataImage::sample(7, &[]).with_topics(&specs);
+        let names = image.metric_names();
         assert_eq!(names.colliding("a_b"), ["a.b"]);
         assert_eq!(names.colliding("a.b"), ["a.b"]);
         assert!(names.colliding("a.c").is_empty() && names.colliding("plain").is_empty());
         assert!(names.colliding("ab").is_empty());
+        image.remove(image.topic("a.b").unwrap().id);
+        assert!(image.metric_names().colliding("a_b").is_empty());
+        assert_eq!(names.colliding("a_b"), ["a.b"], "an earlier copy does not change");
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! The immutable metadata image that every request is served from.
 //!
-//! Cloning an image copies a few pointers per topic, so a change takes time in proportion to the number of topics. Reading takes
-//! no lock.
+//! Images share the topics and ACLs that they have in common, so a change to one costs little however many there are. Reading
+//! takes no lock.
 
 mod quorum_state;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use thalweg_config::{BrokerConfig, GroupOverrides, GroupSettings, TopicConfig};
 use thalweg_engine::id::PartitionId;
 use thalweg_net::Endpoint;
@@ -19,6 +20,7 @@ use crate::delegation::Tokens;
 use crate::features::{Features, feature};
 use crate::groups::Groups;
 use crate::internal_topic::InternalTopic;
+use crate::metric_names::MetricNames;
 use crate::partition::{Partition, Placements};
 use crate::pending_deletion::PendingDeletions;
 use crate::quota::Quotas;
@@ -81,8 +83,9 @@ pub struct MetadataImage {
     pub config: Arc<BrokerConfig>,
     /// The configuration of `server.properties` only.
     pub(crate) file: Arc<BrokerConfig>,
-    topics: BTreeMap<Arc<str>, Arc<Topic>>,
-    ids: HashMap<Uuid, Arc<Topic>>,
+    topics: RedBlackTreeMapSync<String, Arc<Topic>>,
+    ids: HashTrieMapSync<Uuid, Arc<Topic>>,
+    metric_names: MetricNames,
     /// Every producer id below this may have been allocated.
     pub next_producer_id: i64,
     pub(crate) placements: Placements,
@@ -112,8 +115,9 @@ impl MetadataImage {
             broker,
             config: Arc::clone(&file),
             file,
-            topics: BTreeMap::new(),
-            ids: HashMap::new(),
+            topics: RedBlackTreeMapSync::new_sync(),
+            ids: HashTrieMapSync::new_sync(),
+            metric_names: MetricNames::default(),
             next_producer_id: 0,
             pending_deletions: PendingDeletions::default(),
             groups: Groups::default(),
@@ -158,6 +162,11 @@ impl MetadataImage {
     /// All topics by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values()
+    }
+
+    /// The topics' names by their metric names.
+    pub fn metric_names(&self) -> MetricNames {
+        self.metric_names.clone()
     }
 
     /// The dynamic settings of a broker, or with an empty `id` the cluster's defaults. Those of other brokers are known only under
@@ -278,15 +287,19 @@ impl MetadataImage {
     }
 
     pub(crate) fn insert(&mut self, topic: Arc<Topic>) {
-        if let Some(replaced) = self.topics.insert(Arc::from(topic.name.as_str()), Arc::clone(&topic)) {
-            self.ids.remove(&replaced.id);
+        match self.topics.get(&topic.name) {
+            Some(replaced) => drop(self.ids.remove_mut(&replaced.id)),
+            None => self.metric_names.insert(&topic.name),
         }
-        self.ids.insert(topic.id, topic);
+        self.topics.insert_mut(topic.name.clone(), Arc::clone(&topic));
+        self.ids.insert_mut(topic.id, topic);
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Topic>> {
-        let topic = self.ids.remove(&id)?;
-        self.topics.remove(topic.name.as_str());
+        let topic = Arc::clone(self.ids.get(&id)?);
+        self.ids.remove_mut(&id);
+        self.topics.remove_mut(&topic.name);
+        self.metric_names.remove(&topic.name);
         Some(topic)
     }
 }

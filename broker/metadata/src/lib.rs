@@ -31,6 +31,7 @@ mod features;
 mod groups;
 mod image;
 pub mod internal_topic;
+mod metric_names;
 mod name;
 mod partition;
 pub mod pending_deletion;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionRecord, TopicRecord};
 use uuid::Uuid;
 
-use crate::creation::{MetricNames, partition_record, plan};
+use crate::creation::{partition_record, plan};
 use crate::replay::ImageBuilder;
 use crate::{BrokerInfo, Endpoint, MetadataImage, TopicSpec};
 
@@ -53,7 +53,7 @@ impl MetadataImage {
     /// Adds these topics, with ids that count up from 500.
     pub fn with_topics(mut self, specs: &[TopicSpec]) -> MetadataImage {
         for (spec, id) in specs.iter().zip(500..) {
-            let records = plan(spec, Uuid::from_u128(id), &self, &MetricNames::of(&self)).unwrap();
+            let records = plan(spec, Uuid::from_u128(id), &self, &self.metric_names()).unwrap();
             self = self.after(&records);
         }
         self

@@ -21,6 +21,11 @@ pub const CONTROLLER_PARTITION_BYTES: usize = 2 << 10;
 /// The default of `coordinator.memory.bytes` is the broker's memory divided by this.
 pub const COORDINATOR_MEMORY_SHARE: usize = 4;
 
+/// The default of `producer.state.bytes` is the broker's memory divided by this, but at most that size: a checkpoint has
+/// all of that state.
+pub const PRODUCER_MEMORY_SHARE: usize = 4;
+pub const PRODUCER_DEFAULT_BYTES_MAX: usize = 1 << 30;
+
 /// The fetch sessions of all shards may use the broker's memory divided by this.
 pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
 

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::ProducerBudget;
 
 use crate::LogLimiter;
 use crate::bounds::{
     ASSUMED_MEMORY_BYTES_MIN, CONTROLLER_PARTITION_BYTES, COORDINATOR_MEMORY_SHARE,
-    FETCH_SESSIONS_MEMORY_SHARE,
+    FETCH_SESSIONS_MEMORY_SHARE, PRODUCER_DEFAULT_BYTES_MAX, PRODUCER_MEMORY_SHARE,
 };
 use crate::occupancy;
 
@@ -26,6 +27,8 @@ pub struct MemoryBudget {
     pub transactional_ids: Arc<Account>,
     /// The partitions and pending offsets of open transactions.
     pub open_transactions: Arc<Account>,
+    /// The partitions' state of idempotent and transactional producers.
+    pub producers: Arc<ProducerBudget>,
     pub fetch_session_bytes: usize,
     /// Partitions that one request of the controller may have.
     pub controller_partitions_max: usize,
@@ -41,9 +44,17 @@ impl MemoryBudget {
             offsets: Account::new("groups and their committed offsets", 3 * eighth),
             transactional_ids: Account::new("transactional ids", 2 * eighth),
             open_transactions: Account::new("open transactions", eighth),
+            producers: ProducerBudget::new(
+                (memory_bytes / PRODUCER_MEMORY_SHARE).min(PRODUCER_DEFAULT_BYTES_MAX),
+            ),
             fetch_session_bytes: memory_bytes / FETCH_SESSIONS_MEMORY_SHARE,
             controller_partitions_max: memory_bytes / CONTROLLER_PARTITION_BYTES,
         }
+    }
+
+    /// The same budget with `producer.state.bytes`, if that is set.
+    pub fn with_producer_bytes(self, bytes: Option<usize>) -> MemoryBudget {
+        MemoryBudget { producers: bytes.map_or(self.producers, ProducerBudget::new), ..self }
     }
 }
 
@@ -166,6 +177,12 @@ mod tests {
             [32 << 20, 32 << 20, 512 << 20]
         );
         assert_eq!(members(8 << 30, Some(4 << 20)), 1 << 20);
+        let producers =
+            |memory, set| MemoryBudget::new(memory, None).with_producer_bytes(set).producers.bytes_max();
+        assert_eq!(
+            [producers(0, None), producers(64 << 30, None), producers(0, Some(7))],
+            [128 << 20, 1 << 30, 7]
+        );
         assert!(MemoryBudget::new(0, Some(0)).controller_partitions_max >= 250_000);
     }
 

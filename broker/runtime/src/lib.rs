@@ -30,6 +30,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod ticket;
+mod turns;
 
 pub use blocking::{BlockingWorker, run_blocking};
 pub use call::{ShardGroup, by_shard, call_on, long_call_on, on_all_shards, scatter};
@@ -37,3 +38,4 @@ pub use detached::detached_call_on;
 pub use join::{first_of, join_all, join_in_batches, join_independent};
 pub use log_limiter::LogLimiter;
 pub use shard::{CONTROLLER_SHARD, Shard, Sharded};
+pub use turns::map_in_turns;

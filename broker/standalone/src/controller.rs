@@ -24,7 +24,7 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::{PRODUCER_ID_BLOCK, TOPICS_PER_TURN};
 use thalweg_lifecycle::take_producer_ids;
-use thalweg_metadata::creation::{self, Creation, CreationError, MetricNames, PartitionBudget, TopicSpec};
+use thalweg_metadata::creation::{self, Creation, CreationError, PartitionBudget, TopicSpec};
 use thalweg_metadata::{
     ChangeError, DeletionError, ImageBuilder, Metadata, MetadataImage, Topic, TopicRef, pending_deletion,
     snapshot, validate_deletion,
@@ -130,7 +130,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         specs: &[TopicSpec],
         builder: &mut ImageBuilder,
     ) -> (Vec<Result<Arc<Topic>, CreationError>>, Vec<MetadataRecord>) {
-        let mut names = MetricNames::of(builder.image());
+        let mut names = builder.image().metric_names();
         let mut budget = PartitionBudget::default();
         let mut all = Vec::new();
         let mut plan = |spec: &TopicSpec| {

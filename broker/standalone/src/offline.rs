@@ -7,7 +7,7 @@ use bytes::Bytes;
 use thalweg_config::{Key, describe_topic, topic_key};
 use thalweg_engine::format::metadata_record::RemoveTopicRecord;
 use thalweg_lifecycle::backup::{RETENTION_KEYS, TopicDefaults};
-use thalweg_metadata::creation::{CreationFault, MetricNames, TopicSpec};
+use thalweg_metadata::creation::{CreationFault, TopicSpec};
 use thalweg_metadata::{BrokerInfo, MetadataImage, creation, pending_deletion};
 use thalweg_protocol::batch::BatchView;
 use uuid::Uuid;
@@ -87,7 +87,7 @@ fn limit(text: &str) -> u64 {
 /// # Errors
 /// The broker's message for a name that is illegal, or collides as `a.b` does with `a_b`.
 pub fn check_names<'a>(topics: impl Iterator<Item = &'a str>, image: &MetadataImage) -> Result<(), String> {
-    let mut names = MetricNames::of(image);
+    let mut names = image.metric_names();
     for name in topics {
         match creation::validate(&TopicSpec::with_defaults(name.to_owned()), image, &names) {
             Err(error) if error.fault == CreationFault::Name => return Err(error.to_string()),

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use nix::sys::resource::{Resource, getrlimit};
 use thalweg_config::{BrokerConfig, ClusterIdVariable, Environment, Origins, Properties};
 use thalweg_lifecycle::{Selector, configure};
 
 use crate::error::StartupError;
+use crate::memory;
 
 /// Where the settings come from. Each source overrides those above it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,8 +97,12 @@ fn resolve(
     // The CPUs in the affinity mask, or the cgroup CPU quota rounded down. With more threads than that, all of them
     // stall whenever the quota is exhausted.
     let cores = std::thread::available_parallelism().map_err(StartupError::Cores)?;
-    let (config, warnings) = configure(control_planes, properties, cores.get())
-        .map_err(|source| StartupError::Config { place: place(&source.to_string()), source })?;
+    let data_bytes_max = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
+    let memory_bytes = thalweg_engine::io::memory_limit_bytes().min(data_bytes_max);
+    let (mut config, mut warnings) =
+        configure(control_planes, properties, memory::usable_cores(cores.get(), memory_bytes))
+            .map_err(|source| StartupError::Config { place: place(&source.to_string()), source })?;
+    warnings.extend(memory::fit(&mut config, memory_bytes));
     for warning in &warnings {
         tracing::warn!(event = "config_warning", "{}: {warning}", place(warning));
     }

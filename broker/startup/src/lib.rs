@@ -18,6 +18,7 @@ mod error;
 mod host_name;
 mod listeners;
 mod log_dirs;
+mod memory;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};

@@ -102,7 +102,7 @@ fn memory() -> Vec<Finding> {
     let usable = limit.map_or(total, |limit| limit.min(total));
     let mut findings = vec![if usable < MEMORY_WANTED {
         Advice(format!(
-            "{} of memory: set cache.bytes (268435456) and log.cleaner.dedupe.buffer.size (134217728) to a quarter of it or less",
+            "{} of memory: set log.cleaner.dedupe.buffer.size (134217728) to a quarter of it or less",
             size(usable)
         ))
     } else {

@@ -8,7 +8,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -23,9 +22,10 @@ use thalweg_metadata::{
 };
 use uuid::Uuid;
 
+use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
-use crate::bounds::AUTO_CREATIONS_MAX;
+use crate::bounds::{AUTO_CREATIONS_MAX, TOPICS_PER_TURN};
 
 pub(crate) const API: Api = Api {
     key: 3,
@@ -50,15 +50,32 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     clear_names_of_topics_with_ids(&mut requested, request.version);
     remove_duplicates(&mut requested);
     let access = request.access(&services.authorizer);
-    let topics = match wanted(&requested, request.version) {
-        Wanted::All => all_topics(&services, &access, &request, &requested),
-        Wanted::Listed(topics) => listed_topics(&services, &access, &request, &requested, topics).await,
-        Wanted::Malformed(topics) => topics
-            .iter()
-            .map(|topic| refused(topic, ResponseError::InvalidRequest, request.version))
-            .collect(),
+    let wanted = wanted(&requested, request.version);
+    let may_create = requested.allow_auto_topic_creation && services.config.auto_create_topics;
+    let refusals = match wanted {
+        Wanted::Listed(topics) if may_create => create_missing(&services, &access, &request, topics).await,
+        _ => HashMap::new(),
     };
-    let image = services.metadata.image();
+    let (image, mut list) =
+        (services.metadata.snapshot(), EncodedList::new(&services.io, request.version, TOPICS_PER_TURN));
+    match wanted {
+        Wanted::All => {
+            for topic in image.topics() {
+                let is_seen = access.would_allow(Operation::Describe, ResourceKind::Topic, &topic.name);
+                list.add(is_seen.then(|| described(&image, topic, &access, &request, &requested))).await?;
+            }
+        }
+        Wanted::Listed(topics) => {
+            for topic in topics {
+                list.add(Some(listed(&image, topic, &access, &request, &requested, &refusals))).await?;
+            }
+        }
+        Wanted::Malformed(topics) => {
+            for topic in topics {
+                list.add(Some(refused(topic, ResponseError::InvalidRequest, request.version))).await?;
+            }
+        }
+    }
     let operations = match requested.include_cluster_authorized_operations {
         true => cluster_operations(&access),
         false => NO_OPERATIONS,
@@ -67,9 +84,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         .with_brokers(brokers(&image, &request.client.listener.name))
         .with_cluster_id(Some(StrBytes::from_string(image.broker.cluster_id.clone())))
         .with_controller_id(controller_id(&services, &image, &request.client.listener.name))
-        .with_topics(topics)
         .with_cluster_authorized_operations(if request.version <= 10 { operations } else { NO_OPERATIONS });
-    request.reply(&response)
+    list.reply(&request, |topics| response.clone().with_topics(topics))
 }
 
 /// The broker to which clients send admin requests. Where every broker forwards them, that is this one, unless it is fenced and
@@ -107,6 +123,7 @@ fn remove_duplicates(requested: &mut MetadataRequest) {
     }
 }
 
+#[derive(Clone, Copy)]
 enum Wanted<'a> {
     All,
     Listed(&'a [MetadataRequestTopic]),
@@ -136,59 +153,36 @@ fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResponseBroker>
     image.nodes(listener).map(reported).collect()
 }
 
-/// All topics that the client may describe.
-fn all_topics(
-    services: &AdminServices,
+/// A topic that the request names. `refusals` are those of [`create_missing`].
+fn listed(
+    image: &MetadataImage,
+    topic: &MetadataRequestTopic,
     access: &Access,
     request: &Request,
     requested: &MetadataRequest,
-) -> Vec<MetadataResponseTopic> {
-    let image = services.metadata.image();
-    let is_seen =
-        |topic: &&Arc<Topic>| access.would_allow(Operation::Describe, ResourceKind::Topic, &topic.name);
-    image.topics().filter(is_seen).map(|topic| described(&image, topic, access, request, requested)).collect()
-}
-
-async fn listed_topics(
-    services: &AdminServices,
-    access: &Access,
-    request: &Request,
-    requested: &MetadataRequest,
-    topics: &[MetadataRequestTopic],
-) -> Vec<MetadataResponseTopic> {
-    let may_create = requested.allow_auto_topic_creation && services.config.auto_create_topics;
-    let refusals = match may_create {
-        true => create_missing(services, access, request, topics).await,
-        false => HashMap::new(),
-    };
-    let image = services.metadata.image();
+    refusals: &HashMap<String, ResponseError>,
+) -> MetadataResponseTopic {
     let seen = |name: &str| match access.allows_topic(Operation::Describe, name) {
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),
     };
-    let result = |topic: &MetadataRequestTopic| {
-        let found = match &topic.name {
-            Some(name) => seen(name).and_then(|()| image.topic(name).ok_or_else(|| missing(name, &refusals))),
-            None => {
-                let found = image.topic_by_id(topic.topic_id).ok_or(ResponseError::UnknownTopicId);
-                found.and_then(|found| seen(&found.name).map(|()| found))
-            }
-        };
-        match found {
-            Ok(found) => described(&image, found, access, request, requested),
-            Err(error) => {
-                let is_visible = error != ResponseError::TopicAuthorizationFailed;
-                let name = topic
-                    .name
-                    .as_ref()
-                    .filter(|_| is_visible && requested.include_topic_authorized_operations);
-                let operations =
-                    name.map_or(NO_OPERATIONS, |name| access.operations(ResourceKind::Topic, name));
-                refused(topic, error, request.version).with_topic_authorized_operations(operations)
-            }
+    let found = match &topic.name {
+        Some(name) => seen(name).and_then(|()| image.topic(name).ok_or_else(|| missing(name, refusals))),
+        None => {
+            let found = image.topic_by_id(topic.topic_id).ok_or(ResponseError::UnknownTopicId);
+            found.and_then(|found| seen(&found.name).map(|()| found))
         }
     };
-    topics.iter().map(result).collect()
+    match found {
+        Ok(found) => described(image, found, access, request, requested),
+        Err(error) => {
+            let is_visible = error != ResponseError::TopicAuthorizationFailed;
+            let name =
+                topic.name.as_ref().filter(|_| is_visible && requested.include_topic_authorized_operations);
+            let operations = name.map_or(NO_OPERATIONS, |name| access.operations(ResourceKind::Topic, name));
+            refused(topic, error, request.version).with_topic_authorized_operations(operations)
+        }
+    }
 }
 
 /// Auto-creates the requested topics that do not exist, where that is allowed. Returns the errors of those

@@ -17,9 +17,12 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
 use thalweg_metadata::{Creation, CreationError, Dialect, TopicSpec};
+use thalweg_runtime::map_in_turns;
 
+use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, config_warning, oldest};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
+use crate::bounds::CONFIGS_PER_TURN;
 use crate::quota;
 
 pub(crate) const API: Api = Api {
@@ -68,33 +71,39 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         quota::change(&request.client.quota_state, strictly, specs, partitions, create).await
     };
     let shows_config = |name: &str| access.would_allow(Operation::DescribeConfigs, ResourceKind::Topic, name);
-    let mut results: Vec<_> = once
-        .iter()
-        .zip(outcomes)
-        .map(|(topic, outcome)| {
-            for config in topic.configs.iter().filter(|_| outcome.is_ok() && !requested.validate_only) {
-                config_warning::log_of_topic(
-                    &topic.name,
-                    &config.name,
-                    config.value.as_deref().unwrap_or_default(),
-                );
-            }
-            let result = result(&services.metadata.image().config, topic, outcome, request.dialect());
-            if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
-        })
-        .collect();
+    let created = once.iter().zip(outcomes).map(|(topic, outcome)| {
+        for config in topic.configs.iter().filter(|_| outcome.is_ok() && !requested.validate_only) {
+            config_warning::log_of_topic(
+                &topic.name,
+                &config.name,
+                config.value.as_deref().unwrap_or_default(),
+            );
+        }
+        let result = result(&services.metadata.image().config, topic, outcome, request.dialect());
+        if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
+    });
     let twice = named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| {
         let message =
             request.dialect().choose("Found multiple entries for this topic.", "Duplicate topic name.");
         refusal(name, ResponseError::InvalidRequest, message)
     });
-    results.extend(twice);
-    results.extend(refused.into_iter().map(|topic| {
+    let unauthorized = refused.into_iter().map(|topic| {
         let refused = refusal(&topic.name, ResponseError::TopicAuthorizationFailed, "Authorization failed.");
         let has_config_error = request.dialect() == Dialect::Kafka3 && !shows_config(&topic.name);
         if has_config_error { without_config(refused) } else { refused }
-    }));
-    reply(&request, &CreateTopicsResponse::default().with_topics(results))
+    });
+    let (results, with_topics) = (created.chain(twice).chain(unauthorized), |topics| {
+        CreateTopicsResponse::default().with_topics(topics)
+    });
+    if request.version < OLDEST {
+        let results = map_in_turns(&services.io, results, CONFIGS_PER_TURN, |result| result).await;
+        return reply(&request, &with_topics(results));
+    }
+    let mut list = EncodedList::new(&services.io, request.version, CONFIGS_PER_TURN);
+    for result in results {
+        list.add(Some(result)).await?;
+    }
+    list.reply(&request, with_topics)
 }
 
 pub(crate) fn reply(request: &Request, response: &CreateTopicsResponse) -> Result<Reply, RequestError> {

@@ -18,10 +18,13 @@ use thalweg_config::{
     describe_group, describe_subscription, describe_topic, reveal_unknown,
 };
 use thalweg_metadata::{Dialect, MetadataImage, check_topic_name, durability_key};
+use thalweg_runtime::map_in_turns;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
+use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
+use crate::bounds::CONFIGS_PER_TURN;
 use crate::loggers;
 
 pub(crate) const API: Api = Api {
@@ -60,12 +63,17 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let allowed = allowed(&access, Operation::DescribeConfigs, kind, name);
         result(resource, allowed.and_then(|()| describe(&services, resource, request.dialect())), &shown)
     };
-    let results = merged(requested.resources).iter().map(outcome).collect();
-    let response = DescribeConfigsResponse::default().with_results(results);
-    match request.version {
-        0 => reply_in_version_0(&request, &response),
-        _ => request.reply(&response),
+    let (resources, with_results) =
+        (merged(requested.resources), |results| DescribeConfigsResponse::default().with_results(results));
+    if request.version == 0 {
+        let results = map_in_turns(&services.io, &resources, CONFIGS_PER_TURN, outcome).await;
+        return reply_in_version_0(&request, &with_results(results));
     }
+    let mut list = EncodedList::new(&services.io, request.version, CONFIGS_PER_TURN);
+    for resource in &resources {
+        list.add(Some(outcome(resource))).await?;
+    }
+    list.reply(&request, with_results)
 }
 
 /// Encodes version 0, which has an `is_default` flag instead of a config source.

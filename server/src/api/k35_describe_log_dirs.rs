@@ -12,13 +12,16 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{METADATA_TOPIC_ID, ShardId};
+use thalweg_engine::log::Log;
+use thalweg_engine::reactor::Io;
 use thalweg_messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use thalweg_messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use thalweg_runtime::scatter;
+use thalweg_runtime::{map_in_turns, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
+use crate::bounds::TOPICS_PER_TURN;
 
 pub(crate) const API: Api = Api {
     key: 35,
@@ -61,20 +64,22 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         found.space = found.space.or(part.space);
         found.partitions.extend(part.partitions);
     }
-    let image = services.metadata.image();
-    let results = services
-        .config
-        .log_dirs
-        .iter()
-        .map(|dir| result(dir, dirs.remove(dir), image.config.is_cordoned(dir)));
-    request.reply(&DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
+    let (image, mut results) = (services.metadata.snapshot(), Vec::new());
+    for dir in &services.config.log_dirs {
+        results.push(result(&services.io, dir, dirs.remove(dir), image.config.is_cordoned(dir)).await);
+    }
+    request.reply(&DescribeLogDirsResponse { results, ..Default::default() })
 }
 
 async fn inspect_all(services: Rc<DataServices>, queries: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
-    queries.into_iter().map(|wanted| inspect(&services, &wanted)).collect()
+    let mut found = Vec::new();
+    for wanted in queries {
+        found.push(inspect(&services, &wanted).await);
+    }
+    found
 }
 
-fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
+async fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
     let is_wanted = |topic: &str, index: i32| match wanted {
         None => true,
         Some(wanted) => wanted.get(topic).is_some_and(|indexes| indexes.contains(&index)),
@@ -88,10 +93,10 @@ fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
         };
         dirs.insert(volume.dir().to_path_buf(), found);
     }
-    for log in services.storage.logs() {
+    let add = |log: Rc<Log>| {
         let name = log.name();
         if log.id().topic == METADATA_TOPIC_ID || !is_wanted(&name.topic, name.partition) {
-            continue;
+            return;
         }
         let mut report = |dir: &Path, size_bytes: u64, offset_lag: i64, is_future_key: bool| {
             let (partition_index, partition_size) = (name.partition, signed(size_bytes));
@@ -105,7 +110,8 @@ fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
         if let Some(future) = log.relocation() {
             report(future.dir(), future.size_bytes(), (log.end() - future.end()).max(0), true);
         }
-    }
+    };
+    map_in_turns(&services.io, services.storage.logs(), TOPICS_PER_TURN, add).await;
     dirs.into_iter().collect()
 }
 
@@ -113,7 +119,7 @@ fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn result(dir: &Path, found: Option<Found>, is_cordoned: bool) -> DescribeLogDirsResult {
+async fn result(io: &Io, dir: &Path, found: Option<Found>, is_cordoned: bool) -> DescribeLogDirsResult {
     let path = std::path::absolute(dir).unwrap_or_else(|_unknown| dir.to_path_buf());
     let log_dir = StrBytes::from_string(path.display().to_string());
     let Some(found) = found.filter(|found| !found.failed) else {
@@ -123,13 +129,12 @@ fn result(dir: &Path, found: Option<Found>, is_cordoned: bool) -> DescribeLogDir
     let (usable_bytes, total_bytes) =
         found.space.map_or((-1, -1), |(free, total)| (signed(free), signed(total)));
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for (topic, partition) in found.partitions {
-        topics.entry(topic).or_default().push(partition);
-    }
-    let topics = topics.into_iter().map(|(name, mut partitions)| {
+    let add = |(topic, partition)| topics.entry(topic).or_default().push(partition);
+    map_in_turns(io, found.partitions, TOPICS_PER_TURN, add).await;
+    let topics = map_in_turns(io, topics, TOPICS_PER_TURN, |(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name: StrBytes::from_string(name), partitions }
     });
-    let topics = topics.collect();
+    let topics = topics.await;
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, is_cordoned, ..Default::default() }
 }

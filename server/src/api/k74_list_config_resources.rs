@@ -12,7 +12,9 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::MetadataImage;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::bounds::TOPICS_PER_TURN;
 
 pub(crate) const API: Api = Api {
     key: 74,
@@ -36,14 +38,18 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         return request.reply(&response.with_error_code(ResponseError::UnsupportedVersion.code()));
     }
     services.control_plane.refresh_settings().await;
-    let image = services.metadata.image();
+    let image = services.metadata.snapshot();
     let kinds = all.into_iter().filter(|kind| wanted.contains(kind));
     let brokers: Vec<i32> = match services.control_plane.forwarding() {
         Some(_) => image.nodes(&request.client.listener.name).map(|(broker, _)| broker.id).collect(),
         None => vec![image.broker.id],
     };
     let resources = kinds.flat_map(|kind| names(&image, &brokers, kind).map(move |name| entry(kind, name)));
-    request.reply(&response.with_config_resources(resources.collect()))
+    let mut list = EncodedList::new(&services.io, request.version, TOPICS_PER_TURN);
+    for resource in resources {
+        list.add(Some(resource)).await?;
+    }
+    list.reply(&request, |resources| response.clone().with_config_resources(resources))
 }
 
 fn names<'a>(

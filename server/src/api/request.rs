@@ -17,6 +17,7 @@ use super::{Api, ShardAffinity, shape};
 use crate::authorizer::{Access, Authorizer};
 use crate::bounds;
 use crate::quota::QuotaState;
+use crate::response_memory::ResponseSize;
 use crate::security::ActiveListener;
 use crate::security::Session;
 
@@ -101,9 +102,11 @@ impl From<Bytes> for Frame {
 }
 
 impl Frame {
-    /// Bytes on the wire.
-    pub(crate) fn len(&self) -> usize {
-        self.pieces.iter().map(Bytes::len).chain(self.files.iter().map(|(_, range)| range.bytes())).sum()
+    pub(crate) fn size(&self) -> ResponseSize {
+        let wire_bytes = self.files.iter().map(|(_, range)| range.bytes()).sum();
+        let in_files =
+            ResponseSize { wire_bytes, memory_bytes: self.files.len() * bounds::FILE_RANGE_CHARGE_BYTES };
+        in_files + ResponseSize::in_memory(self.pieces.iter().map(Bytes::len).sum())
     }
 
     /// Whether the frame is empty. A frame never starts with a file range.

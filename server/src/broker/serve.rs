@@ -246,8 +246,10 @@ impl BrokerInstance {
         let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
         let budget = self.budget.get_or_init(|| {
             let memory_bytes = self.memory_limit.unwrap_or_else(|| shard.io.driver().memory_available());
-            Arc::new(MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes))
+            let budget = MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes);
+            Arc::new(budget.with_producer_bytes(config.producer_state_bytes))
         });
+        shard.storage.set_producer_budget(&budget.producers);
         let control_plane = self.control_plane.build(shard, &self.context, budget);
         let (budget, share_sessions) = (Arc::clone(budget), Arc::clone(&self.share_sessions));
         let tiered = self.tiered.clone();

@@ -14,6 +14,7 @@ use super::request_waker::RequestWaker;
 use crate::api::{Api, Frame, HandlerFuture, Reply, RequestError};
 use crate::bounds::{OVERLAPPING_BYTES_MAX, OVERLAPPING_REQUESTS_MAX};
 use crate::counters::Stopwatch;
+use crate::response_memory::ResponseSize;
 
 /// The in-flight requests of one connection.
 #[derive(Default)]
@@ -151,9 +152,9 @@ impl Pipeline {
         }
     }
 
-    /// Appends the responses that may be sent now to `out`, and returns their size in bytes.
-    pub(super) fn drain(&mut self, out: &mut Frame) -> usize {
-        let mut bytes = 0;
+    /// Appends the responses that may be sent now to `out`, and returns their size.
+    pub(super) fn drain(&mut self, out: &mut Frame) -> ResponseSize {
+        let mut size = ResponseSize::default();
         while let Some(Slot { state: State::Done(_), round, .. }) = self.slots.front() {
             self.drained_round = Some(*round);
             let frame = match self.slots.pop_front().map(|slot| slot.state) {
@@ -165,10 +166,10 @@ impl Pipeline {
                 }
                 _ => continue,
             };
-            bytes += frame.len();
+            size = size + frame.size();
             out.append(frame);
         }
-        bytes
+        size
     }
 
     /// Whether a request that arrived together with the most recently drained one is still running.

@@ -35,7 +35,7 @@ use crate::bounds::{
 };
 use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};
-use crate::response_memory::Unsent;
+use crate::response_memory::{ResponseSize, Unsent};
 use crate::security::Transport;
 
 /// Why this shard stops serving a connection.
@@ -67,8 +67,8 @@ struct Connection {
     /// Responses that are ready and not yet written to the socket.
     ready: Frame,
     unsent: Unsent,
-    /// The bytes that the socket has accepted since they were last counted.
-    taken: Rc<Cell<usize>>,
+    /// What the socket has accepted since it was last counted.
+    taken: Rc<Cell<ResponseSize>>,
     /// The bytes sent since the last slow-reader check, and the time of that check.
     progress: SendProgress,
     /// The time of the last receive or send.
@@ -464,12 +464,12 @@ impl Connection {
                 self.progress = SendProgress { since: self.connections.io.cached_now(), bytes: 0 };
             }
             self.unsent.add(drained);
-            if drained > 0 {
+            if drained.wire_bytes > 0 {
                 // A long poll may outlast the idle timeout, so the idle time starts now.
                 self.active = self.connections.io.cached_now();
             }
             if self.is_broken {
-                self.unsent.reset_to(0);
+                self.unsent.clear();
                 self.ready = Frame::default();
             }
             self.recharge();
@@ -484,9 +484,10 @@ impl Connection {
     }
 
     fn count_taken(&mut self) {
-        let bytes = self.taken.take();
-        if bytes > 0 {
-            self.unsent.subtract(bytes);
+        let taken = self.taken.take();
+        if taken != ResponseSize::default() {
+            let bytes = taken.wire_bytes;
+            self.unsent.subtract(taken);
             self.progress.bytes += bytes;
             self.connections.counters.sent_bytes.add(bytes as u64);
             self.active = self.connections.io.cached_now();
@@ -494,12 +495,12 @@ impl Connection {
     }
 
     fn sent(&mut self, result: io::Result<()>) {
-        self.unsent.reset_to(self.ready.len());
+        self.unsent.reset_to(self.ready.size());
         self.active = self.connections.io.cached_now();
         if let Err(error) = result {
             self.end_with(End::Send(error));
             self.ready = Frame::default();
-            self.unsent.reset_to(0);
+            self.unsent.clear();
         }
         self.recharge();
     }

@@ -264,13 +264,39 @@ fn the_memory_limit_refuses_new_ids_and_partitions_but_stored_ids_are_still_load
     });
 }
 
-/// A partition keeps state for a limited number of producers. Kafka never evicts one whose transaction is open.
 #[test]
-fn a_producer_that_is_evicted_during_its_transaction_continues() {
+fn expired_transactional_ids_are_removed_with_few_writes() {
+    const IDS: usize = 300;
+    let world = SimWorld::new(SimOptions::new(1));
+    let settings = [
+        ("transaction.state.log.num.partitions", "1"),
+        ("transactional.id.expiration.ms", "30000"),
+        ("transaction.remove.expired.transaction.cleanup.interval.ms", "60000"),
+    ];
+    let rig = Rig::with_settings(&world, super::MemoryBudget::new(u64::MAX, None), &settings);
+    rig.run(async move |shard| {
+        shard.transactions.start();
+        begin(&shard, "disk").await;
+        for number in 0..IDS {
+            initialize(&shard.transactions, StrBytes::from_string(number.to_string()), 1000, None)
+                .await
+                .unwrap();
+        }
+        shard.io.sleep(Duration::from_secs(20)).await;
+        let (before, used) = (world.ops_issued(), shard.budget.transactional_ids.used());
+        shard.io.sleep(Duration::from_secs(60)).await;
+        assert!(shard.budget.transactional_ids.used() < used / 100);
+        let operations = world.ops_issued() - before;
+        assert!(operations < IDS as u64 / 2, "{operations}");
+    });
+}
+
+#[test]
+fn a_transaction_continues_after_10_000_other_producers_have_written() {
     let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
     rig.run(async |shard| {
         let (producer, log) = (begin(&shard, "disk").await, log(&shard));
-        let others = (1_000_000..).take(thalweg_engine::bounds::PRODUCERS_PER_PARTITION_MAX);
+        let others = (1_000_000..).take(10_000);
         let append =
             |id| log.append(BatchBuilder::new().producer(id, 0, 0).record(1, None, None).build().into());
         assert!(thalweg_runtime::join_all(others.map(append).collect()).await.iter().all(Result::is_ok));

@@ -146,7 +146,7 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
     Sample {
         connections: sampler.connections.open(),
         encrypted: sampler.connections.encrypted().into(),
-        unsent_bytes: sampler.connections.response_memory().used_bytes(),
+        unsent_bytes: sampler.connections.response_memory().queued_bytes(),
         zero_copy: sampler.shard.io.zero_copy_stats(),
         stalls: sampler.shard.io.stalls(),
         cache_bytes: sampler.shard.storage.cache_bytes(),

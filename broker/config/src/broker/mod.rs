@@ -80,6 +80,8 @@ pub struct BrokerConfig {
     /// `coordinator.memory.bytes`: the memory limit for groups and transactions. None (-1) means a fraction
     /// of the memory.
     pub coordinator_memory_bytes: Option<usize>,
+    /// `producer.state.bytes`: the memory limit for the partitions' producer state. None (-1) means a fraction of the memory.
+    pub producer_state_bytes: Option<usize>,
     pub provided: provided::Provided,
     /// `cache.bytes`: the engine's memory limit for tails and read-ahead, summed over all shards.
     pub cache_bytes: u64,

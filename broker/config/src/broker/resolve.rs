@@ -131,6 +131,7 @@ fn broker_config(
         journal_bytes: reader.unsigned("journal.bytes")?,
         write_behind_bytes: u64::try_from(reader.number("write.behind.bytes")?).ok(),
         coordinator_memory_bytes: usize::try_from(reader.number("coordinator.memory.bytes")?).ok(),
+        producer_state_bytes: usize::try_from(reader.number("producer.state.bytes")?).ok(),
         provided: crate::broker::provided::Provided::default(),
         cache_bytes: reader.unsigned("cache.bytes")?,
         cold_read_rate: u64::try_from(reader.number("cold.read.bytes.per.second")?).ok(),

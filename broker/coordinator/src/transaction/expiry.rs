@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::coordinator::TransactionCoordinator;
 use super::request::fence;
+use crate::bounds::EXPIRED_IDS_AT_ONCE;
 
 /// Aborts the transactions that have timed out. Runs every
 /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
@@ -35,14 +36,20 @@ pub(super) async fn remove_expired(transactions: &Rc<TransactionCoordinator>) {
         i64::try_from(transactions.config.transactions.id_expiration.as_millis()).unwrap_or(i64::MAX);
     transactions.unload_stale().await;
     for partition in transactions.partitions().into_iter().filter(|partition| partition.is_ready()) {
-        for slot in partition.all_slots() {
-            let is_expired = || slot.state.borrow().is_expired(io.wall_clock_ms(), expiration_ms);
-            let Some(lock) = slot.try_lock().filter(|_| is_expired()) else { continue };
-            if transactions.store(&partition, &slot.id, None).wait().await.is_ok() {
-                transactions.remove(&partition, &slot.id);
+        for slots in partition.all_slots().chunks(EXPIRED_IDS_AT_ONCE) {
+            // Queue all tombstones before waiting for one, so that they share a write.
+            let mut removals = Vec::new();
+            for slot in slots {
+                let is_expired = || slot.state.borrow().is_expired(io.wall_clock_ms(), expiration_ms);
+                let Some(lock) = slot.try_lock().filter(|_| is_expired()) else { continue };
+                removals.push((slot, lock, transactions.store(&partition, &slot.id, None)));
             }
-            drop(lock);
+            for (slot, _lock, stored) in removals {
+                if stored.wait().await.is_ok() {
+                    transactions.remove(&partition, &slot.id);
+                }
+            }
+            io.yield_now().await;
         }
-        io.yield_now().await;
     }
 }

@@ -103,6 +103,10 @@ pub async fn initialize(
         };
         loop {
             let lock = slot.lock(&owner.io).await?;
+            if !partition.slot(&id).is_some_and(|current| Rc::ptr_eq(&current, &slot)) {
+                // The id expired while this request waited for the lock.
+                return Err(TransactionError::Concurrent);
+            }
             let fresh_id = fresh_id(&owner, &slot).await?;
             let now_ms = owner.io.wall_clock_ms();
             let step = slot.state.borrow().initialize(timeout_ms, previous, fresh_id, now_ms)?;

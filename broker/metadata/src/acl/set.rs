@@ -3,10 +3,11 @@
 //! A matching DENY takes precedence over every ALLOW. Allowing Read, Write, Delete or Alter implies Describe, and allowing
 //! AlterConfigs implies DescribeConfigs. A DENY implies nothing. A host may be a range of addresses (KIP-1276).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use uuid::Uuid;
 
 use super::binding::{
@@ -20,13 +21,13 @@ use super::range;
 type Known = (Uuid, Arc<Binding>);
 
 /// ACLs by resource type and pattern type, then by name, then by the version that added them.
-type Resources = BTreeMap<(ResourceKind, PatternKind), BTreeMap<String, BTreeMap<u64, Known>>>;
+type Resources = BTreeMap<(ResourceKind, PatternKind), RedBlackTreeMapSync<String, BTreeMap<u64, Known>>>;
 
-/// The set of all ACLs. A change copies only pointers.
+/// The set of all ACLs. Copies share what they have in common.
 #[derive(Debug, Clone, Default)]
 pub struct Acls {
     resources: Resources,
-    ids: HashMap<Uuid, (u64, Arc<Binding>)>,
+    ids: HashTrieMapSync<Uuid, (u64, Arc<Binding>)>,
     /// The number of changes so far.
     version: u64,
 }
@@ -63,13 +64,18 @@ impl Acls {
         let binding = Arc::new(binding);
         let Resource { kind, pattern, name } = &binding.resource;
         let names = self.resources.entry((*kind, *pattern)).or_default();
-        names.entry(name.clone()).or_default().insert(self.version, (id, Arc::clone(&binding)));
-        self.ids.insert(id, (self.version, binding));
+        let known = (id, Arc::clone(&binding));
+        match names.get_mut(name) {
+            Some(others) => drop(others.insert(self.version, known)),
+            None => names.insert_mut(name.clone(), BTreeMap::from([(self.version, known)])),
+        }
+        self.ids.insert_mut(id, (self.version, binding));
     }
 
     /// Removes an ACL, and returns whether it existed.
     pub fn remove(&mut self, id: Uuid) -> bool {
-        let Some((added, binding)) = self.ids.remove(&id) else { return false };
+        let Some((added, binding)) = self.ids.get(&id).cloned() else { return false };
+        self.ids.remove_mut(&id);
         self.version += 1;
         let Resource { kind, pattern, name } = &binding.resource;
         if let Some(names) = self.resources.get_mut(&(*kind, *pattern))
@@ -77,7 +83,7 @@ impl Acls {
         {
             known.remove(&added);
             if known.is_empty() {
-                names.remove(name);
+                names.remove_mut(name);
             }
         }
         true
@@ -95,7 +101,7 @@ impl Acls {
 
     /// All ACLs, grouped by resource.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Binding)> {
-        let known = self.resources.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
+        let known = self.resources.values().flat_map(RedBlackTreeMapSync::values).flat_map(BTreeMap::values);
         known.map(|(id, binding)| (*id, &**binding))
     }
 
@@ -204,7 +210,7 @@ impl Acls {
 }
 
 /// The values of the keys that are prefixes of `name`.
-fn prefixes<'a, T>(names: &'a BTreeMap<String, T>, name: &'a str) -> impl Iterator<Item = &'a T> {
+fn prefixes<'a, T>(names: &'a RedBlackTreeMapSync<String, T>, name: &'a str) -> impl Iterator<Item = &'a T> {
     // Each step takes the last key up to a bound. If that key is not a prefix of `name`, neither is any key
     // between it and their common prefix.
     let mut up_to = Bound::Included(name);

@@ -8,8 +8,9 @@
 //!   stable offset.
 //! - Responses hold only whole batches. `max_bytes` is distributed in request order, and the first partition
 //!   with data returns at least one batch, however large (KIP-74).
-//! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The
-//!   exception is down-conversion for versions below 4, whose clients read only message formats v0 and v1.
+//! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The exceptions are
+//!   short slices that would pin a large buffer, and down-conversion
+//!   for versions below 4, whose clients read only message formats v0 and v1.
 //! - An offset between the log start and the local log start is read from the object store (`remote`), and is never out
 //!   of range. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE there.
 //! - A long poll ends early when its client disconnects, which also cancels its watches on other shards.
@@ -242,12 +243,14 @@ async fn read_within(
     // The decompressed size is unknown in advance, so only a few conversions run at once, each until its result is
     // charged.
     let _permit = if is_old { Some(services.conversions.down_conversion_permit().await) } else { None };
-    let (bytes_max, mut reserved) = reserve(services, request, fetch, first.batch_bytes_max).await;
+    let known_bytes: Option<usize> = found.iter().map(Found::readable_bytes).sum();
+    let is_small = !is_old && known_bytes.is_some_and(|bytes| bytes <= FETCH_RESPONSE_BYTES_MIN);
+    let (bytes_max, mut reserved) = reserve(services, request, fetch, first.batch_bytes_max, is_small).await;
     read_all(services, entries, resolutions, bytes_max, reader, found).await;
     if is_old {
         convert_down(services, request.version, entries, bytes_max, found).await;
     }
-    reserved.resize(found.iter().map(Found::record_bytes).sum());
+    reserved.resize(found.iter().map(|found| found.records.memory_bytes()).sum());
     Some(reserved)
 }
 
@@ -298,16 +301,21 @@ fn bytes_max(services: &DataServices, fetch: &FetchRequest) -> usize {
 
 /// Reserves response memory, and returns the limit on record bytes. The limit shrinks while the shard holds
 /// many unsent bytes for slow clients, and the call waits while no memory is left. The reservation covers a
-/// whole first batch, because many responses may wait for the disk at the same time.
+/// whole first batch, because many responses may wait for the disk at the same time. One that `is_small` has all its
+/// records in memory already, and waits only if the reserve for those is used up too.
 async fn reserve(
     services: &DataServices,
     request: &Request,
     fetch: &FetchRequest,
     batch_bytes_max: usize,
+    is_small: bool,
 ) -> (usize, Reservation) {
     let memory = &services.response_memory;
-    first_of(memory.available(), request.client.gone.wait()).await;
+    let available =
+        async { if is_small { memory.available_if_small().await } else { memory.available().await } };
+    first_of(available, request.client.gone.wait()).await;
     let bytes_max = bytes_max(services, fetch)
         .min(memory.room().clamp(FETCH_RESPONSE_BYTES_MIN, FETCH_RESPONSE_BYTES_MAX));
-    (bytes_max, memory.reserve(bytes_max.max(batch_bytes_max).min(SHARD_UNSENT_BYTES)))
+    let expected = if is_small { FETCH_RESPONSE_BYTES_MIN } else { bytes_max.max(batch_bytes_max) };
+    (bytes_max, memory.reserve(expected.min(SHARD_UNSENT_BYTES)))
 }

@@ -2,7 +2,7 @@
 //!
 //! A probe reads a log's bounds and needs no I/O. Only partitions with data beyond the fetch offset are read. Bytes are
 //! leased in request order: each pass gives every partition its allowance until the response is full, and all shards
-//! read concurrently. Unused bytes go to later partitions in the next pass.
+//! read concurrently. A partition that is known to have less gets only that. Unused bytes go to later partitions in the next pass.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use thalweg_tiered::reader::RemoteRecords;
 use super::entry::{Entry, Resolved};
 use super::remote::Tier;
 use crate::api::DataServices;
-use crate::bounds::LOOKUPS_MAX;
+use crate::bounds::{FILE_RANGE_CHARGE_BYTES, LOOKUPS_MAX, SHARED_SLICE_BYTES_MIN, SLICED_PARTITIONS_MAX};
 use crate::errors;
 
 /// The offsets of a log at the time of a probe.
@@ -53,6 +53,20 @@ pub(crate) struct Records {
     pub in_memory: Vec<Bytes>,
     /// The batches that follow the in-memory ones, as a range of a segment file.
     pub in_file: Option<FileRange>,
+}
+
+impl Records {
+    /// What the records count as in the shard's response memory.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.in_memory.payload_bytes() + self.in_file.as_ref().map_or(0, |_| FILE_RANGE_CHARGE_BYTES)
+    }
+
+    /// Copies the short slices, so that they do not keep their buffers in memory.
+    fn release_buffers(&mut self) {
+        for slice in self.in_memory.iter_mut().filter(|slice| slice.len() < SHARED_SLICE_BYTES_MIN) {
+            *slice = Bytes::copy_from_slice(slice);
+        }
+    }
 }
 
 impl Payload for Records {
@@ -93,6 +107,11 @@ impl Found {
         self.bounds.as_ref().map_or(true, |bounds| {
             bounds.diverging.is_some() || bounds.preferred_replica.is_some() || bounds.tier == Tier::Moved
         })
+    }
+
+    /// The most bytes that a read returned at the time of the probe. None if that is unknown.
+    pub(crate) fn readable_bytes(&self) -> Option<usize> {
+        self.bounds.as_ref().map_or(Some(0), |bounds| bounds.readable_bytes)
     }
 
     pub(crate) fn record_bytes(&self) -> usize {
@@ -266,6 +285,8 @@ struct Read {
     allows_sendfile: bool,
     follower: Option<i32>,
     current_leader_epoch: i32,
+    /// Whether the fetch reads more than [`SLICED_PARTITIONS_MAX`] partitions.
+    is_one_of_many: bool,
 }
 
 /// The result of a read on the owning shard.
@@ -292,11 +313,14 @@ pub(super) async fn read_all(
     found: &mut [Found],
 ) {
     let readable: Vec<usize> = (0..found.len()).filter(|at| found[*at].is_readable()).collect();
+    let is_one_of_many = readable.len() > SLICED_PARTITIONS_MAX;
     let mut waiting = readable.as_slice();
     let mut left = bytes_max;
     let mut any = false;
     while !waiting.is_empty() && (left > 0 || !any) {
-        let leased = lease(entries, waiting, left, any);
+        // With each partition's whole limit, a response of many small batches would take hundreds of passes.
+        let known_bytes = |at: usize| found[at].readable_bytes().filter(|bytes| is_one_of_many && *bytes > 0);
+        let leased = lease(entries, known_bytes, waiting, left, any);
         let reads = leased.iter().filter_map(|(at, request)| {
             let partition = resolutions[*at].ok()?;
             let Reader { isolation, follower, from_any, allows_sendfile, .. } = *reader;
@@ -309,6 +333,7 @@ pub(super) async fn read_all(
                 allows_sendfile,
                 follower,
                 current_leader_epoch,
+                is_one_of_many,
             };
             Some((services.owning_shard(partition), read))
         });
@@ -326,7 +351,13 @@ pub(super) async fn read_all(
 }
 
 /// Distributes `left` bytes to the entries in `waiting`, from the front, and returns their read requests.
-fn lease(entries: &[Entry], waiting: &[usize], mut left: usize, any: bool) -> Vec<(usize, ReadRequest)> {
+fn lease(
+    entries: &[Entry],
+    known_bytes: impl Fn(usize) -> Option<usize>,
+    waiting: &[usize],
+    mut left: usize,
+    any: bool,
+) -> Vec<(usize, ReadRequest)> {
     let mut leased = Vec::new();
     for at in waiting {
         let entry = &entries[*at];
@@ -334,7 +365,7 @@ fn lease(entries: &[Entry], waiting: &[usize], mut left: usize, any: bool) -> Ve
         if left == 0 && !at_least_one {
             break;
         }
-        let max_bytes = entry.bytes_max.min(left);
+        let max_bytes = entry.bytes_max.min(left).min(known_bytes(*at).unwrap_or(usize::MAX));
         left -= max_bytes;
         leased.push((*at, ReadRequest { offset: entry.fetch_offset, max_bytes, at_least_one, once: false }));
     }
@@ -400,12 +431,16 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
             if let Some(follower) = read.follower {
                 services.replicas.record_sent_bytes(read.partition, follower, slice.total_bytes);
             }
+            let mut records = Records { in_memory: slice.bytes, in_file };
+            if read.is_one_of_many || records.in_file.is_some() {
+                records.release_buffers();
+            }
             Ok(RecordsRead {
                 aborted: match read.isolation {
                     Isolation::Committed => log.aborted_in(read.request.offset..slice.next_offset),
                     Isolation::Uncommitted | Isolation::Replica => Vec::new(),
                 },
-                records: Records { in_memory: slice.bytes, in_file },
+                records,
                 next_offset: slice.next_offset,
                 high_watermark: slice.high_watermark,
                 last_stable: slice.last_stable,
@@ -469,20 +504,36 @@ mod tests {
     #[test]
     fn leases_go_in_request_order_and_the_first_gets_a_whole_batch() {
         let entries = [entry(100), entry(100), entry(100)];
-        let leased = lease(&entries, &[0, 1, 2], 150, false);
+        let leased = lease(&entries, |_| None, &[0, 1, 2], 150, false);
         let plain: Vec<_> =
             leased.iter().map(|(at, request)| (*at, request.max_bytes, request.at_least_one)).collect();
         assert_eq!(plain, [(0, 100, true), (1, 50, false)]);
-        let later = lease(&entries, &[2], 30, true);
+        let later = lease(&entries, |_| None, &[2], 30, true);
         assert_eq!((later[0].0, later[0].1.max_bytes, later[0].1.at_least_one), (2, 30, false));
+    }
+
+    #[test]
+    fn partitions_that_are_known_to_have_little_are_read_in_one_pass() {
+        let (entries, waiting) = (vec![entry(1 << 20); 2000], Vec::from_iter(0..2000));
+        assert_eq!(lease(&entries, |_| None, &waiting, 8 << 20, false).len(), 8);
+        assert_eq!(lease(&entries, |_| Some(1000), &waiting, 8 << 20, false).len(), 2000);
+    }
+
+    #[test]
+    fn short_slices_stop_referring_to_their_buffers() {
+        let (short, long) = (Bytes::from(vec![1; 1 << 20]), Bytes::from(vec![2; 1 << 20]));
+        let mut records = Records { in_memory: vec![short.slice(..9), long.slice(9..)], in_file: None };
+        let before = records.in_memory.concat();
+        records.release_buffers();
+        assert!(short.is_unique() && !long.is_unique() && records.in_memory.concat() == before);
     }
 
     #[test]
     fn a_client_that_allows_no_bytes_still_gets_one_batch() {
         let entries = [entry(0), entry(0)];
-        let leased = lease(&entries, &[0, 1], 0, false);
+        let leased = lease(&entries, |_| None, &[0, 1], 0, false);
         assert_eq!(leased.len(), 1);
         assert!(leased[0].1.at_least_one);
-        assert!(lease(&entries, &[1], 0, true).is_empty());
+        assert!(lease(&entries, |_| None, &[1], 0, true).is_empty());
     }
 }

@@ -18,7 +18,7 @@ use thalweg_protocol::batch::BatchBuilder;
 use thalweg_tiered::store::Operation;
 
 use super::rig::{Pairs, Rig, text};
-use crate::bounds::SHARD_UNSENT_BYTES_MAX;
+use crate::bounds::SHARD_UNSENT_BYTES_MAX_IF_SMALL;
 use crate::broker::share_tests::member::{ACCEPT, GROUP, Got, Member, REJECT, RELEASE, got};
 use thalweg_net::Connector;
 
@@ -80,7 +80,7 @@ fn records_that_leave_the_disk_between_probe_and_read_come_from_the_store() {
     produce_with_abort(&rig);
     let (mut peer, response) = (connect(&rig), Rc::new(RefCell::new(None::<FetchResponse>)));
     // The Fetch probes a local offset, and then waits for response memory.
-    let all_memory = rig.broker(1).connections.response_memory().reserve(SHARD_UNSENT_BYTES_MAX);
+    let all_memory = rig.broker(1).connections.response_memory().reserve(SHARD_UNSENT_BYTES_MAX_IF_SMALL);
     let received = Rc::clone(&response);
     let fetch = async move {
         let fetched = peer.client_request(1, 12, &request(0).with_isolation_level(1)).await;

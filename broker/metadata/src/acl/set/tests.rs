@@ -51,7 +51,7 @@ fn authorization_matches_kafka() {
 #[test]
 fn all_prefixes_of_a_name_are_found() {
     let names = ["", "a", "ab", "abc", "abd", "ac", "b", "\u{e9}"].map(|name| (name.to_owned(), name.len()));
-    let names = BTreeMap::from(names);
+    let names = RedBlackTreeMapSync::from_iter(names);
     let found = |name: &str| prefixes(&names, name).copied().collect::<Vec<_>>();
     assert_eq!(
         (found("abca"), found("abb"), found("a\u{ea}")),
