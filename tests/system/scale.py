@@ -76,8 +76,9 @@ def a_little_of_many_partitions_takes_little_memory(server: Server) -> None:
     server.start()
     before = peak_mib(server)
     wanted = wire.array([struct.pack(">iqi", partition, 0, 2000) for partition in range(partitions)])
+    request = struct.pack(">iiiib", -1, 0, 0, 50 << 20, 0) + wire.array([wire.string("wide") + wanted])
     with connect(server) as connection:
-        response = connection.ask(wire.FETCH, 4, struct.pack(">iiiib", -1, 0, 0, 50 << 20, 0) + wire.array([wire.string("wide") + wanted]))
+        response = connection.ask(wire.FETCH, 4, request)
     expect(len(response.data) > partitions * len(small), f"the response has only {len(response.data)} bytes")
     # A buffer for each partition would take 150 MiB.
     grown = peak_mib(server) - before
