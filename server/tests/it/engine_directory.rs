@@ -125,6 +125,10 @@ fn interrupt_deletion(dir: &std::path::Path) {
 #[test]
 fn an_interrupted_deletion_is_finished_unless_the_engine_has_run_since() {
     let dir = tempdir().unwrap();
+    // Retention would delete the client's record, whose timestamp is old.
+    let start = |dir: &std::path::Path| {
+        Broker::start(Config::in_directory(dir).set("num.shards", 3).set("log.retention.ms", -1)).unwrap()
+    };
     Client::of(&start(dir.path())).produce("t", 0, "broker");
     interrupt_deletion(dir.path());
     let engine = Engine::open(&dir, Options::default()).unwrap();
@@ -132,7 +136,7 @@ fn an_interrupted_deletion_is_finished_unless_the_engine_has_run_since() {
     engine.close().unwrap();
     for _ in 0..2 {
         let broker = start(dir.path());
-        assert_eq!(Client::of(&broker).consume("t", 0).last().unwrap(), "engine");
+        assert_eq!(Client::of(&broker).consume("t", 0), ["broker", "engine"]);
     }
 
     interrupt_deletion(dir.path());
