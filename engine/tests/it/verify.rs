@@ -173,6 +173,23 @@ fn no_corruption_is_reported_after_any_crash_or_clean_shutdown() {
     });
 }
 
+/// The checkpoint still has the records of the removed topic with the same name.
+#[test]
+fn a_creation_that_a_crash_has_interrupted_is_no_damage() {
+    let world = SimWorld::new(SimOptions::new(1));
+    let (server, id) = transactions(&world);
+    let directory = server.log(id).unwrap().directory();
+    stop(server);
+    let world = world.process_kill();
+    let server = Server::start(&world, &engine_options(1));
+    let storage = Rc::clone(server.storage_of(id));
+    server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
+    drop(server);
+    let world = world.process_kill();
+    world.make_dirs(&directory).unwrap();
+    Exported::of(&world).assert_healthy();
+}
+
 #[test]
 fn a_flipped_bit_in_a_segment_is_reported_for_exactly_its_batch() {
     let exported = stopped();
