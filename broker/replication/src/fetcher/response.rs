@@ -49,13 +49,16 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     let diverging = data.diverging_epoch;
     context.record_fetched_bytes(replica, data.records.as_ref().map_or(0, |records| records.len()));
     let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
+    let is_unverifiable = ends_unverifiably(fetch, data.log_start_offset);
     let outcome = if diverges {
         let leader = EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset };
         let local = log.end_offset_for_epoch(leader.epoch);
         let local = EpochEnd { epoch: local.epoch, end_offset: local.end_offset };
         replica.agrees_with_leader.set(false);
         // Rare steps are boxed: this future is moved for every partition of every response.
-        Box::pin(remote::truncate(log, truncation_offset(leader, local, log.end()))).await
+        Box::pin(truncate(fetch, truncation_offset(leader, local, log.end()), data.log_start_offset)).await
+    } else if is_unverifiable {
+        Box::pin(truncate(fetch, log.end(), data.log_start_offset)).await
     } else {
         append(replica, data.records.unwrap_or_default(), data.log_start_offset).await
     };
@@ -65,7 +68,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     }
     replica.is_append_failing.set(false);
     replica.lag.set((data.high_watermark - log.end()).max(0));
-    if diverges {
+    if diverges || is_unverifiable {
         // Fetch again: further truncations may be needed until the log is a prefix of the leader's.
         return Next::Continue;
     }
@@ -80,6 +83,28 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         context.tier.replica_changed(replica.id);
     }
     Next::Continue
+}
+
+/// Whether the log ends with records that may never have been committed, at offsets that the leader has deleted. The leader's
+/// epoch history begins at its log start offset, so it reports no divergence below that.
+fn ends_unverifiably(fetch: &PartitionFetch, leader_start: i64) -> bool {
+    let (replica, log) = (&fetch.replica, &fetch.replica.log);
+    !replica.agrees_with_leader.get()
+        && log.end() <= leader_start
+        && log.high_watermark() < log.end()
+        && log.last_epoch() < fetch.leader_epoch
+}
+
+/// Truncates the log to `end`, and fully if the leader cannot verify the rest. The leader has deleted those offsets anyway, but
+/// their producer state would remain: as a leader, this replica would acknowledge a retry of such a batch without storing it.
+async fn truncate(fetch: &PartitionFetch, end: i64, leader_start: i64) -> Result<(), AppendError> {
+    let replica = &fetch.replica;
+    remote::truncate(&replica.log, end).await?;
+    if ends_unverifiably(fetch, leader_start) {
+        replica.log.truncate_fully_and_start_at(leader_start).await?;
+        replica.unverified_from.set(None);
+    }
+    Ok(())
 }
 
 /// Logs the first of a series of failures.

@@ -10,10 +10,12 @@ use nix::errno::Errno;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind};
 use thalweg_engine::log::{Isolation, ReadRequest};
+use thalweg_protocol::batch::BatchBuilder;
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::batches;
 use super::fixture::{Fixture, PARTITION, Setup, TOPIC_ID, follower, leader, run, run_with};
+use super::mock::TIMESTAMP;
 
 /// Replaces the mock leader's log by one with these epochs, and gives the follower time to react.
 async fn lead_with(broker: &Fixture, epochs: &[i32]) {
@@ -228,6 +230,32 @@ fn a_follower_below_the_leaders_start_drops_its_log_and_begins_there() {
         assert_eq!((broker.log().log_start(), broker.log().high_watermark()), (4, 4));
         assert_eq!(stored(&broker).await, [4, 4]);
     });
+}
+
+/// The leader no longer knows the epochs below its log start offset. Kafka keeps the producer state of those batches.
+#[test]
+fn a_follower_forgets_uncommitted_batches_at_offsets_that_the_new_leader_has_deleted() {
+    for (own, high_watermark, is_kept) in [(1, 0, false), (2, 0, false), (1, 1, true), (2, 1, true)] {
+        run(async move |broker| {
+            broker.assign(leader(1, &[1, 2])).await;
+            for sequence in 0..own {
+                let batch =
+                    BatchBuilder::new().producer(7, 0, sequence).record(TIMESTAMP, None, None).build();
+                broker.log().append(batch.into()).await.unwrap();
+            }
+            broker.log().advance_high_watermark(high_watermark);
+            (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (1, 1);
+            broker.leader.log(0).epochs = vec![1, 4];
+            broker.assign(follower(9)).await;
+            broker.pause(3).await;
+            assert_eq!((broker.log().log_start(), stored(&broker).await), (1, vec![4]));
+            assert_eq!(
+                broker.log().active_producers().len(),
+                usize::from(is_kept),
+                "{own}, {high_watermark}"
+            );
+        });
+    }
 }
 
 #[test]
