@@ -92,37 +92,58 @@ pub async fn run_idempotent(workload: Rc<Workload>) {
     while workload.continues_after_scaled(150).await {
         let partition = workload.partition_to_write();
         let records = new_records(&client, Fate::Possible);
-        let sequence = sequences.next(&producer, partition, &records);
-        if write_in_sequence(&workload, &mut client, partition, &records, sequence).await.is_err() {
+        if sequences.write(&workload, &mut client, &producer, partition, &records).await.is_err() {
             return;
         }
     }
 }
 
-/// The next sequence number for each partition, within one producer epoch.
+/// A producer's position in each partition, within one producer epoch.
 #[derive(Default)]
-pub struct Sequences(std::collections::BTreeMap<Partition, i32>);
+pub struct Sequences(std::collections::BTreeMap<Partition, Position>);
+
+#[derive(Default)]
+struct Position {
+    next_sequence: i32,
+    /// The base offset of the last batch that was acknowledged.
+    acknowledged: Option<i64>,
+}
 
 impl Sequences {
-    pub fn next<'a>(
+    /// Writes the producer's next batch to the partition.
+    pub async fn write(
         &mut self,
-        producer: &'a Producer,
+        workload: &Workload,
+        client: &mut Client,
+        producer: &Producer,
         partition: &Partition,
         records: &[RecordId],
-    ) -> Sequence<'a> {
-        let next = self.0.entry(partition.clone()).or_default();
-        (producer, std::mem::replace(next, *next + records.len() as i32))
+    ) -> Reply<()> {
+        let position = self.0.entry(partition.clone()).or_default();
+        let sequence = (producer, position.next_sequence);
+        position.next_sequence += records.len() as i32;
+        let written =
+            write_in_sequence(workload, client, partition, records, sequence, position.acknowledged);
+        position.acknowledged = Some(written.await?);
+        Ok(())
     }
 }
 
-/// Retries until the batch is acknowledged, the producer is fenced, or the workload ends.
-pub async fn write_in_sequence(
+/// Retries until the batch is acknowledged, the producer is fenced, or the workload ends. Returns the batch's offset.
+async fn write_in_sequence(
     workload: &Workload,
     client: &mut Client,
     partition: &Partition,
     records: &[RecordId],
     sequence: Sequence<'_>,
-) -> Reply<()> {
+    previous_offset: Option<i64>,
+) -> Reply<i64> {
+    // A replica that began after the previous batch does not know the producer. Transaction version 2 then demands
+    // sequence 0, in Kafka too (KAFKA-18202), and the client aborts.
+    let may_be_unknown = |broker| {
+        let log_start = workload.cluster.log(broker, partition).map(|log| log.log_start());
+        sequence.0.bumps_epoch && previous_offset.is_some() && log_start > previous_offset
+    };
     let batch = Batch::new(records, Some(sequence), client.cluster.io.wall_clock_ms());
     loop {
         let attempt = async {
@@ -133,13 +154,16 @@ pub async fn write_in_sequence(
                 Err(ResponseError::OutOfOrderSequenceNumber) if !has_led_throughout() => {
                     Err(ResponseError::NotLeaderOrFollower)
                 }
+                Err(ResponseError::OutOfOrderSequenceNumber) if may_be_unknown(broker) => {
+                    Err(ResponseError::UnknownProducerId)
+                }
                 reply => reply,
             }
         };
         match attempt.await {
             Ok(offset) => {
                 commit(client, partition, offset, records);
-                return Ok(());
+                return Ok(offset);
             }
             Err(ResponseError::OutOfOrderSequenceNumber) if !workload.cluster.plan.loses_records => {
                 panic!("{partition}: {sequence:?} is refused as out of order")

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use super::Workload;
-use super::producer::{Sequences, new_records, write_in_sequence};
+use super::producer::{Sequences, new_records};
 use crate::client::{Client, Producer, Reply};
 use crate::history::{Fate, Outcome};
 
@@ -44,8 +44,7 @@ async fn transact(
             client.add_to_transaction(producer, partition).await?;
         }
         let records = new_records(client, Fate::InTransaction(number));
-        let sequence = sequences.next(producer, partition, &records);
-        write_in_sequence(workload, client, partition, &records, sequence).await?;
+        sequences.write(workload, client, producer, partition, &records).await?;
     }
     if cluster.random(|prng| prng.chance(0.5)) {
         let group = producer.transactional_id.clone().expect("a transactional producer");
