@@ -36,15 +36,16 @@ pub(super) enum TrailingBytes {
 }
 
 impl Directory {
-    /// Recovers a partition that has no Thalweg checkpoint, by scanning its last segment. If it is `marked`
-    /// with Kafka's clean shutdown file, its indexes and final snapshot are trusted. Otherwise a torn write
-    /// is expected, and the segments are synced.
+    /// Recovers a partition that has no Thalweg checkpoint, by scanning its last segment. If Kafka's
+    /// clean shutdown file rules out `trailing` bytes, its indexes and final snapshot are trusted. Otherwise the
+    /// segments are synced.
     pub(super) async fn adopt(
         &self,
         seed: &mut LogSeed,
         on_disk: &[SegmentSeed],
-        marked: bool,
+        trailing: TrailingBytes,
     ) -> Result<(), IoFailure> {
+        let marked = trailing == TrailingBytes::Nothing;
         self.derived.note_adopted(seed, marked);
         let stored_start = self.kafkas_log_start(seed).await?;
         seed.log_start = stored_start.unwrap_or(0).max(on_disk.first().map_or(0, |first| first.base_offset));
@@ -65,7 +66,6 @@ impl Directory {
         let stored_epochs = seed.epochs.clone();
         // The scan adds the last segment's epochs again.
         seed.epochs.truncate_from_end(start.offset);
-        let trailing = if marked { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
         self.scan_from(seed, on_disk, start, trailing).await?;
         if !marked {
             self.sync_scanned(seed).await?;

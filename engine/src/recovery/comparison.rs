@@ -4,6 +4,7 @@
 //! cannot produce, because a log with a corrupt batch has to keep its end offset.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use super::checkpoints::Stored;
@@ -90,7 +91,7 @@ pub(super) struct Comparison {
     pub fit: Fit,
     /// Whether the directory has the log up to the checkpoint's position.
     pub is_anchored: bool,
-    /// Whether the journal's batches start after the directory's log end, which a power loss may explain.
+    /// Whether records are missing between the checkpoint's position and the journal's batches, which a power loss may explain.
     pub has_gap: bool,
     /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
     /// in the journal.
@@ -124,10 +125,11 @@ pub(super) struct Extent {
 struct Walk {
     /// The offset after the last batch that was seen.
     end: i64,
+    /// The offset after the last batch before the first gap.
+    gapless_end: i64,
     has_first_batch: bool,
     /// How many of the journal's batches were found in the segments.
     matched: usize,
-    matched_in_closed: usize,
     diverges_at: Option<i64>,
     unexplained: Vec<i64>,
 }
@@ -155,7 +157,7 @@ impl Segments {
                 let Walk { diverges_at: offset, unexplained, .. } =
                     self.walk(LogPosition::start_of(last), &claim.batches).await?;
                 let conflicts =
-                    offset.is_some() || !unexplained.is_empty() && self.ends_in_gap(&claim.batches).await?;
+                    offset.is_some() || !unexplained.is_empty() && self.fills_gap(&claim.batches).await?;
                 Ok(Comparison::of(
                     if conflicts { Fit::Diverged { offset } } else { Fit::Detached },
                     is_anchored,
@@ -183,7 +185,7 @@ impl Segments {
 
                 let fit = match walk.diverges_at {
                     offset @ Some(_) => Fit::Diverged { offset },
-                    None if walk.has_first_batch && self.has_all_closed(&walk, &claim.batches) => {
+                    None if walk.has_first_batch && self.has_all_closed(&claim.batches).await? => {
                         Fit::Detached
                     }
                     None => fit,
@@ -193,23 +195,46 @@ impl Segments {
         }
     }
 
-    /// Whether the durable journal's last batch belongs after the end of a segment that was never closed, although later
-    /// segments exist. A running broker's files were then copied over a later state, and a replay would end the log there.
-    async fn ends_in_gap(&self, batches: &Batches) -> Result<bool, IoFailure> {
-        let is_at_end =
-            |pair: &&[SegmentSeed]| pair[0].base_offset < batches.end && batches.end <= pair[1].base_offset;
-        let Some(pair) = self.on_disk.windows(2).find(is_at_end).filter(|_| batches.is_durable()) else {
-            return Ok(false);
-        };
-        let extent = self.extent(&pair[0]).await?;
-        Ok(extent.end < batches.end && extent.is_padded)
+    /// The closed segments in which some of the journal's batches belong, each with the offsets that it spans.
+    fn closed_within<'a>(
+        &'a self,
+        batches: &'a Batches,
+    ) -> impl Iterator<Item = (&'a SegmentSeed, Range<i64>)> {
+        let start = batches.first.map_or(i64::MAX, |first| first.base_offset);
+        let all = self.on_disk.windows(2).map(|pair| (&pair[0], pair[0].base_offset..pair[1].base_offset));
+        all.filter(move |(_, offsets)| start < offsets.end && offsets.start < batches.end)
     }
 
-    /// Whether the closed segments have the journal's batches that belong in them. A replay only appends to the last one.
-    fn has_all_closed(&self, walk: &Walk, batches: &Batches) -> bool {
-        let below =
-            |segment: Option<&SegmentSeed>| segment.map_or(0, |it| batches.count_below(it.base_offset));
-        walk.matched_in_closed >= below(self.on_disk.last()) - below(self.on_disk.first())
+    /// Whether batches of the durable journal belong after the end of a segment that was never closed, although later
+    /// segments exist. A running broker's files were then copied over a later state, and a replay would end the log
+    /// with the journal.
+    async fn fills_gap(&self, batches: &Batches) -> Result<bool, IoFailure> {
+        for (segment, offsets) in self.closed_within(batches).filter(|_| batches.is_durable()) {
+            let extent = self.extent(segment).await?;
+            if extent.end < batches.end.min(offsets.end) && extent.is_padded {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the closed segments have the journal's batches that belong in them, none of them torn. A replay only
+    /// appends to the last one.
+    async fn has_all_closed(&self, batches: &Batches) -> Result<bool, IoFailure> {
+        for (segment, offsets) in self.closed_within(batches) {
+            let (mut scan, mut end, mut found) = (self.open(segment, 0).await?, offsets.start, 0);
+            while let Some(header) = scan.next_header(end).await? {
+                if batches.has(header.base_offset, header.crc) && scan.next_batch(end).await?.is_some() {
+                    found += 1;
+                }
+                end = header.last_offset + 1;
+                scan.position += header.total_bytes as u64;
+            }
+            if found < batches.count_below(offsets.end) - batches.count_below(offsets.start) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The start of the segment in which `offset` would be.
@@ -285,14 +310,19 @@ impl Segments {
         }
         // The quick checks are inconclusive, which is rare, so scan the batches.
         scan.position = if anchored.is_some() { start } else { 0 };
-        let (mut end, mut has_anchor) = (0, false);
+        let (mut end, mut has_anchor, mut too_early) = (0, false, 0);
         while scan.position < synced.position
             && let Some(header) = scan.next_batch(end).await?
         {
             has_anchor |=
                 anchor.is_some_and(|anchor| (anchor.position, anchor.crc) == (scan.position, header.crc));
+            too_early += usize::from(header.last_offset >= synced.offset);
             end = header.last_offset + 1;
             scan.position += header.total_bytes as u64;
+        }
+        // No CRC covers a batch's offset, so corruption explains one batch that belongs after the synced position.
+        if too_early > 1 {
+            return Ok(Fit::Diverged { offset: None });
         }
         if scan.position >= synced.position {
             let is_same =
@@ -318,17 +348,17 @@ impl Segments {
             return Ok(Comparison::of(Fit::Exact, true));
         }
         let walk = self.walk(claim.synced, &claim.batches).await?;
-        let has_gap = first.is_some_and(|first| first.follows > walk.end.max(claim.synced.offset));
+        let starts_later = first.is_some_and(|first| first.follows > walk.end.max(claim.synced.offset));
         let has_no_place =
             first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
         // Whether some of the journal's batches would fall into a gap between the segments.
         let skips_batches = claim.batches.is_durable() && walk.matched < claim.batches.count_below(walk.end);
         let fit = match walk.diverges_at {
             offset @ Some(_) => Fit::Diverged { offset },
-            None if has_gap && claim.batches.is_attested() => Fit::Behind,
+            None if starts_later && claim.batches.is_attested() => Fit::Behind,
             None if walk.unexplained.is_empty() || claim.leads => Fit::Exact,
             // Retention has deleted the first of the journal's batches, and the checkpoint that recorded that is gone.
-            None if has_no_place && walk.matched > 0 && self.has_all_closed(&walk, &claim.batches) => {
+            None if has_no_place && walk.matched > 0 && self.has_all_closed(&claim.batches).await? => {
                 Fit::Detached
             }
             None if has_no_place || skips_batches => Fit::Diverged { offset: None },
@@ -337,7 +367,7 @@ impl Segments {
         Ok(Comparison {
             fit,
             is_anchored: fit != Fit::Detached,
-            has_gap: has_gap && fit.allows_replay(),
+            has_gap: first.is_some_and(|first| first.follows > walk.gapless_end) && fit.allows_replay(),
             unexplained: walk.unexplained,
         })
     }
@@ -345,7 +375,7 @@ impl Segments {
     /// Compares the batches from `from` on with the journal's. It checks a CRC only if the batch would affect
     /// the result.
     async fn walk(&self, from: LogPosition, batches: &Batches) -> Result<Walk, IoFailure> {
-        let mut walk = Walk::default();
+        let mut walk = Walk { gapless_end: from.offset, ..Walk::default() };
         for segment in self.on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {
             let start = if segment.base_offset == from.segment {
                 from
@@ -359,7 +389,6 @@ impl Segments {
             while let Some(header) = scan.next_header(end).await? {
                 if batches.has(header.base_offset, header.crc) {
                     walk.matched += 1;
-                    walk.matched_in_closed += usize::from(self.on_disk.last() != Some(segment));
                     walk.has_first_batch |=
                         batches.first.is_some_and(|it| it.base_offset == header.base_offset);
                 } else {
@@ -375,6 +404,9 @@ impl Segments {
                 }
                 end = header.last_offset + 1;
                 walk.end = walk.end.max(end);
+                if header.base_offset == walk.gapless_end {
+                    walk.gapless_end = end;
+                }
                 scan.position += header.total_bytes as u64;
                 if end > batches.end {
                     break;

@@ -1,7 +1,7 @@
 //! A log directory during its recovery: its checkpoints, journals and partitions.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -103,9 +103,10 @@ pub(super) struct Directory {
     /// Spill files of any generation.
     spill_files: Vec<DirEntry>,
     pub volume: Rc<Volume>,
-    pub logs: HashMap<PartitionId, Rc<Log>>,
+    /// Ordered, like `refused`, so that a simulated recovery does its I/O in the same order in every run.
+    pub logs: BTreeMap<PartitionId, Rc<Log>>,
     /// Partitions that are offline because of corruption or a conflict, with the cause.
-    pub refused: HashMap<PartitionId, Corruption>,
+    pub refused: BTreeMap<PartitionId, Corruption>,
     /// The offline partitions whose evidence is already saved, usually by an earlier recovery.
     pub refused_before: HashSet<PartitionId>,
     /// Partitions whose segments cannot be written.
@@ -117,7 +118,7 @@ pub(super) struct Directory {
     /// their segments are considered.
     pub unexplained: Vec<PartitionId>,
     /// Partitions whose segments may have data after the recovered log end, which is saved and truncated.
-    pub leading: Vec<PartitionId>,
+    pub leading: BTreeSet<PartitionId>,
     pub truncations: Vec<Truncation>,
     pub derived: DerivedFiles,
     /// Segments whose index files may be incomplete, because they date from before the segment was closed.
@@ -221,14 +222,14 @@ impl Directory {
                 .cloned()
                 .collect(),
             volume: Volume::for_recovery(io, seed),
-            logs: HashMap::new(),
-            refused: HashMap::new(),
+            logs: BTreeMap::new(),
+            refused: BTreeMap::new(),
             refused_before: HashSet::new(),
             left_out: HashMap::new(),
             stale_names: stale_names(&entries),
             found: HashMap::new(),
             unexplained: Vec::new(),
-            leading: Vec::new(),
+            leading: BTreeSet::new(),
             truncations: Vec::new(),
             derived: DerivedFiles::default(),
             doubtful_indexes: Vec::new(),

@@ -164,7 +164,11 @@ impl Directory {
             let position = found.position + range.start as u64;
             let at = (scan.path_of(found), position);
             match fault {
-                Some(_) if may_be_torn || self.has(entry) => (),
+                Some(_) if self.has(entry) => (),
+                // The segment may have the batch, which the comparison took for a copy of this one.
+                Some(_) if may_be_torn => {
+                    self.leading.extend((!self.is_skipped(entry.partition)).then_some(entry.partition))
+                }
                 Some(what) => {
                     self.refuse(entry.partition, corruption(at.0, position, entry.base_offset, what));
                 }

@@ -34,6 +34,14 @@ impl Directory {
             stored.synced.offset,
             seed.end_offset
         );
+        // A standalone broker appends in one epoch per run, so batches of an earlier one were put here by someone else.
+        // They must not make the original batches look corrupt once those are put back.
+        let is_of_earlier_run = seed.end_offset > stored.synced.offset
+            && stored.high_watermark().is_none()
+            && seed.epochs.at(stored.synced.offset) < self.checkpoints.leader_epoch;
+        if is_of_earlier_run {
+            seed.epochs = std::mem::take(&mut seed.epochs).with_exact_from(seed.end_offset);
+        }
         // Skip the sync if nothing follows the checkpoint: that data is synced, and thousands of idle logs
         // would take long.
         let is_all = stored.synced.position > 0
@@ -50,7 +58,7 @@ impl Directory {
             closed.filter(|segment| segment.base_offset >= stored.synced.segment && is_longer(segment));
         self.truncations
             .extend(unfinished.map(|segment| Truncation { partition: stored.id, segment: *segment }));
-        self.leading.push(stored.id);
+        self.leading.insert(stored.id);
         self.note_doubtful_indexes(seed, Some(stored.synced.segment));
         Ok(())
     }

@@ -25,12 +25,9 @@ const CONSEQUENCE: &str = "Unless another replica has the missing records, their
 
 impl Directory {
     /// The partitions that had synced records here, and whose directories were removed externally and not by
-    /// the broker. That includes a directory that seems to have moved in although the partition has never left:
-    /// it is a copy from the time of an earlier move.
+    /// the broker.
     pub(super) fn externally_removed(&self) -> Vec<&Stored> {
-        let is_copy =
-            |partition: &Partition| self.checkpoints.has_sidecars && self.has_just_arrived(partition);
-        let here = self.partitions.iter().filter(|it| !is_copy(it)).map(|partition| partition.id);
+        let here = self.partitions.iter().map(|partition| partition.id);
         let known: HashSet<_> =
             here.chain(self.tombstones.iter().map(|tombstone| tombstone.partition)).collect();
         let is_taken = |stored: &&Stored| {

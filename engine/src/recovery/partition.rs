@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use uuid::Uuid;
+
 use super::adopt::TrailingBytes;
 use super::checkpoints::Stored;
 use super::comparison::{Fit, Trust};
@@ -12,6 +14,7 @@ use super::reconciliation::Plan;
 use super::relocation::{Arrival, read_arrival};
 use super::survey::Floor;
 use crate::canary::Canary;
+use crate::checkpoint::PartitionCheckpoint;
 use crate::error::{IoFailure, StartError};
 use crate::format::epoch_checkpoint;
 use crate::format::names::{FileStage, PartitionDirectory, SegmentFile};
@@ -53,7 +56,7 @@ impl Directory {
         let name = TopicPartition { topic: parsed.topic, partition: parsed.partition };
         self.deleting.extend(last_deleted.map(|base_offset| (id, base_offset)));
         let arrival = self.arrival(&path, &files).await?;
-        let arrival_moves = if let Arrival::Whole(arrived) = &arrival { arrived.moves } else { 0 };
+        let arrival_moves = if let Arrival::Whole { arrived, .. } = &arrival { arrived.moves } else { 0 };
         // Without a base checkpoint, changes since the move are unknown, so the file cannot be trusted.
         let arrival = if self.checkpoints.base.is_some() { arrival } else { Arrival::None };
         let is_refused = files.iter().any(|file| file.name == REFUSED_MARK);
@@ -84,19 +87,26 @@ impl Directory {
             Arrival::None if self.checkpoints.is_outdated(partition.id) && !partition.is_refused => None,
             Arrival::None => stored,
             // A checkpoint from before the partition was moved away does not apply once it has been moved back.
-            Arrival::Whole(arrival) if self.has_just_arrived(partition) => {
-                Some(Cow::Owned(Stored::without_identity((**arrival).clone())))
+            Arrival::Whole { arrived, run } if self.has_just_arrived(arrived, *run) => {
+                Some(Cow::Owned(Stored::without_identity((**arrived).clone())))
             }
-            Arrival::Whole(_) => stored,
+            Arrival::Whole { .. } => stored,
             // The checkpoint's entry may be from before the partition was moved away and back.
             Arrival::Damaged => None,
         }
     }
 
-    /// Whether the partition's directory has the checkpoint of a move that the log directory's checkpoints lack.
-    pub(super) fn has_just_arrived(&self, partition: &Partition) -> bool {
-        let Arrival::Whole(arrival) = &partition.arrival else { return false };
-        self.checkpoints.partitions.get(&partition.id).is_none_or(|stored| arrival.moves > stored.moves)
+    /// Whether the checkpoint of a move is newer than the log directory's checkpoints.
+    ///
+    /// The count of moves alone does not show that, because it restarts when a log is moved by hand or loses its
+    /// checkpoint. If the move is from another run and the partition has not left since, the directory is an older copy.
+    fn has_just_arrived(&self, arrived: &PartitionCheckpoint, (journal, generation): (Uuid, u64)) -> bool {
+        let Some(stored) = self.checkpoints.partitions.get(&arrived.id) else { return true };
+        let may_have_left = !self.checkpoints.has_sidecars
+            || self.checkpoints.superseded.contains(&arrived.id)
+            || self.tombstones.iter().any(|tombstone| tombstone.partition == arrived.id);
+        let is_current = journal == self.journal && generation >= self.generation;
+        arrived.moves > stored.moves && (is_current || may_have_left)
     }
 
     pub(super) fn trust(&self, partition: &Partition) -> Trust {
@@ -161,7 +171,7 @@ impl Directory {
             plan.comparison
         );
         self.seed(&mut seed, &partition, &plan).await?;
-        // A power loss may undo the deletion of the arrival file, which must not override the new checkpoint then.
+        // A crash may prevent the deletion of the arrival file, which must not override the new checkpoint then.
         seed.moves = seed.moves.max(partition.arrival_moves);
         let remote_start = self.recover_remote_part(&mut seed, &partition, &plan).await?;
         self.note_stray_snapshots(&partition, remote_start.map(|start| start..=seed.log_start));
@@ -207,9 +217,9 @@ impl Directory {
                 self.note_doubtful_indexes(seed, stored.map(|stored| stored.synced.segment));
                 self.unexplained.push(partition.id);
             }
-            (_, Some(Fit::Ahead), _) if is_foreign => self.adopt_partition(seed, partition).await?,
+            (_, Some(Fit::Ahead), _) if is_foreign => self.adopt_partition(seed, partition, plan).await?,
             (Trust::Clean, Some(Fit::Exact | Fit::Ahead), Some(stored)) => {
-                self.seed_clean(seed, partition, &stored).await?
+                self.seed_clean(seed, partition, &stored, plan).await?
             }
             // Neither the segments nor the journal continue the checkpoint. After a clean shutdown no power loss explains
             // that, so the checkpoint is a restored one.
@@ -218,7 +228,7 @@ impl Directory {
                     && plan.journal_start > Some(synced.offset)
                     && on_disk.first().is_some_and(|first| first.base_offset > synced.segment) =>
             {
-                self.adopt_partition(seed, partition).await?
+                self.adopt_partition(seed, partition, plan).await?
             }
             (_, Some(Fit::Exact), Some(stored)) => {
                 self.seed_unclean(seed, on_disk, &after_deletions(stored, on_disk, plan), plan).await?
@@ -240,7 +250,7 @@ impl Directory {
             {
                 self.unexplained.push(partition.id)
             }
-            _ => self.adopt_partition(seed, partition).await?,
+            _ => self.adopt_partition(seed, partition, plan).await?,
         }
         Ok(())
     }
@@ -250,11 +260,11 @@ impl Directory {
         seed: &mut LogSeed,
         partition: &Partition,
         stored: &Stored,
+        plan: &Plan,
     ) -> Result<(), IoFailure> {
         let on_disk = &partition.on_disk;
         if self.has_kafka_rolled(seed, stored, on_disk).await? {
-            let is_closed = self.is_closed(partition) && self.has_kafka_written(seed, partition).await?;
-            return self.adopt(seed, on_disk, is_closed).await;
+            return self.adopt_partition(seed, partition, plan).await;
         }
         self.seed_from(seed, stored, on_disk);
         let last = (stored.synced.position > 0).then_some((stored.synced.segment, stored.synced.position));
@@ -300,7 +310,7 @@ impl Directory {
         if stored.truncated_below() != [0, 0] {
             self.truncated.insert(stored.id);
             // The last segment may still have truncated data.
-            self.leading.push(stored.id);
+            self.leading.insert(stored.id);
         }
         Ok(())
     }
@@ -319,7 +329,12 @@ impl Directory {
     }
 
     /// Recovers a partition from its own files only, as Kafka would.
-    async fn adopt_partition(&mut self, seed: &mut LogSeed, partition: &Partition) -> Result<(), IoFailure> {
+    async fn adopt_partition(
+        &mut self,
+        seed: &mut LogSeed,
+        partition: &Partition,
+        plan: &Plan,
+    ) -> Result<(), IoFailure> {
         // The clean shutdown file does not cover a partition that was absent or empty at that shutdown.
         let was_present = self.checkpoints.base.is_none() || self.recovery_point(seed).await? > Some(0);
         let is_kafkas = self.has_kafka_written(seed, partition).await?;
@@ -328,7 +343,18 @@ impl Directory {
             // shutdown. They would hide this one's records.
             self.ignored_kafka_offsets.insert(partition.name.clone());
         }
-        self.adopt(seed, &partition.on_disk, was_present && is_kafkas && self.is_closed(partition)).await
+        let last = partition.on_disk.last().map(|last| last.base_offset);
+        let is_journaled =
+            plan.mismatch.is_none() && plan.journal_start.is_some_and(|start| Some(start) <= last);
+        let trailing = if was_present && is_kafkas && self.is_closed(partition) {
+            TrailingBytes::Nothing
+        } else if is_journaled && !self.has_later_run() {
+            // The replay writes a torn batch again. Kafka's rules would keep it as a corrupt one.
+            TrailingBytes::Torn
+        } else {
+            TrailingBytes::Kafkas
+        };
+        self.adopt(seed, &partition.on_disk, trailing).await
     }
 
     /// Whether Kafka, and not Thalweg's last clean shutdown, wrote this partition's entries in the offset checkpoints.
@@ -402,17 +428,9 @@ fn with_restored(stored: &Stored, partition: &Partition) -> Stored {
     stored
 }
 
-/// For a log that is ahead of its journal, advances the checkpoint to the first segment if its own segment
-/// has been deleted.
-/// A segment's directory entry is durable before the next is created, so a power loss cannot explain the missing file.
+/// Advances the checkpoint past its segment, if that has been deleted.
 fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> Stored {
-    let Some(first) = on_disk.first().map(|first| first.base_offset) else { return stored };
-    let is_unexplained =
-        plan.comparison.as_ref().is_some_and(|comparison| !comparison.unexplained.is_empty());
-    let is_journaled = stored.log_start < first && plan.journal_start == Some(stored.synced.offset);
-    let needs_segments =
-        is_unexplained || plan.journal_start.is_some_and(|start| start > stored.synced.offset);
-    if stored.may_exceed_journal() && first > stored.synced.segment && needs_segments && !is_journaled {
+    if let Some(first) = plan.start_after_deletions(&stored, on_disk) {
         let checkpoint = &mut stored.checkpoint;
         checkpoint.synced = LogPosition::start_of(first);
         // The deleted segments may have ended these transactions, or held later batches of these producers.

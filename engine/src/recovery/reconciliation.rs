@@ -20,6 +20,7 @@ use super::partition::Partition;
 use super::survey::Batches;
 use crate::bounds::RECOVERY_COMPARISONS_MAX;
 use crate::error::{Corruption, IoFailure, ReadError, StartError};
+use crate::log::SegmentSeed;
 
 /// How a partition is recovered.
 pub(super) struct Plan {
@@ -41,9 +42,33 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Whether the broker has moved the log after the checkpoint `earlier`, and has synced it up to offset `end`.
+    /// For a log that is ahead of its journal: its first segment, if the checkpoint's own has been deleted.
+    /// A segment's directory entry is durable before the next is created, so a power loss cannot explain the missing file.
+    pub fn start_after_deletions(&self, stored: &Stored, on_disk: &[SegmentSeed]) -> Option<i64> {
+        let first = on_disk.first()?.base_offset;
+        let is_unexplained =
+            self.comparison.as_ref().is_some_and(|comparison| !comparison.unexplained.is_empty());
+        let is_journaled = stored.log_start < first && self.journal_start == Some(stored.synced.offset);
+        let needs_segments =
+            is_unexplained || self.journal_start.is_some_and(|start| start > stored.synced.offset);
+        (stored.may_exceed_journal() && first > stored.synced.segment && needs_segments && !is_journaled)
+            .then_some(first)
+    }
+
+    /// Whether the log will start after some of the journal's batches, although no checkpoint has their deletion.
+    fn starts_after_journal(&self, on_disk: &[SegmentSeed]) -> bool {
+        let is_exact = self.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Exact);
+        let Some(stored) = self.stored.as_ref().filter(|_| is_exact && !self.is_held) else { return false };
+        self.start_after_deletions(stored, on_disk)
+            .is_some_and(|first| stored.log_start < first && self.journaled.count_below(first) > 0)
+    }
+
+    /// Whether the log has moved after the checkpoint `earlier`, and was synced up to offset `end`. A move by hand is
+    /// not counted, so it shows only once the log has deleted those offsets.
     fn has_moved_since(&self, earlier: &Stored, end: i64) -> bool {
-        let is_later = |own: &Stored| own.moves > earlier.moves && own.synced.offset >= end;
+        let is_later = |own: &Stored| {
+            own.moves > earlier.moves && own.synced.offset >= end || (1..=own.log_start).contains(&end)
+        };
         self.mismatch.is_none()
             && self.comparison.as_ref().is_some_and(|comparison| comparison.is_anchored)
             && self.stored.as_ref().is_some_and(is_later)
@@ -65,18 +90,18 @@ impl Directory {
             let is_truncated = matches!(plan.mismatch, Some(Fit::Truncated { .. }))
                 && !self.has_kafka_run
                 && !partition.is_refused;
-            if plan.mismatch.is_some() || plan.conflict.is_some() || partition.is_refused {
-                self.not_replayed.insert(partition.id);
-                if !plan.journaled.is_empty() || is_truncated {
-                    let stored =
-                        own.unwrap_or_else(|| Stored::empty(partition.id, partition.name.topic.clone()));
-                    let is_aside = self.has_kafka_run || partition.is_refused;
-                    let is_attested = plan.journaled.is_attested();
-                    holds.insert(
-                        partition.id,
-                        Hold { stored, is_aside, is_attested, may_be_empty: is_truncated },
-                    );
-                }
+            let is_skipped = plan.mismatch.is_some() || plan.conflict.is_some() || partition.is_refused;
+            self.not_replayed.extend(is_skipped.then_some(partition.id));
+            let is_held = match is_skipped {
+                true => !plan.journaled.is_empty() || is_truncated,
+                false => plan.starts_after_journal(&partition.on_disk),
+            };
+            if is_held {
+                let stored = own.unwrap_or_else(|| Stored::empty(partition.id, partition.name.topic.clone()));
+                let is_aside = self.has_kafka_run || partition.is_refused || !is_skipped;
+                let is_attested = plan.journaled.is_attested();
+                holds
+                    .insert(partition.id, Hold { stored, is_aside, is_attested, may_be_empty: is_truncated });
             }
             plan.journaled = Batches::default();
         }
@@ -158,9 +183,10 @@ impl Directory {
         let is_replaced = match &plan.comparison {
             Some(Comparison { fit: Fit::Ahead, .. }) if may_have_refetched => false,
             Some(comparison) => comparison.fit != Fit::Exact && plan.trust != Trust::Outdated,
-            None => partition.on_disk.iter().any(|segment| segment.bytes > 0),
+            None => true,
         };
-        if held.id.is_aside && !is_replaced {
+        // Nothing shows that an empty directory is the one that the file continues.
+        if held.id.is_aside && !(is_replaced && partition.on_disk.iter().any(|segment| segment.bytes > 0)) {
             return Ok(());
         }
         let (stored, batches) = match held.read(&self.io).await {
@@ -248,11 +274,12 @@ fn conflict(partition: &Partition, held: &Held, why: impl std::fmt::Display) -> 
 }
 
 fn report_aside(partition: &Partition, held: &Held, plan: &Plan) {
-    let why = match partition.is_refused || plan.conflict.is_some() {
-        true => "the partition is offline",
-        false => {
-            "Kafka has changed the partition after an unclean shutdown of Thalweg, and its directory is served"
-        }
+    let why = if partition.is_refused || plan.conflict.is_some() {
+        "the partition is offline"
+    } else if plan.mismatch.is_some() {
+        "Kafka has changed the partition after an unclean shutdown of Thalweg, and its directory is served"
+    } else {
+        "their segment is missing, and the log starts after it"
     };
     tracing::warn!(
         event = "journal_held",

@@ -46,7 +46,11 @@ pub(super) struct Settled {
 pub(super) enum Arrival {
     /// There is no such file: the copy is incomplete, or the directory was never a copy.
     None,
-    Whole(Box<PartitionCheckpoint>),
+    Whole {
+        arrived: Box<PartitionCheckpoint>,
+        /// The journal id and the generation of the log directory to which the partition was moved.
+        run: (Uuid, u64),
+    },
     Damaged,
 }
 
@@ -117,7 +121,7 @@ impl Copy {
     async fn read(io: &Io, path: PathBuf, parsed: &PartitionDirectory) -> Result<Copy, IoFailure> {
         let arrival = read_arrival(io, &path).await?;
         let (topic, name) = match &arrival {
-            Arrival::Whole(arrived) => (Some(arrived.id.topic), arrived.name.to_string()),
+            Arrival::Whole { arrived, .. } => (Some(arrived.id.topic), arrived.name.to_string()),
             _ => {
                 let live = PartitionDirectory::live(&parsed.topic, parsed.partition);
                 // Ignore read errors, because nothing of an incomplete copy is needed.
@@ -130,7 +134,7 @@ impl Copy {
     /// The sort key: the copy's number of moves, and its end offset.
     fn age(&self) -> (u32, i64) {
         match &self.arrival {
-            Arrival::Whole(arrived) => (arrived.moves, arrived.synced.offset),
+            Arrival::Whole { arrived, .. } => (arrived.moves, arrived.synced.offset),
             _ => (0, 0),
         }
     }
@@ -274,9 +278,12 @@ pub(super) async fn read_arrival(io: &Io, path: &Path) -> Result<Arrival, IoFail
     let Some(bytes) = read_file_within(io, &file, CHECKPOINT_BYTES_MAX).await? else {
         return Ok(Arrival::None);
     };
-    match checkpoint::decode(&bytes).map(|arrival| arrival.partitions.into_iter().next()) {
-        Ok(Some(arrived)) => Ok(Arrival::Whole(Box::new(arrived))),
-        Ok(None) => Ok(Arrival::Damaged),
+    match checkpoint::decode(&bytes) {
+        Ok(file) => {
+            let run = (file.journal, file.generation);
+            let arrived = file.partitions.into_iter().next().map(Box::new);
+            Ok(arrived.map_or(Arrival::Damaged, |arrived| Arrival::Whole { arrived, run }))
+        }
         Err(fault) => {
             tracing::error!(event = "move_marker_corrupt", "{} is corrupt at {fault}", file.display());
             Ok(Arrival::Damaged)

@@ -14,6 +14,7 @@ use crate::handover::{Handover, PLAIN_GUARD_NAME, create_guard};
 use crate::id::PartitionId;
 use crate::journal::JournalFileId;
 use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
+use crate::relocation::ARRIVAL_NAME;
 use crate::remote_part;
 use crate::small_file::replace_file;
 use crate::torn;
@@ -122,8 +123,6 @@ impl Directory {
         let generation = self.next_generation;
         let keep_old = self.refused.keys().any(|id| !self.refused_before.contains(id));
         let served = self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id));
-        let mut served: Vec<_> = served.collect();
-        served.sort_by_key(|(id, _)| **id);
         let base = Checkpoint {
             journal: self.journal,
             generation,
@@ -156,6 +155,10 @@ impl Directory {
         }
         for name in &self.stale_names {
             self.remove(name).await?;
+            // No checkpoint has an offline partition, so an arrival file that a power loss brings back would apply again.
+            if let Some(directory) = name.strip_suffix(ARRIVAL_NAME) {
+                self.sync_partition(&self.path.join(directory.trim_end_matches('/'))).await?;
+            }
         }
         let files: Vec<_> =
             self.journal_files.iter().copied().filter(|file| !self.torn_journals.contains(file)).collect();
@@ -270,7 +273,6 @@ impl Directory {
             let (corruption, left_out) = (self.refused.get(id).cloned(), self.left_out.get(id).cloned());
             seeds.push(LogSeed { corruption, left_out, ..log.to_seed() });
         }
-        seeds.sort_by_key(|seed| seed.id);
         seeds
     }
 }

@@ -17,7 +17,12 @@ impl Round {
         let follows_gap = batch.offset >= served.end && self.is_unproven(topic, batch.offset);
         // A restored segment of an earlier log with this name need not fit into this one.
         let is_foreign = !self.reference[&topic.id].batches.contains(batch);
-        let is_unfit = follows_gap || is_foreign || self.overlapping.contains(batch);
+        // The journal alone cannot restore a removed first segment that had records of its own.
+        let precedes_log = warning == Warning::Loss
+            && self.ahead.contains(&topic.id)
+            && batch.end <= served.batches.first().map_or(served.end, |first| first.offset)
+            && !self.stored[&topic.name.to_string()].contains(batch);
+        let is_unfit = follows_gap || precedes_log || is_foreign || self.overlapping.contains(batch);
         has_changed_log && warning >= Warning::Torn && is_unfit
     }
 

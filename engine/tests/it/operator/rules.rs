@@ -472,6 +472,51 @@ fn an_older_copy_from_the_time_of_a_move_is_noticed() {
 }
 
 #[test]
+fn an_older_copy_from_the_time_of_a_move_does_not_hide_the_journals_records() {
+    let (mut machine, moved) = (machine(), Path::new("/new/orders-0"));
+    produce(&mut machine, &[1, 2, 3], Stop::Clean);
+    machine.options.dirs.push("/new".into());
+    let server = machine.start().unwrap();
+    let (storage, log) = (Rc::clone(server.storage_of(id())), server.log(id()).unwrap());
+    server.run(id(), async move { storage.relocate(id(), Path::new("/new")).await }).unwrap().unwrap();
+    server.runner.run_until(LIMIT, || log.relocation().is_none()).unwrap();
+    let copy = Copy::of(&machine.world, &[moved.into()], true);
+    machine.stop(server, Stop::Clean);
+    // The log that replaces the removed one has never been moved.
+    machine.world.remove(moved).unwrap();
+    produce(&mut machine, &[11], Stop::Clean);
+    produce(&mut machine, &[12], Stop::Kill);
+
+    let place = machine.directory_of("orders-0").unwrap();
+    machine.world.remove(&place).unwrap();
+    copy.restore(&machine.world, moved, &place);
+    assert_eq!(served(&mut machine), None);
+}
+
+/// The other segment has batches of an earlier leader epoch, which the checkpoint then records for those offsets.
+#[test]
+fn a_segment_is_readable_again_after_a_start_has_served_one_of_an_earlier_log_in_its_place() {
+    let mut machine = machine();
+    machine.topics[0].durability = Durability::Os;
+    produce(&mut machine, &[], Stop::Kill);
+    produce(&mut machine, &[], Stop::Kill);
+    let server = machine.start().unwrap();
+    let numbers = Vec::from_iter(1..=400);
+    for number in &numbers {
+        append(&server, id(), numbered(*number, 100)).unwrap();
+    }
+    server.runner.run_for(std::time::Duration::from_secs(1)).unwrap();
+    machine.stop(server, Stop::Kill);
+    let original = machine.world.read_file(SEGMENT).unwrap();
+    let count = super::files::valid_prefix(&original).0.len();
+    assert!(count < numbers.len(), "the segment is closed");
+    put_segment(&machine, &numbers[..count]);
+    assert_eq!(served(&mut machine).as_ref(), Some(&numbers));
+    put(&machine.world, Path::new(SEGMENT), &original);
+    assert_eq!(served(&mut machine), Some(numbers));
+}
+
+#[test]
 fn held_records_cannot_be_chosen_while_the_journal_has_newer_ones() {
     let mut machine = crashed();
     put_segment(&machine, &[11]);

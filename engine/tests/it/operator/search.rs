@@ -16,8 +16,8 @@ use crate::harness::Server;
 
 const ROUNDS: usize = 2;
 
-/// `focus`: the action of every round, instead of a random one.
-pub fn run(seed: u64, focus: Option<Action>) {
+/// `focus`: the actions to choose from. If it is empty, all are.
+pub fn run(seed: u64, focus: &[Action]) {
     let (prng, events) = (&mut Prng::new(seed ^ 0x0B5E_7A70), Events::collect());
     let mut machine = Machine::new(seed, prng);
     let mut plans = Vec::from_iter((0..ROUNDS).map(|_| choose_actions(focus, prng)));
@@ -54,8 +54,8 @@ pub fn run(seed: u64, focus: Option<Action>) {
     check_backups(&machine, &backups);
 }
 
-fn choose_actions(focus: Option<Action>, prng: &mut Prng) -> Vec<Action> {
-    let action = focus.unwrap_or(prng.pick(&Action::ALL));
+fn choose_actions(focus: &[Action], prng: &mut Prng) -> Vec<Action> {
+    let action = prng.pick(if focus.is_empty() { &Action::ALL } else { focus });
     let harmless =
         [Action::RemoveDerivedFiles, Action::LinkPartition, Action::LinkLogDir, Action::HardLinkBackup];
     if prng.chance(0.25) { vec![prng.pick(&harmless), action] } else { vec![action] }
