@@ -264,7 +264,13 @@ impl Directory {
     ) -> Result<(), IoFailure> {
         let on_disk = &partition.on_disk;
         if self.has_kafka_rolled(seed, stored, on_disk).await? {
-            return self.adopt_partition(seed, partition, plan).await;
+            // The log was absent at the shutdown, so the offset checkpoints may be those of another with its name.
+            if !self.checkpoints.knows(partition.id) {
+                return self.adopt_partition(seed, partition, plan).await;
+            }
+            let is_closed = self.is_closed(partition) && self.has_kafka_written(seed, partition).await?;
+            let trailing = if is_closed { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
+            return self.adopt(seed, on_disk, trailing).await;
         }
         self.seed_from(seed, stored, on_disk);
         let last = (stored.synced.position > 0).then_some((stored.synced.segment, stored.synced.position));

@@ -364,6 +364,22 @@ fn kafka_is_kept_from_starting_until_a_clean_shutdown() {
     assert_eq!(files_named(&machine, "thalweg."), [] as [PathBuf; 0]);
 }
 
+/// Kafka has rolled the log, and was killed before it wrote its offset checkpoints.
+#[test]
+fn deleted_records_stay_deleted_after_a_short_run_of_kafka() {
+    let mut machine = machine();
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    let server = machine.start().unwrap();
+    let log = server.log(id()).unwrap();
+    server.run(id(), async move { log.delete_records(1).await }).unwrap().unwrap();
+    machine.stop(server, Stop::Clean);
+    machine.world.remove("/data/.kafka_cleanshutdown").unwrap();
+    let mut third = numbered(3, 100).to_vec();
+    stamp(&mut third, 2, 0);
+    put(&machine.world, Path::new("/data/orders-0/00000000000000000002.log"), &third);
+    assert_eq!(served(&mut machine), Some(vec![2, 3]));
+}
+
 /// Follows the restore procedure from the manual of an earlier release.
 #[test]
 fn a_restored_directory_marked_as_refused_gets_no_records_of_the_log_that_replaced_it() {
