@@ -327,7 +327,8 @@ pub struct Log {
     progress: Notify,
     /// Serializes flushes and everything else that moves the written position.
     flushing: Semaphore,
-    /// Keeps a truncation, which may reuse their names, from running amid the deletion of segments. Taken before `flushing`.
+    /// Keeps a shutdown, and a truncation, which may reuse their names, from running amid the deletion of segments. Taken
+    /// before `flushing`.
     deleting: Semaphore,
     /// Whether the log waits in its volume's backlog.
     queued: Cell<bool>,

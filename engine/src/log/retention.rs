@@ -340,6 +340,10 @@ impl Log {
         }
         let (mut renamed, mut are_all_gone) = (Vec::new(), true);
         let deleting = self.deleting.acquire(1).await;
+        if self.is_closing() {
+            // The final checkpoint lists these files as pending, so the next start would delete restored ones too.
+            return;
+        }
         // Release the flush lock between groups, because appends may wait for it.
         for group in gone.chunks(DELETED_SEGMENTS_PER_LOCK) {
             let _lock = self.flushing.acquire(1).await;
@@ -357,11 +361,11 @@ impl Log {
                 }
             }
         }
-        drop(deleting);
         if are_all_gone && self.sync_names().await.is_ok() {
             self.state.borrow_mut().identity.end_deletion(&gone);
             self.volume().checkpoint_stale.set(true);
         }
+        drop(deleting);
         io.sleep(delay).await;
         if !self.is_removed() {
             unlink_all(&self.discarder(), renamed).await;

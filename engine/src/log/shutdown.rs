@@ -15,6 +15,7 @@ impl Log {
     pub(crate) async fn finish(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.unflushed_cause().map_or(Ok(()), Err)?;
         self.wait_direct().await;
+        drop(self.deleting.acquire(1).await);
         let _ = self.flush(Goal::Committed).await?;
         let (segment, bytes, is_created, is_only) = self.with_state(|state| {
             let active = state.active();
