@@ -7,6 +7,7 @@ The differences that docs/kafka.md states are allowed:
 
 - Thalweg returns INVALID_RECORD where Kafka has an unhandled exception (UNKNOWN_SERVER_ERROR).
 - A batch that Kafka stores unreadably is repaired, or refused if its records are malformed.
+- A length below -1 is refused, also where Kafka rewrites the batch and so stores a null.
 """
 
 import sys
@@ -55,13 +56,23 @@ def offer(connection: wire.Connection, topic: str, batch: bytes) -> Outcome:
         return error
 
 
-def agrees(damage: str, kafka: Outcome, thalweg: Outcome) -> bool:
+def has_length_below_null(batch: bytes) -> bool:
+    try:
+        consumer.read(batch)
+    except consumer.Unreadable as error:
+        return str(error).startswith("a length of -")
+    return False
+
+
+def agrees(damage: str, batch: bytes, kafka: Outcome, thalweg: Outcome) -> bool:
     if isinstance(thalweg, consumer.Unreadable):
         return False
     if isinstance(kafka, consumer.Unreadable):
         return isinstance(thalweg, consumer.Content) or thalweg == INVALID_RECORD and damage not in REPAIRABLE
     if kafka == UNKNOWN_SERVER_ERROR or kafka == INVALID_TIMESTAMP and damage in SHIFTS_FIELDS:
         return thalweg in (INVALID_RECORD, kafka)
+    if isinstance(kafka, consumer.Content) and has_length_below_null(batch):
+        return thalweg == INVALID_RECORD
     return kafka == thalweg
 
 
@@ -90,7 +101,7 @@ def compare(addresses: list[str], seeds: range) -> int:
         batch = draft.encode()
         kafka, thalweg = (offer(connection, topic, batch) for connection in connections)
         seen[f"{summary(kafka)}/{summary(thalweg)}"] += 1
-        if not agrees(damage, kafka, thalweg):
+        if not agrees(damage, batch, kafka, thalweg):
             failures += 1
             print(f"seed {seed} ({damage}, codec {draft.codec}, {topic}): Kafka {kafka!r:.200}; Thalweg {thalweg!r:.200}")
     print(f"seeds {seeds[0]} to {seeds[-1]}, Kafka/Thalweg:", ", ".join(f"{count} {both}" for both, count in seen.most_common()))
