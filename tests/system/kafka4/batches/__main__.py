@@ -60,7 +60,7 @@ def has_length_below_null(batch: bytes) -> bool:
     try:
         consumer.read(batch)
     except consumer.Unreadable as error:
-        return str(error).startswith("a length of -")
+        return str(error) == consumer.BELOW_NULL
     return False
 
 

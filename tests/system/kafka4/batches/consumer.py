@@ -12,6 +12,7 @@ from system.harness import wire
 from system.kafka4.batches.damage import GZIP, LZ4, SNAPPY, XERIAL_HEADER, ZSTD
 
 LOG_APPEND_TIME = 0x08
+BELOW_NULL = "a key or value with a length below -1"
 
 
 class Unreadable(Exception):
@@ -50,6 +51,7 @@ class Cursor:
 
     def nullable(self) -> bytes | None:
         length = self.varint()
+        require(length >= -1, BELOW_NULL)
         return None if length == -1 else self.take(length)
 
 
