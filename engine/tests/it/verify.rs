@@ -187,6 +187,7 @@ fn a_creation_that_a_crash_has_interrupted_is_no_damage() {
     drop(server);
     let world = world.process_kill();
     world.make_dirs(&directory).unwrap();
+    world.put_file(directory.join("partition.metadata.tmp"), b"").unwrap();
     Exported::of(&world).assert_healthy();
 }
 
