@@ -300,14 +300,13 @@ impl Directory {
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
         if is_ahead || stored.may_exceed_journal() {
+            // The runs since the crash have not seen the directory of a held file, so it has the crash's torn writes.
+            let was_absent = plan.is_held && !self.has_kafka_run;
+            let is_continued = plan.journal_start == Some(stored.synced.offset);
             let trailing = match stored.may_exceed_journal() {
-                true if !self.has_later_run() || plan.is_held && !self.has_kafka_run => {
-                    TrailingBytes::Leading
-                }
+                true if !self.has_later_run() || was_absent => TrailingBytes::Leading,
                 // The scan must not cross a gap that the journal fills.
-                false if self.may_have_holes() && plan.journal_start == Some(stored.synced.offset) => {
-                    TrailingBytes::Leading
-                }
+                false if is_continued && (self.may_have_holes() || was_absent) => TrailingBytes::Leading,
                 false if self.may_have_holes() => TrailingBytes::Journaled,
                 _ => TrailingBytes::Kafkas,
             };
