@@ -23,7 +23,6 @@ use crate::format::{Malformed, epoch_checkpoint, partition_metadata, snapshot, t
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{EpochHistory, EpochStart};
 use crate::relocation::ARRIVAL_NAME;
-use crate::sidecar::Tombstone;
 
 const REFUSED_MARK: &str = "thalweg.refused";
 
@@ -77,14 +76,12 @@ impl<'a> Partition<'a> {
     fn find_checkpoint(&self, report: &mut Report<'_>) -> Option<PartitionCheckpoint> {
         let named = self.dir.checkpoints.partitions.get(&self.name);
         // A directory without a topic id may be the unfinished creation of a topic that has replaced a removed one.
-        let is_removed =
-            |id| self.dir.names.iter().filter_map(|name| Tombstone::parse(name)).any(|it| it.partition == id);
         let stored = named.filter(|stored| match self.topic_id {
             Some(topic_id) => topic_id == stored.id.topic,
             None => {
                 self.dir.checkpoints.shutdown != Shutdown::Crash
                     || !self.files.is_empty()
-                    || !is_removed(stored.id)
+                    || !self.dir.removed().contains_key(&stored.id)
             }
         });
         // After a crash, the topic may have been created again since the checkpoint.
