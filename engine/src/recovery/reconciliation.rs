@@ -275,15 +275,15 @@ fn conflict(partition: &Partition, held: &Held, why: impl std::fmt::Display) -> 
 
 fn report_aside(partition: &Partition, held: &Held, plan: &Plan) {
     let why = if partition.is_refused || plan.conflict.is_some() {
-        "the partition is offline"
+        ": the partition is offline"
     } else if plan.mismatch.is_some() {
-        "Kafka has changed the partition after an unclean shutdown of Thalweg, and its directory is served"
+        ": Kafka has changed the partition after an unclean shutdown of Thalweg, and its directory is served"
     } else {
-        "their segment is missing, and the log starts after it"
+        " below its first segment: their own segment is missing"
     };
     tracing::warn!(
         event = "journal_held",
-        "The journal's records of {} are not replayed: {why}. They are kept in {}. To see both sides, run: thalweg recover {}",
+        "The journal's records of {} are not replayed{why}. They are kept in {}. To see both sides, run: thalweg recover {}",
         partition.name,
         held.path().display(),
         held.dir.display()
