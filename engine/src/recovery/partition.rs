@@ -231,11 +231,11 @@ impl Directory {
                 self.adopt_partition(seed, partition, plan).await?
             }
             (_, Some(Fit::Exact), Some(stored)) => {
-                self.seed_unclean(seed, on_disk, &after_deletions(stored, on_disk, plan), plan).await?
+                self.seed_unclean(seed, partition, &after_deletions(stored, on_disk, plan), plan).await?
             }
             (_, Some(Fit::Ahead), stored) => {
                 let stored = stored.unwrap_or_else(|| Stored::empty(partition.id, String::new()));
-                self.seed_unclean(seed, on_disk, &stored, plan).await?;
+                self.seed_unclean(seed, partition, &stored, plan).await?;
             }
             // The partition was created after the last checkpoint, so the journal has all of it and its
             // segments are not synced.
@@ -289,10 +289,11 @@ impl Directory {
     async fn seed_unclean(
         &mut self,
         seed: &mut LogSeed,
-        on_disk: &[SegmentSeed],
+        partition: &Partition,
         stored: &Stored,
         plan: &Plan,
     ) -> Result<(), IoFailure> {
+        let on_disk = &partition.on_disk;
         self.seed_from(seed, stored, on_disk);
         if seed.corruption.is_some() {
             return Ok(());
@@ -300,8 +301,7 @@ impl Directory {
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
         if is_ahead || stored.may_exceed_journal() {
-            // The runs since the crash have not seen the directory of a held file, so it has the crash's torn writes.
-            let was_absent = plan.is_held && !self.has_kafka_run;
+            let was_absent = self.was_absent(seed, partition, stored, plan).await?;
             let is_continued = plan.journal_start == Some(stored.synced.offset);
             let trailing = match stored.may_exceed_journal() {
                 true if !self.has_later_run() || was_absent => TrailingBytes::Leading,
@@ -318,6 +318,22 @@ impl Directory {
             self.leading.insert(stored.id);
         }
         Ok(())
+    }
+
+    /// Whether nobody has written to a held file's directory since the crash. A gap or a damaged batch is then a torn
+    /// write, and otherwise compaction or corruption, which must not hide the later records.
+    async fn was_absent(
+        &self,
+        seed: &LogSeed,
+        partition: &Partition,
+        stored: &Stored,
+        plan: &Plan,
+    ) -> Result<bool, IoFailure> {
+        if !plan.is_held || plan.has_later_checkpoint || self.has_kafka_run {
+            return Ok(false);
+        }
+        let has_grown = self.recovery_point(seed).await? > Some(stored.synced.offset);
+        Ok(!(has_grown && self.has_kafka_written(seed, partition).await?))
     }
 
     /// Whether a later run, Kafka's or Thalweg's, has written to the segments since the checkpoint's generation ended.

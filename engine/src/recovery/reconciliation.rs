@@ -33,8 +33,10 @@ pub(super) struct Plan {
     pub mismatch: Option<Fit>,
     /// Why the partition is offline.
     pub conflict: Option<Corruption>,
-    /// Whether the entry comes from a held file, which means that later runs have not seen the directory.
+    /// Whether the entry comes from a held file.
     pub is_held: bool,
+    /// Whether the directory also matches an entry that is later than the held file's.
+    pub has_later_checkpoint: bool,
     /// The offset at which the log has to end for the journal's first batch to follow.
     pub journal_start: Option<i64>,
     /// The partition's batches in the journal.
@@ -147,6 +149,7 @@ impl Directory {
                     mismatch,
                     conflict: None,
                     is_held: false,
+                    has_later_checkpoint: false,
                     journal_start,
                     journaled,
                 }
@@ -242,6 +245,10 @@ impl Directory {
         if is_first && !is_journal_replayed && !has_moved {
             // The directory's own checkpoint may describe a log that temporarily replaced this one.
             self.not_replayed.insert(partition.id);
+            let is_later =
+                |own: &Stored| own.identity.anchor.is_some() && own.synced.offset > stored.synced.offset;
+            plan.has_later_checkpoint = plan.comparison.as_ref().is_some_and(|own| own.is_anchored)
+                && plan.stored.as_ref().is_some_and(is_later);
             (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
             (plan.is_held, plan.journal_start) = (true, claim.batches.first.map(|first| first.follows));
         }

@@ -106,3 +106,23 @@ fn a_partition_removed_by_thalweg_and_recreated_by_kafka_is_served() {
     put_segment(&world, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10], 0);
     check(&world, id, (1..=10).collect());
 }
+
+/// The held file's checkpoint is from a crash, after which a gap would end the log. This gap is from compaction.
+#[test]
+fn a_held_file_does_not_hide_what_kafka_has_appended_since() {
+    let (world, id) = stopped();
+    let server = Server::start(&world, &engine_options(1));
+    append(&server, id, numbered(9, 20_000)).unwrap();
+    drop(server);
+    let world = world.process_kill();
+    world.rename("/data/topic1-0", "/data/away").unwrap();
+    Server::start(&world, &engine_options(1)).shutdown().unwrap();
+    let world = world.process_kill();
+    world.rename("/data/away", "/data/topic1-0").unwrap();
+    put_segment(&world, &[7, 8, 9], 6);
+    put_segment(&world, &[10], 9);
+    put_segment(&world, &[13], 12);
+    put_recovery_point(&world, 13);
+    let server = Server::start(&world, &engine_options(1));
+    assert_eq!(ids(&server, id), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13]);
+}
