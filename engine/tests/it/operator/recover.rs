@@ -29,7 +29,13 @@ pub fn recover_all(machine: &mut Machine, round: &Round, prng: &mut Prng) -> Ser
         assert!(before.is_subset(&after), "{round}: thalweg recover has deleted records");
         let Some(server) = machine.start() else { continue };
         let contents = machine.contents(&server);
-        for (id, end) in kept {
+        for (id, mut end) in kept {
+            // `docs/backup.md`: the log may end at the gap of a power loss, as it does on the twin.
+            let may_have_gap = round.stop == Stop::PowerLoss && round.has_cached_journal;
+            let twin = round.reference.get(&id).filter(|_| may_have_gap).map(|twin| twin.end);
+            if let Some(twin) = twin.filter(|twin| contents.get(&id).is_some_and(|it| it.end == *twin)) {
+                end = end.min(twin);
+            }
             assert!(
                 contents.get(&id).is_some_and(|served| served.end >= end),
                 "{round}: {id} is not served up to {end}"
