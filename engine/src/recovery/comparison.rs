@@ -27,6 +27,8 @@ pub(super) struct Claim {
     identity: LogIdentity,
     pub batches: Batches,
     trust: Trust,
+    /// Whether a later run has written to the segments, so that no power loss of the journal's run explains a gap.
+    pub has_later_run: bool,
 }
 
 /// How reliably a checkpoint describes the segments.
@@ -137,7 +139,7 @@ struct Walk {
 impl Claim {
     pub fn new(stored: &Stored, batches: Batches, trust: Trust) -> Claim {
         let (synced, log_start, leads) = (stored.synced, stored.log_start, stored.may_exceed_journal());
-        Claim { synced, log_start, leads, identity: stored.identity, batches, trust }
+        Claim { synced, log_start, leads, identity: stored.identity, batches, trust, has_later_run: false }
     }
 }
 
@@ -156,8 +158,7 @@ impl Segments {
                 let last = self.on_disk.last().map_or(0, |last| last.base_offset);
                 let Walk { diverges_at: offset, unexplained, .. } =
                     self.walk(LogPosition::start_of(last), &claim.batches).await?;
-                let conflicts =
-                    offset.is_some() || !unexplained.is_empty() && self.fills_gap(&claim.batches).await?;
+                let conflicts = offset.is_some() || !unexplained.is_empty() && self.fills_gap(claim).await?;
                 Ok(Comparison::of(
                     if conflicts { Fit::Diverged { offset } } else { Fit::Detached },
                     is_anchored,
@@ -205,13 +206,17 @@ impl Segments {
         all.filter(move |(_, offsets)| start < offsets.end && offsets.start < batches.end)
     }
 
-    /// Whether batches of the durable journal belong after the end of a segment that was never closed, although later
-    /// segments exist. A running broker's files were then copied over a later state, and a replay would end the log
-    /// with the journal.
-    async fn fills_gap(&self, batches: &Batches) -> Result<bool, IoFailure> {
-        for (segment, offsets) in self.closed_within(batches).filter(|_| batches.is_durable()) {
+    /// Whether the journal's batches belong after the end of a segment that was never closed, although later segments
+    /// exist and no power loss explains that. A running broker's files were then copied over a later state, and a replay
+    /// would end the log with the journal.
+    async fn fills_gap(&self, claim: &Claim) -> Result<bool, IoFailure> {
+        let (batches, has_later_run) = (&claim.batches, claim.has_later_run);
+        for (segment, offsets) in
+            self.closed_within(batches).filter(|_| batches.is_durable() || has_later_run)
+        {
             let extent = self.extent(segment).await?;
-            if extent.end < batches.end.min(offsets.end) && extent.is_padded {
+            let is_open = extent.is_padded || has_later_run && segment.bytes == 0;
+            if extent.end < batches.end.min(offsets.end) && is_open {
                 return Ok(true);
             }
         }

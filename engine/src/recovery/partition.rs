@@ -337,7 +337,7 @@ impl Directory {
     }
 
     /// Whether a later run, Kafka's or Thalweg's, has written to the segments since the checkpoint's generation ended.
-    fn has_later_run(&self) -> bool {
+    pub(super) fn has_later_run(&self) -> bool {
         self.has_kafka_run
             || self.last_use.has_clean_mark
             || self.last_use.newest_generation() > self.generation

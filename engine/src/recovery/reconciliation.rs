@@ -134,7 +134,8 @@ impl Directory {
             let batches = self.survey.batches.remove(&partition.id).unwrap_or_default();
             let empty = Stored::empty(partition.id, String::new());
             let is_known = stored.is_some() || !batches.is_empty();
-            let claim = Claim::new(stored.as_ref().unwrap_or(&empty), batches, trust);
+            let mut claim = Claim::new(stored.as_ref().unwrap_or(&empty), batches, trust);
+            claim.has_later_run = self.has_later_run();
             let segments = self.segments_of(partition);
             let compare = async move {
                 let comparison =
