@@ -93,7 +93,9 @@ impl Directory {
             let stored = self.checkpoints.partitions.get(id).cloned();
             let stored = stored.unwrap_or_else(|| Stored::empty(*id, String::new()));
             // Kafka may have deleted the topic. Without a checkpoint, the batches may be from before a move by the broker.
-            let is_aside = self.has_kafka_run || is_distrusted && found.contains(id);
+            // A later run has already replayed or held them.
+            let is_aside =
+                self.has_kafka_run || (is_distrusted || self.has_later_run()) && found.contains(id);
             (
                 *id,
                 Hold {
@@ -104,7 +106,15 @@ impl Directory {
                 },
             )
         };
-        let holds: BTreeMap<_, _> = missing.iter().map(hold).collect();
+        let mut holds: BTreeMap<_, _> = missing.iter().map(hold).collect();
+        // A restored journal may have fewer batches than the file that was set aside from its original.
+        for Held { id, .. } in
+            self.held.iter().filter(|held| held.id.is_aside && held.id.generation == self.generation)
+        {
+            if found.contains(&id.partition) && holds.get(&id.partition).is_some_and(|hold| hold.is_aside) {
+                holds.remove(&id.partition);
+            }
+        }
         // Skip the warning if the partition is in another log directory: this recovery then applies the file
         // or reports a conflict.
         for held in self.hold(&holds).await?.iter().filter(|held| !found.contains(&held.id.partition)) {

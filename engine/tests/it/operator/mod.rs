@@ -76,6 +76,7 @@ fn rare_operator_actions_lose_no_data() {
 fn an_outdated_checkpoint_does_not_take_a_partition_offline_that_has_moved_away() {
     search::run(100_595, &[Action::RestoreCheckpoints]);
     search::run(1_713_957, &[]);
+    search::run(2_409_671, &[]);
 }
 
 /// Canaries, which each disable one fix, and the action with which the search must then fail.
