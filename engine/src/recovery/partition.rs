@@ -100,13 +100,32 @@ impl Directory {
     ///
     /// The count of moves alone does not show that, because it restarts when a log is moved by hand or loses its
     /// checkpoint. If the move is from another run and the partition has not left since, the directory is an older copy.
-    fn has_just_arrived(&self, arrived: &PartitionCheckpoint, (journal, generation): (Uuid, u64)) -> bool {
-        let Some(stored) = self.checkpoints.partitions.get(&arrived.id) else { return true };
+    fn has_just_arrived(&self, arrived: &PartitionCheckpoint, run: (Uuid, u64)) -> bool {
+        let stored = self.checkpoints.partitions.get(&arrived.id);
+        stored.is_none_or(|stored| arrived.moves > stored.moves && self.may_be_latest_move(arrived.id, run))
+    }
+
+    /// Whether a move in that run can be later than what this log directory has recorded of the partition.
+    fn may_be_latest_move(&self, id: PartitionId, (journal, generation): (Uuid, u64)) -> bool {
         let may_have_left = !self.checkpoints.has_sidecars
-            || self.checkpoints.superseded.contains(&arrived.id)
-            || self.tombstones.iter().any(|tombstone| tombstone.partition == arrived.id);
-        let is_current = journal == self.journal && generation >= self.generation;
-        arrived.moves > stored.moves && (is_current || may_have_left)
+            || self.checkpoints.superseded.contains(&id)
+            || self.tombstones.iter().any(|tombstone| tombstone.partition == id);
+        journal == self.journal && generation >= self.generation || may_have_left
+    }
+
+    /// Whether the partition's only checkpoint is that of a move from before this log directory's journal.
+    fn has_only_old_arrival(&self, partition: &Partition) -> bool {
+        !self.checkpoints.knows(partition.id)
+            && matches!(partition.arrival, Arrival::Whole { run, .. } if !self.may_be_latest_move(partition.id, run))
+    }
+
+    /// Ignores such a checkpoint if the journal has batches of the partition. They are those of a log that was created
+    /// since, and the checkpoint would make them count as obsolete.
+    pub(super) fn ignore_old_arrival(&self, partition: &mut Partition) {
+        let is_journaled = self.survey.batches.get(&partition.id).is_some_and(|batches| !batches.is_empty());
+        if is_journaled && self.has_only_old_arrival(partition) {
+            partition.arrival = Arrival::None;
+        }
     }
 
     pub(super) fn trust(&self, partition: &Partition) -> Trust {
@@ -130,7 +149,8 @@ impl Directory {
             floor.sequences = [0, 1].map(|lane| floor.sequences[lane].max(tombstone.below[lane]));
         }
         for partition in &self.partitions {
-            let stored = self.stored(partition).filter(|_| self.trust(partition) != Trust::Outdated);
+            let is_trusted = self.trust(partition) != Trust::Outdated && !self.has_only_old_arrival(partition);
+            let stored = self.stored(partition).filter(|_| is_trusted);
             floors.insert(partition.id, stored.as_deref().map(floor).unwrap_or_default());
         }
         floors

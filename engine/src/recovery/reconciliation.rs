@@ -80,7 +80,8 @@ impl Plan {
 impl Directory {
     /// Compares each partition with its checkpoint, and opens its log.
     pub(super) async fn reconcile(&mut self, held: &HeldFiles) -> Result<(), StartError> {
-        let partitions = std::mem::take(&mut self.partitions);
+        let mut partitions = std::mem::take(&mut self.partitions);
+        partitions.iter_mut().for_each(|partition| self.ignore_old_arrival(partition));
         let mut plans = self.compare_all(&partitions).await;
         let mut holds = BTreeMap::new();
         for (partition, plan) in partitions.iter().zip(&mut plans) {
