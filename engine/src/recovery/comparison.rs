@@ -158,7 +158,8 @@ impl Segments {
                 let last = self.on_disk.last().map_or(0, |last| last.base_offset);
                 let Walk { diverges_at: offset, unexplained, .. } =
                     self.walk(LogPosition::start_of(last), &claim.batches).await?;
-                let conflicts = offset.is_some() || !unexplained.is_empty() && self.fills_gap(claim).await?;
+                let goes_on = !unexplained.is_empty() || claim.has_later_run && last > claim.batches.end;
+                let conflicts = offset.is_some() || goes_on && self.is_copied_over(claim).await?;
                 Ok(Comparison::of(
                     if conflicts { Fit::Diverged { offset } } else { Fit::Detached },
                     is_anchored,
@@ -206,17 +207,17 @@ impl Segments {
         all.filter(move |(_, offsets)| start < offsets.end && offsets.start < batches.end)
     }
 
-    /// Whether the journal's batches belong after the end of a segment that was never closed, although later segments
-    /// exist and no power loss explains that. A running broker's files were then copied over a later state, and a replay
-    /// would end the log with the journal.
-    async fn fills_gap(&self, claim: &Claim) -> Result<bool, IoFailure> {
-        let (batches, has_later_run) = (&claim.batches, claim.has_later_run);
-        for (segment, offsets) in
-            self.closed_within(batches).filter(|_| batches.is_durable() || has_later_run)
-        {
-            let extent = self.extent(segment).await?;
-            let is_open = extent.is_padded || has_later_run && segment.bytes == 0;
-            if extent.end < batches.end.min(offsets.end) && is_open {
+    /// Whether the journal's batches are in a segment that was never closed, and no power loss explains the gap between it
+    /// and the next. A running broker's files were then copied over a later state, and a replay would end the log with the
+    /// journal.
+    async fn is_copied_over(&self, claim: &Claim) -> Result<bool, IoFailure> {
+        for (segment, offsets) in self.closed_within(&claim.batches) {
+            let Extent { end, is_padded, .. } = self.extent(segment).await?;
+            let is_unexplained = match claim.has_later_run {
+                true => is_padded || segment.bytes == 0,
+                false => is_padded && claim.batches.is_durable() && end < claim.batches.end,
+            };
+            if end < offsets.end && is_unexplained {
                 return Ok(true);
             }
         }

@@ -149,7 +149,8 @@ impl Directory {
             floor.sequences = [0, 1].map(|lane| floor.sequences[lane].max(tombstone.below[lane]));
         }
         for partition in &self.partitions {
-            let is_trusted = self.trust(partition) != Trust::Outdated && !self.has_only_old_arrival(partition);
+            let is_trusted =
+                self.trust(partition) != Trust::Outdated && !self.has_only_old_arrival(partition);
             let stored = self.stored(partition).filter(|_| is_trusted);
             floors.insert(partition.id, stored.as_deref().map(floor).unwrap_or_default());
         }
