@@ -17,6 +17,7 @@ use crate::format::offset_checkpoint::{
 use crate::id::TopicPartition;
 use crate::io::{OpenMode, PAGE_BYTES};
 use crate::log::{FileKind, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed};
+use crate::reactor::Io;
 use crate::small_file::read_file;
 
 /// What may explain the bytes after the last valid batch of a log.
@@ -218,7 +219,8 @@ impl Directory {
             }
             seed.segments.push(SegmentSeed { base_offset: segment.base_offset, bytes: scan.position });
             seed.active_base = segment.base_offset;
-            is_closed = is_kafkas || scan.position == segment.bytes && self.is_trimmed(seed, segment).await?;
+            is_closed = is_kafkas
+                || scan.position == segment.bytes && is_trimmed(&self.io, &seed.directory, segment).await?;
             if is_explained || is_kafkas && !is_last {
                 continue;
             }
@@ -252,16 +254,6 @@ impl Directory {
     pub(super) async fn is_blank(&self, directory: &Path, segment: &SegmentSeed) -> Result<bool, IoFailure> {
         let path = FileKind::Log.path(directory, segment.base_offset);
         SegmentScan::open_at(&self.io, &path, segment.bytes).await?.rest_is_zero().await
-    }
-
-    /// Whether a segment was trimmed, which happens once it is complete. An untrimmed segment is a whole
-    /// number of pages. One that compaction has emptied has an empty time index.
-    async fn is_trimmed(&self, seed: &LogSeed, segment: &SegmentSeed) -> Result<bool, IoFailure> {
-        if segment.bytes > 0 {
-            return Ok(!segment.bytes.is_multiple_of(PAGE_BYTES as u64));
-        }
-        let times = FileKind::TimeIndex.path(&seed.directory, segment.base_offset);
-        Ok(read_file(&self.io, &times).await?.is_some_and(|times| times.is_empty()))
     }
 
     /// Syncs the scanned segments. After a process crash their data may be only in the page cache, and from
@@ -304,6 +296,16 @@ impl Directory {
         let name = seed.name.as_ref().filter(|name| !self.ignored_kafka_offsets.contains(name));
         Ok(name.and_then(|name| files.get(file_name)?.get(name).copied()))
     }
+}
+
+/// Whether a segment was trimmed, which happens once it is complete. An untrimmed segment is a whole
+/// number of pages. One that compaction has emptied has an empty time index.
+pub(super) async fn is_trimmed(io: &Io, directory: &Path, segment: &SegmentSeed) -> Result<bool, IoFailure> {
+    if segment.bytes > 0 {
+        return Ok(!segment.bytes.is_multiple_of(PAGE_BYTES as u64));
+    }
+    let times = FileKind::TimeIndex.path(directory, segment.base_offset);
+    Ok(read_file(io, &times).await?.is_some_and(|times| times.is_empty()))
 }
 
 /// The error for trailing bytes that are neither a known record format nor explained by a crash.

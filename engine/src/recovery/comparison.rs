@@ -7,6 +7,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use super::adopt::is_trimmed;
 use super::checkpoints::Stored;
 use super::survey::Batches;
 use crate::canary::Canary;
@@ -95,6 +96,8 @@ pub(super) struct Comparison {
     pub is_anchored: bool,
     /// Whether records are missing between the checkpoint's position and the journal's batches, which a power loss may explain.
     pub has_gap: bool,
+    /// The start of the segments' first gap, if some of the journal's batches fall into a gap.
+    pub skipped_from: Option<i64>,
     /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
     /// in the journal.
     pub unexplained: Vec<i64>,
@@ -102,7 +105,7 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub fn of(fit: Fit, is_anchored: bool) -> Comparison {
-        Comparison { fit, is_anchored, has_gap: false, unexplained: Vec::new() }
+        Comparison { fit, is_anchored, has_gap: false, skipped_from: None, unexplained: Vec::new() }
     }
 }
 
@@ -214,7 +217,9 @@ impl Segments {
         for (segment, offsets) in self.closed_within(&claim.batches) {
             let Extent { end, is_padded, .. } = self.extent(segment).await?;
             let is_unexplained = match claim.has_later_run {
-                true => is_padded || segment.bytes == 0,
+                true => {
+                    is_padded || segment.bytes == 0 && !is_trimmed(&self.io, &self.directory, segment).await?
+                }
                 false => is_padded && claim.batches.is_durable() && end < claim.batches.end,
             };
             if end < offsets.end && is_unexplained {
@@ -358,7 +363,8 @@ impl Segments {
         let has_no_place =
             first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
         // Whether some of the journal's batches would fall into a gap between the segments.
-        let skips_batches = claim.batches.is_durable() && walk.matched < claim.batches.count_below(walk.end);
+        let has_skipped = walk.matched < claim.batches.count_below(walk.end);
+        let skips_batches = has_skipped && claim.batches.is_durable();
         let fit = match walk.diverges_at {
             offset @ Some(_) => Fit::Diverged { offset },
             None if starts_later && claim.batches.is_attested() => Fit::Behind,
@@ -374,6 +380,7 @@ impl Segments {
             fit,
             is_anchored: fit != Fit::Detached,
             has_gap: first.is_some_and(|first| first.follows > walk.gapless_end) && fit.allows_replay(),
+            skipped_from: has_skipped.then_some(walk.gapless_end),
             unexplained: walk.unexplained,
         })
     }

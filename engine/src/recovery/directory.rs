@@ -14,7 +14,7 @@ use super::adopt::TrailingBytes;
 use super::checkpoints::{Checkpoints, Stored, running_shards};
 use super::completeness::{LastUse, is_guarded};
 use super::derived::DerivedFiles;
-use super::holding::Held;
+use super::holding::{Applied, Held};
 use super::leading::Truncation;
 use super::partition::Partition;
 use super::room::make_room;
@@ -83,8 +83,8 @@ pub(super) struct Directory {
     pub departed: HashSet<TopicPartition>,
     /// The held files in this directory.
     pub held: Vec<Held>,
-    /// The held files, from any log directory, that match a partition here, each with the offset after its last batch.
-    pub applied: Vec<(Held, i64)>,
+    /// The held files, from any log directory, that match a partition here.
+    pub applied: Vec<Applied>,
     /// The batches of the held files in `applied` that belong to the latest partition.
     pub applied_batches: Vec<(PartitionId, Batches)>,
     /// Partitions that had a [`Rewound`] file at startup.

@@ -64,6 +64,16 @@ impl Held {
     }
 }
 
+/// A held file that matches its partition's directory.
+#[derive(Clone)]
+pub(super) struct Applied {
+    pub held: Held,
+    /// The offset after its last batch.
+    pub end: i64,
+    /// The start of a gap in the log that has some of its batches. A replay cannot fill a gap.
+    pub skipped_from: Option<i64>,
+}
+
 /// A held file that is to be written.
 pub(super) struct Hold {
     pub stored: Stored,
@@ -107,12 +117,18 @@ impl Directory {
             )
         };
         let mut holds: BTreeMap<_, _> = missing.iter().map(hold).collect();
-        // A restored journal may have fewer batches than the file that was set aside from its original.
-        for Held { id, .. } in
-            self.held.iter().filter(|held| held.id.is_aside && held.id.generation == self.generation)
+        for held in self.held.iter().filter(|held| held.id.is_aside && held.id.generation == self.generation)
         {
-            if found.contains(&id.partition) && holds.get(&id.partition).is_some_and(|hold| hold.is_aside) {
-                holds.remove(&id.partition);
+            let id = held.id.partition;
+            if found.contains(&id) && holds.get(&id).is_some_and(|hold| hold.is_aside) {
+                // A restored journal may end before the file that was set aside from its original.
+                match held.read(&self.io).await {
+                    Ok((_, batches)) if batches.end >= self.survey.batches[&id].end => {
+                        drop(holds.remove(&id))
+                    }
+                    Err(ReadError::Io(failure)) => return Err(failure),
+                    _ => (),
+                }
             }
         }
         // Skip the warning if the partition is in another log directory: this recovery then applies the file
@@ -269,11 +285,12 @@ impl Directory {
 
     /// Replays the held files that match their directories.
     pub(super) async fn replay_held_files(&mut self, report: &mut RecoveryReport) -> Result<(), StartError> {
-        for (held, end) in self.applied.clone() {
+        for (index, Applied { held, end, .. }) in self.applied.clone().into_iter().enumerate() {
             let id = held.id.partition;
             let Some(log) = self.logs.get(&id).cloned().filter(|_| !self.refused.contains_key(&id)) else {
                 continue;
             };
+            self.applied[index].skipped_from.take_if(|gap| log.end() <= *gap);
             // Repeat while the log grows: the batches are in journal order, which differs from offset order
             // if the topic changed its durability.
             let mut reached = -1;
@@ -314,11 +331,11 @@ impl Directory {
 
     /// Deletes the held files that were applied, and sets the rest aside. The new base checkpoint must be durable.
     pub(super) async fn remove_applied_files(&self) -> Result<(), IoFailure> {
-        for (held, end) in
-            self.applied.iter().filter(|(held, _)| !self.refused.contains_key(&held.id.partition))
+        for Applied { held, end, skipped_from } in
+            self.applied.iter().filter(|applied| !self.refused.contains_key(&applied.held.id.partition))
         {
             let Some(log) = self.logs.get(&held.id.partition) else { continue };
-            if log.end() >= *end {
+            if log.end() >= *end && skipped_from.is_none() {
                 tracing::info!(
                     event = "journal_applied",
                     "Applied {} to partition {}",
@@ -330,6 +347,16 @@ impl Directory {
                 continue;
             }
             let aside = held.rename(&self.io, true).await?;
+            if let Some(gap) = skipped_from.filter(|_| log.end() >= *end) {
+                tracing::warn!(
+                    event = "journal_held",
+                    "Partition {} has a gap at offset {gap}, and later records. The journal's records for its gaps are not served. \
+                     They are kept in {}",
+                    log.name(),
+                    aside.path().display()
+                );
+                continue;
+            }
             tracing::warn!(
                 event = "offsets_reused",
                 "Recovered {} up to offset {}. Its later records in {} follow a gap and are not served. Their offsets will be \

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::checkpoints::Stored;
 use super::comparison::{Claim, Comparison, Fit, Segments, Trust};
 use super::directory::Directory;
-use super::holding::{Held, HeldFiles, Hold};
+use super::holding::{Applied, Held, HeldFiles, Hold};
 use super::partition::Partition;
 use super::survey::Batches;
 use crate::bounds::RECOVERY_COMPARISONS_MAX;
@@ -243,6 +243,7 @@ impl Directory {
                 .or((!held.id.is_aside).then(|| conflict(partition, held, comparison.fit)));
             return Ok(());
         }
+        let (end, skipped_from) = (claim.batches.end, comparison.skipped_from);
         let is_first = self.applied_batches.last().is_none_or(|(id, _)| *id != partition.id);
         if is_first && !is_journal_replayed && !has_moved {
             // The directory's own checkpoint may describe a log that temporarily replaced this one.
@@ -254,7 +255,7 @@ impl Directory {
             (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
             (plan.is_held, plan.journal_start) = (true, claim.batches.first.map(|first| first.follows));
         }
-        self.applied.push((held.clone(), claim.batches.end));
+        self.applied.push(Applied { held: held.clone(), end, skipped_from });
         self.applied_batches.retain(|(id, _)| *id == partition.id);
         self.applied_batches.push((partition.id, claim.batches));
         Ok(())

@@ -3,10 +3,12 @@
 use thalweg_engine::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine::log::{Durability, LogOptions};
 use thalweg_protocol::batch::{BatchView, stamp};
 
 use crate::faults::{append, create, ids, numbered};
-use crate::harness::{LIMIT, Server, engine_options};
+use crate::harness::{LIMIT, Server, engine_options, small_options};
+use crate::operator::files::entries;
 
 /// Batches 1 to 8 with offsets 0 to 7, three in a segment, after a clean stop.
 pub fn stopped() -> (SimWorld, PartitionId) {
@@ -107,11 +109,12 @@ fn a_partition_removed_by_thalweg_and_recreated_by_kafka_is_served() {
     check(&world, id, (1..=10).collect());
 }
 
-/// The held file's checkpoint is from a crash, after which a gap would end the log. This gap is from compaction.
-#[test]
-fn a_held_file_does_not_hide_what_kafka_has_appended_since() {
+/// As [`stopped`], and batch 9 is in a held file. The partition's directory was missing in the last run, and is back.
+fn held(durability: Durability) -> (SimWorld, PartitionId) {
     let (world, id) = stopped();
     let server = Server::start(&world, &engine_options(1));
+    let (storage, options) = (server.storage_of(id).clone(), LogOptions { durability, ..small_options() });
+    server.run(id, async move { storage.set_options(id, options.into()).await }).unwrap().unwrap();
     append(&server, id, numbered(9, 20_000)).unwrap();
     drop(server);
     let world = world.process_kill();
@@ -119,10 +122,35 @@ fn a_held_file_does_not_hide_what_kafka_has_appended_since() {
     Server::start(&world, &engine_options(1)).shutdown().unwrap();
     let world = world.process_kill();
     world.rename("/data/away", "/data/topic1-0").unwrap();
+    (world, id)
+}
+
+fn held_files(world: &SimWorld) -> Vec<String> {
+    let paths = entries(world, "/data".as_ref()).into_iter().map(|(path, _)| path.display().to_string());
+    paths.filter(|path| path.contains("thalweg-held.")).collect()
+}
+
+/// The held file's checkpoint is from a crash, after which a gap would end the log. This gap is from compaction.
+#[test]
+fn a_held_file_does_not_hide_what_kafka_has_appended_since() {
+    let (world, id) = held(Durability::Disk);
     put_segment(&world, &[7, 8, 9], 6);
     put_segment(&world, &[10], 9);
     put_segment(&world, &[13], 12);
     put_recovery_point(&world, 13);
     let server = Server::start(&world, &engine_options(1));
     assert_eq!(ids(&server, id), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13]);
+    assert!(held_files(&world).is_empty());
+}
+
+#[test]
+fn a_held_file_is_kept_if_its_batches_fall_into_a_gap() {
+    let (world, id) = held(Durability::Os);
+    put_segment(&world, &[7, 8], 6);
+    put_segment(&world, &[10], 9);
+    put_recovery_point(&world, 10);
+    world.put_file("/data/.kafka_cleanshutdown", &[]).unwrap();
+    let server = Server::start(&world, &engine_options(1));
+    assert_eq!(ids(&server, id), [1, 2, 3, 4, 5, 6, 7, 8, 10]);
+    assert!(matches!(&held_files(&world)[..], [file] if file.ends_with("aside")));
 }

@@ -3,7 +3,7 @@
 mod action;
 mod events;
 mod exemption;
-mod files;
+pub mod files;
 mod kafka;
 mod machine;
 mod recover;
