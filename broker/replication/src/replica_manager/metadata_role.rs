@@ -158,6 +158,10 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: UpdateReaso
     let state = topic.state(id.index).filter(|state| state.placement.replicas.contains(&image.broker.id))?;
     let is_still_new = replicas.storage.log(id).is_none()
         && replicas.offline.borrow().get(&id).is_some_and(|offline| offline.is_new);
+    // Kafka's controller keeps a removed replica in the ELR. If it is added again, it may be elected without its log.
+    let placement = &state.placement;
+    let is_elected = placement.adding.contains(&image.broker.id) && placement.isr.contains(&image.broker.id);
+    let is_expected_to_have_log = is_elected || Electability::of(&image, id).is_fallback_leader;
     Some(RoleAssignment {
         id,
         name: TopicPartition { topic: topic.name.clone(), partition: id.index },
@@ -169,7 +173,7 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: UpdateReaso
             replicas: state.placement.replicas.clone(),
         },
         reassigning: Reassigning::of(&state.placement.adding, &state.placement.removing),
-        is_new: arrival == UpdateReason::Added || is_still_new,
+        is_new: arrival == UpdateReason::Added && !is_expected_to_have_log || is_still_new,
         is_unclean: state.is_recovering,
         leader_endpoint: endpoint(replicas, &image, state.leader),
         log_options: Arc::clone(&topic.config.log),

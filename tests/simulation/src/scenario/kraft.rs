@@ -9,6 +9,7 @@ use super::Stage;
 use crate::check;
 use crate::client::{Acks, Isolation, Route};
 use crate::fault::clear_stale_elr;
+use crate::history::Partition;
 use crate::machine::Host;
 use crate::workload::{admin, create_topic, eventually, producer};
 
@@ -149,8 +150,8 @@ pub async fn an_empty_disk_waits_for_an_eligible_replica(mut stage: Stage) {
     stage.wait_for_leader(&partition, 2).await;
 }
 
-/// Kafka 4.4.0's own brokers and controllers go through the same states.
-pub async fn a_removed_replica_in_the_elr_blocks_elections_until_it_crashes(mut stage: Stage) {
+/// Leaves broker 1 in the ELR of a partition that has moved to brokers 3 and 2. Broker 2 is down.
+async fn remove_a_replica_below_the_minimum_isr(stage: &mut Stage) -> Partition {
     let cluster = Rc::clone(&stage.cluster);
     let settings = [("retention.ms", "-1"), ("min.insync.replicas", "2")];
     let partition = create_topic(&cluster, "t", &[vec![1, 2]], &settings).await.remove(0);
@@ -162,6 +163,29 @@ pub async fn a_removed_replica_in_the_elr_blocks_elections_until_it_crashes(mut 
     })
     .await;
     stage.wait_for_leader(&partition, 3).await;
+    partition
+}
+
+/// Broker 1 has deleted its log, and cannot reach the leader.
+pub async fn a_removed_replica_in_the_elr_that_is_added_again_is_not_electable(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
+    assert!(cluster.within_ms(30_000, || cluster.log(1, &partition).is_none()).await);
+    stage.block(1, 3);
+    eventually(&mut stage.client, "a reassignment", async |client| {
+        client.reassign(&partition, Some(&[3, 2, 1])).await
+    })
+    .await;
+    cluster.sleep_ms(8_000).await;
+    let state = cluster.observer.state(&partition).expect("a partition");
+    assert!(state.elr.contains(&1) && state.lost == [1], "{state:?}");
+    stage.unblock(1, 3);
+}
+
+/// Kafka 4.4.0's own brokers and controllers go through the same states.
+pub async fn a_removed_replica_in_the_elr_blocks_elections_until_it_crashes(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
     cluster.kill(3);
     stage.wait_for_leader(&partition, -1).await;
     cluster.brokers().for_each(|id| cluster.start(id));

@@ -117,6 +117,7 @@ scenarios! {
         kraft::brokers_follow_the_quorum_to_its_next_leader => None,
         kraft::a_clean_shutdown_keeps_a_replica_electable => None,
         kraft::a_removed_replica_in_the_elr_blocks_elections_until_it_crashes => None,
+        kraft::a_removed_replica_in_the_elr_that_is_added_again_is_not_electable => None,
         kraft::a_deletion_waits_for_an_elr_member_that_late_metadata_hides => Some(Canary::DeleteRecordsOnLeaderOnly),
         kraft::a_deletion_does_not_wait_for_a_fenced_elr_member => None,
         kraft::an_empty_disk_waits_for_an_eligible_replica => None,
