@@ -3,7 +3,7 @@
 //! The reference is a twin of the machine on which the operator has done nothing. The crash tests verify that case.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thalweg_engine::checkpoint::{self, PartitionCheckpoint};
 use thalweg_engine::id::PartitionId;
@@ -73,8 +73,9 @@ impl Round {
         let may_repeat = may_lose && !held_files(machine).is_empty();
         assert!(may_repeat || !events.has(&["offsets_reused"], ""), "a warning without any action");
         assert!(!events.has(&["partition_missing"], ""), "a missing partition without any action");
-        let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine));
-        let ahead = checkpoint_entries(machine).into_iter().filter(PartitionCheckpoint::may_exceed_journal);
+        let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine, false));
+        let ahead =
+            checkpoint_entries(machine, false).into_iter().filter(PartitionCheckpoint::may_exceed_journal);
         let mut ahead = BTreeSet::from_iter(ahead.map(|partition| partition.id));
         let has_returned = |topic: &&Topic| {
             let beside = machine.directory_of(&topic.name.to_string());
@@ -94,7 +95,7 @@ impl Round {
         let mut files = machine.options.dirs.iter().flat_map(|dir| entries(&machine.world, dir));
         let has_cached_journal = files
             .any(|(path, _)| JournalFileId::parse(name_of(&path)).is_some_and(|it| it.lane == Lane::Cached));
-        let mut restored = self::checkpointed(machine);
+        let mut restored = self::checkpointed(machine, actions.contains(&Action::CopyOverLogDir));
         for arrival in overriding_arrivals(machine).into_iter().filter(|it| !arrivals.contains(it)) {
             restored.insert(arrival.id, arrival.synced.offset);
             ahead.extend(arrival.may_exceed_journal().then_some(arrival.id));
@@ -157,19 +158,24 @@ pub fn stored(machine: &Machine) -> BTreeMap<String, BTreeSet<Batch>> {
     machine.topics.iter().map(of_topic).collect()
 }
 
-/// The entries of all checkpoints.
-fn checkpoint_entries(machine: &Machine) -> Vec<PartitionCheckpoint> {
+/// The entries of all checkpoints. If an earlier run's files were copied over them, the later run's checkpoints that remain
+/// do not continue the base checkpoint, and count as outdated with it.
+fn checkpoint_entries(machine: &Machine, is_copied_over: bool) -> Vec<PartitionCheckpoint> {
     let files = machine.options.dirs.iter().flat_map(|dir| entries(&machine.world, dir));
     // A temporary checkpoint that has not been renamed yet proves nothing.
     let is_in_place = |name: &str| name.starts_with(checkpoint::BASE_NAME) && !name.ends_with(".tmp");
     let files = files.filter(|(path, _)| is_in_place(name_of(path)));
-    let decoded = files.filter_map(|(path, _)| checkpoint::decode(&machine.world.read_file(path)?).ok());
+    let read = |path: &Path| checkpoint::decode(&machine.world.read_file(path)?).ok();
+    let decoded = files.filter_map(|(path, _)| {
+        let base = read(&path.with_file_name(checkpoint::BASE_NAME)).filter(|_| is_copied_over);
+        read(&path).filter(|it| base.is_none_or(|base| it.generation <= base.generation))
+    });
     decoded.flat_map(|decoded| decoded.partitions).collect()
 }
 
 /// The checkpoints that moves have left in the partitions' directories, and that a start prefers to the others.
 fn overriding_arrivals(machine: &Machine) -> Vec<PartitionCheckpoint> {
-    let others = checkpoint_entries(machine);
+    let others = checkpoint_entries(machine, false);
     let directories = machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string()));
     let files =
         directories.filter_map(|directory| machine.world.read_file(directory.join("thalweg.arrival")));
@@ -177,9 +183,9 @@ fn overriding_arrivals(machine: &Machine) -> Vec<PartitionCheckpoint> {
     arrivals.filter(|it| others.iter().all(|other| other.id != it.id || other.moves < it.moves)).collect()
 }
 
-fn checkpointed(machine: &Machine) -> BTreeMap<PartitionId, i64> {
+fn checkpointed(machine: &Machine, is_copied_over: bool) -> BTreeMap<PartitionId, i64> {
     let mut synced = BTreeMap::new();
-    for partition in checkpoint_entries(machine) {
+    for partition in checkpoint_entries(machine, is_copied_over) {
         let offset = synced.entry(partition.id).or_insert(0);
         *offset = partition.synced.offset.max(*offset);
     }
