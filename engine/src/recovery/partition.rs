@@ -289,7 +289,12 @@ impl Directory {
             if !self.checkpoints.knows(partition.id) {
                 return self.adopt_partition(seed, partition, plan).await;
             }
-            let is_closed = self.is_closed(partition) && self.has_kafka_written(seed, partition).await?;
+            // After a clean shutdown, the recovery point is the end of the log. A segment after it was put back since.
+            let point = self.recovery_point(seed).await?;
+            let is_put_back =
+                on_disk.last().is_some_and(|last| last.bytes > 0 && Some(last.base_offset) == point);
+            let is_closed =
+                self.is_closed(partition) && !is_put_back && self.has_kafka_written(seed, partition).await?;
             let trailing = if is_closed { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
             return self.adopt(seed, on_disk, trailing).await;
         }
