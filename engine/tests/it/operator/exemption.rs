@@ -63,8 +63,9 @@ impl Round {
         let is_unrecorded = self.stop == Stop::PowerLoss
             && self.has(Action::takes_journals)
             && topic.durability != Durability::Disk;
-        // A gap that the log already had is after the checkpoint, if a start has seen only an older copy.
-        let is_scanned = self.has_cached_journal && self.has(Action::changes_segments);
+        // A gap that the log already had is after the checkpoint, if a start has seen only an older copy, or none.
+        let is_scanned = self.has_cached_journal
+            && self.has(|it| it.changes_segments() || it == Action::RenamePartitionAway);
         let is_reported = warning >= Warning::Torn;
         (leaves_gap && is_reported || is_unrecorded) && self.is_unproven(topic, batch.offset)
             || is_scanned && is_reported && self.had_gap_below(topic, batch.offset)
@@ -73,7 +74,9 @@ impl Round {
     fn had_gap_below(&self, topic: &Topic, offset: i64) -> bool {
         let stored = &self.stored_before[&topic.name.to_string()];
         let mut pairs = stored.iter().zip(stored.iter().skip(1));
+        let first = self.first_segments.get(&topic.id).zip(stored.first());
         pairs.any(|(batch, next)| batch.end < next.offset && next.offset <= offset)
+            || first.is_some_and(|(base_offset, batch)| *base_offset < batch.offset && batch.offset <= offset)
             || self.reference[&topic.id].failures.iter().any(|failure| *failure < offset)
     }
 

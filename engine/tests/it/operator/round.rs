@@ -13,7 +13,10 @@ use thalweg_engine::log::Durability;
 
 use super::action::{Action, Operator};
 use super::events::Events;
-use super::files::{Batch, Copy, entries, name_of, overlapping_batches, reachable_batches, shadowed_batches};
+use super::files::{
+    Batch, Copy, base_offset, entries, name_of, overlapping_batches, reachable_batches, segments,
+    shadowed_batches,
+};
 use super::machine::{Contents, Machine, Stop, Topic};
 
 /// The machine between a stop and the start after the operator's actions.
@@ -32,6 +35,8 @@ pub struct Round {
     /// By partition name: the valid batches in its segments before the actions, and after them.
     pub stored_before: BTreeMap<String, BTreeSet<Batch>>,
     pub stored: BTreeMap<String, BTreeSet<Batch>>,
+    /// By partition: the base offset of its first segment before the actions.
+    pub first_segments: BTreeMap<PartitionId, i64>,
     /// Batches that the actions have made unreachable, as they would on Kafka. See [`reachable_batches`].
     pub shadowed: BTreeSet<Batch>,
     /// Batches in segments that, after the actions, start within an earlier segment.
@@ -88,6 +93,11 @@ impl Round {
         let returned = machine.topics.iter().filter(has_returned).map(|topic| topic.id).collect();
         let places =
             machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string())).collect();
+        let first_segment = |topic: &Topic| {
+            let directory = machine.directory_of(&topic.name.to_string())?;
+            Some((topic.id, base_offset(segments(&machine.world, &directory).first()?)))
+        };
+        let first_segments = machine.topics.iter().filter_map(first_segment).collect();
         let arrivals = overriding_arrivals(machine);
         tracing::debug!("=== {actions:?}");
         let mut operator = Operator::default();
@@ -128,6 +138,7 @@ impl Round {
             reference,
             stored_before,
             stored: stored(machine),
+            first_segments,
             checkpointed,
             ahead,
             returned,
