@@ -46,6 +46,8 @@ pub struct Guarantees {
     pub committed: BTreeMap<i64, RecordId>,
     /// The highest high watermark that a client has seen.
     pub high_watermark: i64,
+    /// Whether a leader has lacked records below that, which only a plan that loses records allows.
+    pub has_lost_records: bool,
     /// The highest latest offset that ListOffsets gave, by isolation level and leader epoch.
     pub latest: [BTreeMap<i32, i64>; 2],
     /// Records below this offset may be deleted, because a client requested it or retention allows it.

@@ -21,10 +21,13 @@ pub(super) async fn records(
     let (start, copies) =
         eventually(client, &format!("reading the replicas of {partition}"), all_replicas).await;
     let (history, latest) = (client.cluster.history.borrow(), latest_offsets(&copies[0].1));
-    let committed = &history.partitions[partition].committed;
+    let promises = &history.partitions[partition];
+    let committed = &promises.committed;
     for (broker, visible) in &copies {
+        // A replica may have removed a record for a later one that was then lost (`docs/cluster.md`).
+        let is_same = |(offset, record)| copies[0].1.get(offset).is_none_or(|other| other == record);
         assert!(
-            latest_offsets(visible) == latest,
+            latest_offsets(visible) == latest || promises.has_lost_records && visible.iter().all(is_same),
             "{partition}: brokers {broker} and {} differ in the latest records of their keys",
             copies[0].0
         );

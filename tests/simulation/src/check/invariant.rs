@@ -55,6 +55,7 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
             start <= promises.deletable_below,
             "{partition}: broker {id} has deleted records below {start} that are to be kept"
         );
+        promises.has_lost_records |= cluster.plan.loses_records && id == state.leader && end < committed;
         let is_electable = state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id);
         if is_electable && !cluster.is_rewound(id, &log) {
             assert!(
