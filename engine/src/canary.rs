@@ -114,6 +114,16 @@ pub enum Canary {
     EvictedRangeNotValidated,
     /// A truncation changes a segment in place although sockets may hold its pages.
     SentPagesTruncated,
+    /// A held file is replaced by a later one of the same name.
+    HeldFileReplaced,
+    /// A gap before an empty last segment does not count as a gap.
+    EmptySegmentHidesGap,
+    /// A replica that a reassignment adds counts as new, although the controller has elected it.
+    ElectedReplicaCountsAsNew,
+    /// A replica of a new partition counts as lost once it is an eligible leader replica.
+    NewReplicaCountsAsLost,
+    /// An added replica without records reports its directory, although that completes the reassignment.
+    ReassignmentCompletedWithoutLog,
 }
 
 thread_local! {

@@ -13,14 +13,35 @@ use super::commit::Entry;
 use super::scan::read_padded;
 use super::spill::{SpillFileId, SpillReader, SpillWriter};
 use crate::bounds::{CHECKPOINT_BYTES_MAX, HELD_COMMIT_BYTES};
+use crate::canary::Canary;
 use crate::checkpoint::{self, Checkpoint, Encoder, PartitionCheckpoint};
 use crate::error::{Corruption, IoFailure, ReadError};
+use crate::handover::sync;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::log::LogIdentity;
 use crate::reactor::Io;
 pub use crate::sidecar::HeldId;
+use crate::torn;
 
 const LENGTH_BYTES: usize = 4;
+
+/// Frees the name of `id` in `dir`, and keeps a file of that name as `*.torn`. A journal that was restored from a copy
+/// yields a second file for one generation, and the first may have records that the second lacks.
+pub(crate) async fn free_name(io: &Io, dir: &Path, id: HeldId) -> Result<(), IoFailure> {
+    let path = dir.join(id.file_name());
+    if Canary::HeldFileReplaced.is_active() || torn::size(io, &path).await?.is_none() {
+        return Ok(());
+    }
+    let kept = torn::keep(io, &path).await?;
+    tracing::warn!(
+        event = "held_file_superseded",
+        "Renamed {} to {}, and no start applies it. Another held file of the same journal takes its name, as after a restore of \
+         journal files. It may have the only copy of some records",
+        path.display(),
+        kept.display()
+    );
+    sync(io, dir).await
+}
 
 /// Writes a held file.
 pub(crate) struct HeldWriter {
@@ -31,6 +52,8 @@ pub(crate) struct HeldWriter {
     waiting_bytes: usize,
     /// How many batches were added.
     pub batches: u64,
+    /// The offset after the highest batch that was added.
+    pub end: i64,
 }
 
 impl HeldWriter {
@@ -63,11 +86,12 @@ impl HeldWriter {
         let (path, temporary) = (dir.join(id.file_name()), dir.join(id.file_name() + ".tmp"));
         let mut writer = SpillWriter::create(io, &temporary, journal, generation).await?;
         writer.add_pages(front.freeze().slice(..padded)).await?;
-        Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: 0 })
+        Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: 0, end: 0 })
     }
 
-    pub async fn add(&mut self, batch: Entry) -> Result<(), IoFailure> {
+    pub async fn add(&mut self, batch: Entry, last_offset: i64) -> Result<(), IoFailure> {
         self.batches += 1;
+        self.end = self.end.max(last_offset + 1);
         self.waiting_bytes += batch.bytes.len();
         self.waiting.push(batch);
         if self.waiting_bytes >= HELD_COMMIT_BYTES { self.write_waiting().await } else { Ok(()) }

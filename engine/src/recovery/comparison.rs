@@ -98,6 +98,9 @@ pub(super) struct Comparison {
     pub has_gap: bool,
     /// The start of the segments' first gap, if some of the journal's batches fall into a gap.
     pub skipped_from: Option<i64>,
+    /// Whether the segments have batches that the cached journal has too. Only the headers were compared, so a power
+    /// loss may have left the segments' copy as the only whole one.
+    pub has_cached_batches: bool,
     /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
     /// in the journal.
     pub unexplained: Vec<i64>,
@@ -105,7 +108,14 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub fn of(fit: Fit, is_anchored: bool) -> Comparison {
-        Comparison { fit, is_anchored, has_gap: false, skipped_from: None, unexplained: Vec::new() }
+        Comparison {
+            fit,
+            is_anchored,
+            has_gap: false,
+            skipped_from: None,
+            has_cached_batches: false,
+            unexplained: Vec::new(),
+        }
     }
 }
 
@@ -363,8 +373,11 @@ impl Segments {
         let has_no_place =
             first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
         // Whether some of the journal's batches would fall into a gap between the segments.
-        let has_skipped = walk.matched < claim.batches.count_below(walk.end);
-        let skips_batches = has_skipped && claim.batches.is_durable();
+        let has_skipped_below = |offset| walk.matched < claim.batches.count_below(offset);
+        let skips_batches = has_skipped_below(walk.end) && claim.batches.is_durable();
+        // A last segment without batches ends a gap too, if the log is continued in it.
+        let last = self.on_disk.last().filter(|_| !Canary::EmptySegmentHidesGap.is_active());
+        let has_skipped = has_skipped_below(walk.end.max(last.map_or(0, |last| last.base_offset)));
         let fit = match walk.diverges_at {
             offset @ Some(_) => Fit::Diverged { offset },
             None if starts_later && claim.batches.is_attested() => Fit::Behind,
@@ -381,6 +394,7 @@ impl Segments {
             is_anchored: fit != Fit::Detached,
             has_gap: first.is_some_and(|first| first.follows > walk.gapless_end) && fit.allows_replay(),
             skipped_from: has_skipped.then_some(walk.gapless_end),
+            has_cached_batches: walk.matched > 0 && !claim.batches.is_durable(),
             unexplained: walk.unexplained,
         })
     }

@@ -1,7 +1,7 @@
 //! Moves journal batches that cannot be replayed to [held files](crate::journal::held), and replays those when their directory is back.
 //!
 //! Invariants: a held file is durable before the base checkpoint that releases the journal, and is removed only after a base
-//! checkpoint has its batches.
+//! checkpoint has its batches. One that is damaged, or goes further than a new one of its name, is never replaced.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -21,11 +21,12 @@ use crate::handover::{sync, unlink};
 use crate::id::PartitionId;
 use crate::journal::Lane;
 use crate::journal::commit::{Entry, check_payload};
-use crate::journal::held::{HeldFile, HeldId, HeldWriter};
+use crate::journal::held::{HeldFile, HeldId, HeldWriter, free_name};
 use crate::journal::scan::OpenedCommit;
 use crate::journal::spill::SpillReader;
 use crate::log::{Log, Replayed};
 use crate::reactor::Io;
+use crate::torn;
 
 /// A held file in one of the log directories.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,9 +54,31 @@ impl Held {
         Ok((Stored { checkpoint: file.partition, identity: file.identity }, batches))
     }
 
+    /// The offset after the file's highest batch. None if the file is damaged.
+    async fn end(&self, io: &Io) -> Result<Option<i64>, IoFailure> {
+        match self.read(io).await {
+            Ok((_, batches)) => Ok(Some(batches.end)),
+            Err(ReadError::Io(failure)) => Err(failure),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Keeps this file from being replaced by one that ends at `end`, if it may have more. A repeated start writes the
+    /// same batches again, and so replaces its own file.
+    async fn make_way(&self, io: &Io, end: Option<i64>) -> Result<(), IoFailure> {
+        let may_have_more = self.end(io).await?.is_none_or(|own| Some(own) > end);
+        if may_have_more { free_name(io, &self.dir, self.id).await } else { Ok(()) }
+    }
+
     /// Durably renames the file to mark it as set aside, or as pending for its partition.
     pub async fn rename(&self, io: &Io, is_aside: bool) -> Result<Held, IoFailure> {
         let renamed = Held { id: HeldId { is_aside, ..self.id }, dir: self.dir.clone() };
+        if renamed == *self {
+            return Ok(renamed);
+        }
+        if torn::size(io, &renamed.path()).await?.is_some() {
+            renamed.make_way(io, self.end(io).await?).await?;
+        }
         io.rename(self.path(), renamed.path())
             .await
             .map_err(|error| IoFailure::new("rename", self.path(), error))?;
@@ -120,15 +143,12 @@ impl Directory {
         for held in self.held.iter().filter(|held| held.id.is_aside && held.id.generation == self.generation)
         {
             let id = held.id.partition;
-            if found.contains(&id) && holds.get(&id).is_some_and(|hold| hold.is_aside) {
-                // A restored journal may end before the file that was set aside from its original.
-                match held.read(&self.io).await {
-                    Ok((_, batches)) if batches.end >= self.survey.batches[&id].end => {
-                        drop(holds.remove(&id))
-                    }
-                    Err(ReadError::Io(failure)) => return Err(failure),
-                    _ => (),
-                }
+            // A restored journal may end before the file that was set aside from its original.
+            if found.contains(&id)
+                && holds.get(&id).is_some_and(|hold| hold.is_aside)
+                && held.end(&self.io).await? >= Some(self.survey.batches[&id].end)
+            {
+                holds.remove(&id);
             }
         }
         // Skip the warning if the partition is in another log directory: this recovery then applies the file
@@ -213,11 +233,13 @@ impl Directory {
                     writer.discard(&self.io).await;
                     continue;
                 }
+                let id = HeldId { partition, generation: self.generation, is_aside };
+                let held = Held { id, dir: self.path.clone() };
+                if self.held.contains(&held) {
+                    held.make_way(&self.io, Some(writer.end)).await?;
+                }
                 writer.finish(&self.io).await?;
-                written.push(Held {
-                    id: HeldId { partition, generation: self.generation, is_aside },
-                    dir: self.path.clone(),
-                });
+                written.push(held);
             }
         }
         if !written.is_empty() {
@@ -247,13 +269,9 @@ impl Directory {
                 for (batch, gap) in
                     part.stored_batches().filter(|(batch, _)| batch.header.last_offset >= floor)
                 {
-                    writer
-                        .add(Entry {
-                            partition: spill.partition,
-                            bytes: Bytes::copy_from_slice(batch.bytes),
-                            gap,
-                        })
-                        .await?;
+                    let bytes = Bytes::copy_from_slice(batch.bytes);
+                    let entry = Entry { partition: spill.partition, bytes, gap };
+                    writer.add(entry, batch.header.last_offset).await?;
                 }
             }
         }
@@ -276,7 +294,8 @@ impl Directory {
                 {
                     // Copy the bytes, so that the whole commit does not stay in memory.
                     let bytes = Bytes::copy_from_slice(&bytes[range]);
-                    writer.add(Entry { partition: entry.partition, bytes, gap: entry.gap }).await?;
+                    let copy = Entry { partition: entry.partition, bytes, gap: entry.gap };
+                    writer.add(copy, entry.last_offset()).await?;
                 }
             }
         }
@@ -351,9 +370,10 @@ impl Directory {
                 tracing::warn!(
                     event = "journal_held",
                     "Partition {} has a gap at offset {gap}, and later records. The journal's records for its gaps are not served. \
-                     They are kept in {}",
+                     They are kept in {}. To see both sides, run: thalweg recover {}",
                     log.name(),
-                    aside.path().display()
+                    aside.path().display(),
+                    aside.dir.display()
                 );
                 continue;
             }

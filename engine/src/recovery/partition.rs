@@ -264,6 +264,10 @@ impl Directory {
                 if plan.journal_start == Some(0)
                     || on_disk.first().is_none_or(|first| first.base_offset == 0) =>
             {
+                let empty = Stored::empty(partition.id, String::new());
+                if self.may_outlast_journal(&empty, plan) {
+                    self.seed_unclean(seed, partition, &empty, plan).await?;
+                }
                 self.unexplained.push(partition.id)
             }
             (Trust::Unclean, None, _)
@@ -326,7 +330,7 @@ impl Directory {
         }
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
-        if is_ahead || stored.may_exceed_journal() {
+        if is_ahead || stored.may_exceed_journal() || self.may_outlast_journal(stored, plan) {
             let was_absent = self.was_absent(seed, partition, stored, plan).await?;
             let is_continued = plan.journal_start == Some(stored.synced.offset);
             let trailing = match stored.may_exceed_journal() {
@@ -344,6 +348,14 @@ impl Directory {
             self.leading.insert(stored.id);
         }
         Ok(())
+    }
+
+    /// Whether the segments may have whole batches after the checkpoint that are torn in the journal. They are scanned
+    /// then, because a replay would end before those and overwrite them.
+    fn may_outlast_journal(&self, stored: &Stored, plan: &Plan) -> bool {
+        plan.comparison.as_ref().is_some_and(|comparison| comparison.has_cached_batches)
+            && plan.journal_start == Some(stored.synced.offset)
+            && self.may_have_holes()
     }
 
     /// Whether nobody has written to a held file's directory since the crash. A gap or a damaged batch is then a torn

@@ -236,7 +236,10 @@ impl Directory {
             );
             return Ok(());
         }
-        if !comparison.fit.allows_replay() || held.id.is_aside && comparison.has_gap {
+        // The log would end with the file's batches, and the directory's records after that gap would be hidden.
+        let end = claim.batches.end.max(stored.synced.offset);
+        let precedes_gap = comparison.unexplained.first().is_some_and(|base_offset| *base_offset > end);
+        if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || precedes_gap) {
             plan.conflict = plan
                 .conflict
                 .take()
@@ -289,7 +292,7 @@ fn report_aside(partition: &Partition, held: &Held, plan: &Plan) {
     } else if plan.mismatch.is_some() {
         ": Kafka has changed the partition after an unclean shutdown of Thalweg, and its directory is served"
     } else {
-        " below its first segment: their own segment is missing"
+        " for the offsets below its first segment, whose own segment is missing"
     };
     tracing::warn!(
         event = "journal_held",

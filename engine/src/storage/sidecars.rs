@@ -12,6 +12,7 @@ use crate::error::{Corruption, IoFailure, StorageError};
 use crate::format::topic_id;
 use crate::handover::{sync, unlink};
 use crate::id::{PartitionId, TopicPartition};
+use crate::journal::held::free_name;
 use crate::sidecar::{HeldId, Rewound, Trimmed};
 use crate::small_file::write_synced;
 use crate::volume::Volume;
@@ -104,6 +105,7 @@ impl Storage {
     pub async fn set_held_records_aside(&self, id: PartitionId) -> Result<(), StorageError> {
         while let Some((dir, held)) = self.pending_held(id).filter(|_| self.log(id).is_none()) {
             let path = dir.join(held.file_name());
+            free_name(&self.io, &dir, held.aside()).await?;
             let renamed = self.io.rename(&path, dir.join(held.aside().file_name())).await;
             renamed.map_err(|error| IoFailure::new("rename", &path, error))?;
             for (of, file) in self.sidecars.borrow_mut().held.get_mut(&id).into_iter().flatten() {

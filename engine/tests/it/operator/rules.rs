@@ -18,10 +18,10 @@ use super::machine::{Machine, Stop, Topic};
 use crate::faults::{append, ids, numbered, partition};
 use crate::harness::{LIMIT, Server, engine_options, small_options};
 
-const DIRECTORY: &str = "/data/orders-0";
+pub(super) const DIRECTORY: &str = "/data/orders-0";
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
 
-fn id() -> PartitionId {
+pub(super) fn id() -> PartitionId {
     partition(1)
 }
 
@@ -29,7 +29,7 @@ fn name() -> TopicPartition {
     TopicPartition { topic: "orders".into(), partition: 0 }
 }
 
-fn machine() -> Machine {
+pub(super) fn machine() -> Machine {
     let topics = vec![Topic { id: id(), name: name(), durability: Durability::Disk, deleted_below: 0 }];
     Machine {
         world: SimWorld::new(SimOptions::new(1)),
@@ -41,7 +41,7 @@ fn machine() -> Machine {
 }
 
 /// One run of the broker, which acknowledges these batches.
-fn produce(machine: &mut Machine, numbers: &[u64], stop: Stop) {
+pub(super) fn produce(machine: &mut Machine, numbers: &[u64], stop: Stop) {
     let server = machine.start().unwrap();
     for number in numbers {
         append(&server, id(), numbered(*number, 100)).unwrap();
@@ -50,7 +50,7 @@ fn produce(machine: &mut Machine, numbers: &[u64], stop: Stop) {
 }
 
 /// Batches 1 and 2 are in the segment, and 3 and 4 only in the journal.
-fn crashed() -> Machine {
+pub(super) fn crashed() -> Machine {
     let mut machine = machine();
     produce(&mut machine, &[1, 2], Stop::Clean);
     produce(&mut machine, &[3, 4], Stop::Kill);
@@ -58,14 +58,14 @@ fn crashed() -> Machine {
 }
 
 /// Starts and stops the broker, and returns the batches that it served; `None` if the partition is offline.
-fn served(machine: &mut Machine) -> Option<Vec<u64>> {
+pub(super) fn served(machine: &mut Machine) -> Option<Vec<u64>> {
     let server = machine.start().unwrap();
     let served = server.log(id()).filter(|log| log.corruption().is_none()).map(|_| ids(&server, id()));
     machine.stop(server, Stop::Clean);
     served
 }
 
-fn files_named(machine: &Machine, prefix: &str) -> Vec<PathBuf> {
+pub(super) fn files_named(machine: &Machine, prefix: &str) -> Vec<PathBuf> {
     let files = entries(&machine.world, Path::new("/data")).into_iter().map(|(path, _)| path);
     files.filter(|path| name_of(path).starts_with(prefix)).collect()
 }
