@@ -25,7 +25,7 @@ pub(crate) async fn apply(
     image: &MetadataImage,
     delta: &MetadataDelta,
 ) {
-    let Plan { changed, removed, added } = Plan::new(before, image, delta);
+    let Plan { changed, removed, created, added } = Plan::new(before, image, delta);
     // Apply leader changes first, because clients wait for them and they need no disk I/O.
     update(replicas, changed, UpdateReason::Changed).await;
     let brokers: BTreeSet<i32> = delta.registered.union(&delta.unregistered).copied().collect();
@@ -35,6 +35,7 @@ pub(crate) async fn apply(
     // Delete before creating: a recreated topic needs the directory names of the deleted one.
     let stops = removed.into_iter().map(|id| RoleChange::Stop { id, leader_epoch: -1, deletes: true });
     replicas.apply_all(stops.collect()).await;
+    update(replicas, created, UpdateReason::Created).await;
     update(replicas, added, UpdateReason::Added).await;
 }
 
@@ -51,6 +52,7 @@ async fn update(
 struct Plan {
     changed: Vec<PartitionId>,
     removed: Vec<PartitionId>,
+    created: Vec<PartitionId>,
     added: Vec<PartitionId>,
 }
 
@@ -71,6 +73,7 @@ impl Plan {
             match (is_hosted(before, id, broker_id), is_hosted(image, id, broker_id)) {
                 (true, true) => plan.changed.push(id),
                 (true, false) => plan.removed.push(id),
+                (false, true) if before.partition_state(id).is_none() => plan.created.push(id),
                 (false, true) => plan.added.push(id),
                 (false, false) => (),
             }

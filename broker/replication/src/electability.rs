@@ -16,6 +16,9 @@ pub(crate) struct Electability {
     /// The replica is marked as lost and another broker leads, so it can copy the leader's log without being
     /// elected halfway.
     pub may_rebuild: bool,
+    /// The replica was elected while a reassignment adds it, and is the only ISR member. The controller completes that
+    /// reassignment with its next change of the partition, and so removes other replicas and keeps no eligible one.
+    pub is_replacing_others: bool,
 }
 
 impl Electability {
@@ -31,7 +34,17 @@ impl Electability {
         let is_only_candidate = placement.isr.iter().chain(&placement.elr).all(|id| *id == broker_id);
         let is_marked_lost = placement.directory_of(broker_id) == Some(directory::LOST);
         let may_rebuild = is_marked_lost && state.has_leader() && state.leader != broker_id;
+        // A reassignment that lowers the replication factor waits until all remaining replicas are in the ISR.
+        let removed = placement.removing.len();
+        let is_ready = removed == 1 || removed > 1 && removed + 1 == placement.replicas.len();
+        let stays = |id: &i32| placement.replicas.contains(id) && !placement.removing.contains(id);
+        let is_replacing_others = state.leader == broker_id
+            && placement.isr == [broker_id]
+            && placement.adding == [broker_id]
+            && is_ready
+            && !placement.elr.iter().any(stays);
         Electability {
+            is_replacing_others,
             is_fallback_leader,
             is_last_fallback_leader: is_fallback_leader && is_only_candidate,
             is_marked_lost,

@@ -75,7 +75,8 @@ pub(super) fn corrections(
 ) -> Vec<Assignment> {
     let online = logs.into_iter().filter(|log| !offline.contains(&log.partition));
     let lost = offline.iter().map(|partition| Assignment { directory: LOST, partition: *partition });
-    let mut wrong: Vec<_> = online.chain(lost).filter(|wanted| wanted.differs_from(image)).collect();
+    let is_needed = |wanted: &Assignment| wanted.differs_from(image) || wanted.resigns(image);
+    let mut wrong: Vec<_> = online.chain(lost).filter(is_needed).collect();
     if may_ignore_elr(image) {
         wrong.retain(|wanted| !awaits_other_replica(image, wanted.partition));
     }
@@ -86,6 +87,13 @@ pub(super) fn corrections(
 impl Assignment {
     fn differs_from(&self, image: &MetadataImage) -> bool {
         recorded(image, self.partition).is_some_and(|directory| directory != self.directory)
+    }
+
+    /// Whether this assignment ends the broker's leadership. The controller's elections use the directories from
+    /// before a request, so it may elect a replica in the same change that records it as lost.
+    fn resigns(&self, image: &MetadataImage) -> bool {
+        let leader = image.partition_state(self.partition).map(|state| state.leader);
+        self.directory == LOST && leader == Some(image.broker.id)
     }
 
     /// Whether this assignment moves the replica from an offline directory to one of the `usable` ones.
@@ -181,6 +189,15 @@ mod tests {
         let offline = (0..3).map(|index| at(index, DISK).partition).collect();
         let corrected = corrections(&image(&[DISK, DISK, LOST]), vec![at(0, DISK), at(2, DISK)], &offline);
         assert_eq!(corrected, [at(0, LOST), at(1, LOST)]);
+    }
+
+    #[test]
+    fn a_leader_that_is_recorded_as_lost_is_reported_again() {
+        let election =
+            PartitionChangeRecord { topic_id: TOPIC, partition_id: 0, leader: 1, ..Default::default() };
+        let (image, offline) =
+            (image(&[LOST]).after_quorum(&[election.into()]), [at(0, LOST).partition].into());
+        assert_eq!(corrections(&image, Vec::new(), &offline), [at(0, LOST)]);
     }
 
     #[test]

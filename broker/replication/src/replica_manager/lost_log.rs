@@ -33,7 +33,7 @@ use thalweg_metadata::IsrProposal;
 use thalweg_net::Peer;
 use thalweg_runtime::join_all;
 
-use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
+use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility, metadata_role};
 use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
 use crate::electability::Electability;
 use crate::fetcher::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
@@ -49,6 +49,13 @@ pub(super) enum RecoveryAction {
     Create,
     /// The replica accepts leadership only to hand it over, and serves no requests.
     HandOver,
+}
+
+/// Why a partition stays offline until an operator acts. Each reason is logged once.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WaitReason {
+    UnreachableReplica,
+    Reassignment,
 }
 
 /// Starts the task that recovers the shard's lost logs, unless it is running. The task ends when no lost log is left.
@@ -71,11 +78,11 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
     io.spawn("lost log recovery", recover).detach();
 }
 
-/// Runs one round of recovery. `reported`: partitions whose unreachable replica has been logged. `unelected`:
+/// Runs one round of recovery. `reported`: the reasons to wait that have been logged. `unelected`:
 /// for how many consecutive rounds this broker has been ready to hand a partition over without being elected.
 async fn run_recovery_round(
     replicas: &Rc<ReplicaManager>,
-    reported: &mut BTreeSet<PartitionId>,
+    reported: &mut BTreeSet<(PartitionId, WaitReason)>,
     unelected: &mut BTreeMap<PartitionId, u32>,
 ) {
     let rounds_before = std::mem::take(unelected);
@@ -117,6 +124,17 @@ async fn run_recovery_round(
         let recovery_action = match choice {
             Ok(Choice::Lead) if !passes_on_start(broker_id).await => RecoveryAction::Wait,
             Ok(Choice::Lead) => RecoveryAction::Create,
+            _ if would_remove_records(replicas, id, choice.ok()) => {
+                if reported.insert((id, WaitReason::Reassignment)) {
+                    tracing::warn!(
+                        event = "elected_without_log",
+                        "Partition {name} is offline: the controller has elected this broker, which a reassignment is adding and \
+                         which lacks the records. Its next change of the partition, such as an automatic leader rebalance, removes \
+                         replicas that may have the only copy. Stop this broker now, until another replica leads the partition."
+                    );
+                }
+                RecoveryAction::Wait
+            }
             Ok(Choice::Wait) => RecoveryAction::Wait,
             Ok(Choice::HandOverTo(best)) if !passes_on_start(best).await => RecoveryAction::Wait,
             Ok(Choice::HandOverTo(_)) if !remember_incomplete(replicas, id, &name).await => {
@@ -143,7 +161,7 @@ async fn run_recovery_round(
                 RecoveryAction::HandOver
             }
             Err(unreachable) => {
-                if reported.insert(id) {
+                if reported.insert((id, WaitReason::UnreachableReplica)) {
                     let recovery_action = match replicas.follows_metadata_log() {
                         true => "set unclean.leader.election.enable=true for the topic",
                         false => "run an unclean leader election",
@@ -166,6 +184,15 @@ async fn run_recovery_round(
     let proposals =
         handovers.into_iter().map(|(name, proposal)| replicas.control_plane.alter_isr(name, proposal));
     join_all(proposals.collect()).await;
+}
+
+/// Whether a handover would complete a reassignment that may remove the most complete log.
+fn would_remove_records(replicas: &ReplicaManager, id: PartitionId, choice: Option<Choice>) -> bool {
+    let image = replicas.metadata.image();
+    let stays =
+        |best| image.partition_state(id).is_some_and(|state| !state.placement.removing.contains(&best));
+    metadata_role::must_not_change(replicas, id)
+        && !matches!(choice, Some(Choice::HandOverTo(best)) if stays(best))
 }
 
 /// Records on disk that a partly rebuilt log is incomplete, and returns whether that succeeded.

@@ -31,7 +31,9 @@ pub enum UpdateReason {
     /// This is the first image after the broker's registration, so an earlier process may have hosted and led
     /// the partition.
     AtStart,
-    /// The partition has just been assigned to this broker: the previous image had no replica of it here.
+    /// The partition is new: the previous image did not have it.
+    Created,
+    /// A reassignment has added this broker to a partition of the previous image.
     Added,
     /// The partition's state or its topic's configuration has changed.
     Changed,
@@ -82,7 +84,7 @@ impl ReplicaManager {
             let interim = offline
                 .iter()
                 .filter(|(id, offline)| !offline.is_refused && there.storage.log(**id).is_none());
-            interim.map(|(id, _)| *id).collect::<Vec<_>>()
+            interim.map(|(id, _)| *id).filter(|id| !must_not_change(&there, *id)).collect::<Vec<_>>()
         });
         found.await.concat()
     }
@@ -111,7 +113,17 @@ fn offline_here(replicas: &ReplicaManager) -> Vec<PartitionId> {
     let unreachable = replicas.unreachable.borrow();
     let unknown =
         unreachable.keys().filter(|id| assigned_directory(&image, **id) == Some(directory::MIGRATING));
-    refused.map(|(id, _)| id).chain(rebuilding).chain(unknown).copied().collect()
+    let lost = refused.map(|(id, _)| id).chain(rebuilding).chain(unknown).copied();
+    lost.filter(|id| !must_not_change(replicas, *id)).collect()
+}
+
+/// Whether this broker leads the partition without its records, and any request about it would make the controller
+/// remove the replicas that have them.
+pub(super) fn must_not_change(replicas: &ReplicaManager, id: PartitionId) -> bool {
+    replicas.follows_metadata_log()
+        && Electability::of(&replicas.metadata.image(), id).is_replacing_others
+        && eligibility::lacks_records(replicas, id)
+        && !Canary::ReassignmentCompletedWithoutLog.is_active()
 }
 
 fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
@@ -158,10 +170,17 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: UpdateReaso
     let state = topic.state(id.index).filter(|state| state.placement.replicas.contains(&image.broker.id))?;
     let is_still_new = replicas.storage.log(id).is_none()
         && replicas.offline.borrow().get(&id).is_some_and(|offline| offline.is_new);
-    // Kafka's controller keeps a removed replica in the ELR. If it is added again, it may be elected without its log.
-    let placement = &state.placement;
-    let is_elected = placement.adding.contains(&image.broker.id) && placement.isr.contains(&image.broker.id);
-    let is_expected_to_have_log = is_elected || Electability::of(&image, id).is_fallback_leader;
+    let is_fallback_leader = Electability::of(&image, id).is_fallback_leader;
+    let is_new = match arrival {
+        UpdateReason::Created => !(is_fallback_leader && Canary::NewReplicaCountsAsLost.is_active()),
+        // Kafka's controller keeps a removed replica in the ELR. If it is added again, it may be elected without its
+        // log, which is the only way into the ISR for a replica that has not fetched.
+        UpdateReason::Added => {
+            let is_elected = state.placement.isr.contains(&image.broker.id);
+            !is_fallback_leader && (!is_elected || Canary::ElectedReplicaCountsAsNew.is_active())
+        }
+        UpdateReason::AtStart | UpdateReason::Changed => false,
+    };
     Some(RoleAssignment {
         id,
         name: TopicPartition { topic: topic.name.clone(), partition: id.index },
@@ -173,7 +192,7 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: UpdateReaso
             replicas: state.placement.replicas.clone(),
         },
         reassigning: Reassigning::of(&state.placement.adding, &state.placement.removing),
-        is_new: arrival == UpdateReason::Added && !is_expected_to_have_log || is_still_new,
+        is_new: is_new || is_still_new,
         is_unclean: state.is_recovering,
         leader_endpoint: endpoint(replicas, &image, state.leader),
         log_options: Arc::clone(&topic.config.log),

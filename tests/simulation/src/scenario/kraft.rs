@@ -7,7 +7,7 @@ use thalweg_controller_model::Failover;
 
 use super::Stage;
 use crate::check;
-use crate::client::{Acks, Isolation, Route};
+use crate::client::{Acks, Client, Isolation, Route};
 use crate::fault::clear_stale_elr;
 use crate::history::Partition;
 use crate::machine::Host;
@@ -150,7 +150,7 @@ pub async fn an_empty_disk_waits_for_an_eligible_replica(mut stage: Stage) {
     stage.wait_for_leader(&partition, 2).await;
 }
 
-/// Leaves broker 1 in the ELR of a partition that has moved to brokers 3 and 2. Broker 2 is down.
+/// Leaves broker 1 in the ELR of a partition that has moved to brokers 3 and 2. It has deleted its log, and broker 2 is down.
 async fn remove_a_replica_below_the_minimum_isr(stage: &mut Stage) -> Partition {
     let cluster = Rc::clone(&stage.cluster);
     let settings = [("retention.ms", "-1"), ("min.insync.replicas", "2")];
@@ -158,28 +158,94 @@ async fn remove_a_replica_below_the_minimum_isr(stage: &mut Stage) -> Partition 
     stage.write(&partition).await;
     cluster.kill(2);
     stage.wait_for_isr(&partition, &[1]).await;
-    eventually(&mut stage.client, "a reassignment", async |client| {
-        client.reassign(&partition, Some(&[3, 2])).await
-    })
-    .await;
+    reassign(stage, &partition, &[3, 2]).await;
     stage.wait_for_leader(&partition, 3).await;
+    assert!(cluster.within_ms(30_000, || cluster.log(1, &partition).is_none()).await);
     partition
 }
 
-/// Broker 1 has deleted its log, and cannot reach the leader.
+/// First lets the withheld response time out, because it has only a part of the records.
+async fn release_the_log_in_one_image(stage: &Stage, broker: i32) {
+    stage.cluster.sleep_ms(8_000).await;
+    stage.cluster.quorum().withhold_log(Host::broker(broker).address().ip(), false);
+}
+
+async fn reassign(stage: &mut Stage, partition: &Partition, replicas: &[i32]) {
+    let reassign = async |client: &mut Client| client.reassign(partition, Some(replicas)).await;
+    eventually(&mut stage.client, "a reassignment", reassign).await;
+}
+
+/// Broker 1 cannot reach the leader.
 pub async fn a_removed_replica_in_the_elr_that_is_added_again_is_not_electable(mut stage: Stage) {
     let cluster = Rc::clone(&stage.cluster);
     let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
-    assert!(cluster.within_ms(30_000, || cluster.log(1, &partition).is_none()).await);
     stage.block(1, 3);
-    eventually(&mut stage.client, "a reassignment", async |client| {
-        client.reassign(&partition, Some(&[3, 2, 1])).await
-    })
-    .await;
+    reassign(&mut stage, &partition, &[3, 2, 1]).await;
     cluster.sleep_ms(8_000).await;
     let state = cluster.observer.state(&partition).expect("a partition");
     assert!(state.elr.contains(&1) && state.lost == [1], "{state:?}");
     stage.unblock(1, 3);
+}
+
+/// Broker 1 is elected, and broker 3's registration completes the reassignment, before broker 1 sees any of it.
+pub async fn a_replica_that_is_added_again_and_elected_unawares_does_not_lead(mut stage: Stage) {
+    let (cluster, address) = (Rc::clone(&stage.cluster), Host::broker(1).address().ip());
+    let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
+    cluster.quorum().withhold_log(address, true);
+    reassign(&mut stage, &partition, &[3, 2, 1]).await;
+    cluster.kill(3);
+    stage.wait_for_leader(&partition, 1).await;
+    cluster.brokers().for_each(|id| cluster.start(id));
+    release_the_log_in_one_image(&stage, 1).await;
+    stage.wait_for_leader(&partition, 2).await;
+}
+
+/// The partition is offline, so the controller elects broker 1 in the same change that records it as lost. Broker 1
+/// replaces broker 2, and the records stay on broker 3.
+pub async fn a_replica_that_is_elected_by_its_report_as_lost_resigns(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
+    cluster.stop(3).await;
+    reassign(&mut stage, &partition, &[1, 3]).await;
+    cluster.sleep_ms(8_000).await;
+    cluster.start(3);
+    stage.wait_for_leader(&partition, 3).await;
+}
+
+/// Broker 1 is to replace both replicas. Broker 3 is fenced before broker 1 has any records.
+pub async fn a_replica_without_records_does_not_complete_its_reassignment(mut stage: Stage) {
+    let (cluster, address) = (Rc::clone(&stage.cluster), Host::broker(1).address().ip());
+    let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
+    cluster.quorum().withhold_log(address, true);
+    reassign(&mut stage, &partition, &[1]).await;
+    stage.set_controllers_reachable(3, false);
+    stage.wait_for_leader(&partition, 1).await;
+    release_the_log_in_one_image(&stage, 1).await;
+    cluster.sleep_ms(8_000).await;
+    let state = cluster.observer.state(&partition).expect("a partition");
+    assert!(state.leader == 1 && state.replicas.contains(&3), "{state:?}");
+    // The remedy that the warning names.
+    cluster.stop(1).await;
+    stage.set_controllers_reachable(3, true);
+    stage.wait_for_leader(&partition, 3).await;
+}
+
+/// Broker 1 has left the ISR of the partition by the time it learns of it.
+pub async fn a_replica_of_a_new_partition_is_not_reported_as_lost(mut stage: Stage) {
+    let (cluster, address) = (Rc::clone(&stage.cluster), Host::broker(1).address().ip());
+    cluster.quorum().withhold_log(address, true);
+    stage.block(1, 2);
+    let settings = [("retention.ms", "-1"), ("min.insync.replicas", "2")];
+    // Broker 1 may forward the request, and then waits for the topic in vain.
+    let _may_time_out = stage.client.create_topic("t", &[vec![2, 1]], &settings).await;
+    let partition = Partition { topic: "t".to_owned(), partition: 0 };
+    cluster.history.borrow_mut().partitions.insert(partition.clone(), Default::default());
+    stage.wait_for_isr(&partition, &[2]).await;
+    release_the_log_in_one_image(&stage, 1).await;
+    cluster.sleep_ms(8_000).await;
+    let state = cluster.observer.state(&partition).expect("a partition");
+    assert!(state.elr == [1] && state.lost.is_empty(), "{state:?}");
+    stage.unblock(1, 2);
 }
 
 /// Kafka 4.4.0's own brokers and controllers go through the same states.
