@@ -382,9 +382,13 @@ fn no_thread_or_descriptor_is_left_after_a_close_or_a_panic() {
         assert_eq!(engine.close().is_err(), panics);
         assert_eq!(descriptors(), descriptors_before, "{driver:?}, panics: {panics}");
         // The kernel lists a thread for a moment after it was joined. An idle pool thread would stay for seconds.
-        for _ in (0..100).take_while(|_| threads() != threads_before) {
-            std::thread::sleep(Duration::from_millis(10));
+        // A prefault thread is not joined, and runs only on an idle core, so it may take longer to exit.
+        let without_prefault = || Vec::from_iter(threads().into_iter().filter(|name| name != "memory\n"));
+        for (threads, polls) in [(&without_prefault as &dyn Fn() -> Vec<String>, 100), (&threads, 6_000)] {
+            for _ in (0..polls).take_while(|_| threads() != threads_before) {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            assert_eq!(threads(), threads_before, "{driver:?}, panics: {panics}");
         }
-        assert_eq!(threads(), threads_before, "{driver:?}, panics: {panics}");
     }
 }
