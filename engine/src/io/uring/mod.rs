@@ -35,7 +35,7 @@ use crate::bounds::SEND_HEADERS_KEPT_MAX;
 const OWN: u64 = 1 << 63;
 const DOORBELL: u64 = OWN;
 const IGNORED: u64 = OWN | 1;
-const FIRST_WORKER: u64 = OWN | 2;
+const FIRST_WORKERS: [u64; 2] = [OWN | 2, OWN | 3];
 
 /// One thread's io_uring.
 pub type UringDriver = KernelDriver<Uring>;
@@ -55,7 +55,7 @@ pub struct Uring {
     /// The buffer into which the ring reads the doorbell's eventfd counter.
     rings: Box<u64>,
     ring_truncates: bool,
-    first_worker: FirstWorker,
+    first_workers: [FirstWorker; 2],
 }
 
 impl Uring {
@@ -140,15 +140,19 @@ impl Uring {
         })
     }
 
-    /// Whether the ring has a kernel worker. If not, this requests one.
-    fn has_worker(&mut self) -> bool {
-        let is_running = self.first_worker == FirstWorker::Running;
-        if !is_running && self.first_worker.request(blocking::monotonic()) {
-            let entry = opcode::Nop::new().build().flags(squeue::Flags::ASYNC).user_data(FIRST_WORKER);
-            // SAFETY: the entry points to nothing.
-            unsafe { self.ring.push(entry) };
+    /// Whether the ring has a kernel worker of each class. If not, this requests the missing ones.
+    fn has_workers(&mut self) -> bool {
+        if self.first_workers == [FirstWorker::Running; 2] {
+            return true;
         }
-        is_running
+        let now = blocking::monotonic();
+        for (class, entry) in worker::entries().into_iter().enumerate() {
+            if self.first_workers[class].request(now) {
+                // SAFETY: the entry points to nothing.
+                unsafe { self.ring.push(entry.user_data(FIRST_WORKERS[class])) };
+            }
+        }
+        false
     }
 
     fn arm_doorbell(&mut self) {
@@ -165,8 +169,8 @@ impl Uring {
     fn finish(&mut self, finished: &Finished, completions: &mut Vec<Completion>) {
         if finished.user_data & OWN != 0 {
             self.doorbell_armed &= finished.user_data != DOORBELL;
-            if finished.user_data == FIRST_WORKER {
-                self.first_worker.finish(finished.result, blocking::monotonic());
+            if let Some(class) = FIRST_WORKERS.iter().position(|own| *own == finished.user_data) {
+                self.first_workers[class].finish(finished.result, blocking::monotonic());
             }
             return;
         }
@@ -209,7 +213,7 @@ impl Backend for Uring {
             doorbell_armed: false,
             rings: Box::new(0),
             ring_truncates: capabilities.ring_truncates,
-            first_worker: FirstWorker::default(),
+            first_workers: Default::default(),
         })
     }
 
@@ -232,7 +236,7 @@ impl Backend for Uring {
     }
 
     fn offer(&mut self, ready: Ready) -> Option<Ready> {
-        if !self.has_worker() || Uring::needs_thread(&ready, self.ring_truncates) {
+        if !self.has_workers() || Uring::needs_thread(&ready, self.ring_truncates) {
             return Some(ready);
         }
         match ready.request {
