@@ -21,10 +21,11 @@ pub fn encode(epochs: &[EpochStart]) -> Vec<u8> {
     )
 }
 
-/// Decodes the file. Epochs must increase strictly, and offsets must not decrease.
+/// Decodes the file. Epochs must increase strictly, and offsets must not decrease. Unlike in Kafka, the last entry needs
+/// its line end, because its offset may have lost digits otherwise.
 pub fn decode(bytes: &[u8]) -> Result<Vec<EpochStart>, Malformed> {
     let mut last: Option<EpochStart> = None;
-    checkpoint::decode(FORMAT, bytes, |line| {
+    let epochs = checkpoint::decode(FORMAT, bytes, |line| {
         let next =
             EpochStart { epoch: line.count("leader epoch")?, start_offset: line.count("start offset")? };
         if let Some(last) =
@@ -37,7 +38,11 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<EpochStart>, Malformed> {
         }
         last = Some(next);
         Ok(next)
-    })
+    })?;
+    if !epochs.is_empty() && !bytes.ends_with(b"\n") {
+        return Err(Malformed::byte(FORMAT, bytes.len(), "a line end", "the end of the file".to_owned()));
+    }
+    Ok(epochs)
 }
 
 #[cfg(test)]
@@ -81,6 +86,14 @@ mod tests {
         assert!(error(b"0\n2\n1 5\n1 6\n").starts_with(&format!("{prefix} 4: expected an epoch above 1")));
         assert!(error(b"0\n2\n1 5\n2 4\n").starts_with(&format!("{prefix} 4: expected an epoch above 1")));
         assert!(decode(b"0\n99999999999\n").is_err());
+    }
+
+    #[test]
+    fn a_truncated_file_yields_no_entries() {
+        let bytes = b"0\n2\n2 0\n3 25\n";
+        for len in 0..bytes.len() {
+            assert_eq!(decode(&bytes[..len]).unwrap_or_default(), [], "{len} bytes");
+        }
     }
 
     proptest! {
