@@ -124,6 +124,12 @@ pub enum Canary {
     NewReplicaCountsAsLost,
     /// An added replica without records reports its directory, although that completes the reassignment.
     ReassignmentCompletedWithoutLog,
+    /// A journal entry counts as a copy of a segment's batch although its payload is torn.
+    TornBatchCountsAsCopy,
+    /// A held file that is set aside is applied although the log then ends before later segments.
+    HeldFileEndsLog,
+    /// A stray log that cannot be renamed at the start keeps its name.
+    StrayRenameNotRetried,
 }
 
 thread_local! {

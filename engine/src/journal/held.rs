@@ -26,21 +26,23 @@ use crate::torn;
 const LENGTH_BYTES: usize = 4;
 
 /// Frees the name of `id` in `dir`, and keeps a file of that name as `*.torn`. A journal that was restored from a copy
-/// yields a second file for one generation, and the first may have records that the second lacks.
-pub(crate) async fn free_name(io: &Io, dir: &Path, id: HeldId) -> Result<(), IoFailure> {
+/// yields a second file for one generation, and the first may have records that the second lacks. Returns its new path.
+pub(crate) async fn free_name(io: &Io, dir: &Path, id: HeldId) -> Result<Option<PathBuf>, IoFailure> {
     let path = dir.join(id.file_name());
     if Canary::HeldFileReplaced.is_active() || torn::size(io, &path).await?.is_none() {
-        return Ok(());
+        return Ok(None);
     }
     let kept = torn::keep(io, &path).await?;
     tracing::warn!(
         event = "held_file_superseded",
         "Renamed {} to {}, and no start applies it. Another held file of the same journal takes its name, as after a restore of \
-         journal files. It may have the only copy of some records",
+         journal files. It may have the only copy of some records. To apply it instead, stop the broker and swap the names of the \
+         two files",
         path.display(),
         kept.display()
     );
-    sync(io, dir).await
+    sync(io, dir).await?;
+    Ok(Some(kept))
 }
 
 /// Writes a held file.
@@ -50,10 +52,8 @@ pub(crate) struct HeldWriter {
     path: PathBuf,
     waiting: Vec<Entry>,
     waiting_bytes: usize,
-    /// How many batches were added.
-    pub batches: u64,
-    /// The offset after the highest batch that was added.
-    pub end: i64,
+    /// The base offset and CRC of each batch that was added.
+    pub batches: Vec<(i64, u32)>,
 }
 
 impl HeldWriter {
@@ -86,12 +86,11 @@ impl HeldWriter {
         let (path, temporary) = (dir.join(id.file_name()), dir.join(id.file_name() + ".tmp"));
         let mut writer = SpillWriter::create(io, &temporary, journal, generation).await?;
         writer.add_pages(front.freeze().slice(..padded)).await?;
-        Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: 0, end: 0 })
+        Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: Vec::new() })
     }
 
-    pub async fn add(&mut self, batch: Entry, last_offset: i64) -> Result<(), IoFailure> {
-        self.batches += 1;
-        self.end = self.end.max(last_offset + 1);
+    pub async fn add(&mut self, batch: Entry, base_offset: i64, crc: u32) -> Result<(), IoFailure> {
+        self.batches.push((base_offset, crc));
         self.waiting_bytes += batch.bytes.len();
         self.waiting.push(batch);
         if self.waiting_bytes >= HELD_COMMIT_BYTES { self.write_waiting().await } else { Ok(()) }

@@ -98,9 +98,8 @@ pub(super) struct Comparison {
     pub has_gap: bool,
     /// The start of the segments' first gap, if some of the journal's batches fall into a gap.
     pub skipped_from: Option<i64>,
-    /// Whether the segments have batches that the cached journal has too. Only the headers were compared, so a power
-    /// loss may have left the segments' copy as the only whole one.
-    pub has_cached_batches: bool,
+    /// Base offsets of the segments with a valid batch that is torn in the journal.
+    pub only_copies: Vec<i64>,
     /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
     /// in the journal.
     pub unexplained: Vec<i64>,
@@ -113,9 +112,17 @@ impl Comparison {
             is_anchored,
             has_gap: false,
             skipped_from: None,
-            has_cached_batches: false,
+            only_copies: Vec::new(),
             unexplained: Vec::new(),
         }
+    }
+
+    /// Whether a replay of batches up to `end` may end the log at a gap before later segments. Either that gap follows
+    /// the batches, or the segments have them all and the replay would gain nothing.
+    pub fn may_hide_segments(&self, end: i64) -> bool {
+        let has_all = self.skipped_from.is_none();
+        let segment = if has_all { self.unexplained.last() } else { self.unexplained.first() };
+        segment.is_some_and(|base_offset| *base_offset > end) && !Canary::HeldFileEndsLog.is_active()
     }
 }
 
@@ -146,6 +153,7 @@ struct Walk {
     /// How many of the journal's batches were found in the segments.
     matched: usize,
     diverges_at: Option<i64>,
+    only_copies: Vec<i64>,
     unexplained: Vec<i64>,
 }
 
@@ -394,7 +402,7 @@ impl Segments {
             is_anchored: fit != Fit::Detached,
             has_gap: first.is_some_and(|first| first.follows > walk.gapless_end) && fit.allows_replay(),
             skipped_from: has_skipped.then_some(walk.gapless_end),
-            has_cached_batches: walk.matched > 0 && !claim.batches.is_durable(),
+            only_copies: walk.only_copies,
             unexplained: walk.unexplained,
         })
     }
@@ -418,6 +426,12 @@ impl Segments {
                     walk.matched += 1;
                     walk.has_first_batch |=
                         batches.first.is_some_and(|it| it.base_offset == header.base_offset);
+                    if batches.is_torn(header.base_offset)
+                        && walk.only_copies.last() != Some(&segment.base_offset)
+                        && scan.next_batch(end).await?.is_some()
+                    {
+                        walk.only_copies.push(segment.base_offset);
+                    }
                 } else {
                     let (overlaps, is_known) =
                         (batches.overlaps(&header), walk.unexplained.last() == Some(&segment.base_offset));

@@ -1,7 +1,7 @@
 //! Moves journal batches that cannot be replayed to [held files](crate::journal::held), and replays those when their directory is back.
 //!
 //! Invariants: a held file is durable before the base checkpoint that releases the journal, and is removed only after a base
-//! checkpoint has its batches. One that is damaged, or goes further than a new one of its name, is never replaced.
+//! checkpoint has its batches. One that is damaged, or has a batch that a new one of its name lacks, is never replaced.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -54,36 +54,39 @@ impl Held {
         Ok((Stored { checkpoint: file.partition, identity: file.identity }, batches))
     }
 
-    /// The offset after the file's highest batch. None if the file is damaged.
-    async fn end(&self, io: &Io) -> Result<Option<i64>, IoFailure> {
+    /// The file's batches. None if it is damaged.
+    async fn batches(&self, io: &Io) -> Result<Option<Batches>, IoFailure> {
         match self.read(io).await {
-            Ok((_, batches)) => Ok(Some(batches.end)),
+            Ok((_, batches)) => Ok(Some(batches)),
             Err(ReadError::Io(failure)) => Err(failure),
             Err(_) => Ok(None),
         }
     }
 
-    /// Keeps this file from being replaced by one that ends at `end`, if it may have more. A repeated start writes the
-    /// same batches again, and so replaces its own file.
-    async fn make_way(&self, io: &Io, end: Option<i64>) -> Result<(), IoFailure> {
-        let may_have_more = self.end(io).await?.is_none_or(|own| Some(own) > end);
-        if may_have_more { free_name(io, &self.dir, self.id).await } else { Ok(()) }
+    /// Keeps this file from being replaced by one with the `sorted` batches, if it may have others. A repeated start writes
+    /// the same batches again, and so replaces its own file. Returns the new path of a file that is kept.
+    async fn make_way(&self, io: &Io, sorted: &[(i64, u32)]) -> Result<Option<PathBuf>, IoFailure> {
+        let has_others = |own: Batches| own.sorted().iter().any(|batch| sorted.binary_search(batch).is_err());
+        let may_have_others = self.batches(io).await?.is_none_or(has_others);
+        if may_have_others { free_name(io, &self.dir, self.id).await } else { Ok(None) }
     }
 
-    /// Durably renames the file to mark it as set aside, or as pending for its partition.
-    pub async fn rename(&self, io: &Io, is_aside: bool) -> Result<Held, IoFailure> {
+    /// Durably renames the file to mark it as set aside, or as pending for its partition. Also returns the new path of a
+    /// file that had that name.
+    pub async fn rename(&self, io: &Io, is_aside: bool) -> Result<(Held, Option<PathBuf>), IoFailure> {
         let renamed = Held { id: HeldId { is_aside, ..self.id }, dir: self.dir.clone() };
         if renamed == *self {
-            return Ok(renamed);
+            return Ok((renamed, None));
         }
-        if torn::size(io, &renamed.path()).await?.is_some() {
-            renamed.make_way(io, self.end(io).await?).await?;
-        }
+        let superseded = match torn::size(io, &renamed.path()).await? {
+            Some(_) => renamed.make_way(io, self.batches(io).await?.unwrap_or_default().sorted()).await?,
+            None => None,
+        };
         io.rename(self.path(), renamed.path())
             .await
             .map_err(|error| IoFailure::new("rename", self.path(), error))?;
         sync(io, &self.dir).await?;
-        Ok(renamed)
+        Ok((renamed, superseded))
     }
 }
 
@@ -146,7 +149,7 @@ impl Directory {
             // A restored journal may end before the file that was set aside from its original.
             if found.contains(&id)
                 && holds.get(&id).is_some_and(|hold| hold.is_aside)
-                && held.end(&self.io).await? >= Some(self.survey.batches[&id].end)
+                && held.batches(&self.io).await?.is_some_and(|own| own.end >= self.survey.batches[&id].end)
             {
                 holds.remove(&id);
             }
@@ -227,16 +230,17 @@ impl Directory {
             for journal in &self.survey.journals {
                 self.copy_journal(journal, &mut writers).await?;
             }
-            for (partition, writer) in writers {
+            for (partition, mut writer) in writers {
                 let Hold { is_aside, may_be_empty, .. } = holds[&partition];
-                if writer.batches == 0 && !may_be_empty {
+                if writer.batches.is_empty() && !may_be_empty {
                     writer.discard(&self.io).await;
                     continue;
                 }
                 let id = HeldId { partition, generation: self.generation, is_aside };
                 let held = Held { id, dir: self.path.clone() };
                 if self.held.contains(&held) {
-                    held.make_way(&self.io, Some(writer.end)).await?;
+                    writer.batches.sort_unstable();
+                    held.make_way(&self.io, &writer.batches).await?;
                 }
                 writer.finish(&self.io).await?;
                 written.push(held);
@@ -271,7 +275,7 @@ impl Directory {
                 {
                     let bytes = Bytes::copy_from_slice(batch.bytes);
                     let entry = Entry { partition: spill.partition, bytes, gap };
-                    writer.add(entry, batch.header.last_offset).await?;
+                    writer.add(entry, batch.header.base_offset, batch.header.crc).await?;
                 }
             }
         }
@@ -295,7 +299,7 @@ impl Directory {
                     // Copy the bytes, so that the whole commit does not stay in memory.
                     let bytes = Bytes::copy_from_slice(&bytes[range]);
                     let copy = Entry { partition: entry.partition, bytes, gap: entry.gap };
-                    writer.add(copy, entry.last_offset()).await?;
+                    writer.add(copy, entry.base_offset, entry.batch_crc).await?;
                 }
             }
         }
@@ -365,7 +369,7 @@ impl Directory {
                 sync(&self.io, &held.dir).await?;
                 continue;
             }
-            let aside = held.rename(&self.io, true).await?;
+            let (aside, _) = held.rename(&self.io, true).await?;
             if let Some(gap) = skipped_from.filter(|_| log.end() >= *end) {
                 tracing::warn!(
                     event = "journal_held",

@@ -265,7 +265,7 @@ impl Directory {
                     || on_disk.first().is_none_or(|first| first.base_offset == 0) =>
             {
                 let empty = Stored::empty(partition.id, String::new());
-                if self.may_outlast_journal(&empty, plan) {
+                if self.outlasts_journal(&empty, plan) {
                     self.seed_unclean(seed, partition, &empty, plan).await?;
                 }
                 self.unexplained.push(partition.id)
@@ -330,7 +330,7 @@ impl Directory {
         }
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
-        if is_ahead || stored.may_exceed_journal() || self.may_outlast_journal(stored, plan) {
+        if is_ahead || stored.may_exceed_journal() || self.outlasts_journal(stored, plan) {
             let was_absent = self.was_absent(seed, partition, stored, plan).await?;
             let is_continued = plan.journal_start == Some(stored.synced.offset);
             let trailing = match stored.may_exceed_journal() {
@@ -350,10 +350,10 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether the segments may have whole batches after the checkpoint that are torn in the journal. They are scanned
+    /// Whether the segments continue the checkpoint, and have whole batches that are torn in the journal. They are scanned
     /// then, because a replay would end before those and overwrite them.
-    fn may_outlast_journal(&self, stored: &Stored, plan: &Plan) -> bool {
-        plan.comparison.as_ref().is_some_and(|comparison| comparison.has_cached_batches)
+    fn outlasts_journal(&self, stored: &Stored, plan: &Plan) -> bool {
+        plan.comparison.as_ref().is_some_and(|comparison| !comparison.only_copies.is_empty())
             && plan.journal_start == Some(stored.synced.offset)
             && self.may_have_holes()
     }
@@ -439,14 +439,15 @@ impl Directory {
     }
 
     /// Renames the segments that are not part of the log and may have the only copy of a batch, because a replay would
-    /// overwrite or delete them: those with unknown batches, and those that the scan has skipped as overlapping.
+    /// overwrite or delete them: those with unknown batches or with ones that are torn in the journal, and those that the
+    /// scan has skipped as overlapping.
     async fn keep_unexplained_segments(
         &self,
         partition: &mut Partition,
         seed: &LogSeed,
         plan: &Plan,
     ) -> Result<(), IoFailure> {
-        let unexplained = plan.comparison.iter().flat_map(|comparison| &comparison.unexplained);
+        let unexplained = plan.comparison.iter().flat_map(|it| it.unexplained.iter().chain(&it.only_copies));
         let is_in_log = |base_offset: i64| {
             base_offset == seed.active_base
                 || seed.segments.binary_search_by_key(&base_offset, |it| it.base_offset).is_ok()

@@ -226,7 +226,7 @@ impl Directory {
         let is_conflict = !comparison.fit.allows_replay() && !held.id.is_aside;
         let has_moved = held.dir != self.path && plan.has_moved_since(&stored, claim.batches.end);
         if is_conflict && has_moved {
-            let aside = held.rename(&self.io, true).await?;
+            let (aside, _) = held.rename(&self.io, true).await?;
             tracing::warn!(
                 event = "journal_held",
                 "The journal's records of {} are not replayed: the partition has moved to {} since. They are kept in {}",
@@ -236,10 +236,8 @@ impl Directory {
             );
             return Ok(());
         }
-        // The log would end with the file's batches, and the directory's records after that gap would be hidden.
-        let end = claim.batches.end.max(stored.synced.offset);
-        let precedes_gap = comparison.unexplained.first().is_some_and(|base_offset| *base_offset > end);
-        if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || precedes_gap) {
+        let may_hide = comparison.may_hide_segments(claim.batches.end.max(stored.synced.offset));
+        if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || may_hide) {
             plan.conflict = plan
                 .conflict
                 .take()

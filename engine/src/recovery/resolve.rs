@@ -343,8 +343,9 @@ impl Changes<'_> {
 
     async fn set_aside(&mut self, side: &HeldSide, is_aside: bool) -> Result<(), IoFailure> {
         if side.is_aside != is_aside {
-            let to = side.held.rename(self.io, is_aside).await?.path();
-            self.done.push(Change::Renamed { from: side.path.clone(), to });
+            let (renamed, superseded) = side.held.rename(self.io, is_aside).await?;
+            self.done.extend(superseded.map(|to| Change::Renamed { from: renamed.path(), to }));
+            self.done.push(Change::Renamed { from: side.path.clone(), to: renamed.path() });
         }
         Ok(())
     }

@@ -1,9 +1,10 @@
-//! Surveys which batches the journal would replay for each partition. It reads only the commits' entry tables.
+//! Surveys which batches the journal would replay for each partition. It reads the commits' entry tables, and only the
+//! payloads that a crash may have torn.
 //!
 //! The survey takes 16 bytes of memory for each needed batch, until the partitions have been compared with their directories.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use super::directory::Directory;
@@ -11,9 +12,9 @@ use crate::batch::BatchHeader;
 use crate::canary::Canary;
 use crate::error::{IoFailure, ReadError};
 use crate::id::{PartitionId, ShardId};
-use crate::journal::commit::{CommitHeader, EntryHeader};
+use crate::journal::commit::{CommitHeader, EntryHeader, check_payload};
 use crate::journal::file::FIRST_COMMIT;
-use crate::journal::scan::{FoundCommit, Scan};
+use crate::journal::scan::{FoundCommit, OpenedCommit, Scan};
 use crate::journal::spill::SpillReader;
 use crate::journal::{JournalFileId, Lane};
 
@@ -22,6 +23,8 @@ use crate::journal::{JournalFileId, Lane};
 pub(super) struct Batches {
     /// Each batch's base offset and CRC; sorted once all are added.
     sorted: Vec<(i64, u32)>,
+    /// The base offsets of the batches whose payload a crash has torn. Their entries still identify the log.
+    torn: BTreeSet<i64>,
     pub first: Option<FirstBatch>,
     /// The offset after the last batch.
     pub end: i64,
@@ -90,6 +93,15 @@ impl Batches {
         self.sorted.binary_search(&(base_offset, crc)).is_ok()
     }
 
+    pub fn is_torn(&self, base_offset: i64) -> bool {
+        self.torn.contains(&base_offset)
+    }
+
+    /// Each batch's base offset and CRC, sorted.
+    pub fn sorted(&self) -> &[(i64, u32)] {
+        &self.sorted
+    }
+
     /// Whether any of these batches starts within the offsets of `header`.
     pub fn overlaps(&self, header: &BatchHeader) -> bool {
         let at = self.sorted.partition_point(|(base_offset, _)| *base_offset < header.base_offset);
@@ -146,6 +158,7 @@ impl Directory {
         while !self.checkpoints.clean {
             self.survey = self.scan_journals().await?;
             if Canary::StaleCheckpointTrusted.is_active() || !self.distrust_outdated_checkpoints() {
+                self.survey_torn_batches().await?;
                 return self.survey_spill_files().await;
             }
         }
@@ -209,6 +222,27 @@ impl Directory {
             }
         }
         Ok(survey)
+    }
+
+    /// Verifies the payloads of the commits that are not proven durable.
+    async fn survey_torn_batches(&mut self) -> Result<(), IoFailure> {
+        for ScannedJournal { shard, lane, scan } in &self.survey.journals {
+            let attested = if *lane == Lane::Durable { scan.durable_sequence() } else { 0 };
+            let mut commits = scan.valid_from(&self.io, self.needed(*shard, *lane).max(attested + 1));
+            while let Some((found, bytes)) = commits.next().await? {
+                let opened = OpenedCommit::decode(&found.header, &bytes).map(|opened| opened.entries);
+                for (entry, range) in opened.unwrap_or_default() {
+                    if check_payload(&entry, &bytes[range]).is_err()
+                        && !Canary::TornBatchCountsAsCopy.is_active()
+                        && let Some(batches) = self.survey.batches.get_mut(&entry.partition)
+                        && batches.has(entry.base_offset, entry.batch_crc)
+                    {
+                        batches.torn.insert(entry.base_offset);
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Adds the spill files' batches to the survey. Corruption is reported later, by the replay.

@@ -64,8 +64,8 @@ impl Round {
             && self.has(Action::takes_journals)
             && topic.durability != Durability::Disk;
         // A gap that the log already had is after the checkpoint, if a start has seen only an older copy, or none.
-        let is_scanned = self.has_cached_journal
-            && self.has(|it| it.changes_segments() || it == Action::RenamePartitionAway);
+        let is_missing = |it| matches!(it, Action::RenamePartitionAway | Action::LinkToMissingDisk);
+        let is_scanned = self.has_cached_journal && self.has(|it| it.changes_segments() || is_missing(it));
         let is_reported = warning >= Warning::Torn;
         (leaves_gap && is_reported || is_unrecorded) && self.is_unproven(topic, batch.offset)
             || is_scanned && is_reported && self.had_gap_below(topic, batch.offset)

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use thalweg_engine::canary::Canary;
+use thalweg_engine::recovery::resolve::{Change, inspect, keep_directory};
+use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::events::Events;
 use super::files::{Copy, put};
@@ -12,7 +14,7 @@ use super::rules::{DIRECTORY, crashed, files_named, id, machine, produce, served
 use crate::faults::{append, numbered};
 
 /// Asserts that `is_kept` holds, and that it does not without the rule that `canary` disables.
-fn assert_kept(canary: Canary, is_kept: impl Fn() -> bool + Send) {
+pub fn assert_kept(canary: Canary, is_kept: impl Fn() -> bool + Send) {
     assert!(is_kept());
     let without_rule = move || {
         canary.activate();
@@ -80,6 +82,26 @@ fn a_restored_journal_replaces_no_held_file_that_goes_further_or_is_damaged() {
     }
 }
 
+/// Batch 3 is damaged in the restored journal, so the second file has only batch 4.
+#[test]
+fn a_held_file_is_not_replaced_by_one_that_starts_later() {
+    assert_kept(Canary::HeldFileReplaced, || {
+        let mut machine = crashed();
+        let mut copy = Copy::of(&machine.world, &["/data".into()], true);
+        copy.0.retain(|path, _| !path.starts_with(DIRECTORY));
+        let batch = numbered(3, 100);
+        let records = &batch[HEADER_BYTES..];
+        let find = |bytes: &[u8]| bytes.windows(records.len()).position(|window| window == records);
+        let journaled = copy.0.values_mut().find_map(|bytes| find(bytes).map(|at| &mut bytes[at]));
+        *journaled.unwrap() ^= 1;
+        let held = hold(&mut machine);
+        let content = machine.world.read_file(&held).unwrap();
+        restore(&machine, &copy);
+        assert_eq!(served(&mut machine), None);
+        has_held_file(&machine, &content)
+    });
+}
+
 #[test]
 fn a_held_file_that_is_set_aside_replaces_no_earlier_one() {
     assert_kept(Canary::HeldFileReplaced, || {
@@ -89,6 +111,43 @@ fn a_held_file_that_is_set_aside_replaces_no_earlier_one() {
         restore(&machine, &copy);
         set_aside(&mut machine);
         has_held_file(&machine, &content)
+    });
+}
+
+#[test]
+fn recover_reports_a_held_file_that_makes_way_for_another() {
+    let (mut machine, held, copy) = held_and_earlier_copy();
+    let content = machine.world.read_file(&held).unwrap();
+    set_aside(&mut machine);
+    restore(&machine, &copy);
+    assert_eq!(served(&mut machine), None);
+    let changes = machine.run(async |io| {
+        let inspection = inspect(&io, &["/data".into()]).await.unwrap();
+        keep_directory(&io, &inspection.disputes[0]).await.unwrap()
+    });
+    let is_reported = |change: &Change| match change {
+        Change::Renamed { to, .. } => machine.world.read_file(to).is_some_and(|bytes| bytes == content),
+        _ => false,
+    };
+    assert!(changes.iter().any(is_reported), "{changes:?}");
+}
+
+/// The directory has the file's batches, and more before and after a gap.
+#[test]
+fn a_held_file_that_is_set_aside_and_adds_nothing_hides_no_segment() {
+    assert_kept(Canary::HeldFileEndsLog, || {
+        let mut machine = crashed();
+        let held = hold(&mut machine);
+        let content = machine.world.read_file(&held).unwrap();
+        machine.world.rename("/away", DIRECTORY).unwrap();
+        produce(&mut machine, &[5], Stop::Clean);
+        put(&machine.world, &Path::new(DIRECTORY).join("00000000000000000100.log"), &[]);
+        produce(&mut machine, &[6], Stop::Clean);
+        for prefix in ["thalweg-checkpoint", "recovery-point"] {
+            files_named(&machine, prefix).iter().for_each(|path| machine.world.remove(path).unwrap());
+        }
+        put(&machine.world, &held.with_added_extension("aside"), &content);
+        served(&mut machine) == Some(vec![1, 2, 3, 4, 5, 6])
     });
 }
 

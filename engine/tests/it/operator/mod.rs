@@ -60,7 +60,7 @@ fn rare_operator_actions_lose_no_data() {
     for seed in [
         801_055, 911_357, 915_943, 1_009_308, 1_102_784, 1_105_912, 1_301_985, 1_311_472, 1_500_717,
         1_608_311, 1_719_659, 1_808_726, 2_109_223, 2_211_080, 2_302_624, 2_405_382, 2_502_192, 2_517_404,
-        2_709_289, 2_805_239, 2_900_303, 3_104_306, 3_108_340,
+        2_709_289, 2_805_239, 2_900_303, 3_104_306, 3_301_581, 3_309_057,
     ] {
         search::run(seed, &[]);
     }
@@ -118,5 +118,15 @@ fn the_search_detects_each_bug_when_its_fix_is_disabled() {
             (0..1_000).find(|seed| fails(*seed)).unwrap_or_else(|| panic!("the search misses {canary:?}"));
         println!("{canary:?} is found by seed {seed}");
         search::run(seed, &[action]);
+    }
+}
+
+/// The first seed's segments continue the checkpoint. The second's follow a gap.
+#[test]
+fn a_batch_that_is_torn_in_the_journal_is_not_overwritten_in_its_segment() {
+    for seed in [3_108_340, 3_206_409] {
+        held::assert_kept(Canary::TornBatchCountsAsCopy, move || {
+            std::panic::catch_unwind(|| search::run(seed, &[])).is_ok()
+        });
     }
 }

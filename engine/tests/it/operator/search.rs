@@ -2,14 +2,14 @@
 //! the [requirements](super::requirement).
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use thalweg_engine::io::sim::Prng;
 
 use super::action::Action;
 use super::events::Events;
-use super::files::{Batch, Copy, batches_below, own_batches};
+use super::files::{Batch, Copy, batches_below, own_batches, valid_prefix};
 use super::machine::{Machine, Stop};
 use super::round::Round;
 use crate::harness::Server;
@@ -41,12 +41,8 @@ pub fn run(seed: u64, focus: &[Action]) {
         check_backups(&machine, &backups);
         let earlier = &copies[prng.below(copies.len() as u64) as usize];
         let round = Round::play(&mut machine, actions, stop, earlier, &events, prng);
-        backups = round
-            .operator
-            .backups
-            .iter()
-            .map(|dir| (dir.clone(), own_batches(&machine.world, dir)))
-            .collect();
+        let backups_of_round = round.operator.backups.iter();
+        backups = backups_of_round.map(|dir| (dir.clone(), kept_batches(&machine, &round, dir))).collect();
         let Some(next) = round.check(&mut machine, &events, prng) else { return };
         server = next;
     }
@@ -81,6 +77,18 @@ fn copy(machine: &mut Machine, server: &mut Server, is_whole: bool, prng: &mut P
     let copy = Copy::of(&machine.world, &machine.options.dirs, is_whole);
     *server = machine.start().expect("a start after a clean shutdown");
     copy
+}
+
+/// The batches that a backup must keep. Deleted ones count only if they are synced: no shutdown syncs a segment whose
+/// deletion is pending, so a power loss may still discard them.
+fn kept_batches(machine: &Machine, round: &Round, dir: &Path) -> BTreeSet<Batch> {
+    let synced = machine.world.dump_image().into_iter().filter(|(path, _)| path.starts_with(dir));
+    let segments = synced.filter(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
+    let synced = BTreeSet::from_iter(segments.flat_map(|(_, bytes)| valid_prefix(&bytes).0));
+    let is_served = |batch: &Batch| round.reference.values().any(|topic| topic.batches.contains(batch));
+    let mut batches = own_batches(&machine.world, dir);
+    batches.retain(|batch| is_served(batch) || synced.contains(batch));
+    batches
 }
 
 fn check_backups(machine: &Machine, backups: &[(PathBuf, BTreeSet<Batch>)]) {
