@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_lifecycle::{FatalError, Host, reconfigure_logs};
 use thalweg_metadata::{MetadataDelta, MetadataImage, feature, tiering};
@@ -48,12 +49,13 @@ impl Publisher {
     }
 
     /// Applies all of the current image, which has this incarnation's registration, and starts the broker's services.
-    pub(crate) async fn activate(&self, host: &dyn Host, replicas: &Rc<ReplicaManager>) {
+    /// Returns the stray logs that could not be renamed.
+    pub(crate) async fn activate(&self, host: &dyn Host, replicas: &Rc<ReplicaManager>) -> Vec<PartitionId> {
         let _lock = self.lock.acquire(1).await;
         let (member, image) = (&self.member, self.member.metadata.snapshot());
         warn_of_streams_groups(&image);
         tiering::warn_of_ignored_settings(&image.config, image.topics());
-        stray::set_aside(member, &image).await;
+        let strays = stray::set_aside(replicas, Arc::clone(&image)).await;
         // Apply the topics' settings before retention and compaction start, so that no log is cleaned with
         // the broker's defaults.
         let topics = image.topics().map(Arc::clone).collect();
@@ -62,6 +64,7 @@ impl Publisher {
         role::apply_first(replicas, &image).await;
         self.is_active.set(true);
         member.notify_published();
+        strays
     }
 
     /// Waits until the current image is applied, and blocks further ones while the returned permit is held.

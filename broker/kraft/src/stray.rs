@@ -5,17 +5,21 @@
 //! its data. Strays are renamed before any role is applied, so that a recreated topic can use their directory
 //! names (KAFKA-14616).
 
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_engine::canary::Canary;
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::log::Log;
 use thalweg_metadata::MetadataImage;
+use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{join_in_batches, on_all_shards};
 
-use crate::bounds::directory::CONCURRENT_STRAY_RENAMES;
+use crate::bounds::directory::{CONCURRENT_STRAY_RENAMES, STRAY_RENAME_BACKOFF};
 use crate::member::Member;
+use crate::publisher::Publisher;
 
 /// Why a log is a stray.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,20 +36,51 @@ enum Reason {
     NotAssigned(Vec<i32>),
 }
 
-/// Renames the strays of all shards. `image` must be complete: it has reached the quorum's high watermark and this broker's
-/// registration.
-pub(crate) async fn set_aside(member: &Rc<Member>, image: &Arc<MetadataImage>) {
-    let image = Arc::clone(image);
-    on_all_shards(member, move |there| {
+/// A stray that could not be renamed.
+struct Failure {
+    id: PartitionId,
+    directory: PathBuf,
+    reason: Reason,
+    error: String,
+}
+
+/// Renames the strays of all shards, and returns those for which that has failed. `image` must be complete: it has reached
+/// the quorum's high watermark and this broker's registration.
+pub(crate) async fn set_aside(replicas: &Rc<ReplicaManager>, image: Arc<MetadataImage>) -> Vec<PartitionId> {
+    let failed = on_all_shards(replicas, move |there| {
         let image = Arc::clone(&image);
-        async move {
-            let logs = there.storage.logs().into_iter();
-            let strays = logs.filter_map(|log| Some((reason(&image, log.id(), log.name())?, log)));
-            let renames: Vec<_> = strays.map(|(reason, log)| rename(&there, log, reason)).collect();
-            join_in_batches(renames.into_iter(), CONCURRENT_STRAY_RENAMES).await;
-        }
-    })
-    .await;
+        async move { rename_all(&there, there.storage.logs(), &image).await }
+    });
+    let failed: Vec<Failure> = failed.await.into_iter().flatten().collect();
+    for Failure { directory, reason, error, .. } in &failed {
+        tracing::error!(
+            event = "stray_log",
+            "Failed to rename the stray log in {} ({reason}): {error}. This is retried until the log directory works again",
+            directory.display()
+        );
+    }
+    failed.into_iter().map(|failure| failure.id).collect()
+}
+
+/// Retries the `failed` renames until each log is renamed or is a stray no longer. Meanwhile such a log gets no role, so it
+/// is neither served nor cleaned, and this broker's replica of a new topic with its name is offline.
+///
+/// It ends by itself at a shutdown, which waits for the `publisher` and so closes no log in the middle of its rename.
+pub(crate) async fn retry(member: &Member, publisher: &Publisher, mut failed: Vec<PartitionId>) {
+    while !failed.is_empty() && !Canary::StrayRenameNotRetried.is_active() {
+        member.io.sleep(STRAY_RENAME_BACKOFF).await;
+        let _paused = publisher.pause().await;
+        let is_running =
+            |replicas: &Rc<ReplicaManager>| replicas.membership().is_some_and(|it| !it.is_stopping());
+        let Some(replicas) = member.replicas().filter(is_running) else { return };
+        let (ids, image) = (Arc::new(failed), member.metadata.snapshot());
+        let failures = on_all_shards(&replicas, move |there| {
+            let logs = ids.iter().filter_map(|id| there.storage.log(*id)).collect();
+            let image = Arc::clone(&image);
+            async move { rename_all(&there, logs, &image).await }
+        });
+        failed = failures.await.into_iter().flatten().map(|failure| failure.id).collect();
+    }
 }
 
 /// Why a log is a stray, or None if it is one of this broker's replicas.
@@ -67,10 +102,17 @@ fn reason(image: &MetadataImage, id: PartitionId, name: &TopicPartition) -> Opti
     (!replicas.contains(&image.broker.id)).then(|| Reason::NotAssigned(replicas.clone()))
 }
 
-/// Renames a stray. If that fails, the log gets no role, so it is neither served nor cleaned.
-async fn rename(member: &Member, log: Rc<Log>, reason: Reason) {
-    let directory = log.directory();
-    match member.storage.mark_stray(log.id()).await {
+/// Renames the strays among `logs`, which are of this shard.
+async fn rename_all(replicas: &ReplicaManager, logs: Vec<Rc<Log>>, image: &MetadataImage) -> Vec<Failure> {
+    let strays = logs.into_iter().filter_map(|log| Some((reason(image, log.id(), log.name())?, log)));
+    let renames: Vec<_> = strays.map(|(reason, log)| rename(replicas, log, reason)).collect();
+    let outcomes = join_in_batches(renames.into_iter(), CONCURRENT_STRAY_RENAMES).await;
+    outcomes.into_iter().filter_map(Result::err).collect()
+}
+
+async fn rename(replicas: &ReplicaManager, log: Rc<Log>, reason: Reason) -> Result<(), Failure> {
+    let (id, directory) = (log.id(), log.directory());
+    match replicas.mark_stray(id).await {
         Ok(None) => (),
         Ok(Some(stray)) => tracing::warn!(
             event = "stray_log",
@@ -78,12 +120,9 @@ async fn rename(member: &Member, log: Rc<Log>, reason: Reason) {
             directory.display(),
             stray.display()
         ),
-        Err(error) => tracing::error!(
-            event = "stray_log",
-            "Failed to rename the stray log in {} ({reason}): {error}. The next start tries again",
-            directory.display()
-        ),
+        Err(error) => return Err(Failure { id, directory, reason, error: error.to_string() }),
     }
+    Ok(())
 }
 
 #[cfg(test)]

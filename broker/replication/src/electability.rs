@@ -16,8 +16,10 @@ pub(crate) struct Electability {
     /// The replica is marked as lost and another broker leads, so it can copy the leader's log without being
     /// elected halfway.
     pub may_rebuild: bool,
-    /// The replica was elected while a reassignment adds it, and is the only ISR member. The controller completes that
-    /// reassignment with its next change of the partition, and so removes other replicas and keeps no eligible one.
+    /// A reassignment is adding the replica. If it were the only ISR member, the controller would complete that reassignment
+    /// with its next change of the partition, and so remove other replicas and keep no eligible one.
+    pub would_replace_others: bool,
+    /// The replica is in that state: it has been elected, and is the only ISR member.
     pub is_replacing_others: bool,
 }
 
@@ -38,13 +40,14 @@ impl Electability {
         let removed = placement.removing.len();
         let is_ready = removed == 1 || removed > 1 && removed + 1 == placement.replicas.len();
         let stays = |id: &i32| placement.replicas.contains(id) && !placement.removing.contains(id);
-        let is_replacing_others = state.leader == broker_id
-            && placement.isr == [broker_id]
-            && placement.adding == [broker_id]
+        let would_replace_others = placement.adding == [broker_id]
             && is_ready
-            && !placement.elr.iter().any(stays);
+            && !placement.elr.iter().any(|id| *id != broker_id && stays(id));
         Electability {
-            is_replacing_others,
+            would_replace_others,
+            is_replacing_others: would_replace_others
+                && state.leader == broker_id
+                && placement.isr == [broker_id],
             is_fallback_leader,
             is_last_fallback_leader: is_fallback_leader && is_only_candidate,
             is_marked_lost,

@@ -20,3 +20,6 @@ pub(crate) const RESERVED_DIRECTORY_IDS: u128 = 100;
 
 /// How many stray logs a shard closes and renames concurrently.
 pub(crate) const CONCURRENT_STRAY_RENAMES: usize = 16;
+
+/// The backoff after a stray log could not be renamed, as on a full disk.
+pub(crate) const STRAY_RENAME_BACKOFF: Duration = Duration::from_secs(2);

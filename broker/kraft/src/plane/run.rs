@@ -19,7 +19,7 @@ use thalweg_runtime::first_of;
 use super::Parts;
 use crate::bounds::lifecycle::SHUTDOWN_STEP_MAX;
 use crate::member::Member;
-use crate::{features, ignored_keys, observer};
+use crate::{features, ignored_keys, observer, stray};
 
 /// Serves until the stop request or a fatal error.
 pub(super) async fn run(parts: &Rc<Parts>, host: &Rc<dyn Host>) -> Result<(), FatalError> {
@@ -86,7 +86,9 @@ async fn serve(parts: &Rc<Parts>, host: &dyn Host, replicas: &Rc<ReplicaManager>
     parts.member.set_broker_epoch(epoch);
     parts.directories.registered(epoch).await;
     replicas.membership().inspect(|membership| membership.set_broker_epoch(epoch));
-    parts.publisher.activate(host, replicas).await;
+    let strays = parts.publisher.activate(host, replicas).await;
+    spawn(parts, "stray logs", async |parts| stray::retry(&parts.member, &parts.publisher, strays).await)
+        .detach();
     let _assignments =
         spawn(parts, "directory assignments", async |parts| Rc::clone(&parts.directories).run().await);
     // This task outlives the function, because leaders keep changing their ISRs until the controlled shutdown is over.

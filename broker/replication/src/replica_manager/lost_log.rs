@@ -28,6 +28,7 @@ use std::rc::Rc;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_metadata::IsrProposal;
 use thalweg_net::Peer;
@@ -55,7 +56,8 @@ pub(super) enum RecoveryAction {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WaitReason {
     UnreachableReplica,
-    Reassignment,
+    ElectedInReassignment,
+    RemovedSuccessor,
 }
 
 /// Starts the task that recovers the shard's lost logs, unless it is running. The task ends when no lost log is left.
@@ -125,12 +127,23 @@ async fn run_recovery_round(
             Ok(Choice::Lead) if !passes_on_start(broker_id).await => RecoveryAction::Wait,
             Ok(Choice::Lead) => RecoveryAction::Create,
             _ if would_remove_records(replicas, id, choice.ok()) => {
-                if reported.insert((id, WaitReason::Reassignment)) {
+                if reported.insert((id, WaitReason::ElectedInReassignment)) {
                     tracing::warn!(
                         event = "elected_without_log",
                         "Partition {name} is offline: the controller has elected this broker, which a reassignment is adding and \
                          which lacks the records. Its next change of the partition, such as an automatic leader rebalance, removes \
                          replicas that may have the only copy. Stop this broker now, until another replica leads the partition."
+                    );
+                }
+                RecoveryAction::Wait
+            }
+            Ok(Choice::HandOverTo(best)) if would_remove_successor(replicas, id, best) => {
+                if reported.insert((id, WaitReason::RemovedSuccessor)) {
+                    tracing::warn!(
+                        event = "handover_blocked",
+                        "Partition {name} is offline: the controller can elect only this broker, which lacks the records. That would \
+                         complete the running reassignment, and so remove broker {best}, which has them. Restart this broker with \
+                         kill -9. The controller then elects the last leader."
                     );
                 }
                 RecoveryAction::Wait
@@ -188,11 +201,24 @@ async fn run_recovery_round(
 
 /// Whether a handover would complete a reassignment that may remove the most complete log.
 fn would_remove_records(replicas: &ReplicaManager, id: PartitionId, choice: Option<Choice>) -> bool {
-    let image = replicas.metadata.image();
-    let stays =
-        |best| image.partition_state(id).is_some_and(|state| !state.placement.removing.contains(&best));
     metadata_role::must_not_change(replicas, id)
-        && !matches!(choice, Some(Choice::HandOverTo(best)) if stays(best))
+        && !matches!(choice, Some(Choice::HandOverTo(best)) if !is_being_removed(replicas, id, best))
+}
+
+/// Whether this broker's election for a handover would let a reassignment remove `successor`.
+fn would_remove_successor(replicas: &ReplicaManager, id: PartitionId, successor: i32) -> bool {
+    replicas.follows_metadata_log()
+        && Electability::of(&replicas.metadata.image(), id).would_replace_others
+        && is_being_removed(replicas, id, successor)
+        && !Canary::ReassignmentCompletedWithoutLog.is_active()
+}
+
+fn is_being_removed(replicas: &ReplicaManager, id: PartitionId, broker: i32) -> bool {
+    replicas
+        .metadata
+        .image()
+        .partition_state(id)
+        .is_none_or(|state| state.placement.removing.contains(&broker))
 }
 
 /// Records on disk that a partly rebuilt log is incomplete, and returns whether that succeeded.

@@ -6,11 +6,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::canary::Canary;
+use thalweg_engine::error::StorageError;
 use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{MetadataImage, directory};
 use thalweg_net::Endpoint;
@@ -89,6 +91,16 @@ impl ReplicaManager {
         found.await.concat()
     }
 
+    /// [Renames](thalweg_engine::storage::Storage::mark_stray) a log that the image does not assign to this broker, unless
+    /// a later image has given it a role.
+    ///
+    /// # Errors
+    /// If the log cannot be renamed. It stays open then.
+    pub async fn mark_stray(&self, id: PartitionId) -> Result<Option<PathBuf>, StorageError> {
+        let _role_lock = self.role_locks.lock(id).await;
+        if self.table.get(id).is_some() { Ok(None) } else { self.storage.mark_stray(id).await }
+    }
+
     /// Notifies all shards that these brokers have registered, been fenced, unfenced or unregistered, or
     /// begun to shut down.
     pub async fn update_brokers(self: &Rc<Self>, brokers: BTreeSet<i32>) {
@@ -159,6 +171,14 @@ pub(super) async fn update(
         && !Canary::RestartedLeaderKeepsEpoch.is_active()
     {
         replicas.restrictions.retire_epoch(id, leader_epoch);
+    }
+    if arrival == UpdateReason::Added && role.assignment.replicas.len() == 1 && !role.is_new {
+        tracing::warn!(
+            event = "offsets_reused",
+            "The controller has made this broker the only replica of {} before it had copied the records. Its log starts empty, and \
+             offsets will be assigned again. Check the offsets of the groups that read it",
+            role.name
+        );
     }
     track_rebuilding(replicas, &role, arrival);
     replicas.take_role(role).await

@@ -69,6 +69,23 @@ pub async fn a_topic_is_deleted_only_when_its_logs_are_gone(mut stage: Stage) {
     eventually(client, "the creation of a topic", create).await;
 }
 
+/// The stray log has the directory name that broker 1 needs for its replica of the recreated topic.
+pub async fn a_stray_log_is_renamed_once_the_disk_has_space(mut stage: Stage) {
+    let cluster = std::rc::Rc::clone(&stage.cluster);
+    stage.partition(&[2, 1, 3]).await;
+    cluster.stop(1).await;
+    stage.client.delete_topic("t").await.expect("a deletion");
+    cluster.history.borrow_mut().partitions.clear();
+    let partition = stage.partition(&[2, 1, 3]).await;
+    let fault = cluster.disk(1).inject(Fault::error(Errno::ENOSPC).on(OpKind::Rename).path("/t-0"));
+    cluster.start(1);
+    cluster.sleep_ms(8_000).await;
+    let has_joined = || cluster.observer.state(&partition).is_some_and(|state| state.isr.contains(&1));
+    assert!(!has_joined(), "the stray log was renamed");
+    cluster.disk(1).remove_fault(fault);
+    assert!(cluster.within_ms(60_000, has_joined).await, "broker 1 does not join the ISR of {partition}");
+}
+
 pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     let cluster = std::rc::Rc::clone(&stage.cluster);

@@ -230,6 +230,32 @@ pub async fn a_replica_without_records_does_not_complete_its_reassignment(mut st
     stage.wait_for_leader(&partition, 3).await;
 }
 
+/// Broker 1 is to replace broker 3, which alone has the last record and then crashes.
+pub async fn a_replica_without_records_is_not_elected_to_replace_its_successor(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
+    let write = async |client: &mut Client| producer::write(client, &partition, Acks::Leader).await;
+    eventually(&mut stage.client, "a write", write).await;
+    let end = cluster.log(3, &partition).expect("a replica").end();
+    stage.block(1, 3);
+    reassign(&mut stage, &partition, &[2, 1]).await;
+    cluster.sleep_ms(8_000).await;
+    cluster.kill(3);
+    stage.wait_for_leader(&partition, -1).await;
+    stage.unblock(1, 3);
+    cluster.brokers().for_each(|id| cluster.start(id));
+    cluster.sleep_ms(15_000).await;
+    let state = cluster.observer.state(&partition).expect("a partition");
+    assert!(state.leader == -1 && state.lost == [1], "{state:?}");
+    // The remedy that the warning names.
+    cluster.kill(1);
+    cluster.start(1);
+    check::settle(&cluster).await;
+    let state = cluster.observer.state(&partition).expect("a partition");
+    let log = cluster.log(state.leader, &partition).expect("a replica");
+    assert_eq!(log.end(), end, "the record of broker 3 is lost: {state:?}");
+}
+
 /// Broker 1 has left the ISR of the partition by the time it learns of it.
 pub async fn a_replica_of_a_new_partition_is_not_reported_as_lost(mut stage: Stage) {
     let (cluster, address) = (Rc::clone(&stage.cluster), Host::broker(1).address().ip());
