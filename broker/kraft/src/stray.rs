@@ -13,13 +13,13 @@ use thalweg_engine::canary::Canary;
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::log::Log;
+use thalweg_engine::reactor::sync::OwnedPermit;
 use thalweg_metadata::MetadataImage;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{join_in_batches, on_all_shards};
 
 use crate::bounds::directory::{CONCURRENT_STRAY_RENAMES, STRAY_RENAME_BACKOFF};
 use crate::member::Member;
-use crate::publisher::Publisher;
 
 /// Why a log is a stray.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,11 +65,16 @@ pub(crate) async fn set_aside(replicas: &Rc<ReplicaManager>, image: Arc<Metadata
 /// Retries the `failed` renames until each log is renamed or is a stray no longer. Meanwhile such a log gets no role, so it
 /// is neither served nor cleaned, and this broker's replica of a new topic with its name is offline.
 ///
-/// It ends by itself at a shutdown, which waits for the `publisher` and so closes no log in the middle of its rename.
-pub(crate) async fn retry(member: &Member, publisher: &Publisher, mut failed: Vec<PartitionId>) {
+/// Each round holds the publisher's lock, from `pause`. A shutdown waits for that, and so closes no log in the middle of its
+/// rename. It also ends the retries.
+pub(crate) async fn retry(
+    member: &Member,
+    pause: impl AsyncFn() -> OwnedPermit,
+    mut failed: Vec<PartitionId>,
+) {
     while !failed.is_empty() && !Canary::StrayRenameNotRetried.is_active() {
         member.io.sleep(STRAY_RENAME_BACKOFF).await;
-        let _paused = publisher.pause().await;
+        let _paused = pause().await;
         let is_running =
             |replicas: &Rc<ReplicaManager>| replicas.membership().is_some_and(|it| !it.is_stopping());
         let Some(replicas) = member.replicas().filter(is_running) else { return };

@@ -87,8 +87,10 @@ async fn serve(parts: &Rc<Parts>, host: &dyn Host, replicas: &Rc<ReplicaManager>
     parts.directories.registered(epoch).await;
     replicas.membership().inspect(|membership| membership.set_broker_epoch(epoch));
     let strays = parts.publisher.activate(host, replicas).await;
-    spawn(parts, "stray logs", async |parts| stray::retry(&parts.member, &parts.publisher, strays).await)
-        .detach();
+    let retry = async |parts: &Rc<Parts>| {
+        stray::retry(&parts.member, async || parts.publisher.pause().await, strays).await
+    };
+    spawn(parts, "stray logs", retry).detach();
     let _assignments =
         spawn(parts, "directory assignments", async |parts| Rc::clone(&parts.directories).run().await);
     // This task outlives the function, because leaders keep changing their ISRs until the controlled shutdown is over.
