@@ -13,6 +13,7 @@ pub mod client;
 pub mod digest_md5;
 mod hash;
 mod https;
+mod interruption;
 pub mod jaas;
 pub mod java_options;
 pub mod keystore;

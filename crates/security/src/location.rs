@@ -8,6 +8,7 @@ use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body, http};
 
 use crate::https::TlsConnector;
+use crate::interruption::RetryingConnector;
 use crate::java_options::{JavaOptions, VARIABLE};
 use crate::trust::TrustStore;
 
@@ -114,7 +115,8 @@ fn agent(trusted: &TrustStore, timeouts: HttpTimeouts) -> Agent {
         .proxy(None)
         .timeout_connect(Some(timeouts.connect))
         .timeout_global(Some(timeouts.connect + timeouts.answer));
-    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(trusted.clone()));
+    let connector =
+        ().chain(TcpConnector::default()).chain(RetryingConnector).chain(TlsConnector(trusted.clone()));
     Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 
@@ -165,6 +167,20 @@ mod tests {
             String::from_utf8_lossy(&request[..count]).into_owned()
         });
         (Location::parse(&url).unwrap(), asked)
+    }
+
+    /// A stop and a continuation interrupt every read that has a timeout, without a signal handler.
+    #[test]
+    fn an_interrupted_read_does_not_fail_the_request() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let location = Location::parse(&format!("http://{}/x", listener.local_addr().unwrap())).unwrap();
+        let read = std::thread::spawn(move || location.read(&TrustStore::default(), HttpTimeouts::default()));
+        let (mut client, _) = listener.accept().unwrap();
+        assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+        let pause = format!("sleep 0.1; kill -STOP {0}; sleep 0.1; kill -CONT {0}", std::process::id());
+        assert!(std::process::Command::new("sh").args(["-c", &pause]).status().unwrap().success());
+        client.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi").unwrap();
+        assert_eq!(read.join().unwrap().as_deref(), Ok("hi"));
     }
 
     #[test]
