@@ -449,6 +449,45 @@ pub const CONCURRENT_REMOVALS_MAX: usize = 32;
 /// Logs that one checkpoint writes and syncs at the same time.
 pub const CHECKPOINT_SYNCS_MAX: usize = 16;
 
+/// Above this many busy logs of all shards, or the minimum on one shard, their writes and syncs are spread over time. Writing and
+/// syncing that many at once takes a tenth of a second of a disk with 3,000 writes per second.
+pub(crate) const MANY_LOGS: usize = 128;
+pub(crate) const MANY_LOGS_MIN: usize = 32;
+
+/// Among many busy logs, a flush of fewer bytes is deferred, and adjacent chunks are copied into one write of up to the second size.
+pub(crate) const DEFERRED_FLUSH_BYTES_MAX: u64 = 128 << 10;
+pub(crate) const MERGED_WRITE_BYTES_MAX: usize = SEGMENT_WRITE_BYTES;
+
+/// A deferred flush waits for about this many steps of this length. The short step applies while the tails' memory is used up.
+pub(crate) const DEFERRED_FLUSH_STEPS: usize = 200;
+pub(crate) const DEFERRED_FLUSH_STEP: Duration = Duration::from_millis(20);
+pub(crate) const DEFERRED_FLUSH_URGENT_STEP: Duration = Duration::from_millis(1);
+
+/// Among many busy logs, the cached journal is written back at this interval, while all shards together commit at most this much
+/// per second. That is under a third of a small cloud volume's bandwidth.
+pub(crate) const JOURNAL_WRITE_BACK_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const JOURNAL_WRITE_BACK_BYTES_PER_S: u64 = 36_000_000;
+
+/// The logs that the sweeps of all shards sync per second, unless a round would then take longer than the maximum.
+pub(crate) const SWEPT_LOGS_PER_S: f64 = 160.0;
+pub(crate) const SWEEP_DURATION_MAX: Duration = Duration::from_secs(30);
+
+/// A round of a sweep ends before the journal's size divided by this has been committed. It checks that at this interval.
+pub(crate) const SWEEP_JOURNAL_SHARE: u64 = 3;
+pub(crate) const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The checkpoints that one round requests while half of the journal is in use.
+pub(crate) const SWEEP_CHECKPOINTS: usize = 4;
+
+/// In one round of a sweep, the journal grows by at most the free disk space divided by this.
+pub(crate) const SWEEP_FREE_SPACE_DIVISOR: u64 = 4;
+
+/// During a sweep, the pre-write of the next journal file is paced to end when this share of the active one is in use.
+pub(crate) const SWEEP_PREWRITTEN_AT_SHARE: f64 = 0.75;
+
+const _: () = assert!(SWEEP_PREWRITTEN_AT_SHARE < PREWRITE_UNTIL_SHARE);
+const _: () = assert!(SWEEP_DURATION_MAX.as_millis() >= CHECKPOINT_EVERY_MS as u128);
+
 /// Logs whose state a checkpoint captures before it yields to the shard's other tasks.
 pub const SNAPSHOT_LOGS_PER_TURN: usize = 32;
 

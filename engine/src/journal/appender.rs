@@ -277,6 +277,19 @@ impl Journal {
         self.space.demand.hold_between_checkpoints(bytes);
     }
 
+    /// Lets the journal grow, because a sweep frees it more slowly than checkpoints do. Returns the size that it may reach.
+    pub(crate) fn begin_sweep(&self) -> u64 {
+        self.space.begin_sweep()
+    }
+
+    pub(crate) fn end_sweep(&self) {
+        self.space.demand.sweep_bytes.set(None);
+    }
+
+    pub(crate) fn is_swept(&self) -> bool {
+        self.space.is_swept()
+    }
+
     /// Frees the files that hold only commits below `needed`. The checkpoint that allows this began at
     /// `committed_bytes`.
     pub fn release(&self, needed: u64, committed_bytes: u64) {

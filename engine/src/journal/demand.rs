@@ -15,6 +15,8 @@ pub(super) struct Demand {
     wanted: Cell<u64>,
     /// The lower bound of `wanted`.
     least: Cell<u64>,
+    /// The size that the journal may grow to while a sweep syncs its logs. None without a sweep.
+    pub sweep_bytes: Cell<Option<u64>>,
     /// Total bytes of all commits so far.
     committed: Cell<u64>,
 }
@@ -23,7 +25,7 @@ impl Demand {
     pub fn new(bytes_max: u64) -> Demand {
         let (wanted, least) =
             (Cell::new(JOURNAL_INITIAL_BYTES.min(bytes_max)), Cell::new(JOURNAL_INITIAL_BYTES));
-        Demand { bytes_max, wanted, least, committed: Cell::new(0) }
+        Demand { bytes_max, wanted, least, sweep_bytes: Cell::new(None), committed: Cell::new(0) }
     }
 
     /// Sets the bytes that should be committed before the journal needs a checkpoint.
@@ -55,7 +57,7 @@ impl Demand {
 
     /// The total file size at which a checkpoint frees some files before the others are full.
     pub fn wanted_bytes(&self) -> u64 {
-        self.wanted.get()
+        self.wanted.get().max(self.sweep_bytes.get().unwrap_or(0))
     }
 }
 

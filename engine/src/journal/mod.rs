@@ -25,6 +25,7 @@ mod space;
 pub mod spill;
 mod window;
 mod write;
+mod write_back;
 mod writer;
 
 pub(crate) use appender::FirstFile;

@@ -28,7 +28,7 @@ use crate::bounds::{
     CACHED_JOURNAL_FILES, GROWN_JOURNAL_FLUSH_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
     JOURNAL_FLUSH_PERCENT, JOURNAL_NEARLY_FULL_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS,
     JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
-    PREWRITE_UNTIL_SHARE,
+    PREWRITE_UNTIL_SHARE, SWEEP_FREE_SPACE_DIVISOR, SWEEP_PREWRITTEN_AT_SHARE,
 };
 use crate::canary::Canary;
 use crate::disk::{DiskSpace, SpaceClaim};
@@ -226,6 +226,13 @@ impl Space {
         Some(slot)
     }
 
+    /// Where the last commit ends.
+    pub fn end(&self) -> Option<Slot> {
+        let (index, position) = self.active.get()?;
+        let file = &self.files.borrow()[index];
+        Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position })
+    }
+
     fn find(&self, bytes: u64, sequence: u64) -> Option<Slot> {
         let has_room =
             |(index, position): &(usize, u64)| position + bytes <= self.files.borrow()[*index].bytes;
@@ -277,7 +284,8 @@ impl Space {
         let free = self.files.borrow().iter().any(|file| file.last_sequence == 0);
         let is_late = self.used_share() > 0.75;
         let bytes_max = if is_late { self.bytes_max() } else { self.demand.wanted_bytes() };
-        let is_due = !free && self.total_bytes() < bytes_max && self.used_share() > 0.5;
+        // During a sweep the journal is certain to grow, and an early start leaves more time for the pre-write.
+        let is_due = !free && self.total_bytes() < bytes_max && (self.used_share() > 0.5 || self.is_swept());
         if !is_due || self.growing.get() || !self.claim_growth() {
             return;
         }
@@ -290,6 +298,17 @@ impl Space {
                 let _ = space.grow(space.next_file_bytes()).await;
             })
             .detach();
+    }
+
+    /// Raises the target size to the limit, as far as the disk has plenty of space. Returns the new target.
+    pub fn begin_sweep(&self) -> u64 {
+        let affordable = self.total_bytes() + self.room.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
+        self.demand.sweep_bytes.set(Some(affordable.min(self.demand.bytes_max())));
+        self.demand.wanted_bytes()
+    }
+
+    pub fn is_swept(&self) -> bool {
+        self.demand.sweep_bytes.get().is_some()
     }
 
     /// Claims disk space for the next file, if the journal is below its limit and the disk's reserve stays untouched.
@@ -461,7 +480,10 @@ impl Space {
             position += step as u64;
             if is_beside_commits {
                 let worked = self.io.now().since(began);
-                self.io.sleep((worked * PREWRITE_PAUSE_SHARE).min(PREWRITE_PAUSE_MAX)).await;
+                let is_ahead = self.is_swept()
+                    && position as f64 / bytes as f64 > self.used_share() / SWEEP_PREWRITTEN_AT_SHARE;
+                let pause = if is_ahead { PREWRITE_PAUSE_MAX } else { worked * PREWRITE_PAUSE_SHARE };
+                self.io.sleep(pause.min(PREWRITE_PAUSE_MAX)).await;
             }
         }
         Ok(())

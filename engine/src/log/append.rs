@@ -391,7 +391,7 @@ impl Log {
         if let Some(first_offset) = sealed {
             let volume = self.volume();
             self.tails.sealed(&volume.tails, self, first_offset);
-            self.enqueue();
+            self.schedule_flush();
             self.tails.reclaim(&volume.tails);
         }
         ticket
@@ -421,7 +421,7 @@ impl Log {
         if effective(&state.options) == Durability::Memory {
             state.offsets.expose_all();
             state.settle_transactions();
-            self.progress.notify_all();
+            self.announce_progress(state);
             return None;
         }
         Some(submitted.ticket)
@@ -512,13 +512,6 @@ impl Log {
             .as_ref()
             .is_some_and(|(at, _)| at.segment == active.base_offset && at.position == active.bytes);
         !in_memory && !loaded && !active.bytes.is_multiple_of(PAGE_BYTES as u64)
-    }
-
-    /// Queues the log for a flush of its sealed chunks.
-    pub(crate) fn enqueue(self: &Rc<Self>) {
-        if !self.queued.replace(true) {
-            self.volume().enqueue(Rc::clone(self));
-        }
     }
 }
 

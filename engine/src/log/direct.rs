@@ -85,8 +85,7 @@ impl Log {
         let Some(most) = most else { return };
         volume.sharing.note_load(most, &mut state.direct.load.counted);
         if state.direct.load.note(most, volume.direct_bytes_min()) {
-            volume.checkpoint_stale.set(true);
-            volume.checkpoint_wanted.notify_one();
+            volume.request_checkpoint();
         }
     }
 

@@ -54,7 +54,7 @@ impl Log {
         let is_first = state.offsets.fetchable() == state.offsets.committed();
         state.offsets.make_fetchable();
         if is_first {
-            self.progress.notify_all();
+            self.announce_progress(state);
         }
     }
 }

@@ -8,12 +8,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use bytes::Bytes;
-
 use super::segment::FileKind;
+use super::segment_write::{Part, Route, Write};
 use super::tail::Chunk;
-use super::{Log, LogPosition};
-use crate::bounds::{CHUNK_IDLE_MS, SEGMENT_WRITES_BYTES_MAX};
+use super::{Log, LogPosition, LogState};
+use crate::bounds::{CHUNK_IDLE_MS, DEFERRED_FLUSH_BYTES_MAX, SEGMENT_WRITES_BYTES_MAX};
 use crate::error::{AppendError, IoFailure};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::journal::Lane;
@@ -40,54 +39,37 @@ pub(crate) enum Written {
     Yielded,
 }
 
-/// Whether a write used direct I/O or the page cache.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Route {
-    Direct,
-    PageCache,
-}
-
-/// One write of a chunk.
-struct Write {
-    segment: i64,
-    /// Identifies the chunk within the tail: two may start at the same page.
-    first_offset: i64,
-    file_start: u64,
-    /// The position in the chunk's memory at which the write starts, on a page boundary.
-    from: usize,
-    /// The position in the chunk's memory at which the write ends.
-    to: usize,
-    pages: Bytes,
-    /// The last partial page, padded with zeros. Empty if the write ends on a page boundary.
-    last_page: Bytes,
-    /// The bytes that are written for the first time, for the accounting of disk space.
-    fresh_bytes: u64,
-    /// Whether the write itself is durable. Otherwise a sync must follow.
-    is_durable: bool,
-}
-
-impl Write {
-    /// Writes in pieces. On either route, each piece reaches the device before the next starts, so no dirty
-    /// pages pile up.
-    async fn perform(&self, file: &File, route: Route, piece_bytes: usize) -> std::io::Result<()> {
-        let (mut rest, mut position) = (self.pages.clone(), self.file_start + self.from as u64);
-        loop {
-            let piece = rest.split_to(piece_bytes.min(rest.len()));
-            let last_page = if rest.is_empty() { self.last_page.clone() } else { Bytes::new() };
-            let len = (piece.len() + last_page.len()) as u64;
-            file.write_both(piece, last_page, position, self.is_durable).await?;
-            if route == Route::PageCache && !self.is_durable {
-                file.write_back(position, len).await?;
-            }
-            if rest.is_empty() {
-                return Ok(());
-            }
-            position += len;
+impl Log {
+    /// Queues the log for a flush of its sealed chunks.
+    pub(crate) fn enqueue(self: &Rc<Self>) {
+        if !self.queued.replace(true) {
+            self.volume().enqueue(Rc::clone(self));
         }
     }
-}
 
-impl Log {
+    /// As [`enqueue`](Self::enqueue), but defers a small flush while many logs are busy.
+    pub(super) fn schedule_flush(self: &Rc<Self>) {
+        let is_small =
+            |state: &LogState| state.unwritten_bytes() < DEFERRED_FLUSH_BYTES_MAX && !state.has_closing();
+        if !self.tails.has_many_logs() || !self.with_state(is_small) {
+            self.enqueue();
+        } else if !self.is_deferred.replace(true) {
+            self.volume().deferred.push(self);
+        }
+    }
+
+    /// Records that the log has left the queue of deferred flushes.
+    pub(crate) fn end_deferral(&self) {
+        self.is_deferred.set(false);
+    }
+
+    /// Whether a sealed chunk has to be flushed before it can be evicted, even if only the page that it shares with the next.
+    pub(crate) fn has_unwritten_chunk(&self) -> bool {
+        let state = self.state.borrow();
+        let last = state.tail.chunks().iter().rev().find(|chunk| chunk.sealed);
+        last.is_some_and(|chunk| chunk.end_offset > state.offsets.written().offset)
+    }
+
     /// Writes the tail as far as `goal` says, and closes segments that were rolled.
     ///
     /// # Errors
@@ -206,7 +188,9 @@ impl Log {
     fn next_write(&self, goal: Goal, until: i64) -> Option<Write> {
         let state = self.state.borrow();
         let committed = state.writable_end(goal).min(until);
-        state.tail.chunks().iter().find_map(|chunk| plan(chunk, committed, goal))
+        let mut writes = state.tail.chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
+        let first = writes.next()?;
+        Some(if goal != Goal::Appended && self.tails.has_many_logs() { first.merge(writes) } else { first })
     }
 
     async fn write(&self, write: &Write, goal: Goal) -> Result<Route, IoFailure> {
@@ -214,8 +198,8 @@ impl Log {
         let room = if goal == Goal::Appended { None } else { self.reserve_write_behind(write).await };
         let is_paced = goal == Goal::Sealed && room.is_none();
         let _permit = if is_paced { self.volume().pace().await } else { None };
-        let bytes = write.pages.len() + write.last_page.len();
-        let end = write.file_start + (write.from + bytes) as u64;
+        let bytes = write.bytes();
+        let end = write.position + bytes as u64;
         if !self.has_room_for(write.segment, end) {
             // Create and allocate the file before taking a write slot: that takes as long as a write, but
             // uses no disk bandwidth.
@@ -267,12 +251,12 @@ impl Log {
             return None;
         }
         let path = FileKind::Log.path(&self.directory(), write.segment);
-        volume.write_behind.acquire(&path, write.pages.len() + write.last_page.len()).await
+        volume.write_behind.acquire(&path, write.bytes()).await
     }
 
     async fn write_behind(&self, write: &Write, path: &Path, room: OwnedPermit) -> Result<(), IoFailure> {
         let open = self.volume().write_behind.open(&self.io, path).await?;
-        let position = write.file_start + write.from as u64;
+        let position = write.position;
         let failed = |error| IoFailure::new("write", path, error);
         open.file
             .write_both(write.pages.clone(), write.last_page.clone(), position, false)
@@ -312,12 +296,16 @@ impl Log {
     }
 
     fn note_written(&self, write: &Write, route: Route) {
+        write.parts().for_each(|part| self.note_part_written(part, route));
+    }
+
+    fn note_part_written(&self, part: &Part, route: Route) {
         let state = &mut *self.state.borrow_mut();
-        self.disk_space().flushed(write.fresh_bytes);
-        let is_it = |chunk: &&mut Chunk| chunk.first_offset() == write.first_offset;
+        self.disk_space().flushed(part.fresh_bytes);
+        let is_it = |chunk: &&mut Chunk| chunk.first_offset() == part.first_offset;
         let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
-        self.note_caching(chunk, write.from, write.to, route == Route::PageCache);
-        chunk.written = chunk.written.max(write.to);
+        self.note_caching(chunk, part.from, part.to, route == Route::PageCache);
+        chunk.written = chunk.written.max(part.to);
         let (byte, offset) = chunk.boundary_at(chunk.written);
         let position =
             LogPosition { segment: chunk.segment, position: chunk.file_start + byte as u64, offset };
@@ -369,37 +357,4 @@ impl Log {
         self.state.borrow_mut().carry = Some((at, buf[..wanted].to_vec()));
         Ok(())
     }
-}
-
-fn plan(chunk: &Chunk, committed: i64, goal: Goal) -> Option<Write> {
-    if committed < chunk.first_offset() {
-        // The batch that spans from the previous chunk into this one is not committed yet.
-        return None;
-    }
-    let commits = chunk.end_below(committed);
-    let whole = chunk.sealed && commits == chunk.filled();
-    let to = match (goal, whole) {
-        (_, true) => chunk.flush_end(),
-        (Goal::Committed | Goal::Appended, false) => commits,
-        (Goal::Sealed, false) if chunk.sealed => commits / PAGE_BYTES * PAGE_BYTES,
-        (Goal::Sealed, false) => return None,
-    };
-    if to <= chunk.written {
-        return None;
-    }
-    let from = chunk.written / PAGE_BYTES * PAGE_BYTES;
-    let whole_pages = to / PAGE_BYTES * PAGE_BYTES;
-    let last_page = if to > whole_pages { chunk.padded_page(whole_pages, to) } else { Bytes::new() };
-    let fresh = to.saturating_sub(chunk.written.max(chunk.counted_from));
-    Some(Write {
-        segment: chunk.segment,
-        first_offset: chunk.first_offset(),
-        file_start: chunk.file_start,
-        from,
-        to,
-        pages: chunk.view(from, whole_pages.max(from)),
-        last_page,
-        fresh_bytes: fresh as u64,
-        is_durable: false,
-    })
 }

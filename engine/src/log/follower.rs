@@ -34,8 +34,7 @@ impl Log {
         let mut state = self.state.borrow_mut();
         if state.offsets.set_external(is_external) {
             state.settle_transactions();
-            drop(state);
-            self.progress.notify_all();
+            self.announce_progress(&state);
         }
     }
 
@@ -53,8 +52,7 @@ impl Log {
         let mut state = self.state.borrow_mut();
         if state.offsets.advance_high_watermark(offset) {
             state.settle_transactions();
-            drop(state);
-            self.progress.notify_all();
+            self.announce_progress(&state);
         }
     }
 
@@ -79,7 +77,7 @@ impl Log {
         } else {
             self.forget_empty_epoch();
         }
-        self.progress.notify_all();
+        self.announce_role(&self.state.borrow());
     }
 
     /// The role that the last [`begin_epoch`](Self::begin_epoch) has set.

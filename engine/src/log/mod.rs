@@ -67,6 +67,7 @@ mod retention;
 mod scan;
 mod seek;
 mod segment;
+mod segment_write;
 mod shared_segment;
 mod shutdown;
 mod span;
@@ -83,6 +84,7 @@ mod trusted;
 mod unsynced;
 mod verification;
 mod walk;
+mod watch;
 mod wide_gap;
 mod window;
 
@@ -134,6 +136,7 @@ pub use tail_cache::{TailCache, TailShare};
 pub use tiering::Tiering;
 pub use traffic::Traffic;
 pub use transactions::{OpenTransaction, Transactions};
+pub use watch::{LogWatch, WatchSet};
 
 use thalweg_protocol::batch::MAGIC;
 
@@ -325,6 +328,8 @@ pub struct Log {
     state: RefCell<LogState>,
     /// Notified after a commit and when the status changes.
     progress: Notify,
+    /// None until the first reader watches the log.
+    watches: RefCell<Option<Box<watch::Watches>>>,
     /// Serializes flushes and everything else that moves the written position.
     flushing: Semaphore,
     /// Keeps a shutdown, and a truncation, which may reuse their names, from running amid the deletion of segments. Taken
@@ -332,6 +337,8 @@ pub struct Log {
     deleting: Semaphore,
     /// Whether the log waits in its volume's backlog.
     queued: Cell<bool>,
+    /// Whether the log waits in its volume's queue of deferred flushes.
+    is_deferred: Cell<bool>,
     /// Whether the last segment write failed.
     failing: Cell<bool>,
     /// The append lock. An append holds it until its offsets are assigned, so that a later append cannot overtake it.
@@ -460,9 +467,11 @@ impl Log {
             awaits_role: Cell::new(false),
             state: RefCell::new(state),
             progress: Notify::new(),
+            watches: RefCell::new(None),
             flushing: Semaphore::new(1),
             deleting: Semaphore::new(1),
             queued: Cell::new(false),
+            is_deferred: Cell::new(false),
             failing: Cell::new(false),
             append_lock: Semaphore::new(1),
             options_unknown: Cell::new(false),
@@ -639,6 +648,11 @@ impl Log {
         }
     }
 
+    /// Whether the log is neither closing, removed nor corrupt.
+    pub fn is_open(&self) -> bool {
+        matches!(self.state.borrow().status, Status::Open)
+    }
+
     /// Whether the log was removed. Its path may then belong to another log, so no file may be accessed by path.
     pub(crate) fn is_removed(&self) -> bool {
         matches!(self.state.borrow().status, Status::Removed)
@@ -675,8 +689,7 @@ impl Log {
         if matches!(state.status, Status::Open) {
             state.status = Status::Closing;
         }
-        drop(state);
-        self.progress.notify_all();
+        self.announce_progress(&state);
     }
 
     /// Sequence of the first commit that is still needed to recover this log; None when none is.
@@ -919,12 +932,12 @@ impl CommitObserver for Log {
             self.note_durable(&mut state, bytes);
             state.offsets.commit(end_offset);
             state.settle_transactions();
-            state.tail.has_backlog()
+            !self.is_deferred.get() && state.tail.has_backlog()
         };
         if backlog {
-            self.enqueue();
+            self.schedule_flush();
         }
-        self.progress.notify_all();
+        self.announce_progress(&self.state.borrow());
     }
 
     fn delayed(self: Rc<Self>) {

@@ -50,7 +50,8 @@ impl LogOffsets {
             end: end.offset,
             committed: end.offset,
             fetchable: end.offset,
-            replicated: -1,
+            // The last known high watermark may be far beyond the synced records. The journal's replay returns to it.
+            replicated: external.unwrap_or(-1),
             high_watermark: external
                 .map_or(end.offset, |external| external.clamp(log_start, end.offset.max(log_start))),
             is_external: external.is_some(),

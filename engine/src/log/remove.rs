@@ -46,7 +46,7 @@ impl Log {
     /// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
     pub(crate) async fn close_permanently(&self) {
         self.state.borrow_mut().status = Status::Removed;
-        self.progress.notify_all();
+        self.announce_progress(&self.state.borrow());
         let _lock = self.flushing.acquire(1).await;
         let _index = self.indexing.acquire(1).await;
         let unwritten = {

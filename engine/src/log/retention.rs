@@ -259,6 +259,7 @@ impl Log {
             self.volume().checkpoint_stale.set(true);
             state.epochs.truncate_from_start(log_start);
             state.transactions.trim(state.offsets.local_start());
+            self.inform_watches(state);
             state.below(state.offsets.local_start())
         };
         self.drop_segments(gone, Fate::Deleted);
@@ -293,11 +294,11 @@ impl Log {
             state.raise_to(LogPosition { segment: next, position: 0, offset: next });
             // Deleted segments are never synced, so a power loss can leave a hole before the next segment.
             state.may_exceed_journal &= state.is_contiguous_from(state.offsets.checkpointed());
-            self.volume().checkpoint_stale.set(true);
-            self.volume().checkpoint_wanted.notify_one();
+            self.volume().request_checkpoint();
             while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
                 self.drop_front(&mut state);
             }
+            self.inform_watches(&state);
             next
         };
         self.cold.forget(self.content.get(), Some(next));
@@ -332,7 +333,7 @@ impl Log {
         let io = &self.io;
         // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
         // leave a hole in the log.
-        while self.volume().try_checkpointed().await.is_err() {
+        while self.volume().try_log_starts_stored().await.is_err() {
             if self.volume().failure().is_some() || self.is_removed() {
                 // The next recovery deals with the segments below the log start offset.
                 return;

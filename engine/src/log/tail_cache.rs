@@ -12,8 +12,8 @@ use std::rc::{Rc, Weak};
 
 use super::Log;
 use crate::bounds::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, SCANNED_LOGS_PER_TURN, SEGMENT_BACKLOG_BYTES,
-    SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, SCANNED_LOGS_PER_TURN,
+    SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
 };
 use crate::id::PartitionId;
 use crate::io::PAGE_BYTES;
@@ -33,6 +33,11 @@ impl TailShare {
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
         other.bytes.set(other.bytes.get() + bytes);
     }
+
+    /// The logs of the oldest sealed chunks. A log may be listed more than once.
+    pub(crate) fn next_to_evict(&self) -> Vec<Rc<Log>> {
+        self.sealed.borrow().iter().take(SEGMENT_WRITERS).filter_map(|(log, _)| log.upgrade()).collect()
+    }
 }
 
 /// The memory budget for the tails of one shard.
@@ -48,6 +53,8 @@ pub struct TailCache {
     bytes: Cell<usize>,
     /// The number of logs that hold chunks.
     holders: Cell<usize>,
+    /// See [`many_logs`](Self::many_logs).
+    many_logs: Cell<usize>,
     /// The ids of the logs that hold chunks, or have dropped their last one since the last [`trim`](Self::trim).
     tracked: RefCell<BTreeSet<PartitionId>>,
     /// The log with which the next `trim` begins; None for the first.
@@ -85,6 +92,7 @@ impl TailCache {
             chunk_bytes,
             bytes,
             holders,
+            many_logs: Cell::new(usize::MAX),
             tracked,
             trim_from,
         })
@@ -92,6 +100,20 @@ impl TailCache {
 
     pub(super) fn chunk_bytes(&self) -> Option<usize> {
         self.chunk_bytes
+    }
+
+    /// Turns on the spreading of writes, for one of `shards` shards that use the same disks.
+    pub(crate) fn spread_writes(&self, shards: u16) {
+        self.many_logs.set((MANY_LOGS / usize::from(shards)).max(MANY_LOGS_MIN));
+    }
+
+    /// The number of busy logs above which their writes and syncs are spread over time; see `storage::spread`.
+    pub(crate) fn many_logs(&self) -> usize {
+        self.many_logs.get()
+    }
+
+    pub(super) fn has_many_logs(&self) -> bool {
+        self.holders.get() > self.many_logs.get()
     }
 
     /// Whether the usage exceeds the budget.
@@ -178,9 +200,7 @@ impl TailCache {
     /// Under backpressure, queues a flush of the directory's logs with the oldest sealed chunks.
     pub(super) fn write_oldest(&self, share: &TailShare) {
         if self.is_full() {
-            let sealed = share.sealed.borrow();
-            let logs = sealed.iter().take(SEGMENT_WRITERS).filter_map(|(log, _)| log.upgrade());
-            logs.for_each(|log| log.enqueue());
+            share.next_to_evict().iter().for_each(Log::enqueue);
         }
     }
 

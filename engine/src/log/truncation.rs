@@ -183,7 +183,7 @@ impl Log {
         drop(guard);
         self.indexed.set(false);
         self.count_all_index_entries();
-        self.progress.notify_all();
+        self.announce_progress(&self.state.borrow());
         Ok(gone)
     }
 

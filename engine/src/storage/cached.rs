@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::Storage;
 use crate::bounds::{
-    CACHED_RELEASE_EVERY, CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, JOURNAL_RETRY_MS, LAGGING_SYNC_PAUSE,
-    WRITE_BACKS_MAX,
+    CACHED_RELEASE_EVERY, CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, JOURNAL_RETRY_MS,
+    JOURNAL_WRITE_BACK_BYTES_PER_S, LAGGING_SYNC_PAUSE, WRITE_BACKS_MAX,
 };
 use crate::error::IoFailure;
 use crate::journal::{Journal, Lane};
@@ -93,8 +93,12 @@ impl Storage {
 
     /// Syncs the cached lane's logs periodically, which bounds both the loss at a power failure and the recovery scan.
     async fn sync_cached_periodically(self: Rc<Self>, volume: Rc<Volume>) {
+        let interval = Duration::from_millis(CHECKPOINT_EVERY_MS);
+        let mut is_spread = false;
         while !volume.closed.get() {
-            self.io.sleep(Duration::from_millis(CHECKPOINT_EVERY_MS)).await;
+            if !std::mem::take(&mut is_spread) {
+                self.io.sleep(interval).await;
+            }
             if let Some(journal) = volume.cached_journal() {
                 journal.shrink().await;
             }
@@ -104,7 +108,14 @@ impl Storage {
             if due.is_empty() || volume.failure().is_some() {
                 continue;
             }
-            let done = self.each(due, CHECKPOINT_SYNCS_MAX, sync_cached).await;
+            is_spread = due.len() > self.tails.many_logs();
+            let done = match is_spread {
+                true => {
+                    let _writing_back = self.io.spawn("journal writeback", self.write_journal_back(&volume));
+                    self.sync_cached_within(interval, &due).await
+                }
+                false => self.each(due, CHECKPOINT_SYNCS_MAX, sync_cached).await,
+            };
             // After a power loss, recovery looks for such a log's synced records only if a checkpoint tells it to.
             if done
                 .iter()
@@ -119,6 +130,32 @@ impl Storage {
                 }
             }
         }
+    }
+
+    fn write_journal_back(&self, volume: &Volume) -> impl Future<Output = ()> + use<> {
+        let (io, journal) = (self.io.clone(), volume.cached_journal().cloned());
+        let bytes_per_s = JOURNAL_WRITE_BACK_BYTES_PER_S / u64::from(self.shards);
+        async move {
+            if let Some(journal) = journal {
+                journal.write_back_steadily(&io, bytes_per_s).await;
+            }
+        }
+    }
+
+    /// Syncs a few logs at a time, evenly over `interval`.
+    async fn sync_cached_within(
+        &self,
+        interval: Duration,
+        logs: &[Rc<Log>],
+    ) -> Vec<(Rc<Log>, Result<(), IoFailure>)> {
+        let step = interval.div_f64(logs.len().div_ceil(CHECKPOINT_SYNCS_MAX) as f64);
+        let mut done = Vec::with_capacity(logs.len());
+        for group in logs.chunks(CHECKPOINT_SYNCS_MAX) {
+            let next = self.io.now().after(step);
+            done.extend(self.each(group.to_vec(), CHECKPOINT_SYNCS_MAX, sync_cached).await);
+            self.io.sleep_until(next).await;
+        }
+        done
     }
 }
 

@@ -9,6 +9,7 @@ mod indexes;
 mod relocate;
 mod removal;
 mod sidecars;
+mod spread;
 mod table;
 
 use std::cell::{Cell, RefCell};
@@ -73,6 +74,17 @@ pub struct StorageSeed {
     pub options: Arc<LogOptions>,
     pub retention_check_interval: Duration,
     pub cleaner: CleanerOptions,
+}
+
+/// The dirty logs that a checkpoint syncs first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those with `durability=disk`, unless they are so many that a sweep does it.
+    UnlessMany,
+    /// Those with `durability=disk`.
+    All,
+    /// All of them, for a clean shutdown.
+    Clean,
 }
 
 /// The logs of one shard, with their volumes, caches and background tasks.
@@ -162,6 +174,7 @@ impl Storage {
             closing: Cell::new(false),
             clean: Cell::new(false),
         });
+        storage.tails.spread_writes(storage.shards);
         for volume in &storage.volumes {
             if let Err(failure) = storage.find_sidecars(volume).await {
                 volume.fence(failure);
@@ -300,6 +313,7 @@ impl Storage {
                 .spawn("index spill", Rc::clone(self).spill_indexes_when_asked(Rc::clone(volume)))
                 .detach();
             self.start_cached_writers(volume);
+            self.start_spread_writers(volume);
         }
         self.io.spawn("cache trim", Rc::clone(self).trim_periodically()).detach();
     }
@@ -326,7 +340,7 @@ impl Storage {
             if volume.closed.get() {
                 return;
             }
-            let is_needed = volume.needs_flush() || volume.checkpoint_stale.get();
+            let is_needed = volume.needs_checkpoint() || volume.checkpoint_stale.get();
             if is_early && !is_needed {
                 // The request came from commits during the checkpoint that has just finished, so it is obsolete.
                 continue;
@@ -335,7 +349,8 @@ impl Storage {
                 continue;
             }
             let durable = volume.durable_checkpoint();
-            let Err(failure) = self.checkpoint(&volume, false).await else {
+            let scope = if has_failed { Scope::All } else { Scope::UnlessMany };
+            let Err(failure) = self.write_checkpoint(&volume, scope).await else {
                 (failing_since, has_failed) = (None, false);
                 continue;
             };
@@ -372,9 +387,18 @@ impl Storage {
     /// The first failed step; the journal keeps what was not checkpointed. A log that cannot be flushed does
     /// not block the checkpoint of the others, unless this is the checkpoint of a `clean` shutdown.
     pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
+        self.write_checkpoint(volume, if clean { Scope::Clean } else { Scope::All }).await
+    }
+
+    async fn write_checkpoint(&self, volume: &Rc<Volume>, scope: Scope) -> Result<(), IoFailure> {
+        let clean = scope == Scope::Clean;
         let _alone = volume.checkpointing.acquire(CONCURRENT_REMOVALS_MAX).await;
         let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
-        let dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
+        let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
+        if scope == Scope::UnlessMany && self.leaves_to_sweep(volume, &dirty) {
+            dirty.clear();
+        }
+        volume.sync_wanted.set(false);
         let is_stale = volume.checkpoint_stale.get() || volume.has_synced_logs.get();
         let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
         if !(has_news || clean) || volume.closed.get() {
@@ -560,7 +584,7 @@ impl Storage {
                 volume.index_spill_wanted.notify_one();
             }
             volume.refresh_disk_space();
-            if volume.needs_flush() {
+            if volume.needs_checkpoint() {
                 volume.checkpoint_wanted.notify_one();
             }
             if volume.cached_journal().is_some_and(|journal| journal.needs_flush()) {

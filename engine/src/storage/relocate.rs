@@ -151,6 +151,26 @@ impl Storage {
         self.placement_changed();
     }
 
+    /// During a sweep, the target's journal may still have entries from an earlier stay of the log, which recovery would replay
+    /// on the copy. A checkpoint that syncs all logs releases them.
+    async fn release_old_entries(
+        &self,
+        log: &Rc<Log>,
+        relocation: &Relocation,
+    ) -> Result<(), RelocationError> {
+        if !relocation.target.journals().any(|journal| journal.is_swept()) {
+            return Ok(());
+        }
+        let mut checkpointed = std::pin::pin!(relocation.target.try_checkpointed());
+        loop {
+            relocation.check(log)?;
+            let step = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
+            if let Ok(outcome) = self.io.timeout(step, &mut checkpointed).await {
+                return Ok(outcome?);
+            }
+        }
+    }
+
     /// Copies the log until the copy has caught up, and then cuts over.
     async fn copy(&self, log: &Rc<Log>, relocation: &Rc<Relocation>) -> Result<(), RelocationError> {
         let head = Checkpoint {
@@ -162,6 +182,7 @@ impl Storage {
             needed: [0, 0],
             partitions: Vec::new(),
         };
+        self.release_old_entries(log, relocation).await?;
         let mut copy = Copy::new(log, relocation);
         let mut lag_before = u64::MAX;
         loop {

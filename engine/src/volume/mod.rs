@@ -7,6 +7,7 @@
 mod checkpoint_pace;
 mod cold_reads;
 mod core_use;
+mod deferred;
 mod discard;
 mod files;
 mod first_use;
@@ -28,6 +29,7 @@ use uuid::Uuid;
 
 use checkpoint_pace::CheckpointPace;
 use core_use::CoreUse;
+use deferred::DeferredFlushes;
 use other_disks::OtherDisks;
 use reserve_file::ReserveFile;
 use shared_sync::SharedSync;
@@ -144,6 +146,11 @@ pub struct Volume {
     /// Logs with full chunks to write. They are held weakly, because each log holds its volume.
     backlog: RefCell<VecDeque<Weak<Log>>>,
     pub(crate) backlog_changed: Notify,
+    pub(crate) deferred: DeferredFlushes,
+    /// Notified when a checkpoint has left its dirty logs to a sweep.
+    pub(crate) sweep_wanted: Notify,
+    /// The next checkpoint has to sync all dirty logs itself, however many they are.
+    pub(crate) sync_wanted: Cell<bool>,
     /// Notified to request a checkpoint before the next periodic one.
     pub(crate) checkpoint_wanted: Notify,
     /// Notified when the cached journal is filling up.
@@ -262,6 +269,9 @@ impl Volume {
             reserved_logs: Cell::new(0),
             backlog: RefCell::new(VecDeque::new()),
             backlog_changed: Notify::new(),
+            deferred: DeferredFlushes::default(),
+            sweep_wanted: Notify::new(),
+            sync_wanted: Cell::new(false),
             checkpoint_wanted: Notify::new(),
             cached_journal_filled: Notify::new(),
             checkpoint_stale: Cell::new(false),
@@ -587,16 +597,35 @@ impl Volume {
         self.checkpoint_done.notify_all();
     }
 
+    /// Requests a checkpoint of the current state, without waiting for it.
+    pub(crate) fn request_checkpoint(&self) {
+        self.checkpoint_stale.set(true);
+        self.checkpoint_wanted.notify_one();
+    }
+
     /// Waits until a checkpoint of the current state is durable. A log that cannot be written does not block
     /// that. The future may be dropped at any time, because the volume's own task writes the checkpoint.
     ///
     /// # Errors
     /// The error of the first checkpoint that fails.
     pub async fn try_checkpointed(&self) -> Result<(), IoFailure> {
+        self.sync_wanted.set(true);
+        self.next_checkpoint().await
+    }
+
+    /// Waits until the current log start offsets are durable. Unlike [`try_checkpointed`](Self::try_checkpointed), it does not
+    /// make the checkpoint sync thousands of logs at once.
+    ///
+    /// # Errors
+    /// The error of the first checkpoint that fails.
+    pub async fn try_log_starts_stored(&self) -> Result<(), IoFailure> {
+        self.next_checkpoint().await
+    }
+
+    async fn next_checkpoint(&self) -> Result<(), IoFailure> {
         let wanted = self.checkpoints.get().0 + 1;
         let failures = self.checkpoint_failures.borrow().0;
-        self.checkpoint_stale.set(true);
-        self.checkpoint_wanted.notify_one();
+        self.request_checkpoint();
         loop {
             let done = self.checkpoint_done.notified();
             if self.checkpoints.get().1 >= wanted {
@@ -613,6 +642,15 @@ impl Volume {
     /// Whether half of the durable journal is in use, so that its oldest records should be flushed to segments now.
     pub fn needs_flush(&self) -> bool {
         self.durable.get().is_some_and(|journal| journal.needs_flush())
+    }
+
+    /// Whether the durable journal calls for a checkpoint. During a sweep, one frees only what that has synced, so the sweep
+    /// requests them until the journal is nearly full.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        let needs = |journal: &Rc<Journal>| {
+            if journal.is_swept() { journal.is_nearly_full() } else { journal.needs_flush() }
+        };
+        self.durable.get().is_some_and(needs)
     }
 
     /// Whether a journal is so full that appends would soon have to wait.

@@ -52,6 +52,7 @@ struct CrashRun {
     /// The size from which a log bypasses the journal and writes directly to its segment.
     direct_bytes_min: u64,
     shared_syncs: SharedSyncs,
+    cache_bytes: usize,
     /// Whether a power loss has occurred since the last check.
     power_lost: bool,
     /// Whether each crash also flips a bit in a checkpoint.
@@ -76,6 +77,7 @@ impl CrashRun {
             dirs,
             direct_bytes_min,
             shared_syncs,
+            cache_bytes: engine_options(1).cache_bytes,
             power_lost: false,
             corrupts_checkpoint: false,
             reported: false,
@@ -84,8 +86,8 @@ impl CrashRun {
 
     fn options(&self, shards: u16) -> EngineOptions {
         let dirs = (0..self.dirs).map(|number| format!("/data{number}").into()).collect();
-        let CrashRun { direct_bytes_min, shared_syncs, .. } = *self;
-        EngineOptions { dirs, direct_bytes_min, shared_syncs, ..engine_options(shards) }
+        let CrashRun { direct_bytes_min, shared_syncs, cache_bytes, .. } = *self;
+        EngineOptions { dirs, direct_bytes_min, shared_syncs, cache_bytes, ..engine_options(shards) }
     }
 
     fn end(&mut self) {
@@ -157,6 +159,10 @@ impl CrashRun {
     fn work(&mut self, server: &Server, mix: Mix) -> Result<(), RunError> {
         let clients = Clients::new(server, &self.oracle, mix);
         clients.start(&mut self.prng);
+        if mix.has_many_logs() {
+            // Deferred flushes and sweeps begin only after some seconds.
+            server.runner.run_for(Duration::from_millis(self.prng.between(2_000, 9_000)))?;
+        }
         if self.prng.chance(0.6) {
             self.world.crash_at(crash_point(&self.world, &mut self.prng));
         }
@@ -215,6 +221,18 @@ fn stop_and_start(life: &mut CrashRun, server: Server, mix: Mix) {
 fn crash_at_any_moment_loses_nothing_acknowledged_or_fetched() {
     seeds::run("crash::crash_at_any_moment_loses_nothing_acknowledged_or_fetched", 300, |seed| {
         live_and_crash(seed, SimOptions::varied(seed));
+    });
+}
+
+/// With this many logs, flushes are deferred and merged, and checkpoints leave the syncs to a sweep.
+#[test]
+fn crash_among_many_busy_logs_loses_nothing_acknowledged_or_fetched() {
+    seeds::run("crash::crash_among_many_busy_logs_loses_nothing_acknowledged_or_fetched", 4, |seed| {
+        let mut life = CrashRun::new(SimOptions::varied(seed));
+        (life.dirs, life.cache_bytes) = (life.prng.pick(&[1, 1, 2]), life.prng.pick(&[2 << 20, 16 << 20]));
+        let mix = Mix { slots: 170 * life.dirs as usize, pause_us: 500_000, ..Mix::random(&mut life.prng) };
+        life.durability = mix.durability;
+        crash_and_continue(seed, &mut life, mix);
     });
 }
 

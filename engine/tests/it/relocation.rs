@@ -25,7 +25,7 @@ const MIX: Mix =
     Mix { slots: 2, durability: Durability::Disk, has_admin_operations: false, pause_us: 30_000 };
 
 /// Requests a move to the log directory that the partition is not in.
-async fn move_to_other_dir(storage: &Rc<Storage>, log: &Rc<Log>) {
+pub async fn move_to_other_dir(storage: &Rc<Storage>, log: &Rc<Log>) {
     let here = log.volume();
     let Some(other) = storage.volumes().iter().find(|volume| !Rc::ptr_eq(volume, &here)) else {
         panic!("one directory")

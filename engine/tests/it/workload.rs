@@ -42,6 +42,17 @@ impl Mix {
             pause_us: prng.pick(&[0, 500, 5_000, 50_000]),
         }
     }
+
+    /// Whether the logs are so many that their writes are spread over time. Their clients are then slower, send small
+    /// batches, and force no checkpoint, which would leave nothing to spread.
+    pub fn has_many_logs(self) -> bool {
+        self.slots > 128
+    }
+
+    /// The factor for the pauses of readers and administrators.
+    fn slowness(self) -> u64 {
+        if self.has_many_logs() { self.slots as u64 } else { 1 }
+    }
 }
 
 struct Shard {
@@ -187,12 +198,12 @@ impl Clients {
         }
         let (io, storage) = (self.shard(id).io.clone(), Rc::clone(&self.shard(id).storage));
         loop {
-            io.sleep(Duration::from_micros(prng.between(100, 200_000))).await;
+            io.sleep(Duration::from_micros(prng.between(100, 200_000) * self.mix.slowness())).await;
             if self.stopping.get() {
                 return false;
             }
             match prng.below(10) {
-                0..=3 => {
+                0..=3 if !self.mix.has_many_logs() => {
                     let checkpoint = checkpoint(Rc::clone(&storage), Rc::clone(log));
                     io.spawn("checkpoint", checkpoint).await;
                 }
@@ -227,9 +238,13 @@ impl Clients {
         let asked = self.oracle.borrow_mut().known(id).deletion_asked.max(before);
         self.oracle.borrow_mut().known(id).deletion_asked = asked;
         let (storage, log) = (Rc::clone(storage), Rc::clone(log));
+        let has_many_logs = self.mix.has_many_logs();
         let deletion = async move {
             let reached = log.delete_records(before).await.unwrap();
-            checkpoint(storage, log).await;
+            match has_many_logs {
+                true => log.volume().try_log_starts_stored().await.unwrap(),
+                false => checkpoint(storage, log).await,
+            }
             reached
         };
         let reached = io.spawn("delete records", deletion).await;
@@ -290,7 +305,9 @@ impl Clients {
         producer.next_sequence += records as i32;
         let sequenced = (producer_id >= 0).then_some(Sequenced { producer_id, base_sequence });
         producer.unacked.push(Unacked { id });
-        let bytes = batch::build(id, records, batch::value_bytes(prng), now_ms, sequenced);
+        let value_bytes =
+            if self.mix.has_many_logs() { prng.below(3_000) as usize } else { batch::value_bytes(prng) };
+        let bytes = batch::build(id, records, value_bytes, now_ms, sequenced);
         known.sent.insert(id, bytes);
         id
     }
@@ -331,7 +348,7 @@ impl Clients {
                 let (start, end) = (log.log_start(), log.high_watermark());
                 offset = start + prng.below((end - start + 1).unsigned_abs()) as i64;
             }
-            io.sleep(Duration::from_micros(prng.below(20_000))).await;
+            io.sleep(Duration::from_micros(prng.below(20_000) * self.mix.slowness())).await;
         }
     }
 }

@@ -172,7 +172,7 @@ async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Dele
     }
     let mut failed: Vec<Rc<Volume>> = Vec::new();
     for volume in touched {
-        if let Err(error) = volume.try_checkpointed().await {
+        if let Err(error) = volume.try_log_starts_stored().await {
             tracing::error!(%error, "DeleteRecords failed: cannot persist the new log start offsets in {}", volume.dir().display());
             failed.push(volume);
         }

@@ -1,0 +1,230 @@
+//! Small batches for hundreds of partitions, as keyed producers send them: how often and when the disk is written.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine::runtime::EngineOptions;
+
+use crate::failing_disks::two_dirs;
+use crate::faults::{create, ids, numbered};
+use crate::harness::{Server, engine_options};
+use crate::relocation::move_to_other_dir;
+use crate::replica::keeping;
+
+const PARTITIONS: usize = 320;
+/// Each partition gets ten batches of 1 KB a second.
+const BATCHES_PER_REQUEST: usize = 32;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
+/// The share of the tails that a partition has with the default `cache.bytes` among 2,000.
+const CACHE_BYTES: usize = 2 * PARTITIONS * (64 << 10);
+
+struct Keyed {
+    world: SimWorld,
+    options: EngineOptions,
+    server: Server,
+    partitions: Vec<PartitionId>,
+    sent: usize,
+}
+
+impl Keyed {
+    fn start(durability: Durability, cache_bytes: usize, journal_bytes_max: u64) -> Keyed {
+        let write_behind_bytes = Some(1 << 30);
+        let options =
+            EngineOptions { cache_bytes, journal_bytes_max, write_behind_bytes, ..engine_options(1) };
+        Keyed::with(durability, options)
+    }
+
+    fn with(durability: Durability, options: EngineOptions) -> Keyed {
+        let world = SimWorld::new(SimOptions {
+            keep_trace: true,
+            short_file_io: 0.0,
+            slow: 0.0,
+            ..SimOptions::new(1)
+        });
+        let server = Server::start(&world, &options);
+        let partitions = Vec::from_iter((0..PARTITIONS as u128).map(|topic| create(&server, topic)));
+        for id in &partitions {
+            server.set_options(*id, LogOptions { durability, segment_bytes: 1 << 30, ..keeping() });
+        }
+        Keyed { world, options, server, partitions, sent: 0 }
+    }
+
+    /// Sends requests for this long. Returns the longest wait for a response, and the most memory that was in use.
+    fn produce(&mut self, seconds: usize) -> (Duration, usize) {
+        let (io, storage) = (self.server.runner.io(0).clone(), self.server.storages[0].clone());
+        let (logs, from) = (storage.logs(), self.sent);
+        self.sent += seconds * 100 * BATCHES_PER_REQUEST;
+        let batches = from..self.sent;
+        let requests = async move {
+            let (mut longest, mut memory) = (Duration::ZERO, 0);
+            for first in batches.step_by(BATCHES_PER_REQUEST) {
+                let began = io.now();
+                let append = |number: usize| {
+                    let (log, batch) =
+                        (logs[number % PARTITIONS].clone(), numbered((number / PARTITIONS) as u64, 930));
+                    io.spawn("append", async move { log.append(batch).await })
+                };
+                for task in Vec::from_iter((first..first + BATCHES_PER_REQUEST).map(append)) {
+                    task.await.unwrap();
+                }
+                (longest, memory) = (longest.max(io.now().since(began)), memory.max(storage.cache_bytes()));
+                io.sleep_until(began.after(REQUEST_INTERVAL)).await;
+            }
+            (longest, memory)
+        };
+        self.server.run(self.partitions[0], requests).unwrap()
+    }
+
+    /// The operations on segments whose name starts with `kind` since that line of the trace, in each tenth of a second.
+    fn operations(&self, kind: &str, from_line: usize) -> Vec<usize> {
+        let mut counts = BTreeMap::new();
+        for line in &self.world.trace()[from_line..] {
+            if let [time, _driver, name, path, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+                && name.starts_with(kind)
+                && path.contains(".log")
+            {
+                *counts.entry(time.parse::<u64>().unwrap() / 100_000_000).or_insert(0) += 1;
+            }
+        }
+        counts.into_values().collect()
+    }
+
+    /// Checks that each partition has the batches that were sent before the last `spared_seconds`.
+    fn assert_survives_a_power_loss(&self, spared_seconds: usize) {
+        let restarted = Server::start(&self.world.fork(2).power_loss(), &self.options);
+        let expected = Vec::from_iter(0..(self.sent / PARTITIONS - 10 * spared_seconds) as u64);
+        for id in &self.partitions {
+            assert!(ids(&restarted, *id).starts_with(&expected), "{id}");
+        }
+    }
+}
+
+/// Flushing each chunk at once and syncing all logs in each checkpoint took 2,000 partitions beyond a cloud volume's writes per
+/// second, and commits waited for seconds.
+#[test]
+fn writes_and_syncs_are_few_and_evenly_spread() {
+    for durability in [Durability::Disk, Durability::Os] {
+        let mut keyed = Keyed::start(durability, CACHE_BYTES, 1 << 30);
+        keyed.produce(12);
+        let from = keyed.world.trace().len();
+        let (_, memory) = keyed.produce(10);
+        let (writes, syncs) = (keyed.operations("Write", from), keyed.operations("Sync", from));
+        // The logs fill 2,000 chunks in that time, and each is synced twice.
+        assert!((PARTITIONS..1_500).contains(&writes.iter().sum()), "{durability:?}: {writes:?}");
+        assert!((PARTITIONS..3 * PARTITIONS).contains(&syncs.iter().sum()), "{durability:?}: {syncs:?}");
+        assert!(
+            writes.iter().chain(&syncs).all(|count| *count <= 64),
+            "{durability:?}: {writes:?} {syncs:?}"
+        );
+        assert!(memory <= CACHE_BYTES * 6 / 10, "{durability:?}: {memory}");
+        keyed.assert_survives_a_power_loss(if durability == Durability::Disk { 0 } else { 6 });
+    }
+}
+
+#[test]
+fn flushes_are_not_deferred_beyond_the_memory_of_the_tails() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES / 4, 1 << 30);
+    keyed.produce(2);
+    let (_, memory) = keyed.produce(6);
+    assert!(memory <= CACHE_BYTES / 4 * 6 / 10, "{memory}");
+}
+
+#[test]
+fn a_sweep_frees_a_small_journal_before_appends_have_to_wait() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 32 << 20);
+    let (longest, _) = keyed.produce(20);
+    assert!(longest < Duration::from_millis(50), "{longest:?}");
+    keyed.assert_survives_a_power_loss(0);
+}
+
+#[test]
+fn only_a_task_that_needs_synced_logs_makes_a_checkpoint_sync_them_all() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 1 << 30);
+    keyed.produce(6);
+    let (id, from) = (keyed.partitions[0], keyed.world.trace().len());
+    let log = keyed.server.log(id).unwrap();
+    let volume = log.volume();
+    let deletion = async move {
+        log.delete_records(50).await.unwrap();
+        log.volume().try_log_starts_stored().await.unwrap();
+    };
+    keyed.server.run(id, deletion).unwrap();
+    assert!(keyed.operations("Sync", from).iter().sum::<usize>() <= 32);
+    let restarted = Server::start(&keyed.world.fork(2).power_loss(), &keyed.options);
+    assert_eq!(ids(&restarted, id), Vec::from_iter(50..60));
+
+    keyed.server.run(id, async move { volume.try_checkpointed().await }).unwrap().unwrap();
+    let restarted = Server::start(&keyed.world.fork(3).power_loss(), &keyed.options);
+    assert_eq!(restarted.report.replayed_batches, 0);
+}
+
+#[test]
+fn a_log_whose_writes_fail_for_a_while_loses_nothing_and_stops_no_other() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 1 << 30);
+    keyed.produce(6);
+    let fault = keyed.world.inject(Fault::error(Errno::EIO).on(OpKind::Write).path("topic7-0/"));
+    keyed.produce(7);
+    keyed.assert_survives_a_power_loss(0);
+    keyed.world.remove_fault(fault);
+    keyed.server.runner.run_for(Duration::from_secs(30)).unwrap();
+    assert_eq!(keyed.server.storages[0].volumes()[0].failure().map(|failure| failure.to_string()), None);
+    let restarted = Server::start(&keyed.world.fork(3).power_loss(), &keyed.options);
+    assert_eq!(restarted.report.replayed_batches, 0, "all logs are synced once the load has ended");
+}
+
+#[test]
+fn a_replica_recovers_a_high_watermark_beyond_its_synced_records() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 1 << 30);
+    let logs = keyed.server.storages[0].logs();
+    logs.iter().for_each(|log| log.set_external_high_watermark(true));
+    keyed.produce(7);
+    logs.iter().for_each(|log| log.advance_high_watermark(69));
+    let volume = logs[0].volume();
+    keyed.server.run(logs[0].id(), async move { volume.try_log_starts_stored().await }).unwrap().unwrap();
+    let restarted = Server::start(&keyed.world.fork(2).power_loss(), &keyed.options);
+    assert!(restarted.report.replayed_batches > PARTITIONS as _);
+    for id in &keyed.partitions {
+        assert_eq!(restarted.log(*id).unwrap().high_watermark(), 69, "{id}");
+    }
+}
+
+#[test]
+fn a_log_that_returns_to_a_directory_does_not_get_its_truncated_records_back() {
+    let options = EngineOptions { cache_bytes: CACHE_BYTES, journal_bytes_max: 1 << 30, ..two_dirs(1) };
+    let mut keyed = Keyed::with(Durability::Disk, options);
+    keyed.produce(7);
+    let id = keyed.partitions[0];
+    let (log, storage) = (keyed.server.log(id).unwrap(), keyed.server.storages[0].clone());
+    let io = keyed.server.runner.io(0).clone();
+    let there_and_back = async move {
+        let home = log.volume();
+        for is_back in [false, true] {
+            move_to_other_dir(&storage, &log).await;
+            while log.relocation().is_some() {
+                io.sleep(Duration::from_micros(10)).await;
+            }
+            assert_eq!(log.volume().dir() == home.dir(), is_back);
+            if !is_back {
+                log.truncate_to(65).await.unwrap();
+            }
+        }
+    };
+    keyed.server.run(id, there_and_back).unwrap();
+    let restarted = Server::start(&keyed.world.fork(2).power_loss(), &keyed.options);
+    assert_eq!(ids(&restarted, id), Vec::from_iter(0..65));
+}
+
+#[test]
+fn the_cached_journal_is_written_back_in_small_steps() {
+    let mut keyed = Keyed::start(Durability::Os, CACHE_BYTES, 1 << 30);
+    keyed.produce(6);
+    let from = keyed.world.trace().len();
+    keyed.produce(5);
+    let is_step = |line: &&String| line.contains("WriteBack") && line.contains("journal");
+    let steps = keyed.world.trace()[from..].iter().filter(is_step).count();
+    assert!((40..60).contains(&steps), "{steps}");
+}
