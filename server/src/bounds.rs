@@ -128,7 +128,13 @@ pub(crate) const METERS_MAX: usize = 100_000;
 pub(crate) const FETCH_SESSION_PARTITIONS_MAX: usize = 10_000;
 
 /// The memory that a partition takes in a fetch session, in bytes. One with a long topic name counts several times.
-pub(crate) const FETCH_SESSION_PARTITION_BYTES: usize = 256;
+pub(crate) const FETCH_SESSION_PARTITION_BYTES: usize = 400;
+
+/// How often a consumer's fetch probes all partitions of its session. That finds a better read replica (KIP-392) for an idle one.
+pub(crate) const CONSUMER_FULL_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a shard waits for a remote read on behalf of a fetch, before that has to ask again.
+pub(crate) const REMOTE_WAIT_STEP: Duration = Duration::from_secs(1);
 
 /// The most partitions in all fetch sessions of a shard, if it has the memory for them. Above it, new
 /// sessions are refused.

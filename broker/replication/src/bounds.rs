@@ -4,7 +4,12 @@ use std::time::Duration;
 
 /// How long a partition counts as active after it has received records. It is raised to twice
 /// `replica.fetch.wait.max.ms` if that is longer.
-pub(crate) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(1);
+pub(crate) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(10);
+
+/// How often leader and follower look at all partitions of a fetch session, and not only at those that have changed. The leader
+/// does so at least this many times within `replica.lag.time.max.ms`.
+pub(crate) const FULL_FETCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const FOLLOWER_RECORDS_PER_LAG: u32 = 8;
 
 /// The size of one fetch of a follower that is catching up. Fetches of 10 MiB double the latency of the leader's producers.
 pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;

@@ -46,6 +46,8 @@ pub(crate) struct Replica {
     pub early: EarlyReplication,
     /// Held while a leader's response is applied to the log. A role change waits for it.
     pub lock: Semaphore,
+    /// The [version](ReplicaTable::version) of the replica's table.
+    table_version: Rc<Cell<u64>>,
 }
 
 pub(crate) enum Role {
@@ -54,7 +56,7 @@ pub(crate) enum Role {
 }
 
 impl Replica {
-    pub(crate) fn new(log: Rc<Log>) -> Replica {
+    pub(crate) fn new(log: Rc<Log>, table: &ReplicaTable) -> Replica {
         Replica {
             id: log.id(),
             name: log.name().clone(),
@@ -72,8 +74,14 @@ impl Replica {
             is_persisting_start: Cell::new(false),
             early: EarlyReplication::new(log.last_epoch()),
             lock: Semaphore::new(1),
+            table_version: Rc::clone(&table.version),
             log,
         }
+    }
+
+    /// Makes the replica fetchers look at all their partitions again before their next requests.
+    pub(crate) fn alert_fetchers(&self) {
+        self.table_version.set(self.table_version.get() + 1);
     }
 
     pub(crate) fn become_leader(
@@ -85,6 +93,7 @@ impl Replica {
     ) {
         let end = self.log.end();
         self.early.note_leadership(assignment.leader_epoch);
+        self.alert_fetchers();
         let mut role = self.role.borrow_mut();
         match &mut *role {
             Role::Leader(leadership) => leadership.reassign(assignment, end, now),
@@ -108,6 +117,7 @@ impl Replica {
         self.agrees_with_leader.set(false);
         self.backoffs.set(0);
         *self.role.borrow_mut() = Role::Follower { leader, leader_epoch };
+        self.alert_fetchers();
     }
 
     /// From now on the replica neither leads nor follows.
@@ -173,28 +183,36 @@ impl Replica {
 
 /// The replicas of one shard. It is empty on a standalone broker.
 #[derive(Default)]
-pub(crate) struct ReplicaTable(RefCell<ByPartition<Rc<Replica>>>);
+pub(crate) struct ReplicaTable {
+    replicas: RefCell<ByPartition<Rc<Replica>>>,
+    version: Rc<Cell<u64>>,
+}
 
 impl ReplicaTable {
+    /// Changes with the role of any replica. A replica is added without a leader, and is stopped before it is removed.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.get()
+    }
+
     #[inline]
     pub(crate) fn get(&self, id: PartitionId) -> Option<Rc<Replica>> {
-        self.0.borrow().get(&id).cloned()
+        self.replicas.borrow().get(&id).cloned()
     }
 
     pub(crate) fn insert(&self, replica: Rc<Replica>) {
-        self.0.borrow_mut().insert(replica.id, replica);
+        self.replicas.borrow_mut().insert(replica.id, replica);
     }
 
     pub(crate) fn remove(&self, id: PartitionId) -> Option<Rc<Replica>> {
-        self.0.borrow_mut().remove(&id)
+        self.replicas.borrow_mut().remove(&id)
     }
 
     pub(crate) fn any(&self, matches: impl FnMut(&Rc<Replica>) -> bool) -> bool {
-        self.0.borrow().values().any(matches)
+        self.replicas.borrow().values().any(matches)
     }
 
     pub(crate) fn leaders(&self) -> Vec<Rc<Replica>> {
-        self.0.borrow().values().filter(|replica| replica.is_leader()).cloned().collect()
+        self.replicas.borrow().values().filter(|replica| replica.is_leader()).cloned().collect()
     }
 
     /// The replica of a partition and its leader epoch, if it follows `leader`.
@@ -204,13 +222,12 @@ impl ReplicaTable {
         Some((replica, leader_epoch))
     }
 
-    /// All replicas that follow `leader`, with their leader epochs, ordered by partition.
-    pub(crate) fn followers_of(&self, leader: i32) -> Vec<(Rc<Replica>, i32)> {
-        let all = self.0.borrow();
-        let followers =
-            all.values().filter_map(|replica| Some((Rc::clone(replica), replica.epoch_under(leader)?)));
-        let mut found: Vec<_> = followers.collect();
-        found.sort_by_key(|(replica, _)| replica.id);
-        found
+    /// The partitions whose replicas follow `leader`.
+    pub(crate) fn followers_of(&self, leader: i32) -> Vec<PartitionId> {
+        let all = self.replicas.borrow();
+        all.values()
+            .filter(|replica| replica.epoch_under(leader).is_some())
+            .map(|replica| replica.id)
+            .collect()
     }
 }

@@ -17,7 +17,7 @@ use thalweg_share::SharePartitions;
 use thalweg_tiered::service::RemoteLogs;
 
 use super::config_warning;
-use super::k01_fetch::{FetchSessions, FetchWatches};
+use super::k01_fetch::FetchSessions;
 use crate::authorizer::Authorizer;
 use crate::conversion::Conversions;
 use crate::counters::Counters;
@@ -41,7 +41,6 @@ pub(crate) struct DataServices {
     pub(crate) conversions: Conversions,
     /// Shared with the connections, because a session moves with its connection.
     pub(crate) fetch_sessions: Rc<FetchSessions>,
-    pub(crate) fetch_watches: FetchWatches,
     pub(crate) response_memory: Rc<ResponseMemory>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) refused_writes: Rc<RefusedWrites>,

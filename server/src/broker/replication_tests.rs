@@ -20,6 +20,7 @@ mod newest_versions;
 mod offline;
 mod produce;
 mod segment_size;
+mod session;
 mod share;
 mod stop_replica;
 mod throttle;

@@ -24,7 +24,7 @@ use thalweg_runtime::budget::MemoryBudget;
 use thalweg_share::{SharePartitions, ShareSessions};
 use thalweg_tiered::service::{RemoteLogs, SharedTier};
 
-use crate::api::k01_fetch::{FetchSessions, FetchWatches};
+use crate::api::k01_fetch::FetchSessions;
 use crate::api::{
     AdminServices, AuthenticationServices, DataServices, GroupServices, InterBrokerServices, ShareServices,
     TransactionServices,
@@ -239,7 +239,6 @@ impl Backend {
                 transactions: Rc::clone(&self.transactions),
                 conversions: Conversions::default(),
                 fetch_sessions: Rc::new(FetchSessions::new(&shared.config, shard.shards, &shared.budget)),
-                fetch_watches: FetchWatches::default(),
                 response_memory: Rc::clone(&response_memory),
                 counters: Arc::clone(&shared.metrics.counters),
                 refused_writes: Rc::default(),

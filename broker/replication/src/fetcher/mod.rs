@@ -1,9 +1,9 @@
 //! Replica fetchers: on each shard, one for every broker that leads partitions which the shard follows.
 //!
 //! ```text
-//! schedule (which partitions) -> task (connection, backoff) -> request -> response (append or truncate) -> log
+//! schedule, selection (which partitions) -> session (what the leader knows) -> request -> response (append or truncate) -> log
 //! ```
-//! A fetcher has three connections, one for each [`Class`] of partitions, with one request in flight on each. The records of one
+//! A fetcher has three connections, one for each [`Class`] of partitions, each with a task and one request in flight. The records of one
 //! response go to the disk together, usually in one journal commit. The fetch offsets of the next request tell the leader that they
 //! are stored: a follower fetches from the end of the part of its log that survives a crash.
 
@@ -13,6 +13,8 @@ mod remote;
 mod request;
 mod response;
 mod schedule;
+mod selection;
+mod session;
 mod task;
 
 use std::cell::{Cell, RefCell};
@@ -24,6 +26,7 @@ use std::time::Duration;
 use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine::storage::Storage;
 use thalweg_metadata::Metadata;
 use thalweg_net::Connector;
 use thalweg_net::Endpoint;
@@ -48,6 +51,7 @@ pub(crate) struct Context {
     pub metadata: Arc<Metadata>,
     pub connector: Arc<Connector>,
     pub membership: Option<Arc<Membership>>,
+    pub storage: Rc<Storage>,
     pub table: Rc<ReplicaTable>,
     pub totals: Rc<RefCell<ReplicationTotals>>,
     pub tier: Rc<Tier>,
@@ -92,7 +96,7 @@ impl Fetchers {
             restarts: Semaphore::new(REMOTE_RESTARTS_MAX),
         });
         by_leader.insert(leader, Rc::clone(&fetcher));
-        for class in [Class::Active, Class::Lagging, Class::Idle] {
+        for class in Class::ALL {
             let task = task::run(Rc::clone(&self.context), Rc::clone(&fetcher), class);
             self.context.io.spawn("replica fetcher", task).detach();
         }

@@ -74,7 +74,7 @@ pub(super) fn start(context: &Rc<Context>, fetcher: &Rc<Fetcher>, fetch: &Partit
         if fetch.replica.restarts_in.get() == epoch {
             fetch.replica.restarts_in.set(None);
         }
-        fetcher.schedule.changed.notify_all();
+        fetcher.schedule.touch(fetch.replica.id);
     };
     io.spawn("remote log state", restart).detach();
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -14,6 +14,7 @@ use thalweg_net::{NamedPartition, Peer, listed_offset};
 
 use super::Context;
 use super::schedule::Class;
+use super::session::Update;
 use crate::bounds::CATCH_UP_BYTES;
 use crate::replica::Replica;
 
@@ -40,16 +41,27 @@ pub(super) const LOCAL_START: Query = (-4, 8);
 pub(super) const PENDING_UPLOAD: Query = (-6, 11);
 
 /// One partition of a Fetch request.
+#[derive(Clone)]
 pub(super) struct PartitionFetch {
     pub replica: Rc<Replica>,
     pub leader_epoch: i32,
     /// The fetch offset, and the epoch of the log's last batch.
     position: (i64, i32),
+    log_start: i64,
+}
+
+impl PartialEq for PartitionFetch {
+    fn eq(&self, other: &PartitionFetch) -> bool {
+        Rc::ptr_eq(&self.replica, &other.replica)
+            && (self.leader_epoch, self.position, self.log_start)
+                == (other.leader_epoch, other.position, other.log_start)
+    }
 }
 
 impl PartitionFetch {
     pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
-        PartitionFetch { position: position(&replica), replica, leader_epoch }
+        let (position, log_start) = (position(&replica), replica.log.durable_log_start());
+        PartitionFetch { replica, leader_epoch, position, log_start }
     }
 
     pub(super) fn offset(&self) -> i64 {
@@ -69,12 +81,8 @@ fn position(replica: &Replica) -> (i64, i32) {
 }
 
 /// Builds the Fetch request. Returns it with its API key and version.
-pub(super) fn fetch(
-    context: &Context,
-    fetches: &[PartitionFetch],
-    class: Class,
-) -> ((i16, i16), FetchRequest) {
-    let (request, id) = (anonymous_fetch(context, fetches, class), BrokerId(context.broker_id()));
+pub(super) fn fetch(context: &Context, update: &Update, class: Class) -> ((i16, i16), FetchRequest) {
+    let (request, id) = (anonymous_fetch(context, update, class), BrokerId(context.broker_id()));
     match context.membership.as_ref().filter(|membership| membership.follows_metadata_log()) {
         Some(membership) => {
             let state =
@@ -85,7 +93,7 @@ pub(super) fn fetch(
     }
 }
 
-fn anonymous_fetch(context: &Context, fetches: &[PartitionFetch], class: Class) -> FetchRequest {
+fn anonymous_fetch(context: &Context, update: &Update, class: Class) -> FetchRequest {
     let config = &context.config.follower;
     let (partition_bytes_max, bytes_max) = match class {
         Class::Lagging => {
@@ -95,13 +103,13 @@ fn anonymous_fetch(context: &Context, fetches: &[PartitionFetch], class: Class) 
         Class::Active | Class::Idle => (config.partition_bytes_max, config.response_bytes_max),
     };
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for PartitionFetch { replica, leader_epoch, position } in fetches {
+    for PartitionFetch { replica, leader_epoch, position, log_start } in &update.changed {
         let partition = FetchPartition::default()
             .with_partition(replica.id.index)
             .with_current_leader_epoch(*leader_epoch)
             .with_fetch_offset(position.0)
             .with_last_fetched_epoch(position.1)
-            .with_log_start_offset(replica.log.durable_log_start())
+            .with_log_start_offset(*log_start)
             .with_partition_max_bytes(partition_bytes_max);
         match topics.last_mut().filter(|topic| topic.topic_id == replica.id.topic) {
             Some(topic) => topic.partitions.push(partition),
@@ -111,12 +119,18 @@ fn anonymous_fetch(context: &Context, fetches: &[PartitionFetch], class: Class) 
             }
         }
     }
+    let forgotten = update.forgotten.chunk_by(|one, other| one.topic == other.topic).map(|ids| {
+        let indexes = ids.iter().map(|id| id.index).collect();
+        ForgottenTopic::default().with_topic_id(ids[0].topic).with_partitions(indexes)
+    });
     FetchRequest::default()
         .with_max_wait_ms(i32::try_from(config.wait_max.as_millis()).unwrap_or(i32::MAX))
         .with_min_bytes(config.bytes_min)
         .with_max_bytes(bytes_max)
-        .with_session_epoch(-1)
+        .with_session_id(update.session_id)
+        .with_session_epoch(update.session_epoch)
         .with_topics(topics)
+        .with_forgotten_topics_data(forgotten.collect())
 }
 
 /// Asks the leader for an offset. The outer error is the connection's.

@@ -16,6 +16,8 @@ use crate::replica::Replica;
 /// What the fetcher does with a partition after a response.
 pub(super) enum Next {
     Continue,
+    /// The result is for an outdated position. The leader may have recorded that last, so the current one must be sent again.
+    Repeat,
     /// Fetch again after a backoff: the error is transient, or the controller is about to change the role.
     BackOff,
     /// The fetch offset is out of the leader's range.
@@ -28,7 +30,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     let replica = &fetch.replica;
     let _lock = replica.lock.acquire(1).await;
     if !fetch.is_current() {
-        return Next::Continue;
+        return Next::Repeat;
     }
     match ResponseError::try_from_code(data.error_code) {
         None => (),
@@ -150,8 +152,9 @@ fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: i64
     }
     let replica = Rc::clone(replica);
     let persist = async move {
-        let _retried_with_the_next_response = replica.log.volume().try_checkpointed().await;
+        let _retried_with_the_next_response = replica.log.volume().try_log_starts_stored().await;
         replica.is_persisting_start.set(false);
+        replica.alert_fetchers();
     };
     context.io.spawn("log start offset", persist).detach();
 }

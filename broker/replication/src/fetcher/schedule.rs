@@ -5,16 +5,12 @@
 //! first response is applied.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
-use std::rc::Rc;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine::id::{ByPartition, PartitionId};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::Notify;
-
-use super::Context;
-use crate::bounds::ACTIVE_PARTITION_WINDOW;
-use crate::replica::Replica;
 
 /// The partitions of one connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,74 +23,101 @@ pub(super) enum Class {
     Idle,
 }
 
+impl Class {
+    pub(super) const ALL: [Class; 3] = [Class::Active, Class::Lagging, Class::Idle];
+}
+
 #[derive(Default)]
 pub(super) struct Schedule {
     /// Notified when a partition is added or changes its class, or the leader's endpoint changes.
     pub changed: Notify,
-    /// When each active partition last received records.
-    active: RefCell<HashMap<PartitionId, Monotonic>>,
-    /// The active partitions that the connection for active partitions already fetches. The others are still
-    /// fetched as idle ones.
-    claimed: RefCell<HashSet<PartitionId>>,
-    lagging: RefCell<HashSet<PartitionId>>,
+    /// The partitions that are active or lagging.
+    busy: RefCell<ByPartition<Activity>>,
+    /// By class, the partitions that may have entered or left it since its connection last looked.
+    touched: [RefCell<BTreeSet<PartitionId>>; 3],
+}
+
+#[derive(Clone, Copy, Default)]
+struct Activity {
+    /// When the partition last received records.
+    served_at: Option<Monotonic>,
+    /// The connection for active partitions fetches it already. Until then it is still fetched as an idle one.
+    is_claimed: bool,
+    is_lagging: bool,
 }
 
 impl Schedule {
-    /// The replicas that the connection of `class` fetches from `leader` next, with their leader epochs.
-    pub(super) fn replicas(&self, context: &Context, leader: i32, class: Class) -> Vec<(Rc<Replica>, i32)> {
-        let now = context.io.now();
-        let window = ACTIVE_PARTITION_WINDOW.max(2 * context.config.follower.wait_max);
-        let follower = |id: &PartitionId| context.table.follower_of(leader, *id);
+    /// Whether the connection of `class` fetches a partition in its next request.
+    pub(super) fn claim(&self, class: Class, id: PartitionId) -> bool {
+        let mut busy = self.busy.borrow_mut();
+        let Some(activity) = busy.get_mut(&id) else { return class == Class::Idle };
         match class {
-            Class::Lagging => {
-                let mut lagging = self.lagging.borrow_mut();
-                lagging.retain(|id| follower(id).is_some());
-                self.in_fair_order(lagging.iter().filter_map(follower).collect())
-            }
+            Class::Lagging => activity.is_lagging,
+            Class::Idle => !activity.is_claimed && !activity.is_lagging,
             Class::Active => {
-                let (active, lagging) = (self.active.borrow(), self.lagging.borrow());
-                let replicas: Vec<_> =
-                    active.keys().filter(|id| !lagging.contains(id)).filter_map(follower).collect();
-                self.claimed.replace(replicas.iter().map(|(replica, _)| replica.id).collect());
-                self.in_fair_order(replicas)
-            }
-            Class::Idle => {
-                let (mut active, mut claimed) = (self.active.borrow_mut(), self.claimed.borrow_mut());
-                active.retain(|id, last| {
-                    let stays = now.since(*last) < window;
-                    if !stays {
-                        claimed.remove(id);
-                    }
-                    stays
-                });
-                let lagging = self.lagging.borrow();
-                let mut replicas = context.table.followers_of(leader);
-                replicas
-                    .retain(|(replica, _)| !claimed.contains(&replica.id) && !lagging.contains(&replica.id));
-                replicas
+                let is_active = activity.served_at.is_some() && !activity.is_lagging;
+                if std::mem::replace(&mut activity.is_claimed, is_active) != is_active {
+                    self.touched[Class::Idle as usize].borrow_mut().insert(id);
+                }
+                is_active
             }
         }
     }
 
-    /// A leader fills its response in the order of the request, so the partition that has waited longest comes first.
-    fn in_fair_order(&self, mut replicas: Vec<(Rc<Replica>, i32)>) -> Vec<(Rc<Replica>, i32)> {
-        let active = self.active.borrow();
-        replicas.sort_by_cached_key(|(replica, _)| (active.get(&replica.id).copied(), replica.id));
-        replicas
+    /// The partitions that are active or lagging.
+    pub(super) fn busy(&self) -> Vec<PartitionId> {
+        self.busy.borrow().keys().copied().collect()
+    }
+
+    pub(super) fn lagging(&self) -> Vec<PartitionId> {
+        self.busy.borrow().iter().filter(|(_, activity)| activity.is_lagging).map(|(id, _)| *id).collect()
+    }
+
+    /// Makes the partitions idle that have received no records within `window`, unless they lag. The connection for idle
+    /// partitions calls this, so that it has them before the other one drops them.
+    pub(super) fn expire(&self, window: Duration, now: Monotonic) {
+        self.busy.borrow_mut().retain(|id, activity| {
+            let stays = activity.is_lagging || activity.served_at.is_some_and(|at| now.since(at) < window);
+            if !stays {
+                self.touched[Class::Active as usize].borrow_mut().insert(*id);
+            }
+            stays
+        });
+    }
+
+    /// Forgets a partition that no longer follows this leader.
+    pub(super) fn remove(&self, id: PartitionId) {
+        self.busy.borrow_mut().remove(&id);
+    }
+
+    pub(super) fn served_at(&self, id: PartitionId) -> Option<Monotonic> {
+        self.busy.borrow().get(&id)?.served_at
     }
 
     /// Notes that a partition has received records.
     pub(super) fn mark_active(&self, id: PartitionId, now: Monotonic) {
-        if self.active.borrow_mut().insert(id, now).is_none() {
-            self.changed.notify_all();
+        if self.busy.borrow_mut().entry(id).or_default().served_at.replace(now).is_none() {
+            self.touch(id);
         }
     }
 
     pub(super) fn set_lagging(&self, id: PartitionId, is_lagging: bool) {
-        let mut lagging = self.lagging.borrow_mut();
-        let has_changed = if is_lagging { lagging.insert(id) } else { lagging.remove(&id) };
-        if has_changed {
-            self.changed.notify_all();
+        let mut busy = self.busy.borrow_mut();
+        if busy.get(&id).is_some_and(|activity| activity.is_lagging) != is_lagging {
+            busy.entry(id).or_default().is_lagging = is_lagging;
+            self.touch(id);
         }
+    }
+
+    /// Makes all connections look at a partition again.
+    pub(super) fn touch(&self, id: PartitionId) {
+        for touched in &self.touched {
+            touched.borrow_mut().insert(id);
+        }
+        self.changed.notify_all();
+    }
+
+    pub(super) fn take_touched(&self, class: Class) -> BTreeSet<PartitionId> {
+        self.touched[class as usize].take()
     }
 }

@@ -1,14 +1,11 @@
 //! The task behind one connection of a replica fetcher: it connects, fetches, applies the response, and backs off after errors.
 
-use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
-use kafka_protocol::messages::fetch_response::PartitionData;
-use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_net::Endpoint;
 use thalweg_net::Peer;
@@ -18,12 +15,11 @@ use super::pace::Pace;
 use super::request::{self, PartitionFetch};
 use super::response::{self, Next};
 use super::schedule::Class;
+use super::selection::Selection;
+use super::session::Session;
 use super::{Context, Fetcher, out_of_range, remote};
 use crate::bounds::{CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
 use crate::replica::Replica;
-
-/// Partitions that are left out of requests, and until when.
-type Delayed = HashMap<PartitionId, Monotonic>;
 
 pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
     let (io, backoff) = (&context.io, context.config.follower.backoff);
@@ -32,89 +28,57 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
         io.sleep(CONNECTOR_CHECK_INTERVAL).await;
     }
     let mut peer: Option<Peer> = None;
-    let mut delayed = Delayed::new();
+    let (mut selection, mut session) = (Selection::new(class), Session::default());
     let mut pace = Pace::default();
     loop {
         let changed = fetcher.schedule.changed.notified();
         let now = io.now();
-        let fetches = due_fetches(&context, &fetcher, class, &mut delayed, now);
-        if fetches.is_empty() {
-            match class {
-                Class::Active | Class::Lagging if delayed.is_empty() => {
+        selection.update(&context, &fetcher, &mut session, now);
+        if session.is_empty() {
+            session.restart();
+            match (class, selection.first_due()) {
+                (Class::Active | Class::Lagging, None) => {
                     changed.await;
                     if io.now().since(now) > FETCHER_IDLE_MAX {
                         peer = None;
                     }
                 }
                 // Wake up after a timeout too, because a partition's backoff may have ended.
-                _ => drop(io.timeout(idle_pause(&context, &delayed), changed).await),
+                (_, first_due) => drop(io.timeout(idle_pause(&context, first_due), changed).await),
             }
             continue;
         }
-        let ends_before = (class == Class::Lagging).then(|| sum(&fetches, |replica| replica.log.end()));
+        let ends_before = (class == Class::Lagging).then(|| sum(&session, |replica| replica.log.end()));
         let is_reused = peer.is_some();
-        match fetch(&context, &fetcher, &mut peer, &fetches, class).await {
-            Ok(nexts) => {
+        match fetch(&context, &fetcher, &mut peer, &mut session, &mut selection, class).await {
+            Ok(()) => {
                 fetcher.report_success();
-                for (fetch, next) in fetches.iter().zip(nexts) {
-                    match next {
-                        Next::BackOff => {
-                            let until = io.now().after(context.next_backoff(&fetch.replica));
-                            delayed.insert(fetch.replica.id, until);
-                        }
-                        Next::RestartAfterRemote => remote::start(&context, &fetcher, fetch),
-                        Next::Continue | Next::ResetOffset => (),
-                    }
-                }
                 if let Some(ends_before) = ends_before {
-                    let copied = sum(&fetches, |replica| replica.log.end()) - ends_before;
-                    let lag = sum(&fetches, |replica| replica.lag.get());
+                    let copied = sum(&session, |replica| replica.log.end()) - ends_before;
+                    let lag = sum(&session, |replica| replica.lag.get());
                     let finished = io.now();
                     io.sleep(pace.pause(copied, lag, finished.since(now), finished)).await;
                 }
             }
-            // A healthy leader closes idle connections (`connections.max.idle.ms`), so only a new connection's failure counts.
-            Err(error) if is_reused && is_disconnect(&error) => peer = None,
             Err(error) => {
                 peer = None;
-                fetcher.report_failure(&error);
-                let changed = fetcher.schedule.changed.notified();
-                let _ = io.timeout(backoff, changed).await;
+                session.restart();
+                // A healthy leader closes idle connections (`connections.max.idle.ms`), so only a new connection's failure counts.
+                if !is_reused || !is_disconnect(&error) {
+                    fetcher.report_failure(&error);
+                    let changed = fetcher.schedule.changed.notified();
+                    let _ = io.timeout(backoff, changed).await;
+                }
             }
         }
     }
 }
 
 /// How long a connection with no partitions to fetch sleeps before it checks again.
-fn idle_pause(context: &Context, delayed: &Delayed) -> Duration {
+fn idle_pause(context: &Context, first_due: Option<Monotonic>) -> Duration {
     let pause = context.config.follower.backoff.min(THROTTLED_BACKOFF);
-    let first_due = delayed.values().min().filter(|_| context.follows_metadata_log());
+    let first_due = first_due.filter(|_| context.follows_metadata_log());
     first_due.map_or(pause, |due| pause.min(due.since(context.io.now())))
-}
-
-/// The partitions of `class` that are not throttled, backing off, restarting from tiered storage or in a failed log directory.
-fn due_fetches(
-    context: &Context,
-    fetcher: &Fetcher,
-    class: Class,
-    delayed: &mut Delayed,
-    now: Monotonic,
-) -> Vec<PartitionFetch> {
-    delayed.retain(|_, until| *until > now);
-    let replicas = fetcher.schedule.replicas(context, fetcher.leader, class);
-    // A KRaft controller removes the replicas of a failed directory from their ISRs only once. A later fetch
-    // would put the replica of an idle partition back into the ISR permanently.
-    let has_failed =
-        |replica: &Replica| context.follows_metadata_log() && !replica.log.volume().takes_new_logs();
-    for (replica, _) in
-        replicas.iter().filter(|(replica, _)| context.is_throttled(replica) || has_failed(replica))
-    {
-        delayed.entry(replica.id).or_insert(now.after(THROTTLED_BACKOFF));
-    }
-    let due = replicas.into_iter().filter(|(replica, leader_epoch)| {
-        !delayed.contains_key(&replica.id) && replica.restarts_in.get() != Some(*leader_epoch)
-    });
-    due.map(|(replica, leader_epoch)| PartitionFetch::new(replica, leader_epoch)).collect()
 }
 
 fn is_disconnect(error: &io::Error) -> bool {
@@ -122,52 +86,62 @@ fn is_disconnect(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
 }
 
-fn sum(fetches: &[PartitionFetch], of: impl Fn(&Replica) -> i64) -> i64 {
-    fetches.iter().map(|fetch| of(&fetch.replica)).sum()
+fn sum(session: &Session, of: impl Fn(&Replica) -> i64) -> i64 {
+    session.members().map(|fetch| of(&fetch.replica)).sum()
 }
 
-/// Sends one Fetch request and applies its response. Returns the next step for each of `fetches`.
+/// Sends one Fetch request and applies its response.
 async fn fetch(
-    context: &Context,
-    fetcher: &Fetcher,
+    context: &Rc<Context>,
+    fetcher: &Rc<Fetcher>,
     peer: &mut Option<Peer>,
-    fetches: &[PartitionFetch],
+    session: &mut Session,
+    selection: &mut Selection,
     class: Class,
-) -> io::Result<Vec<Next>> {
+) -> io::Result<()> {
     let peer = match peer {
         Some(peer) => peer,
         None => peer.insert(connect(context, fetcher).await?),
     };
-    let ((key, version), request) = request::fetch(context, fetches, class);
+    let ((key, version), request) =
+        request::fetch(context, &session.next_update(class, &fetcher.schedule), class);
     let response: FetchResponse = peer.client_request(key, version, &request).await?;
-    if let Some(error) = ResponseError::try_from_code(response.error_code) {
-        return Err(io::Error::other(format!("the leader responded with {error}")));
-    }
-    let mut by_partition: HashMap<PartitionId, PartitionData> = HashMap::new();
-    for topic in response.responses {
-        for data in topic.partitions {
-            by_partition.insert(PartitionId { topic: topic.topic_id, index: data.partition_index }, data);
+    match ResponseError::try_from_code(response.error_code) {
+        None => (),
+        Some(error) if session.is_lost(error) => {
+            tracing::debug!("Leader {} has ended the fetch session with {error}", fetcher.leader);
+            session.restart();
+            return Ok(());
         }
+        Some(error) => return Err(io::Error::other(format!("the leader responded with {error}"))),
     }
-    let applied = fetches.iter().map(|fetch| {
-        let data = by_partition.remove(&fetch.replica.id);
+    let applied = session.results(response).into_iter().map(|(fetch, data)| {
+        selection.note_answered(fetch.replica.id);
         async move {
-            let Some(data) = data else { return Next::Continue };
             if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
                 fetcher.schedule.mark_active(fetch.replica.id, context.io.now());
             }
-            let next = response::apply(context, fetch, data).await;
+            let next = response::apply(context, &fetch, data).await;
             fetcher.schedule.set_lagging(fetch.replica.id, fetch.replica.lag.get() > 0);
-            next
+            (fetch, next)
         }
     });
-    let mut nexts = join_all(applied.collect()).await;
-    for (fetch, next) in fetches.iter().zip(&mut nexts) {
+    let nexts: Vec<(PartitionFetch, Next)> = join_all(applied.collect()).await;
+    for (fetch, mut next) in nexts {
         if matches!(next, Next::ResetOffset) {
-            *next = Box::pin(out_of_range::reset_offset(context, peer, fetch)).await?;
+            next = Box::pin(out_of_range::reset_offset(context, peer, &fetch)).await?;
+        }
+        match next {
+            Next::BackOff => {
+                selection
+                    .delay(fetch.replica.id, context.io.now().after(context.next_backoff(&fetch.replica)));
+            }
+            Next::Repeat => fetcher.schedule.touch(fetch.replica.id),
+            Next::RestartAfterRemote => remote::start(context, fetcher, &fetch),
+            Next::Continue | Next::ResetOffset => (),
         }
     }
-    Ok(nexts)
+    Ok(())
 }
 
 pub(super) async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {

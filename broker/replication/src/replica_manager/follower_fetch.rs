@@ -2,11 +2,13 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::PartitionId;
 
 use super::{ReplicaManager, isr, metadata_role};
+use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL};
 use crate::replica::Role;
 use crate::throttle::Throttle;
 
@@ -48,6 +50,13 @@ impl ReplicaManager {
         replica.update_high_watermark(self.io.cached_now());
         isr::maybe_expand(self, &replica);
         Ok(())
+    }
+
+    /// How often a follower's fetch has to be recorded also for its idle partitions. Otherwise it would seem to have lagged for
+    /// long when such a partition gets a record. None on a standalone broker.
+    pub fn follower_record_interval(&self) -> Option<Duration> {
+        let lag_max = self.membership.as_ref()?.lag_max();
+        Some((lag_max / FOLLOWER_RECORDS_PER_LAG).min(FULL_FETCH_CHECK_INTERVAL))
     }
 
     /// Records a fetch that was rejected because this broker is not the leader. For an offline replica, it

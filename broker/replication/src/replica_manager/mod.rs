@@ -107,6 +107,7 @@ impl ReplicaManager {
             metadata: Arc::clone(&metadata),
             connector: Arc::clone(&connector),
             membership: membership.clone(),
+            storage: Rc::clone(&shard.storage),
             table: Rc::clone(&table),
             totals: Rc::clone(&totals),
             tier: Rc::clone(&tier),

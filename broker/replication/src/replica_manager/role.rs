@@ -292,7 +292,7 @@ impl ReplicaManager {
         })?;
         self.storage.accept_rewound(role.id).await;
         self.apply_later_options(role).await;
-        let replica = Rc::new(Replica::new(log));
+        let replica = Rc::new(Replica::new(log, &self.table));
         self.unreachable.borrow_mut().remove(&role.id);
         self.table.insert(Rc::clone(&replica));
         Ok(replica)

@@ -40,5 +40,15 @@ pub const API_KEY: i16 = 1;
 /// The newest version that this codec supports.
 pub const VERSION_MAX: i16 = 18;
 
+/// The session epoch of a full fetch that closes its session, if it names one, and opens none (KIP-227).
+pub const FINAL_EPOCH: i32 = -1;
+/// The session epoch of a full fetch that closes its session, if it names one, and asks for a new one.
+pub const INITIAL_EPOCH: i32 = 0;
+
+/// The session epoch of the request after one with `epoch`. It wraps around to 1, because 0 opens a session.
+pub fn next_session_epoch(epoch: i32) -> i32 {
+    if epoch == i32::MAX { 1 } else { epoch + 1 }
+}
+
 const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_IDS_FROM: i16 = 13;

@@ -62,6 +62,7 @@ async fn convert_one(
         from_any: false,
         same_rack: None,
         allows_sendfile: false,
+        full_probe_interval: std::time::Duration::ZERO,
     };
     loop {
         let batches = std::mem::take(&mut found.records.in_memory);

@@ -1,7 +1,7 @@
 //! Fetch (key 1), versions 0 to 18.
 //!
 //! ```text
-//! session (KIP-227) -> entries in order -> probe -> wait for min_bytes -> read within leases -> response
+//! session (KIP-227) -> due entries in order -> probe -> wait for min_bytes -> read within leases -> response
 //! ```
 //! Invariants:
 //! - Consumers get only records below the high watermark, and with `read_committed` only those below the last
@@ -13,7 +13,7 @@
 //!   for versions below 4, whose clients read only message formats v0 and v1.
 //! - An offset between the log start and the local log start is read from the object store (`remote`), and is never out
 //!   of range. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE there.
-//! - A long poll ends early when its client disconnects, which also cancels its watches on other shards.
+//! - A probe arms a watch on its log, which wakes the long poll. That also ends early when its client disconnects.
 //!
 //! Followers may read beyond the high watermark, and their fetch offsets tell the leader what they have
 //! stored. From version 11, consumers may read from any replica, and the leader redirects a consumer with a
@@ -23,11 +23,11 @@
 
 mod convert;
 mod entry;
+mod partitions;
 mod read;
 mod remote;
 mod respond;
 mod session;
-mod watch;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -39,20 +39,19 @@ use thalweg_protocol::fetch::FetchRequest;
 
 use convert::{FORMAT_2_FROM, convert_down};
 use entry::{Entry, Resolved, resolve};
-use read::{Bounds, Found, Reader, may_hold, probe_all, read_all};
+use read::{Found, Reader, may_hold, probe_all, read_all};
 use remote::RemoteWait;
 pub(crate) use respond::isolation;
-use session::{Context, Visible};
+use session::Context;
 pub(crate) use session::{FetchSessions, OpenSession};
 use thalweg_engine::log::Isolation;
 use thalweg_runtime::first_of;
-pub(crate) use watch::FetchWatches;
-use watch::Watch;
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};
 use crate::authorizer::Operation;
 use crate::bounds::{
-    DECODED_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
+    CONSUMER_FULL_PROBE_INTERVAL, DECODED_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX,
+    FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
 };
 use crate::response_memory::Reservation;
 
@@ -80,7 +79,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     } else {
         request.client.quota_state.exempt();
     }
-    let context = match services.fetch_sessions.open(&fetch, services.io.now(), || services.io.random()) {
+    let mut context = match services.fetch_sessions.open(&fetch, services.io.now(), || services.io.random()) {
         Ok(context) => context,
         Err(error) => return respond::refused(&request, error),
     };
@@ -89,7 +88,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
     }
     request.client.affinity.note_fetch_session(context.session_id);
-    let (found, resolutions, _reserved) = find(&services, &request, &fetch, &context.entries).await;
+    let (found, resolutions, _reserved) = find(&services, &request, &fetch, &mut context).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
     request.client.affinity.carried(bytes);
     let is_throttled = replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.cached_now());
@@ -113,11 +112,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         true => Box::pin(find_leaders(&services, &request, &context.entries, &found)).await,
         false => Vec::new(),
     };
-    let Context { session_id, entries, .. } = &context;
-    let visible = match session_id {
-        0 => Visible::all(entries.len()),
-        id => services.fetch_sessions.update(*id, entries, &found, context.is_new),
-    };
+    let visible = services.fetch_sessions.update(&context, &found);
     respond::encode(&services, &request, &fetch, &context, found, &visible, &leaders)
 }
 
@@ -150,33 +145,37 @@ async fn find(
     services: &Rc<DataServices>,
     request: &Request,
     fetch: &FetchRequest,
-    entries: &[Entry],
+    context: &mut Context,
 ) -> (Vec<Found>, Vec<Resolved>, Option<Reservation>) {
     let deadline =
         request.received.after(Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0)));
     let bytes_min = usize::try_from(fetch.min_bytes).unwrap_or(0).min(bytes_max(services, fetch));
     let mut long_poll = LongPoll { services, request, deadline };
-    let mut seen: Option<Vec<Bounds>> = None;
+    let mut is_first = true;
     let reader = reader(services, request, fetch);
     let access = request.access(&services.authorizer);
     let is_broker = reader.follower.is_some();
     let may_follow = is_broker && access.allows_cluster(Operation::ClusterAction);
     let may_read = |topic: &str| may_follow || (!is_broker && access.allows_topic(Operation::Read, topic));
     loop {
-        // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
-        let resolutions = resolve(&services.metadata.image(), entries, request.version, may_read);
-        if seen.is_none() {
+        let (is_current, resolutions) = {
+            // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
+            let (image, now) = (services.metadata.image(), services.io.cached_now());
+            let is_current = services.fetch_sessions.select_due(context, &image, &reader, now);
+            (is_current, resolve(&image, &context.entries, request.version, may_read))
+        };
+        if std::mem::take(&mut is_first) {
             request.client.affinity.note(
                 services.id,
                 resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)),
             );
         }
-        let mut found = probe_all(services, entries, &resolutions, &reader).await;
-        let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
-        // A watch also ends when a log closes. The bounds are unchanged then, and there is nothing more to wait for.
-        let is_unchanged = seen.as_ref() == Some(&bounds);
+        let mut found = probe_all(services, context, &resolutions, &reader).await;
+        let entries = &context.entries;
         let is_held = long_poll.follow_remote_reads(deadline, &found);
-        let is_last = is_unchanged || entries.is_empty() || has_updates(&found) || long_poll.is_over();
+        let is_in_vain =
+            !is_current || context.is_new && entries.is_empty() || found.iter().any(Found::is_closing);
+        let is_last = is_in_vain || has_updates(&found) || long_poll.is_over();
         if is_last || !is_held && may_hold(entries, &found, bytes_min) {
             let reserved =
                 read_within(services, request, fetch, entries, &resolutions, &reader, &mut found).await;
@@ -189,11 +188,10 @@ async fn find(
                 return (found, resolutions, reserved);
             }
         }
-        seen = Some(bounds);
-        // The watch is level-triggered: an append between the probe and the watch resolves it at once.
-        let watch = Watch::start(services, &resolutions, &found, reader.isolation);
+        let remote_reads = remote::pending_reads(services, &resolutions, &found);
         drop(found);
-        long_poll.wait(watch).await;
+        let remote = remote::any_progress(services, remote_reads, reader.isolation);
+        long_poll.wait(first_of(context.watch_set.woken(), remote)).await;
     }
 }
 
@@ -210,6 +208,9 @@ fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> R
         allows_sendfile: services.config.socket_zero_copy
             && request.version >= FORMAT_2_FROM
             && request.client.listener.security().tls.is_none(),
+        full_probe_interval: follower
+            .and_then(|_| services.replicas.follower_record_interval())
+            .unwrap_or(CONSUMER_FULL_PROBE_INTERVAL),
     }
 }
 
@@ -286,11 +287,11 @@ impl LongPoll<'_> {
         self.services.io.now() >= self.deadline || self.request.client.gone.is_set()
     }
 
-    /// Waits for the watch, the deadline or the end of the connection.
-    async fn wait(&mut self, watch: Watch) {
+    /// Waits for a change, the deadline or the end of the connection.
+    async fn wait(&mut self, change: impl Future<Output = ()>) {
         let gone = self.request.client.gone.wait();
         let until = self.services.io.sleep_until(self.deadline);
-        first_of(watch.grown(), first_of(gone, until)).await;
+        first_of(change, first_of(gone, until)).await;
     }
 }
 

@@ -6,19 +6,21 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, ReadRequest};
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, LogWatch, ReadRequest};
 use thalweg_protocol::fetch::{EpochEndOffset, Payload};
 use thalweg_runtime::{join_in_batches, scatter};
 use thalweg_tiered::reader::RemoteRecords;
 
 use super::entry::{Entry, Resolved};
 use super::remote::Tier;
+use super::session::Context;
 use crate::api::DataServices;
 use crate::bounds::{FILE_RANGE_CHARGE_BYTES, LOOKUPS_MAX, SHARED_SLICE_BYTES_MIN, SLICED_PARTITIONS_MAX};
 use crate::errors;
@@ -44,6 +46,8 @@ pub(crate) struct Bounds {
     pub preferred_replica: Option<i32>,
     /// The log's role at the time of the probe. If it changes, the fetch must be validated again.
     pub role: LogRole,
+    /// False if the log is closing, so that there is nothing to wait for.
+    pub is_open: bool,
     pub tier: Tier,
 }
 
@@ -109,6 +113,10 @@ impl Found {
         })
     }
 
+    pub(crate) fn is_closing(&self) -> bool {
+        self.bounds.as_ref().is_ok_and(|bounds| !bounds.is_open)
+    }
+
     /// The most bytes that a read returned at the time of the probe. None if that is unknown.
     pub(crate) fn readable_bytes(&self) -> Option<usize> {
         self.bounds.as_ref().map_or(Some(0), |bounds| bounds.readable_bytes)
@@ -120,7 +128,7 @@ impl Found {
 }
 
 /// The consumer or follower that sent the fetch.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reader {
     pub isolation: Isolation,
     /// The follower's broker id; None for a consumer.
@@ -133,6 +141,8 @@ pub(super) struct Reader {
     pub same_rack: Option<Arc<[i32]>>,
     /// Whether the records may be sent with sendfile.
     pub allows_sendfile: bool,
+    /// How often all partitions of the reader's session are probed, whether or not they have changed.
+    pub full_probe_interval: Duration,
 }
 
 /// A probe request that is sent to the owning shard.
@@ -145,16 +155,17 @@ struct Probe {
     last_fetched_epoch: i32,
     log_start: i64,
     reader: Reader,
+    watch: LogWatch,
 }
 
-/// Probes every entry that has resolved to a partition.
+/// Probes every entry that has resolved to a partition, and arms its watch.
 pub(super) async fn probe_all(
     services: &Rc<DataServices>,
-    entries: &[Entry],
+    Context { entries, watches, .. }: &Context,
     resolutions: &[Resolved],
     reader: &Reader,
 ) -> Vec<Found> {
-    let probes = entries.iter().zip(resolutions).filter_map(|(entry, resolution)| {
+    let probes = entries.iter().zip(watches).zip(resolutions).filter_map(|((entry, watch), resolution)| {
         let partition = resolution.ok()?;
         let probe = Probe {
             partition,
@@ -164,6 +175,7 @@ pub(super) async fn probe_all(
             last_fetched_epoch: entry.last_fetched_epoch,
             log_start: entry.log_start,
             reader: reader.clone(),
+            watch: watch.clone(),
         };
         Some((services.owning_shard(partition), probe))
     });
@@ -203,7 +215,6 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         return Err(ResponseError::NotLeaderOrFollower);
     }
     let diverging = diverging?;
-    let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let visible_end = log.visible_end(*isolation);
     let same_rack = same_rack.as_ref().filter(|_| diverging.is_none());
     let preferred_replica = same_rack.and_then(|same_rack| {
@@ -233,6 +244,10 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         true => log.readable_bytes(probe.fetch_offset, *isolation),
         false => Some(0),
     };
+    // A follower's fetch may have advanced the high watermark, so the offsets are read only now. Appends mean nothing to a
+    // remote read.
+    let is_open = if tier == Tier::Local { log.watch(&probe.watch, *isolation) } else { log.is_open() };
+    let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let last_stable = log.last_stable_offset();
     let batch_bytes_max = log.options().message_bytes_max as usize;
     Ok(Bounds {
@@ -246,6 +261,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         diverging,
         preferred_replica,
         role: log.role(),
+        is_open,
         tier,
     })
 }
@@ -476,12 +492,6 @@ fn take_remote(services: &DataServices, log: &Rc<Log>, read: &Read) -> Result<Re
         log_start: log.log_start(),
         pending,
     })
-}
-
-/// The owning shard of a resolved partition.
-pub(super) fn owner(services: &DataServices, resolution: &Resolved) -> Option<(ShardId, PartitionId)> {
-    let partition = resolution.ok()?;
-    Some((services.owning_shard(partition), partition))
 }
 
 #[cfg(test)]

@@ -5,14 +5,19 @@
 //! Fetch ends, so that clients, which retry at once, do not spin.
 
 use std::rc::Rc;
+use std::task::Poll;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Isolation, Log, ReadRequest};
+use thalweg_engine::log::{Isolation, Log, LogRole, ReadRequest};
+use thalweg_runtime::{by_shard, detached_call_on, first_of};
 use thalweg_tiered::reader::{Progress, RemoteRecords, Unavailable};
 
+use super::entry::Resolved;
+use super::read::Found;
 use crate::api::DataServices;
-use crate::bounds::REMOTE_READ_GRACE;
+use crate::bounds::{REMOTE_READ_GRACE, REMOTE_WAIT_STEP};
 
 /// Where the records at a fetch offset are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -77,6 +82,66 @@ impl Tier {
             Tier::Unreachable => Some(Unavailable::Records.code()),
         }
     }
+}
+
+/// A remote read, as a probe has seen it.
+pub(super) struct PendingRead {
+    partition: PartitionId,
+    role: LogRole,
+    offset: i64,
+    progress: Progress,
+}
+
+/// The remote reads among the results, with their owning shards.
+pub(super) fn pending_reads(
+    services: &DataServices,
+    resolutions: &[Resolved],
+    found: &[Found],
+) -> Vec<(ShardId, PendingRead)> {
+    let pending = |(resolution, found): (&Resolved, &Found)| {
+        let (partition, bounds) = (resolution.ok()?, found.bounds.as_ref().ok()?);
+        let Tier::Remote { offset, progress } = bounds.tier else { return None };
+        Some((
+            services.owning_shard(partition),
+            PendingRead { partition, role: bounds.role, offset, progress },
+        ))
+    };
+    resolutions.iter().zip(found).filter_map(pending).collect()
+}
+
+/// Resolves when one of the reads has made progress, or its log has another role or is gone. It may also resolve earlier.
+pub(super) async fn any_progress(
+    services: &Rc<DataServices>,
+    reads: Vec<(ShardId, PendingRead)>,
+    isolation: Isolation,
+) {
+    let wait_on = |(owner, _, reads)| async move {
+        // If the shard has stopped, the next probe reports that.
+        let _ =
+            detached_call_on(services, owner, move |there| any_progress_here(there, reads, isolation)).await;
+    };
+    any_of(by_shard(reads).into_iter().map(wait_on)).await;
+}
+
+/// A fetch cannot cancel this wait from another shard, so it ends by itself.
+async fn any_progress_here(services: Rc<DataServices>, reads: Vec<PendingRead>, isolation: Isolation) {
+    let services = &*services;
+    let wait = |PendingRead { partition, role, offset, progress }| async move {
+        let (Some(log), Some(tiered)) = (services.storage.log(partition), &services.tiered) else { return };
+        let changed = tiered.reader().changed(partition, offset, isolation, progress);
+        first_of(changed, log.wait_past_in(role, i64::MAX, isolation)).await;
+    };
+    first_of(any_of(reads.into_iter().map(wait)), services.io.sleep(REMOTE_WAIT_STEP)).await;
+}
+
+/// Never resolves without a future.
+async fn any_of<F: Future<Output = ()>>(futures: impl Iterator<Item = F>) {
+    let mut waiting: Vec<_> = futures.map(Box::pin).collect();
+    std::future::poll_fn(|context| {
+        let any = waiting.iter_mut().any(|wait| wait.as_mut().poll(context).is_ready());
+        if any { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
 }
 
 /// How long a Fetch waits for its remote reads.

@@ -3,20 +3,25 @@
 //! A client that repeatedly fetches the same partitions sends only the changes, and the response includes
 //! only partitions with new data or state. A session lives on the shard of the connection that opened it. On
 //! another shard, or after eviction, it is not found, and the client starts over with a full fetch. The
-//! semantics are those of Kafka 3.2.0's `FetchSession.scala`.
+//! semantics are those of Kafka 3.2.0's `FetchSession.scala`. Unlike there, a fetch probes only the partitions that are due
+//! (`partitions`).
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap, hash_map};
+use std::collections::{HashMap, hash_map};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::BrokerConfig;
 use thalweg_engine::io::Monotonic;
-use thalweg_protocol::fetch::FetchRequest;
+use thalweg_engine::log::{LogWatch, WatchSet};
+use thalweg_metadata::MetadataImage;
+use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH, next_session_epoch};
 use thalweg_runtime::budget::MemoryBudget;
 
 use super::entry::{Entry, TopicKey, entries};
-use super::read::Found;
+use super::partitions::{SessionPartitions, weight};
+use super::read::{Found, Reader};
 use crate::bounds::{
     FETCH_SESSION_PARTITION_BYTES, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX,
     USUAL_NAME_BYTES_MAX,
@@ -25,10 +30,6 @@ use crate::bounds::{
 /// A session that has been idle for this long may be evicted for a new one (Kafka's
 /// `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
-
-/// The request epochs that mean "no session" and "open a session".
-const FINAL_EPOCH: i32 = -1;
-const INITIAL_EPOCH: i32 = 0;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -53,10 +54,30 @@ pub(crate) struct OpenSession {
 pub(crate) struct Context {
     /// The session id; 0 for a sessionless fetch.
     pub session_id: i32,
-    /// The partitions, in the order in which `max_bytes` is distributed.
+    /// The epoch that the session expects next. If it changes, a later request has taken the session over.
+    epoch: i32,
+    /// The partitions to probe, in the order in which `max_bytes` is distributed.
     pub entries: Vec<Entry>,
+    /// For each entry, its watch.
+    pub watches: Vec<LogWatch>,
+    /// What the watches report to, and those of the session's other partitions.
+    pub watch_set: WatchSet,
     /// Whether this is a full fetch, whose response includes every partition.
     pub is_new: bool,
+}
+
+impl Context {
+    fn without_session(entries: Vec<Entry>) -> Context {
+        let watch_set = WatchSet::default();
+        let watches = entries.iter().map(|_| watch_set.watch(0)).collect();
+        Context { session_id: 0, epoch: FINAL_EPOCH, entries, watches, watch_set, is_new: true }
+    }
+
+    /// A context of the session, without entries yet.
+    fn of(session_id: i32, session: &Session, is_new: bool) -> Context {
+        let (epoch, watch_set) = (session.epoch, session.partitions.watch_set().clone());
+        Context { session_id, epoch, entries: Vec::new(), watches: Vec::new(), watch_set, is_new }
+    }
 }
 
 /// For each entry, whether the response includes it.
@@ -73,26 +94,12 @@ impl Visible {
     }
 }
 
-type Key = (TopicKey, i32);
-
 struct Session {
     by_ids: bool,
     /// The epoch that the next request must have.
     epoch: i32,
     used: Monotonic,
-    /// The partitions in serving order. A partition that returned records moves to the end.
-    order: BTreeMap<u64, Cached>,
-    positions: HashMap<Key, u64>,
-    next_position: u64,
-    /// The total weight of the session's partitions.
-    weight: usize,
-}
-
-/// A partition of a session, and the state that was last sent to the client.
-struct Cached {
-    entry: Entry,
-    high_watermark: i64,
-    log_start: i64,
+    partitions: SessionPartitions,
 }
 
 impl FetchSessions {
@@ -136,11 +143,10 @@ impl FetchSessions {
         }
         self.remove(&mut self.sessions.borrow_mut(), fetch.session_id);
         let entries = entries(fetch);
-        let session_id = match fetch.session_epoch {
-            INITIAL_EPOCH => self.create(&entries, fetch.version() >= TOPIC_IDS_FROM, now, random),
-            _ => 0,
-        };
-        Ok(Context { session_id, entries, is_new: true })
+        Ok(match fetch.session_epoch == INITIAL_EPOCH && self.admits(&entries, now) {
+            true => self.create(entries, fetch.version() >= TOPIC_IDS_FROM, now, random),
+            false => Context::without_session(entries),
+        })
     }
 
     fn continue_session(&self, fetch: &FetchRequest, now: Monotonic) -> Result<Context, ResponseError> {
@@ -158,38 +164,42 @@ impl FetchSessions {
             self.remove(&mut sessions, fetch.session_id);
             return Err(ResponseError::FetchSessionIdNotFound);
         }
-        let before = session.weight;
-        session.change(changed, fetch);
-        let partitions = session.order.len();
-        self.partitions.set(self.partitions.get() - before + session.weight);
-        let grows_too_large = session.weight > before && self.partitions.get() > self.partitions_max;
-        if partitions == 0 || partitions > FETCH_SESSION_PARTITIONS_MAX || grows_too_large {
-            let session = self.remove(&mut sessions, fetch.session_id);
-            let entries = session.map_or_else(Vec::new, |session| session.entries());
-            return Ok(Context { session_id: 0, entries, is_new: true });
+        let before = session.partitions.weight();
+        changed.into_iter().for_each(|entry| drop(session.partitions.put(entry)));
+        for topic in fetch.forgotten() {
+            let key = TopicKey::of(topic.topic);
+            topic
+                .partitions
+                .filter(|_| is_kept(&key))
+                .for_each(|index| session.partitions.remove(&key, index));
         }
-        session.epoch = next_epoch(session.epoch);
+        let (count, after) = (session.partitions.count(), session.partitions.weight());
+        self.partitions.set(self.partitions.get() - before + after);
+        let grows_too_large = after > before && self.partitions.get() > self.partitions_max;
+        if count == 0 || count > FETCH_SESSION_PARTITIONS_MAX || grows_too_large {
+            let session = self.remove(&mut sessions, fetch.session_id);
+            let entries = session.map_or_else(Vec::new, |session| session.partitions.into_entries());
+            return Ok(Context::without_session(entries));
+        }
+        session.epoch = next_session_epoch(session.epoch);
         session.used = now;
-        Ok(Context { session_id: fetch.session_id, entries: session.entries(), is_new: false })
+        Ok(Context::of(fetch.session_id, session, false))
     }
 
-    /// Opens a session and returns its id; 0 if the cache is full or there is nothing to cache.
+    /// Whether a session can hold these entries. It may evict others for that.
+    fn admits(&self, entries: &[Entry], now: Monotonic) -> bool {
+        (1..=FETCH_SESSION_PARTITIONS_MAX).contains(&entries.len())
+            && entries.iter().all(|entry| is_kept(&entry.topic))
+            && self.make_room(entries.iter().map(|entry| weight(&entry.topic)).sum(), now)
+    }
+
     fn create(
         &self,
-        entries: &[Entry],
+        entries: Vec<Entry>,
         by_ids: bool,
         now: Monotonic,
         mut random: impl FnMut() -> u64,
-    ) -> i32 {
-        if entries.is_empty()
-            || entries.len() > FETCH_SESSION_PARTITIONS_MAX
-            || !entries.iter().all(|entry| is_kept(&entry.topic))
-        {
-            return 0;
-        }
-        if !self.make_room(entries.iter().map(|entry| weight(&entry.topic)).sum(), now) {
-            return 0;
-        }
+    ) -> Context {
         let mut sessions = self.sessions.borrow_mut();
         let id = loop {
             let id = i32::try_from(random() >> 33).unwrap_or(0);
@@ -197,19 +207,46 @@ impl FetchSessions {
                 break id;
             }
         };
-        let mut session = Session {
-            by_ids,
-            epoch: next_epoch(INITIAL_EPOCH),
-            used: now,
-            order: BTreeMap::new(),
-            positions: HashMap::new(),
-            next_position: 0,
-            weight: 0,
-        };
-        entries.iter().for_each(|entry| session.put(entry.clone()));
-        self.partitions.set(self.partitions.get() + session.weight);
+        let mut partitions = SessionPartitions::default();
+        let watches = entries.iter().map(|entry| partitions.put(entry.clone())).collect();
+        self.partitions.set(self.partitions.get() + partitions.weight());
+        let session = Session { by_ids, epoch: next_session_epoch(INITIAL_EPOCH), used: now, partitions };
+        let context = Context { entries, watches, ..Context::of(id, &session, true) };
         sessions.insert(id, session);
-        id
+        context
+    }
+
+    /// Sets the context's entries to the partitions that are due now. Call it before each probe. Returns false if the session has
+    /// been closed or taken over, so that the fetch has nothing left to wait for.
+    pub(super) fn select_due(
+        &self,
+        context: &mut Context,
+        image: &Arc<MetadataImage>,
+        reader: &Reader,
+        now: Monotonic,
+    ) -> bool {
+        if context.session_id == 0 {
+            context.watch_set.take_changed();
+            return true;
+        }
+        let selected = self.with_partitions(context.session_id, context.epoch, |partitions| {
+            partitions.mark_due(image, reader, now);
+            if !context.is_new {
+                (context.entries, context.watches) = partitions.due();
+            }
+        });
+        selected.is_some()
+    }
+
+    /// None unless the session exists and has this epoch.
+    fn with_partitions<R>(
+        &self,
+        id: i32,
+        epoch: i32,
+        work: impl FnOnce(&mut SessionPartitions) -> R,
+    ) -> Option<R> {
+        let mut sessions = self.sessions.borrow_mut();
+        Some(work(&mut sessions.get_mut(&id).filter(|session| session.epoch == epoch)?.partitions))
     }
 
     /// Evicts the least recently used sessions that are evictable until a session of this weight fits.
@@ -234,18 +271,18 @@ impl FetchSessions {
 
     /// Adds a session from another shard if the cache has room. Otherwise its client starts over with a full fetch.
     pub(crate) fn import(&self, open: OpenSession) {
-        if !self.make_room(open.session.weight, open.session.used) {
+        if !self.make_room(open.session.partitions.weight(), open.session.used) {
             return;
         }
         if let hash_map::Entry::Vacant(position) = self.sessions.borrow_mut().entry(open.id) {
-            self.partitions.set(self.partitions.get() + open.session.weight);
+            self.partitions.set(self.partitions.get() + open.session.partitions.weight());
             position.insert(open.session);
         }
     }
 
     fn remove(&self, sessions: &mut HashMap<i32, Session>, id: i32) -> Option<Session> {
         let session = sessions.remove(&id)?;
-        self.partitions.set(self.partitions.get() - session.weight);
+        self.partitions.set(self.partitions.get() - session.partitions.weight());
         Some(session)
     }
 
@@ -260,11 +297,12 @@ impl FetchSessions {
     }
 
     /// Records the state that is about to be sent, and returns the entries that the response includes.
-    pub(crate) fn update(&self, id: i32, entries: &[Entry], found: &[Found], is_new: bool) -> Visible {
-        let mut sessions = self.sessions.borrow_mut();
-        let Some(session) = sessions.get_mut(&id) else { return Visible::all(entries.len()) };
-        let shown = entries.iter().zip(found).map(|(entry, found)| session.note(entry, found) || is_new);
-        Visible(shown.collect())
+    pub(crate) fn update(&self, context: &Context, found: &[Found]) -> Visible {
+        let shown = self.with_partitions(context.session_id, context.epoch, |partitions| {
+            let results = context.watches.iter().zip(found);
+            results.map(|(watch, found)| partitions.note(watch.key(), found) || context.is_new).collect()
+        });
+        shown.map_or_else(|| Visible::all(found.len()), Visible)
     }
 }
 
@@ -273,78 +311,14 @@ fn is_kept(topic: &TopicKey) -> bool {
     topic.name_bytes() <= USUAL_NAME_BYTES_MAX
 }
 
-/// A partition's weight against the shard's limit. The session may hold two copies of its topic's name.
-fn weight(topic: &TopicKey) -> usize {
-    1 + topic.name_bytes() / 64
-}
-
-/// The epoch wraps around to 1, because 0 opens a session.
-fn next_epoch(epoch: i32) -> i32 {
-    if epoch == i32::MAX { 1 } else { epoch + 1 }
-}
-
-impl Session {
-    fn entries(&self) -> Vec<Entry> {
-        self.order.values().map(|cached| cached.entry.clone()).collect()
-    }
-
-    /// Applies the request's added, changed and forgotten partitions.
-    fn change(&mut self, changed: Vec<Entry>, fetch: &FetchRequest) {
-        changed.into_iter().for_each(|entry| self.put(entry));
-        for topic in fetch.forgotten() {
-            let key = TopicKey::of(topic.topic);
-            if !is_kept(&key) {
-                continue;
-            }
-            for index in topic.partitions {
-                if let Some(position) = self.positions.remove(&(key.clone(), index)) {
-                    self.order.remove(&position);
-                    self.weight -= weight(&key);
-                }
-            }
-        }
-    }
-
-    fn put(&mut self, entry: Entry) {
-        let key = (entry.topic.clone(), entry.index);
-        if let Some(cached) = self.positions.get(&key).and_then(|position| self.order.get_mut(position)) {
-            cached.entry = entry;
-            return;
-        }
-        self.weight += weight(&key.0);
-        self.positions.insert(key, self.next_position);
-        self.order.insert(self.next_position, Cached { entry, high_watermark: -1, log_start: -1 });
-        self.next_position += 1;
-    }
-
-    /// Records a partition's result, and returns whether the response must include it.
-    fn note(&mut self, entry: &Entry, found: &Found) -> bool {
-        let key = (entry.topic.clone(), entry.index);
-        let Some(position) = self.positions.get_mut(&key) else { return true };
-        let Some(cached) = self.order.get_mut(position) else { return true };
-        let (Ok(bounds), None) = (&found.bounds, found.error()) else {
-            // After an error, the next response must include the partition in any case.
-            cached.high_watermark = -1;
-            return true;
-        };
-        let has_records = found.record_bytes() > 0;
-        let changed = (cached.high_watermark, cached.log_start) != (bounds.high_watermark, bounds.log_start);
-        (cached.high_watermark, cached.log_start) = (bounds.high_watermark, bounds.log_start);
-        if has_records && let Some(cached) = self.order.remove(position) {
-            *position = self.next_position;
-            self.order.insert(self.next_position, cached);
-            self.next_position += 1;
-        }
-        has_records || changed || found.is_update()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::{Bytes, BytesMut};
     use kafka_protocol::messages::TopicName;
     use kafka_protocol::messages::fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
     use kafka_protocol::protocol::{Encodable, StrBytes};
+
+    use thalweg_engine::log::Isolation;
 
     use super::super::read::{Bounds, Records};
     use super::*;
@@ -372,16 +346,33 @@ mod tests {
         FetchRequest::decode(frame.freeze(), 0, 12).unwrap()
     }
 
+    const CONSUMER: Reader = Reader {
+        isolation: Isolation::Uncommitted,
+        follower: None,
+        broker_epoch: -1,
+        from_any: true,
+        same_rack: None,
+        allows_sendfile: true,
+        full_probe_interval: Duration::from_secs(5),
+    };
+
+    thread_local! {
+        static IMAGE: Arc<MetadataImage> = Arc::new(MetadataImage::sample(1, &[]));
+    }
+
+    /// Opens or continues a session, and selects its due partitions.
     fn open(
         sessions: &FetchSessions,
         fetch: &FetchRequest,
         now: Monotonic,
     ) -> Result<Context, ResponseError> {
         let mut next = 0u64;
-        sessions.open(fetch, now, || {
+        let mut context = sessions.open(fetch, now, || {
             next += 1;
             next << 33
-        })
+        })?;
+        assert!(IMAGE.with(|image| sessions.select_due(&mut context, image, &CONSUMER, now)));
+        Ok(context)
     }
 
     fn found(high_watermark: i64, records: &'static [u8]) -> Found {
@@ -396,6 +387,7 @@ mod tests {
             diverging: None,
             preferred_replica: None,
             role: Default::default(),
+            is_open: true,
             tier: Default::default(),
         };
         let in_memory = if records.is_empty() { Vec::new() } else { vec![Bytes::from_static(records)] };
@@ -435,20 +427,64 @@ mod tests {
         let full = open(&sessions, &request((0, 0), &[(0, 0), (1, 0), (2, 0)], &[]), NOW).unwrap();
         let id = full.session_id;
         let nothing = [found(3, b""), found(3, b""), found(3, b"")];
-        assert_eq!(sessions.update(id, &full.entries, &nothing, true), Visible::all(3));
+        assert_eq!(sessions.update(&full, &nothing), Visible::all(3));
         let second = open(&sessions, &request((id, 1), &[], &[]), NOW).unwrap();
         let news = [found(3, b"records"), found(3, b""), found(4, b"")];
-        assert_eq!(sessions.update(id, &second.entries, &news, false), Visible(vec![true, false, true]));
+        assert_eq!(sessions.update(&second, &news), Visible(vec![true, false, true]));
         let third = open(&sessions, &request((id, 2), &[], &[]), NOW).unwrap();
         assert_eq!(indexes(&third), [1, 2, 0]);
         let failed = Found::new(Err(ResponseError::OffsetOutOfRange));
         let error_then_same = [failed, found(4, b""), found(3, b"")];
-        assert_eq!(
-            sessions.update(id, &third.entries, &error_then_same, false),
-            Visible(vec![true, false, false])
-        );
+        assert_eq!(sessions.update(&third, &error_then_same), Visible(vec![true, false, false]));
         let same = [found(3, b""), found(4, b""), found(3, b"")];
-        assert_eq!(sessions.update(id, &third.entries, &same, false), Visible(vec![true, false, false]));
+        assert_eq!(sessions.update(&third, &same), Visible(vec![true, false, false]));
+    }
+
+    /// A session of three partitions with the high watermark 3, whose reader is at the end of the first two.
+    fn settled(sessions: &FetchSessions) -> i32 {
+        let full = open(sessions, &request((0, 0), &[(0, 3), (1, 3), (2, 1)], &[]), NOW).unwrap();
+        sessions.update(&full, &[found(3, b""), found(3, b""), found(3, b"")]);
+        full.session_id
+    }
+
+    #[test]
+    fn a_partition_is_not_probed_again_once_its_reader_is_at_the_end() {
+        let sessions = FetchSessions::with_capacity(10);
+        let id = settled(&sessions);
+        assert_eq!(indexes(&open(&sessions, &request((id, 1), &[], &[]), NOW).unwrap()), [2]);
+        let sought = open(&sessions, &request((id, 2), &[(0, 9)], &[]), NOW).unwrap();
+        assert_eq!(indexes(&sought), [0, 2]);
+        sessions.update(&sought, &[Found::new(Err(ResponseError::OffsetOutOfRange)), found(1, b"")]);
+        assert_eq!(indexes(&open(&sessions, &request((id, 3), &[], &[]), NOW).unwrap()), [0]);
+    }
+
+    #[test]
+    fn all_partitions_are_probed_with_a_new_image_or_reader_and_at_an_interval() {
+        let committed = Reader { isolation: Isolation::Committed, ..CONSUMER };
+        let (same, other) =
+            (IMAGE.with(Arc::clone), IMAGE.with(|image| Arc::new(MetadataImage::clone(image))));
+        for (image, reader, seconds, expected) in [
+            (&same, &CONSUMER, 4, 1),
+            (&same, &CONSUMER, 5, 3),
+            (&other, &CONSUMER, 0, 3),
+            (&same, &committed, 0, 3),
+        ] {
+            let sessions = FetchSessions::with_capacity(10);
+            let mut context = open(&sessions, &request((settled(&sessions), 1), &[], &[]), NOW).unwrap();
+            sessions.select_due(&mut context, image, reader, NOW.after(Duration::from_secs(seconds)));
+            assert_eq!(context.entries.len(), expected);
+        }
+    }
+
+    #[test]
+    fn a_fetch_whose_session_was_taken_over_changes_nothing_in_it() {
+        let sessions = FetchSessions::with_capacity(10);
+        let id = settled(&sessions);
+        let mut stale = open(&sessions, &request((id, 1), &[], &[]), NOW).unwrap();
+        open(&sessions, &request((id, 2), &[], &[]), NOW).unwrap();
+        assert!(!IMAGE.with(|image| sessions.select_due(&mut stale, image, &CONSUMER, NOW)));
+        sessions.update(&stale, &[found(1, b"")]);
+        assert_eq!(indexes(&open(&sessions, &request((id, 3), &[], &[]), NOW).unwrap()), [2]);
     }
 
     #[test]
@@ -464,7 +500,7 @@ mod tests {
 
     #[test]
     fn the_session_epoch_wraps_around_to_1() {
-        assert_eq!(next_epoch(i32::MAX), 1);
+        assert_eq!(next_session_epoch(i32::MAX), 1);
     }
 
     #[test]

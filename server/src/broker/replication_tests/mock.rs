@@ -1,7 +1,7 @@
 //! Mocks of the brokers that the broker under test connects to on the simulated network: a leader, and the controller.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -147,6 +147,13 @@ impl MockLog {
     }
 }
 
+/// A fetch session of the [`MockLeader`]: each partition's parameters, and the offsets that were last sent for it.
+#[derive(Default)]
+pub(super) struct MockSession {
+    epoch: i32,
+    pub partitions: BTreeMap<i32, (FetchPartition, Option<(i64, i64)>)>,
+}
+
 /// A mock of broker 2. It serves Fetch and ListOffsets from logs that the test edits.
 #[derive(Default)]
 pub(super) struct MockLeader {
@@ -161,6 +168,12 @@ pub(super) struct MockLeader {
     pub serves_one_partition: Cell<bool>,
     /// Each partition gets another record with each fetch.
     pub is_under_load: Cell<bool>,
+    /// Whether a follower gets a fetch session if it asks for one.
+    pub grants_sessions: Cell<bool>,
+    pub sessions: RefCell<BTreeMap<i32, MockSession>>,
+    last_session_id: Cell<i32>,
+    /// The partitions that Fetch requests have carried, in order.
+    pub carried: RefCell<Vec<i32>>,
     pub last_fetch: RefCell<Option<(i16, FetchRequest)>>,
     pub offset_requests: RefCell<Vec<ListOffsetsRequest>>,
     /// The brokers that the mock lists in Metadata responses.
@@ -213,9 +226,12 @@ impl MockLeader {
         if self.is_under_load.get() {
             self.logs.borrow_mut().iter_mut().for_each(|log| log.epochs.push(0));
         }
-        let requested = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let (session_id, requested) = match self.resolve_session(request) {
+            Ok(resolved) => resolved,
+            Err(error) => return (FetchResponse::default().with_error_code(error.code()), false),
+        };
         let mut partitions: Vec<_> =
-            requested.map(|requested| self.log(requested.partition).fetch(requested)).collect();
+            requested.iter().map(|requested| self.log(requested.partition).fetch(requested)).collect();
         let has_records =
             |data: &PartitionData| data.records.as_ref().is_some_and(|records| !records.is_empty());
         if self.serves_one_partition.get() {
@@ -229,8 +245,42 @@ impl MockLeader {
             has_records(data) || data.error_code != 0 || data.diverging_epoch.epoch >= 0
         };
         let is_empty = !partitions.iter().any(has_news);
+        if let Some(session) = self.sessions.borrow_mut().get_mut(&session_id) {
+            partitions.retain(|data| {
+                let offsets = (data.error_code == 0).then_some((data.high_watermark, data.log_start_offset));
+                let (_, sent) = session.partitions.get_mut(&data.partition_index).unwrap();
+                std::mem::replace(sent, offsets) != offsets || has_news(data)
+            });
+        }
         let topic = FetchableTopicResponse::default().with_topic_id(TOPIC_ID).with_partitions(partitions);
-        (FetchResponse::default().with_responses(vec![topic]), is_empty)
+        (FetchResponse::default().with_session_id(session_id).with_responses(vec![topic]), is_empty)
+    }
+
+    /// The session's id, or 0, and the partitions that the request stands for.
+    fn resolve_session(&self, request: &FetchRequest) -> Result<(i32, Vec<FetchPartition>), ResponseError> {
+        let carried = request.topics.iter().flat_map(|topic| topic.partitions.clone());
+        self.carried.borrow_mut().extend(carried.clone().map(|partition| partition.partition));
+        let (mut sessions, mut id) = (self.sessions.borrow_mut(), request.session_id);
+        if request.session_epoch <= 0 {
+            sessions.remove(&id);
+            if request.session_epoch < 0 || !self.grants_sessions.get() {
+                return Ok((0, carried.collect()));
+            }
+            id = self.last_session_id.get() + 1;
+            self.last_session_id.set(id);
+            sessions.insert(id, MockSession::default());
+        }
+        let session = sessions.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)?;
+        assert_eq!(request.session_epoch, session.epoch);
+        session.epoch += 1;
+        for partition in carried {
+            let cached = session.partitions.entry(partition.partition).or_default();
+            cached.0 = partition;
+        }
+        for index in request.forgotten_topics_data.iter().flat_map(|topic| &topic.partitions) {
+            session.partitions.remove(index);
+        }
+        Ok((id, session.partitions.values().map(|(partition, _)| partition.clone()).collect()))
     }
 
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {

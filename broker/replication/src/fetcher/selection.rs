@@ -1,0 +1,127 @@
+//! Keeps a connection's session in step with the partitions that it should fetch.
+//!
+//! Before a request, it looks only at the partitions of the last response, and at those whose class has changed or whose backoff
+//! has ended. It looks at all of them after any change of a role or a log directory, so that no request speaks for a replica that
+//! no longer follows, and otherwise once a second.
+
+use thalweg_engine::id::{ByPartition, PartitionId};
+use thalweg_engine::io::Monotonic;
+
+use super::request::PartitionFetch;
+use super::schedule::Class;
+use super::session::Session;
+use super::{Context, Fetcher};
+use crate::bounds::{ACTIVE_PARTITION_WINDOW, FULL_FETCH_CHECK_INTERVAL, THROTTLED_BACKOFF};
+
+pub(super) struct Selection {
+    class: Class,
+    /// Partitions that are left out of requests, and until when.
+    delayed: ByPartition<Monotonic>,
+    /// The partitions of the last response.
+    answered: Vec<PartitionId>,
+    /// When it last looked at all partitions, with the table's version and the number of failed log directories then.
+    last_full: Option<(Monotonic, (u64, usize))>,
+}
+
+impl Selection {
+    pub(super) fn new(class: Class) -> Selection {
+        Selection { class, delayed: ByPartition::default(), answered: Vec::new(), last_full: None }
+    }
+
+    /// Notes that a response has been applied to a partition.
+    pub(super) fn note_answered(&mut self, id: PartitionId) {
+        self.answered.push(id);
+    }
+
+    pub(super) fn delay(&mut self, id: PartitionId, until: Monotonic) {
+        self.delayed.insert(id, until);
+    }
+
+    /// When the first delay ends.
+    pub(super) fn first_due(&self) -> Option<Monotonic> {
+        self.delayed.values().min().copied()
+    }
+
+    /// Brings `session` up to date for the next request.
+    pub(super) fn update(
+        &mut self,
+        context: &Context,
+        fetcher: &Fetcher,
+        session: &mut Session,
+        now: Monotonic,
+    ) {
+        let ended = self.delayed.extract_if(|_, until| *until <= now);
+        let mut confirmed: Vec<PartitionId> = ended.map(|(id, _)| id).collect();
+        if self.is_full_due(context, now) {
+            confirmed.extend(self.all(context, fetcher, now));
+            confirmed.extend(session.members().map(|fetch| fetch.replica.id));
+        }
+        confirmed.sort_unstable();
+        confirmed.dedup();
+        for id in std::mem::take(&mut self.answered) {
+            session.set(id, self.wanted(context, fetcher, id, now));
+        }
+        for id in fetcher.schedule.take_touched(self.class) {
+            session.set(id, self.wanted(context, fetcher, id, now));
+            session.repeat(id);
+        }
+        for id in confirmed {
+            session.set(id, self.wanted(context, fetcher, id, now));
+            session.confirm(id);
+        }
+    }
+
+    fn is_full_due(&mut self, context: &Context, now: Monotonic) -> bool {
+        let failed = context.storage.volumes().iter().filter(|volume| !volume.takes_new_logs()).count();
+        let state = (context.table.version(), failed);
+        // The throttle may stop a lagging partition at any time.
+        let is_due = self.class == Class::Lagging
+            || self
+                .last_full
+                .is_none_or(|(at, last)| last != state || now.since(at) >= FULL_FETCH_CHECK_INTERVAL);
+        if is_due {
+            self.last_full = Some((now, state));
+        }
+        is_due
+    }
+
+    /// All partitions that may be of this class.
+    fn all(&self, context: &Context, fetcher: &Fetcher, now: Monotonic) -> Vec<PartitionId> {
+        match self.class {
+            Class::Active => fetcher.schedule.busy(),
+            Class::Lagging => fetcher.schedule.lagging(),
+            Class::Idle => {
+                fetcher
+                    .schedule
+                    .expire(ACTIVE_PARTITION_WINDOW.max(2 * context.config.follower.wait_max), now);
+                context.table.followers_of(fetcher.leader)
+            }
+        }
+    }
+
+    /// None unless the partition is of this class, and is not throttled, backing off, restarting from tiered storage or in a failed
+    /// log directory.
+    fn wanted(
+        &mut self,
+        context: &Context,
+        fetcher: &Fetcher,
+        id: PartitionId,
+        now: Monotonic,
+    ) -> Option<PartitionFetch> {
+        let Some((replica, leader_epoch)) = context.table.follower_of(fetcher.leader, id) else {
+            fetcher.schedule.remove(id);
+            return None;
+        };
+        if !fetcher.schedule.claim(self.class, id) {
+            return None;
+        }
+        // A KRaft controller removes the replicas of a failed directory from their ISRs only once. A later fetch
+        // would put the replica of an idle partition back into the ISR permanently.
+        let has_failed = context.follows_metadata_log() && !replica.log.volume().takes_new_logs();
+        if has_failed || context.is_throttled(&replica) {
+            self.delayed.entry(id).or_insert(now.after(THROTTLED_BACKOFF));
+        }
+        let is_due = !self.delayed.contains_key(&id) && replica.restarts_in.get() != Some(leader_epoch);
+        is_due.then(|| PartitionFetch::new(replica, leader_epoch))
+    }
+}
