@@ -129,6 +129,25 @@ impl Client {
         self.routed(partition, reply)
     }
 
+    /// Sends one batch for each of these partitions of one topic, in one request. Returns the offsets of their first records.
+    pub async fn produce_many(
+        &mut self,
+        broker: i32,
+        batches: &[(&Partition, Batch)],
+    ) -> Reply<Vec<Reply<i64>>> {
+        let mut requests = batches.iter().map(|(partition, batch)| batch.request(partition, Acks::All));
+        let Some(mut request) = requests.next() else { return Ok(Vec::new()) };
+        let others = requests.flat_map(|other| other.topic_data).flat_map(|topic| topic.partition_data);
+        request.topic_data[0].partition_data.extend(others);
+        let response = self.call(broker, batches[0].1.version, &request).await?;
+        let results =
+            batches.iter().zip(&response.responses[0].partition_responses).map(|((partition, _), result)| {
+                assert_eq!(result.index, partition.partition, "a response keeps the order of its request");
+                check(result.error_code).map(|()| result.base_offset)
+            });
+        Ok(results.collect())
+    }
+
     /// Reads from a leader or a follower, without waiting for records.
     pub async fn fetch(
         &mut self,

@@ -101,6 +101,7 @@ impl Workload {
             io.spawn("producer", producer::run_plain(this(), Acks::All)),
             io.spawn("producer", producer::run_plain(this(), Acks::Leader)),
             io.spawn("producer", producer::run_idempotent(this())),
+            io.spawn("producer", producer::run_keyed(this())),
             io.spawn("consumer", consumer::run(this(), Isolation::Uncommitted)),
             io.spawn("consumer", consumer::run(this(), Isolation::Committed)),
             io.spawn("consumer", consumer::watch_offsets(this())),

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 
-use super::Workload;
+use super::{KEPT, Workload};
 use crate::client::{Acks, Batch, Client, Producer, Reply, Sequence};
 use crate::cluster::Cluster;
 use crate::history::{Fate, Partition, RecordId};
@@ -14,6 +14,27 @@ pub async fn run_plain(workload: Rc<Workload>, acks: Acks) {
     let mut client = Client::new(&workload.cluster);
     while workload.continues_after_scaled(300).await {
         let _unknown = write(&mut client, workload.partition_to_write(), acks).await;
+    }
+}
+
+/// Sends a batch for each busy partition of a topic in one request, as a producer with keys does. The broker is any, so it
+/// accepts some of the batches and refuses the others.
+pub async fn run_keyed(workload: Rc<Workload>) {
+    let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    let partitions: Vec<&Partition> =
+        workload.busy.iter().filter(|partition| partition.topic == KEPT).collect();
+    let brokers: Vec<i32> = cluster.brokers().collect();
+    while workload.continues_after_scaled(400).await {
+        let records: Vec<_> = partitions.iter().map(|_| new_records(&client, Fate::Possible)).collect();
+        let batch = |records: &Vec<RecordId>| Batch::new(records, None, cluster.io.wall_clock_ms());
+        let batches: Vec<_> = partitions.iter().copied().zip(records.iter().map(batch)).collect();
+        let broker = cluster.random(|prng| prng.pick(&brokers));
+        let replies = client.produce_many(broker, &batches).await.unwrap_or_default();
+        for ((partition, records), reply) in partitions.iter().zip(&records).zip(replies) {
+            if let Ok(offset) = reply {
+                commit(&client, partition, offset, records);
+            }
+        }
     }
 }
 
