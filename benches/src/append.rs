@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::group::{Group, Pages};
 use crate::report;
-use crate::wire::{self, Request};
+use crate::wire::{self, Produce, Request};
 
 /// Notifies the tasks whose batches are in one group that the group has been written.
 #[derive(Debug, Clone, Default)]
@@ -82,7 +82,7 @@ impl<B: Pages> Appender<B> {
         Appender { state: RefCell::new(state), port, checks_crc }
     }
 
-    /// Appends the response to one frame to `out`. A Produce gets its response once its batch is in the journal.
+    /// Appends the response to one frame to `out`. A Produce gets its response once its batches are in the journal.
     ///
     /// # Errors
     /// If the request is not supported. The connection must then be closed.
@@ -95,30 +95,33 @@ impl<B: Pages> Appender<B> {
                 if self.checks_crc && !produce.crc_ok() {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch with a wrong CRC"));
                 }
-                let base_offset = self.append(produce.batch, produce.records).await;
+                let base_offset = self.append(&produce).await;
                 produce.acknowledge(base_offset, out);
                 Ok(())
             }
         }
     }
 
-    async fn append(&self, batch: &[u8], records: i32) -> i64 {
-        let (base_offset, ticket) = poll_fn(|context| self.poll_push(context, batch, records)).await;
+    async fn append(&self, produce: &Produce<'_>) -> i64 {
+        let (base_offset, ticket) = poll_fn(|context| self.poll_push(context, produce)).await;
         ticket.done().await;
         base_offset
     }
 
-    fn poll_push(&self, context: &mut Context<'_>, batch: &[u8], records: i32) -> Poll<(i64, Ticket)> {
+    fn poll_push(&self, context: &mut Context<'_>, produce: &Produce<'_>) -> Poll<(i64, Ticket)> {
         let mut state = self.state.borrow_mut();
-        if !state.filling.takes(batch.len()) {
+        if !state.filling.takes_all(produce.batch_count, produce.batch_bytes) {
             report::APPEND_STALLS.add(1);
             state.without_room.push(context.waker().clone());
             return Poll::Pending;
         }
         let base_offset = state.end_offset;
-        state.end_offset += i64::from(records.max(0));
-        state.filling.push(base_offset, batch);
-        report::BATCHES.add(1);
+        for batch in produce.batches() {
+            let offset = state.end_offset;
+            state.filling.push(offset, batch.bytes);
+            state.end_offset += i64::from(batch.records);
+        }
+        report::BATCHES.add(produce.batch_count as u64);
         let (writer, ticket) = (state.writer.take(), state.ticket.clone());
         drop(state);
         if let Some(writer) = writer {

@@ -16,8 +16,9 @@ const HEADER_BYTES: usize = 64;
 const ENTRY_HEADER_BYTES: usize = 16;
 const MAGIC: u64 = u64::from_le_bytes(*b"THWFLOOR");
 
-// Any batch that a frame can carry must fit in an empty group.
-const _: () = assert!(HEADER_BYTES + ENTRY_HEADER_BYTES + FRAME_BYTES_MAX <= GROUP_BYTES);
+// The batches of any frame must fit in an empty group. Each takes at least 64 bytes of the frame.
+const _: () =
+    assert!(HEADER_BYTES + FRAME_BYTES_MAX / 64 * ENTRY_HEADER_BYTES + FRAME_BYTES_MAX <= GROUP_BYTES);
 const _: () = assert!(GROUP_BYTES.is_multiple_of(PAGE_BYTES));
 
 /// Page-aligned memory of at least [`GROUP_BYTES`], in the buffer type that a runtime needs for its writes.
@@ -60,7 +61,12 @@ impl<B: Pages> Group<B> {
 
     /// Whether a batch of `bytes` fits.
     pub fn takes(&self, bytes: usize) -> bool {
-        self.used + ENTRY_HEADER_BYTES + bytes <= GROUP_BYTES
+        self.takes_all(1, bytes)
+    }
+
+    /// Whether `count` batches of `bytes` in total fit.
+    pub fn takes_all(&self, count: usize, bytes: usize) -> bool {
+        self.used + count * ENTRY_HEADER_BYTES + bytes <= GROUP_BYTES
     }
 
     /// Copies a batch into the group.

@@ -5,8 +5,8 @@
 //! | `floor` | a raw ring with journal, segments and checkpoint: the best that this machine can do |
 //! | `append-tokio-uring`, `append-glommio`, `append-reactor` | the same append path on three runtimes |
 //!
-//! All implement the part of Kafka's protocol that the load generator needs ([`wire`]), and map every topic
-//! name to the same single partition. All copy each batch into an aligned buffer ([`group`]). Batches that
+//! All implement the part of Kafka's protocol that the load generator needs ([`wire`]), and store all partitions in
+//! one log. A topic has one partition, or N if its name ends in `.N`. All copy each batch into an aligned buffer ([`group`]). Batches that
 //! arrive together share one `O_DIRECT|O_DSYNC` write to a zero-filled, recycled file ([`journal`]). One
 //! write is in flight, and the responses are sent after it.
 //!

@@ -1,6 +1,6 @@
 //! A minimal codec for the requests of `thalweg-loadgen run` and their responses, at the versions that it uses.
 //!
-//! A Produce costs one pass over its fixed fields and one copy of the topic's name. Other requests occur only
+//! A Produce costs a few passes over its fixed fields and one copy of the topic's name. Other requests occur only
 //! a few times per run. It is separate from `protocol`, because a baseline must not pay for a general codec.
 
 use std::io;
@@ -39,14 +39,23 @@ pub fn frame_end(bytes: &[u8]) -> io::Result<Option<usize>> {
     Ok(Some(SIZE_BYTES + size))
 }
 
-/// A Produce of one batch to one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A Produce to partitions of one topic.
+#[derive(Debug, Clone, Copy)]
 pub struct Produce<'a> {
     pub correlation: i32,
     pub acks: i16,
     pub topic: &'a str,
+    /// The number of batches, and their total size.
+    pub batch_count: usize,
+    pub batch_bytes: usize,
+    partitions: Fields<'a>,
+}
+
+/// The batch of one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Batch<'a> {
     pub partition: i32,
-    pub batch: &'a [u8],
+    pub bytes: &'a [u8],
     /// Records in the batch, as its header says.
     pub records: i32,
 }
@@ -90,42 +99,48 @@ fn produce(correlation: i32, mut fields: Fields<'_>) -> io::Result<Produce<'_>> 
     fields.i32()?;
     let topics = fields.i32()?;
     let topic = fields.string()?;
-    let (partitions, partition) = (fields.i32()?, fields.i32()?);
-    if (topics, partitions) != (1, 1) {
+    let count = fields.i32()?;
+    let (1, Ok(batch_count @ 1..)) = (topics, usize::try_from(count)) else {
         return Err(invalid(format!(
-            "{topics} topics with {partitions} partitions in a Produce, not 1 and 1"
+            "{topics} topics with {count} partitions in a Produce, not one topic with some"
         )));
-    }
-    let bytes = usize::try_from(fields.i32()?).unwrap_or(0);
-    let batch = fields.take(bytes)?;
-    let Some(head) = batch.first_chunk::<BATCH_HEAD>() else {
-        return Err(invalid("a batch shorter than its header"));
     };
-    let records = Fields(&head[BATCH_COUNT_AT..]).i32()?;
-    Ok(Produce { correlation, acks, topic, partition, batch, records })
+    let partitions = fields;
+    let batch_bytes = (0..batch_count).map(|_| Ok(fields.batch()?.bytes.len())).sum::<io::Result<_>>()?;
+    Ok(Produce { correlation, acks, topic, batch_count, batch_bytes, partitions })
 }
 
-impl Produce<'_> {
-    /// Whether the batch's CRC-32C is right.
-    pub fn crc_ok(&self) -> bool {
-        let stored = Fields(&self.batch[BATCH_CRC_AT..]).i32();
-        stored.is_ok_and(|stored| stored as u32 == crc32c::crc32c(&self.batch[BATCH_CRC_AT + 4..]))
+impl<'a> Produce<'a> {
+    pub fn batches(&self) -> impl Iterator<Item = Batch<'a>> + use<'a> {
+        let mut fields = self.partitions;
+        (0..self.batch_count).map_while(move |_| fields.batch().ok())
     }
 
-    /// Appends the response frame to `out`; nothing with acks=0.
-    pub fn acknowledge(&self, base_offset: i64, out: &mut Vec<u8>) {
+    /// Whether the CRC-32C of each batch is right.
+    pub fn crc_ok(&self) -> bool {
+        self.batches().all(|Batch { bytes, .. }| {
+            let stored = Fields(&bytes[BATCH_CRC_AT..]).i32();
+            stored.is_ok_and(|stored| stored as u32 == crc32c::crc32c(&bytes[BATCH_CRC_AT + 4..]))
+        })
+    }
+
+    /// Appends the response frame to `out`; nothing with acks=0. The batches have consecutive offsets from `base_offset` on.
+    pub fn acknowledge(&self, mut base_offset: i64, out: &mut Vec<u8>) {
         if self.acks == 0 {
             return;
         }
         let start = begin(out, self.correlation);
         put_i32(out, 1);
         put_string(out, self.topic);
-        put_i32(out, 1);
-        put_i32(out, self.partition);
-        put_i16(out, 0);
-        put_i64(out, base_offset);
-        put_i64(out, -1);
-        put_i64(out, 0);
+        put_i32(out, self.batch_count as i32);
+        for batch in self.batches() {
+            put_i32(out, batch.partition);
+            put_i16(out, 0);
+            put_i64(out, base_offset);
+            put_i64(out, -1);
+            put_i64(out, 0);
+            base_offset += i64::from(batch.records);
+        }
         put_i32(out, 0);
         end(out, start);
     }
@@ -133,7 +148,7 @@ impl Produce<'_> {
 
 impl Other<'_> {
     /// Appends the response frame to `out`. `address` is advertised to clients, and `end_offset` is reported
-    /// for every partition.
+    /// for partition 0.
     ///
     /// # Errors
     /// For Fetch, which is not supported, and for a truncated frame.
@@ -173,12 +188,16 @@ fn metadata(mut asked: Fields<'_>, address: SocketAddr, out: &mut Vec<u8>) -> io
     put_i32(out, topics);
     for _ in 0..topics {
         put_i16(out, 0);
-        put_string(out, asked.string()?);
+        let name = asked.string()?;
+        put_string(out, name);
         out.push(0);
-        put_i32(out, 1);
-        put_i16(out, 0);
-        // Partition 0, leader 0, epoch 0, broker 0 as the only replica and ISR member, and no offline replicas.
-        [0, 0, 0, 1, 0, 1, 0, 0].into_iter().for_each(|field| put_i32(out, field));
+        let partitions = name.rsplit_once('.').and_then(|(_, count)| count.parse::<u16>().ok()).unwrap_or(1);
+        put_i32(out, partitions.into());
+        for index in 0..partitions {
+            put_i16(out, 0);
+            // Leader 0, epoch 0, broker 0 as the only replica and ISR member, and no offline replicas.
+            [index.into(), 0, 0, 1, 0, 1, 0, 0].into_iter().for_each(|field| put_i32(out, field));
+        }
     }
     Ok(())
 }
@@ -197,7 +216,7 @@ fn list_offsets(mut asked: Fields<'_>, end_offset: i64, out: &mut Vec<u8>) -> io
             put_i32(out, index);
             put_i16(out, 0);
             put_i64(out, -1);
-            put_i64(out, if timestamp == -1 { end_offset } else { 0 });
+            put_i64(out, if (index, timestamp) == (0, -1) { end_offset } else { 0 });
             put_i32(out, 0);
         }
     }
@@ -237,6 +256,15 @@ impl<'a> Fields<'a> {
 
     fn i64(&mut self) -> io::Result<i64> {
         self.array().map(i64::from_be_bytes)
+    }
+
+    fn batch(&mut self) -> io::Result<Batch<'a>> {
+        let (partition, length) = (self.i32()?, self.i32()?);
+        let bytes = self.take(usize::try_from(length).unwrap_or(0))?;
+        let Some(head) = bytes.first_chunk::<BATCH_HEAD>() else {
+            return Err(invalid("a batch shorter than its header"));
+        };
+        Ok(Batch { partition, bytes, records: Fields(&head[BATCH_COUNT_AT..]).i32()?.max(0) })
     }
 
     /// Null reads as empty.
@@ -294,10 +322,12 @@ mod tests {
         put_i32(&mut frame, 1000);
         put_i32(&mut frame, 1);
         put_string(&mut frame, "topic");
-        put_i32(&mut frame, 1);
-        put_i32(&mut frame, 0);
-        put_i32(&mut frame, batch.len() as i32);
-        frame.extend_from_slice(batch);
+        put_i32(&mut frame, 2);
+        for partition in [0, 5] {
+            put_i32(&mut frame, partition);
+            put_i32(&mut frame, batch.len() as i32);
+            frame.extend_from_slice(batch);
+        }
         end(&mut frame, 0);
         frame
     }
@@ -316,12 +346,17 @@ mod tests {
         let header = frame::RequestHeader::parse(&body).unwrap();
         let theirs = produce::ProduceRequest::decode(body.clone(), header.body_at, 7).unwrap();
         let partition = theirs.topics().next().unwrap().partitions().next().unwrap();
-        assert_eq!(Some(ours.batch), partition.records.as_deref());
-        assert_eq!((ours.records, ours.acks, ours.topic), (2, theirs.acks(), "topic"));
+        let bytes = partition.records.as_deref().unwrap();
+        assert_eq!(
+            Vec::from_iter(ours.batches()),
+            [0, 5].map(|partition| Batch { partition, bytes, records: 2 })
+        );
+        assert_eq!((ours.batch_bytes, ours.acks, ours.topic), (2 * bytes.len(), theirs.acks(), "topic"));
         assert!(ours.crc_ok());
 
         ours.acknowledge(41, &mut out);
-        let partitions = vec![PartitionProduceResponse::appended(0, 41, 0)];
+        let partitions =
+            vec![PartitionProduceResponse::appended(0, 41, 0), PartitionProduceResponse::appended(5, 43, 0)];
         let topics = vec![TopicProduceResponse { topic: TopicRef::Name("topic"), partitions }];
         let mut full = BytesMut::new();
         ProduceResponse { topics, ..Default::default() }.encode(77, 7, &mut full).unwrap();

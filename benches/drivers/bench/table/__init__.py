@@ -7,6 +7,7 @@
     testbed      the running servers, and the isolation between measurements
     groups       consumer groups
     measure      single measurements
+    keyed        single measurements of keyed producers and their consumers
     reads        single measurements of replays and of consumers that are behind
     warm_up      Kafka's warm-up, and its highest sustained rate
     plan         the duration of a run, and its time limit

@@ -1,4 +1,4 @@
-"""A report as an SVG bar chart: throughput and CPU per GB, relative to the better Kafka.
+"""A report as an SVG bar chart: throughput and CPU time, relative to the better Kafka.
 
 The chart has its own white background, so it reads the same on light and dark pages.
 """
@@ -10,7 +10,7 @@ from html import escape
 
 from . import verdict
 from .report import Report, Result
-from .targets import CPU, DISK, OS, ROWS, THALWEGS, THROUGHPUT, Line
+from .targets import BATCH_RATE, CPU, DISK, OS, RECORD_CPU, ROWS, THALWEGS, THROUGHPUT, Line
 from .text import DRIVERS, kafkas_shortfall, measured, ratio, title
 
 WIDTH, TOP, ROW_HEIGHT, BAR_HEIGHT, FOOTER, FOOTNOTE = 880, 96, 36, 13, 34, 14
@@ -22,12 +22,17 @@ LEGEND = {OS: "Thalweg, durability=os (page cache, as Kafka)", DISK: "Thalweg, d
 
 @dataclass(frozen=True)
 class Panel:
-    metric: str
+    # A row has at most one of them.
+    metrics: tuple[str, ...]
     heading: str
     left: int
 
+    def metric_of(self, row: str) -> str:
+        return next((line.metric for line in ROWS[row].lines if line.metric in self.metrics), self.metrics[0])
 
-PANELS = (Panel(THROUGHPUT, "Throughput (higher is better)", 226), Panel(CPU, "Broker CPU per GB (lower is better)", 556))
+
+PANELS = (Panel((THROUGHPUT, BATCH_RATE), "Throughput (higher is better)", 226),
+          Panel((CPU, RECORD_CPU), "Broker CPU time (lower is better)", 556))
 
 
 def label(x: float, y: float, words: str, attributes: str = "") -> str:
@@ -46,13 +51,13 @@ def ratios(name: str, result: Result, metric: str) -> dict[str, float]:
 
 
 def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
-    values = [ratios(name, result, panel.metric) for name, result in rows]
+    values = [ratios(name, result, panel.metric_of(name)) for name, result in rows]
     unit = PANEL_WIDTH / (math.ceil(4 * max([1, *(value for row in values for value in row.values())])) / 4)
     kafka, bottom = panel.left + unit, TOP + len(rows) * ROW_HEIGHT
     yield label(panel.left, TOP - 26, panel.heading, 'font-weight="600" font-size="14"')
     yield label(kafka, TOP - 7, "Kafka = 1", f'text-anchor="middle" font-size="12" fill="{MUTED}"')
     yield f'<path d="M{kafka:.1f} {TOP - 3}V{bottom}" stroke="{MUTED}" stroke-dasharray="3 3"/>'
-    for index, (row, (_, result)) in enumerate(zip(values, rows, strict=True)):
+    for index, (row, (name, result)) in enumerate(zip(values, rows, strict=True)):
         top = TOP + index * ROW_HEIGHT + 4
         if not row and result.rate:
             yield label(kafka + 8, top + 18, "fixed rate", f'font-size="12" fill="{MUTED}"')
@@ -64,7 +69,7 @@ def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
             yield box(panel.left, y, value * unit, BAR_HEIGHT, COLORS[column])
             # Hides the dashed line where it would cross the number.
             yield box(end + 2, y, 38, BAR_HEIGHT, "#fff" if index % 2 else STRIPE)
-            mark = "*" if kafkas_shortfall(result, panel.metric) else ""
+            mark = "*" if kafkas_shortfall(result, panel.metric_of(name)) else ""
             yield label(end + 4, y + 11, f"{ratio(value)}x{mark}", 'font-size="12"')
 
 
@@ -75,8 +80,9 @@ def legend() -> Iterator[str]:
 
 
 def svg(report: Report) -> str:
-    rows = [(name, result) for name, result in measured(report) if any(ratios(name, result, panel.metric) for panel in PANELS)]
-    is_flagged = any(ratios(name, result, panel.metric) and kafkas_shortfall(result, panel.metric)
+    rows = [(name, result) for name, result in measured(report)
+            if any(ratios(name, result, panel.metric_of(name)) for panel in PANELS)]
+    is_flagged = any(ratios(name, result, panel.metric_of(name)) and kafkas_shortfall(result, panel.metric_of(name))
                      for name, result in rows for panel in PANELS)
     height = TOP + len(rows) * ROW_HEIGHT + FOOTER + is_flagged * FOOTNOTE
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" '

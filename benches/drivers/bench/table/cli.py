@@ -1,9 +1,9 @@
 """Measures the table of docs/performance.md and draws the README's chart: Kafka 3.2.0 and 4.4.0, Thalweg with durability=os
 and disk, and the bare io_uring floor, on this machine's disk while retention deletes segments.
 
-    bench-kafka                                  the rows that have targets, in about 20 minutes
+    bench-kafka                                  the default rows, in about 45 minutes
     bench-kafka --write-docs                     the same, written to docs/performance.md, benches/README.md and docs/charts
-    bench-kafka --all-rows                       also clusters, groups, the Java client and more: 30 minutes
+    bench-kafka --all-rows                       also groups, TLS, the Java client and more
     bench-kafka --row 64k --skip-kafka           one row, without the JVMs
     bench-kafka --row tls --update               measures one row again, and keeps the other stored rows
     bench-kafka --render --write-docs            writes the stored results without measuring
@@ -34,7 +34,7 @@ from .procedures import PROCEDURES
 from .report import Report
 from .run import Run
 from .servers import Floor, cpu_set
-from .targets import COLUMNS, FLOOR, KAFKAS, OS, ROWS, ROWS_WITH_TARGETS
+from .targets import COLUMNS, DEFAULT_ROWS, FLOOR, KAFKAS, OS, ROWS
 from .testbed import Deployment, Testbed
 
 SELECTING = ("--table", "--row", "--all-rows", "--scale", "--render", "--write-docs")
@@ -44,7 +44,7 @@ CHART = ROOT / "docs/charts/kafka-comparison.svg"
 FREE_GB_MIN = 20
 # The row `partitions` deletes nothing, and writes about this much.
 PARTITIONS_GB = 20
-MINUTES = 20
+MINUTES = 50
 # For the last row, which may take longer than estimated.
 RESERVE_S = 45
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -73,13 +73,13 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option = parser.add_argument
     option("--table", action="store_true", help="selects this mode if no other option does")
     option("--row", action="append", choices=ROWS, metavar="NAME", help=f"only this row; may be repeated: {', '.join(ROWS)}")
-    option("--all-rows", dest="row", action="store_const", const=list(ROWS), help="also the rows without a target")
+    option("--all-rows", dest="row", action="store_const", const=list(ROWS), help="also the optional rows")
     option("--column", action="append", choices=COLUMNS, metavar="NAME", help=f"only this column, likewise: {', '.join(COLUMNS)}")
     option("--skip-kafka", action="store_true", help="leave both Kafka columns out")
     option("--skip-floor", action="store_true", help="leave the floor out")
     option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of each row (3)")
     option("--scale", type=positive, default=1, metavar="FACTOR", help="multiplies all measurement and warm-up times (1)")
-    option("--minutes", type=positive, help="a late run shortens its windows to end in time (20, or none for longer runs)")
+    option("--minutes", type=positive, help="a late run shortens its windows to end in time (50, or none for longer runs)")
     option("--tail-rate", type=positive, metavar="MB/S", help="rate of the `tail` rows (Kafka's highest, or 300 without Kafka)")
     option("--io-driver", choices=("auto", "uring", "epoll"), default="auto", help="auto uses epoll if uring fails, and says so")
     option("--server-cpus", type=cpu_list, default="0", metavar="LIST", help="cores of the server (0)")
@@ -125,7 +125,7 @@ def choose_driver(bed: Testbed, wanted: str) -> None:
 def make_plan(options: argparse.Namespace, without_floor: bool) -> Plan:
     left_out = [*KAFKAS] * options.skip_kafka + [FLOOR] * (options.skip_floor or without_floor)
     columns = [column for column in options.column or COLUMNS if column not in left_out]
-    wanted = [row for row in PROCEDURES if row in (options.row or ROWS_WITH_TARGETS)]
+    wanted = [row for row in PROCEDURES if row in (options.row or DEFAULT_ROWS)]
     rows = [row for row in wanted if set(columns) & set(PROCEDURES[row].columns)]
     if not rows:
         raise HarnessError("none of the chosen rows has one of the chosen columns")

@@ -109,6 +109,12 @@ def full_load(batches: str, in_flight: int = IN_FLIGHT) -> Measure:
     return lambda subject, window: produced(run(subject, window, (*BATCHES[batches], "--in-flight", in_flight)))
 
 
+def compressed(codec: str) -> Measure:
+    """The values compress to about half. Throughput counts them uncompressed."""
+    arguments = (*BATCHES["16k"], "--compression", codec, "--compressible", 50)
+    return lambda subject, window: produced(run(subject, window, arguments))
+
+
 def at_rate(subject: Subject, window: Window, arguments: Arguments) -> Metrics:
     result = run(subject, window, (*arguments, "--rate", f"{subject.rate * 1e6 / RECORD_BYTES:.0f}/s"))
     metrics = produced(result)

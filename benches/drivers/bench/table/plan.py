@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from . import warm_up
+from .measure import Window
 from .procedures import PROCEDURES
 from .targets import KAFKAS
 from .testbed import Deployment
@@ -36,16 +37,25 @@ class Plan:
     def columns_of(self, row: str) -> list[str]:
         return [column for column in PROCEDURES[row].columns if column in self.columns]
 
+    def rounds_of(self, row: str) -> int:
+        return 1 if PROCEDURES[row].is_endurance else self.rounds
+
+    def window_of(self, row: str, pace: float) -> Window:
+        procedure = PROCEDURES[row]
+        seconds = procedure.window.seconds * (1 if procedure.is_endurance else pace)
+        return Window(procedure.window.run_in_s * self.scale, seconds * self.scale)
+
     def row_s(self, row: str, pace: float = 1) -> float:
         """With servers that are already warm. `pace` shortens only the windows."""
         procedure, columns = PROCEDURES[row], self.columns_of(row)
         if procedure.lacks():
             return 0
         kafkas = sum(column in KAFKAS for column in columns)
-        measurement = (procedure.window.run_in_s + procedure.window.seconds * pace) * self.scale + procedure.overhead_s
+        window = self.window_of(row, pace)
+        measurement = window.run_in_s + window.seconds + procedure.overhead_s
         warm = kafkas * (procedure.warm_s * WARM_SHARE * self.scale + procedure.overhead_s) if procedure.warm_s else 0
         probes = PROBES * (warm_up.PROBE.seconds * self.scale + procedure.overhead_s) if procedure.full_load_row and kafkas else 0
-        return len(columns) * (procedure.setup_s + self.rounds * measurement) + warm + probes
+        return len(columns) * (procedure.setup_s + self.rounds_of(row) * measurement) + warm + probes
 
     def start_s(self, deployment: Deployment) -> float:
         """To start and warm up the servers of a family."""

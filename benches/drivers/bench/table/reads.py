@@ -2,8 +2,9 @@
 
 import json
 import subprocess
+import time
 
-from bench.workloads import COLD_READERS
+from bench.workloads import BATCHES, COLD_READERS
 from system.harness.broker import HarnessError
 
 from . import measure, topics
@@ -74,3 +75,15 @@ def behind(subject: Subject, _window: Window) -> Metrics:
     again = read(own, SINGLE_READ, (*consumer, "--from", "earliest", "--lag", 0))
     topics.delete(subject.server, topic)
     return {**first, AGAIN: again[THROUGHPUT], FROM_DISK_AGAIN: again[FROM_DISK]}
+
+
+def behind_load(subject: Subject, _window: Window) -> Metrics:
+    """A new topic gets the subject's rate without any consumer. Once it has 1 GB, one reads that while the load goes on."""
+    topic = f"bench{next(subject.bed.numbers)}"
+    topics.create(subject.server, topic, Layout(4), DURABILITIES.get(subject.column, {}))
+    own = subject.on_topic(topic)
+    with measure.running(own, SINGLE_READ, (*BATCHES["64k"], "--rate", f"{subject.rate}MB/s")):
+        time.sleep(1000 / subject.rate)
+        metrics = read(own, SINGLE_READ, ("--producers", 0, "--consumers", 1, "--from", "earliest", "--lag", 0))
+    topics.delete(subject.server, topic)
+    return metrics

@@ -47,13 +47,13 @@ class Run:
     def row(self, index: int, earlier_errors: dict[str, str] | None = None) -> Result:
         name, began = self.plan.rows[index], self.elapsed_s()
         procedure, pace = PROCEDURES[name], self.plan.pace(index, began)
-        window = Window(procedure.window.run_in_s * self.plan.scale, procedure.window.seconds * self.plan.scale * pace)
+        window = self.plan.window_of(name, pace)
         result = Result(earlier_errors=earlier_errors or {}, skipped=procedure.lacks(), rate=procedure.rate, run=self.name,
                         expects_deletes=procedure.layouts[0].staggered, window_seconds=window.seconds)
         left = f"about {self.plan.remaining_s(index, pace) / 60:.1f} minutes left"
         self.say(f"== {name}: {result.skipped or left}" + (f"; late, so its windows are cut to {pace:.0%}" if pace < 1 else ""))
         columns = [] if result.skipped else self.plan.columns_of(name)
-        result.rounds = [{} for _ in range(self.plan.rounds)]
+        result.rounds = [{} for _ in range(self.plan.rounds_of(name))]
         for together in [[column] for column in columns] if procedure.is_sequential else [columns]:
             self.rounds(name, self.prepare(procedure, together, result), window, result)
             if procedure.is_sequential:

@@ -28,7 +28,7 @@ TIMEOUTS = ("zookeeper.session.timeout.ms", "replica.lag.time.max.ms", "replica.
 GROUP_SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4"}
 REQUEST_TIMED_OUT = 7
 START_DEADLINE_S = 90
-CLOUD_DISK_GB = 4
+CLOUD_DISK_GB, LARGE_CLOUD_DISK_GB = 4, 10
 # The default depends on the machine's memory, and would absorb the whole measurement on a slow disk.
 CLOUD_WRITE_BEHIND_BYTES = 256 << 20
 
@@ -157,6 +157,12 @@ class CloudThalweg(Thalweg):
     def start(self) -> None:
         self.log_dirs = [self.undo.enter_context(disks.mounted("cloud", CLOUD_DISK_GB)) / "data"]
         self.settings["write.behind.bytes"] = str(CLOUD_WRITE_BEHIND_BYTES)
+        super().start()
+
+
+class LargeCloudThalweg(Thalweg):
+    def start(self) -> None:
+        self.log_dirs = [self.undo.enter_context(disks.mounted("cloud", LARGE_CLOUD_DISK_GB)) / "data"]
         super().start()
 
 

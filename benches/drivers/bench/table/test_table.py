@@ -20,9 +20,11 @@ from .procedures import PROCEDURES
 from .report import Report, Result
 from .servers import SEGMENT_BYTES
 from .targets import (
+    BATCH_RATE,
     COLUMNS,
     CONSUMED,
     CPU,
+    DEFAULT_ROWS,
     DELETED,
     DISK,
     FLOOR,
@@ -32,10 +34,11 @@ from .targets import (
     OS,
     PAUSE,
     RATE_REACHED,
+    RECORD_CPU,
     ROWS,
-    ROWS_WITH_TARGETS,
     THROUGHPUT,
     Line,
+    Row,
 )
 from .topics import RETENTION_BYTES, Layout
 
@@ -58,6 +61,16 @@ SPEEDS = {KAFKA_3: [100, 110, 90], KAFKA_4: [200, 100, 250], OS: [500, 400, 600]
 WITH_FLOOR = {"64k": result(THROUGHPUT, {**SPEEDS, FLOOR: [500] * 3})}
 
 
+# These rows get targets of every kind, whatever the real ones are.
+WITH_TARGETS = {
+    "64k": Row("64 KB x4", (Line(THROUGHPUT, 2, 0.9, of_floor=(DISK,)), Line(CPU, 0.4, 0.45))),
+    "16k": Row("16 KB x16", (Line(THROUGHPUT, 2.5, 1.3), Line(CPU, 0.33, 0.45))),
+    "steady": Row("steady {rate} MB/s", (Line(CPU, 0.704, 0.683),)),
+    "tail": Row("16 KB x16 at {rate} MB/s", (Line(PAUSE, 1, 1, floor_factor=1),)),
+}
+
+
+@mock.patch.dict(ROWS, WITH_TARGETS)
 class Verdicts(unittest.TestCase):
     def test_throughput_is_compared_with_the_faster_kafka(self):
         found = verdict.score(result(THROUGHPUT, SPEEDS), OS, Line(THROUGHPUT))
@@ -119,7 +132,16 @@ class Verdicts(unittest.TestCase):
             pauses = result(PAUSE, {KAFKA_3: [500, 5, 5], KAFKA_4: [5, 5, kafka], OS: [5, 80, 5], FLOOR: [floor, 5, 5]})
             self.assertEqual(verdict.is_met(pauses, OS, ROWS["tail"].lines[0]), expected)
 
+    def test_a_throughput_near_the_floor_meets_the_target_too(self):
+        rates = result(BATCH_RATE, {KAFKA_4: [40], OS: [90], DISK: [89], FLOOR: [100]})
+        self.assertEqual([verdict.is_met(rates, column, ROWS["keyed-16"].lines[0]) for column in (OS, DISK)], [True, False])
 
+    def test_a_limit_applies_besides_the_ratio(self):
+        costs = result(RECORD_CPU, {KAFKA_3: [1000], OS: [200], DISK: [201]})
+        self.assertEqual([verdict.is_met(costs, column, ROWS["app-replicated"].lines[0]) for column in (OS, DISK)], [True, False])
+
+
+@mock.patch.dict(ROWS, WITH_TARGETS)
 class Rendering(unittest.TestCase):
     def test_the_table_for_users_has_figures_and_ratios(self):
         expected = ["64 KB x4", "MB/s", "100", "200", "500 (2.50x)", "250 (1.25x)", "500"]
@@ -237,7 +259,7 @@ class Measuring(unittest.TestCase):
 
 
 class Planning(unittest.TestCase):
-    PLAN = Plan([row for row in PROCEDURES if row in ROWS_WITH_TARGETS], list(COLUMNS), rounds=3, scale=1,
+    PLAN = Plan([row for row in PROCEDURES if row in DEFAULT_ROWS], list(COLUMNS), rounds=3, scale=1,
                 limit_s=cli.MINUTES * 60 - cli.RESERVE_S)
 
     def test_every_row_has_a_procedure(self):
@@ -250,6 +272,9 @@ class Planning(unittest.TestCase):
         late = self.PLAN.limit_s - self.PLAN.remaining_s(4) + 60
         self.assertAlmostEqual(late + self.PLAN.remaining_s(4, self.PLAN.pace(4, late)), self.PLAN.limit_s)
         self.assertEqual(self.PLAN.pace(4, 10_000), PACE_MIN)
+
+    def test_an_endurance_row_has_one_round_of_full_length(self):
+        self.assertEqual((self.PLAN.rounds_of("cloud-keyed"), self.PLAN.window_of("cloud-keyed", PACE_MIN).seconds), (1, 300))
 
     def test_staggered_partitions_reach_their_first_deletion_one_after_the_other(self):
         layout = Layout(4, retention=True, staggered=True)

@@ -35,6 +35,7 @@ class Deployment(enum.Enum):
     UNPINNED = "one broker that shares all cores with the client"
     CLUSTER = "three brokers that share all cores with the client"
     CLOUD = "a broker for each column, on a throttled disk"
+    LARGE_CLOUD = "a broker with the default settings for each column, on a throttled disk that holds minutes of writes"
     SLOW_READS = "one broker on the server's cores, on a disk whose reads are throttled"
     MANY_FILES = "a broker for each column, with thousands of partitions"
 
@@ -148,7 +149,8 @@ class Testbed:
             return servers.Kafka(home, self.server_cpus, column.split()[1], self.keys)
         if column == FLOOR:
             return servers.Floor(home, self.server_cpus, once)
-        kinds = {Deployment.CLOUD: servers.CloudThalweg, Deployment.MANY_FILES: servers.ManyFilesThalweg}
+        kinds = {Deployment.CLOUD: servers.CloudThalweg, Deployment.LARGE_CLOUD: servers.LargeCloudThalweg,
+                 Deployment.MANY_FILES: servers.ManyFilesThalweg}
         cpus = self.all_cpus if deployment is Deployment.UNPINNED else self.server_cpus
         return kinds.get(deployment, servers.Thalweg)(home, cpus, self.driver, self.keys)
 
@@ -157,6 +159,9 @@ class Testbed:
         cpus = (self.all_cpus, self.all_cpus) if shares_cores else (self.server_cpus, self.load_cpus)
         filled = self.filled.setdefault((server, column), {})
         names = [filled.get(layout) or f"bench{next(self.numbers)}" for layout in layouts]
+        if not server.has_topics:
+            # The floor takes the number of partitions from the topic's name.
+            names = [f"{name}.{layout.partitions}" if layout.is_keyed else name for name, layout in zip(names, layouts, strict=True)]
         subject = Subject(self, column, server, layouts, names, *cpus)
         if server.has_topics and set(filled) != set(layouts):
             with subject.active():

@@ -78,13 +78,16 @@ def score_cell(result: Result, column: str, line: Line) -> str:
 def target_cell(result: Result, column: str, line: Line) -> str:
     target = line.target(column)
     if target is None:
-        return ""
+        found = verdict.ratio_to(FLOOR, result, column, line.metric)
+        return f"none ({ratio(found.value)}x floor)" if found else ""
     stated = f"{'≥' if line.metric in HIGHER_IS_BETTER else '≤'} {target:.3g}{'' if line.absolute else 'x'}"
     if column in line.of_floor:
         found = verdict.target_score(result, column, line)
         stated += f" floor (is {ratio(found.value)}x)" if found else " floor"
     if line.floor_factor:
         stated += " or floor" if line.floor_factor == 1 else f" or {line.floor_factor:g}x floor"
+    if line.limit:
+        stated += f" and ≤ {line.limit:g}"
     return f"{stated}: {outcome(result, column, line)}"
 
 

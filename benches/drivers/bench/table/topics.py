@@ -34,8 +34,13 @@ class Layout:
     fill_bytes: int = 0
     # It is written at full speed, and nothing is deleted.
     is_unbounded: bool = False
+    # A request has batches for many of its partitions.
+    is_keyed: bool = False
 
     def settings(self) -> dict[str, str]:
+        if self.is_keyed:
+            # With the default of 10 MiB, the kernel would zero 40 GB for Kafka's mapped indexes of 2,000 partitions.
+            return {"segment.index.bytes": str(512 << 10)}
         return {"retention.bytes": str(RETENTION_BYTES // self.partitions)} if self.retention else {}
 
     def initial_bytes(self, partition: int) -> int:

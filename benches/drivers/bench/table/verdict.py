@@ -79,7 +79,13 @@ def meets_target(result: Result, column: str, line: Line) -> bool | None:
 
 def is_near_floor(result: Result, column: str, line: Line) -> bool:
     ours, floor = figure(result, column, line.metric), figure(result, FLOOR, line.metric)
-    return line.floor_factor is not None and ours is not None and floor is not None and ours <= line.floor_factor * floor
+    if line.floor_factor is None or ours is None or floor is None:
+        return False
+    return ours >= line.floor_factor * floor if line.metric in HIGHER_IS_BETTER else ours <= line.floor_factor * floor
+
+
+def is_within_limit(result: Result, column: str, line: Line) -> bool:
+    return line.limit is None or (figure(result, column, line.metric) or 0) <= line.limit
 
 
 def is_met(result: Result, column: str, line: Line) -> bool | None:
@@ -87,4 +93,4 @@ def is_met(result: Result, column: str, line: Line) -> bool | None:
     if has_kafka_failed(result):
         return None
     met = is_near_floor(result, column, line) or meets_target(result, column, line)
-    return met and not shortfall(result, column)
+    return met and is_within_limit(result, column, line) and not shortfall(result, column)

@@ -25,7 +25,7 @@ pub struct Connection {
     sent: usize,
     is_sending: bool,
     is_receiving: bool,
-    /// Batches of this connection that are not committed yet.
+    /// Requests of this connection that are not committed yet.
     pub uncommitted: usize,
     /// Whether the first frame in the inbox waits for buffer space, and will be retried.
     pub is_parked: bool,

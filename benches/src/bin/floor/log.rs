@@ -55,7 +55,7 @@ pub struct Log {
     end_offset: i64,
     /// The group that takes new batches; `None` only while it is being sealed.
     filling: Option<Group<RegisteredBuffer>>,
-    /// The connection of each batch in `filling`.
+    /// The connection of each request in `filling`.
     members: Vec<usize>,
     spare: Option<RegisteredBuffer>,
     in_flight: Option<InFlightGroup>,
@@ -114,13 +114,15 @@ impl Log {
         self.end_offset
     }
 
-    /// Appends a batch from connection `member`. Returns its base offset, or `None` if there is no buffer space.
+    /// Appends the batches of a request from connection `member`. Returns their first offset, or `None` if there is no buffer space.
     ///
     /// # Errors
     /// If CRC checks are enabled and the CRC is wrong.
     pub fn append(&mut self, produce: &Produce<'_>, member: usize) -> io::Result<Option<i64>> {
-        let bytes = produce.batch.len();
-        let Some(filling) = self.filling.as_mut().filter(|filling| filling.takes(bytes)) else {
+        let bytes = produce.batch_bytes;
+        let Some(filling) =
+            self.filling.as_mut().filter(|filling| filling.takes_all(produce.batch_count, bytes))
+        else {
             return Ok(None);
         };
         if self.segment_writer.as_ref().is_some_and(|behind| !behind.segments.has_room(bytes)) {
@@ -130,13 +132,15 @@ impl Log {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch with a wrong CRC"));
         }
         let base_offset = self.end_offset;
-        self.end_offset += i64::from(produce.records.max(0));
-        filling.push(base_offset, produce.batch);
-        if let Some(behind) = &mut self.segment_writer {
-            behind.segments.append(produce.batch);
+        for batch in produce.batches() {
+            filling.push(self.end_offset, batch.bytes);
+            self.end_offset += i64::from(batch.records);
+            if let Some(behind) = &mut self.segment_writer {
+                behind.segments.append(batch.bytes);
+            }
         }
         self.members.push(member);
-        report::BATCHES.add(1);
+        report::BATCHES.add(produce.batch_count as u64);
         Ok(Some(base_offset))
     }
 
@@ -188,7 +192,7 @@ impl Log {
         Ok(())
     }
 
-    /// Handles the completion of the commit in flight. Returns the connection of each of its batches.
+    /// Handles the completion of the commit in flight. Returns the connection of each of its requests.
     ///
     /// # Errors
     /// If the write failed, after which durability cannot be guaranteed.
