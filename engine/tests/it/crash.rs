@@ -52,7 +52,7 @@ struct CrashRun {
     /// The size from which a log bypasses the journal and writes directly to its segment.
     direct_bytes_min: u64,
     shared_syncs: SharedSyncs,
-    cache_bytes: usize,
+    cache_bytes: u64,
     /// Whether a power loss has occurred since the last check.
     power_lost: bool,
     /// Whether each crash also flips a bit in a checkpoint.

@@ -20,7 +20,7 @@ const PARTITIONS: usize = 320;
 const BATCHES_PER_REQUEST: usize = 32;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// The share of the tails that a partition has with the default `cache.bytes` among 2,000.
-const CACHE_BYTES: usize = 2 * PARTITIONS * (64 << 10);
+const CACHE_BYTES: u64 = 2 * PARTITIONS as u64 * (64 << 10);
 
 struct Keyed {
     world: SimWorld,
@@ -31,7 +31,7 @@ struct Keyed {
 }
 
 impl Keyed {
-    fn start(durability: Durability, cache_bytes: usize, journal_bytes_max: u64) -> Keyed {
+    fn start(durability: Durability, cache_bytes: u64, journal_bytes_max: u64) -> Keyed {
         let write_behind_bytes = Some(1 << 30);
         let options =
             EngineOptions { cache_bytes, journal_bytes_max, write_behind_bytes, ..engine_options(1) };
@@ -54,7 +54,7 @@ impl Keyed {
     }
 
     /// Sends requests for this long. Returns the longest wait for a response, and the most memory that was in use.
-    fn produce(&mut self, seconds: usize) -> (Duration, usize) {
+    fn produce(&mut self, seconds: usize) -> (Duration, u64) {
         let (io, storage) = (self.server.runner.io(0).clone(), self.server.storages[0].clone());
         let (logs, from) = (storage.logs(), self.sent);
         self.sent += seconds * 100 * BATCHES_PER_REQUEST;
@@ -71,7 +71,8 @@ impl Keyed {
                 for task in Vec::from_iter((first..first + BATCHES_PER_REQUEST).map(append)) {
                     task.await.unwrap();
                 }
-                (longest, memory) = (longest.max(io.now().since(began)), memory.max(storage.cache_bytes()));
+                (longest, memory) =
+                    (longest.max(io.now().since(began)), memory.max(storage.cache_bytes() as u64));
                 io.sleep_until(began.after(REQUEST_INTERVAL)).await;
             }
             (longest, memory)
