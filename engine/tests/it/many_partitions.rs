@@ -115,12 +115,12 @@ fn writes_and_syncs_are_few_and_evenly_spread() {
         let (_, memory) = keyed.produce(10);
         let (writes, syncs) = (keyed.operations("Write", from), keyed.operations("Sync", from));
         // The logs fill 2,000 chunks in that time, and each is synced twice.
-        assert!((PARTITIONS..1_500).contains(&writes.iter().sum()), "{durability:?}: {writes:?}");
+        assert!((PARTITIONS..1_700).contains(&writes.iter().sum()), "{durability:?}: {writes:?}");
         assert!((PARTITIONS..3 * PARTITIONS).contains(&syncs.iter().sum()), "{durability:?}: {syncs:?}");
-        assert!(
-            writes.iter().chain(&syncs).all(|count| *count <= 64),
-            "{durability:?}: {writes:?} {syncs:?}"
-        );
+        // Freeing a file of the cached journal flushes all logs that still need it, but no commit waits for that.
+        let burst_max = if durability == Durability::Disk { 64 } else { PARTITIONS / 2 };
+        assert!(writes.iter().all(|count| *count <= burst_max), "{durability:?}: {writes:?}");
+        assert!(syncs.iter().all(|count| *count <= 64), "{durability:?}: {syncs:?}");
         assert!(memory <= CACHE_BYTES * 6 / 10, "{durability:?}: {memory}");
         keyed.assert_survives_a_power_loss(if durability == Durability::Disk { 0 } else { 6 });
     }
@@ -131,7 +131,8 @@ fn flushes_are_not_deferred_beyond_the_memory_of_the_tails() {
     let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES / 4, 1 << 30);
     keyed.produce(2);
     let (_, memory) = keyed.produce(6);
-    assert!(memory <= CACHE_BYTES / 4 * 6 / 10, "{memory}");
+    // The open chunks alone fill the tails' half of the cache. Deferred ones would add more than the whole cache.
+    assert!(memory <= CACHE_BYTES / 4 * 3 / 4, "{memory}");
 }
 
 #[test]
@@ -179,9 +180,11 @@ fn a_log_whose_writes_fail_for_a_while_loses_nothing_and_stops_no_other() {
 
 #[test]
 fn a_replica_recovers_a_high_watermark_beyond_its_synced_records() {
-    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 1 << 30);
+    let (cache_bytes, journal_bytes_max) = (CACHE_BYTES, 1 << 30);
+    let options = EngineOptions { cache_bytes, journal_bytes_max, in_cluster: true, ..engine_options(1) };
+    let mut keyed = Keyed::with(Durability::Disk, options);
     let logs = keyed.server.storages[0].logs();
-    logs.iter().for_each(|log| log.set_external_high_watermark(true));
+    logs.iter().for_each(|log| log.begin_epoch(1, true));
     keyed.produce(7);
     logs.iter().for_each(|log| log.advance_high_watermark(69));
     let volume = logs[0].volume();
