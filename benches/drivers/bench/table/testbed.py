@@ -161,7 +161,8 @@ class Testbed:
         names = [filled.get(layout) or f"bench{next(self.numbers)}" for layout in layouts]
         if not server.has_topics:
             # The floor takes the number of partitions from the topic's name.
-            names = [f"{name}.{layout.partitions}" if layout.is_keyed else name for name, layout in zip(names, layouts, strict=True)]
+            names = [f"{name}.{layout.partitions}" if layout.is_keyed else name
+                     for name, layout in zip(names, layouts, strict=True)]
         subject = Subject(self, column, server, layouts, names, *cpus)
         if server.has_topics and set(filled) != set(layouts):
             with subject.active():
