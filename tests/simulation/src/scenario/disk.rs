@@ -92,7 +92,11 @@ pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {
     let directory = cluster.log(1, &partition).expect("a replica").directory();
     // Wait until a checkpoint has released the records from the journal.
     cluster.sleep_ms(7_000).await;
-    cluster.brokers().for_each(|id| cluster.cut_power(id));
+    // KRaft controllers fence the brokers one by one. If broker 2 were first, the damaged replica would be the last ISR member,
+    // and the partition would rightly stay offline. So broker 1 stops more than a heartbeat earlier.
+    cluster.cut_power(1);
+    cluster.sleep_ms(600).await;
+    cluster.brokers().filter(|id| *id != 1).for_each(|id| cluster.cut_power(id));
     cluster.truncate_segment(1, &directory, true);
     cluster.sleep_ms(3_000).await;
     for id in cluster.brokers() {

@@ -61,6 +61,8 @@ pub async fn a_proposed_member_counts_until_the_log_tells(mut stage: Stage) {
     for _ in 0..3 {
         let _may_time_out = producer::write(&mut stage.client, &partition, Acks::All).await;
     }
+    // The invariants are checked at intervals, so broker 3 must not catch up at once.
+    cluster.sleep_ms(1_000).await;
     cluster.quorum().withhold_log(leader.address().ip(), false);
     stage.unblock(3, 1);
 }
