@@ -59,7 +59,7 @@ def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
     yield f'<path d="M{kafka:.1f} {TOP - 3}V{bottom}" stroke="{MUTED}" stroke-dasharray="3 3"/>'
     for index, (row, (name, result)) in enumerate(zip(values, rows, strict=True)):
         top = TOP + index * ROW_HEIGHT + 4
-        if not row and result.rate:
+        if not row and result.rate and THROUGHPUT in panel.metrics:
             yield label(kafka + 8, top + 18, "fixed rate", f'font-size="12" fill="{MUTED}"')
         for column, value in row.items():
             y, end = top + THALWEGS.index(column) * (BAR_HEIGHT + 2), panel.left + value * unit

@@ -70,7 +70,7 @@ ROWS = {
     "session": Row("1 busy partition of 2,000 against 16", (Line(CPU_RATIO, 2, 2, absolute=True),)),
     **{codec: Row(f"{codec}, 16 KB x16", (Line(THROUGHPUT, 2, 2),)) for codec in ("lz4", "zstd")},
     "behind-load": Row("1 GB behind a load of {rate} MB/s", (Line(THROUGHPUT, 0.9, 0.9),)),
-    "behind": Row("1 GB behind, disk reads 125 MB/s", (Line(THROUGHPUT, 0.9, 0.9), Line(AGAIN, 0.9, 0.9), Line(CPU))),
+    "behind": Row("1 GB behind, 125 MB/s disk", (Line(THROUGHPUT, 0.9, 0.9), Line(AGAIN, 0.9, 0.9), Line(CPU))),
     "replay": Row("replay, 1 MiB fetches", speed(1, 1)),
     "replay-16k": Row("replay, 16 KiB fetches", speed(2, 0.5)),
     "replay-tls": Row("replay with TLS", speed(1.5, 0.67)),
