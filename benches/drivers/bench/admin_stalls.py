@@ -34,6 +34,8 @@ NULL_STRING, NULL_ARRAY = struct.pack(">h", -1), struct.pack(">i", -1)
 GROUP = wire.string("readers")
 SETTINGS = {
     "num.shards": 1,
+    # The offsets of all topics are committed in one batch.
+    "message.max.bytes": 16 << 20,
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
 }
