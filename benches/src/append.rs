@@ -89,14 +89,20 @@ impl<B: Pages> Appender<B> {
     pub async fn respond(&self, frame: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         match wire::read(frame)? {
             Request::Other(other) => {
-                other.respond((Ipv4Addr::LOCALHOST, self.port).into(), self.state.borrow().end_offset, out)
+                let end_offset = self.state.borrow().end_offset;
+                let offsets = |_: &str, partition| 0..if partition == 0 { end_offset } else { 0 };
+                other.respond((Ipv4Addr::LOCALHOST, self.port).into(), offsets, out)
             }
+            Request::Fetch(_) => Err(wire::invalid("only the floor serves Fetch")),
             Request::Produce(produce) => {
                 if self.checks_crc && !produce.crc_ok() {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch with a wrong CRC"));
                 }
                 let base_offset = self.append(&produce).await;
-                produce.acknowledge(base_offset, out);
+                let base_offsets = produce.batches().scan(base_offset, |next, batch| {
+                    Some(mem::replace(next, *next + i64::from(batch.records)))
+                });
+                produce.acknowledge(base_offsets, out);
                 Ok(())
             }
         }

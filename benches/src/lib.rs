@@ -7,12 +7,12 @@
 //!
 //! All implement the part of Kafka's protocol that the load generator needs ([`wire`]), and store all partitions in
 //! one log. A topic has one partition, or N if its name ends in `.N`. All copy each batch into an aligned buffer ([`group`]). Batches that
-//! arrive together share one `O_DIRECT|O_DSYNC` write to a zero-filled, recycled file ([`journal`]). One
-//! write is in flight, and the responses are sent after it.
+//! arrive together share one `O_DIRECT|O_DSYNC` write to a zero-filled, recycled file ([`journal`]). The responses
+//! are sent after it. The floor has up to two such writes in flight, and the others one.
 //!
-//! They are benchmarks, not brokers: nothing is read back, a restart begins empty, and an error ends the
-//! process. The comparison shows the cost of what the engine must do and they omit: setting offsets in
-//! batches, keeping records for consumers, recovery and placement.
+//! They are benchmarks, not brokers: a restart begins empty, and a disk error ends the process. Only the floor has
+//! offsets per partition and serves consumers, from memory. The comparison shows the cost of what the engine must
+//! do and they omit: validating records and sequence numbers, files and indexes per partition, recovery and placement.
 
 pub mod append;
 pub mod group;

@@ -1,5 +1,7 @@
-//! The log: one commit group fills while the previous one is written, and the segments are written afterwards.
+//! The log: one commit group fills while up to two are written, and the segments are written afterwards.
+//! The writes may complete in any order, but the groups are committed in the order of the log.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -14,8 +16,11 @@ use thalweg_engine::io::AlignedBuf;
 use crate::checkpoint::Checkpoint;
 use crate::ring::{Finished, Purpose, Ring, Source};
 use crate::segment::Segments;
+use crate::tail::{Entry, Tail};
 
-const GROUPS: u16 = 2;
+/// A smaller group waits for the commit in flight. The disk is then not the limit, and more commits only cost CPU.
+const SECOND_COMMIT_BYTES_MIN: usize = 64 << 10;
+const GROUPS: u16 = 3;
 const CHECKPOINT_NUMBER: u16 = GROUPS;
 const FIRST_CHUNK_NUMBER: u16 = GROUPS + 1;
 
@@ -31,11 +36,13 @@ impl Pages for RegisteredBuffer {
     }
 }
 
-/// A commit group whose write is in flight.
+/// A commit group whose write, or that of an earlier group, is in flight.
 struct InFlightGroup {
     buffer: RegisteredBuffer,
     bytes: usize,
+    batches: usize,
     members: Vec<usize>,
+    is_written: bool,
 }
 
 struct SegmentWriter {
@@ -52,13 +59,15 @@ pub struct Log {
     durable: bool,
     checks_crc: bool,
     sequence: u64,
-    end_offset: i64,
-    /// The group that takes new batches; `None` only while it is being sealed.
-    filling: Option<Group<RegisteredBuffer>>,
+    pub tail: Tail,
+    /// The base offsets of the latest request's batches.
+    base_offsets: Vec<i64>,
+    /// The group that takes new batches.
+    filling: Group<RegisteredBuffer>,
     /// The connection of each request in `filling`.
     members: Vec<usize>,
-    spare: Option<RegisteredBuffer>,
-    in_flight: Option<InFlightGroup>,
+    spare: Vec<RegisteredBuffer>,
+    in_flight: VecDeque<InFlightGroup>,
     segment_writer: Option<SegmentWriter>,
 }
 
@@ -75,7 +84,7 @@ impl Log {
         once: bool,
     ) -> io::Result<Log> {
         let numbered = |number| RegisteredBuffer { buffer: AlignedBuf::zeroed(GROUP_BYTES), number };
-        let (first, second) = (numbered(0), numbered(1));
+        let (first, spare) = (numbered(0), Vec::from_iter((1..GROUPS).map(numbered)));
         let segment_writer = match segment_bytes {
             Some(segment_bytes) => Some(SegmentWriter {
                 segments: Segments::new(&options.dir, segment_bytes, FIRST_CHUNK_NUMBER)?,
@@ -83,7 +92,8 @@ impl Log {
             }),
             None => None,
         };
-        let mut buffers = vec![&first.buffer, &second.buffer];
+        let mut buffers = vec![&first.buffer];
+        buffers.extend(spare.iter().map(|spare| &spare.buffer));
         if let Some(SegmentWriter { segments, checkpoint }) = &segment_writer {
             buffers.push(checkpoint.buffer());
             buffers.extend(segments.buffers());
@@ -100,48 +110,60 @@ impl Log {
             durable: options.durable,
             checks_crc: options.crc,
             sequence: 0,
-            end_offset: 0,
-            filling: Some(Group::new(first)),
+            tail: Tail::default(),
+            base_offsets: Vec::new(),
+            filling: Group::new(first),
             members: Vec::new(),
-            spare: Some(second),
-            in_flight: None,
+            spare,
+            in_flight: VecDeque::new(),
             segment_writer,
         })
     }
 
-    /// Offset of the next record.
-    pub fn end_offset(&self) -> i64 {
-        self.end_offset
+    pub fn has_room(&self, produce: &Produce<'_>) -> bool {
+        self.filling.takes_all(produce.batch_count, produce.batch_bytes)
+            && self.segments().is_none_or(|segments| segments.has_room(produce.batch_bytes))
     }
 
-    /// Appends the batches of a request from connection `member`. Returns their first offset, or `None` if there is no buffer space.
+    /// Appends the batches of a request from connection `member`, and returns their base offsets. Check
+    /// [`Log::has_room`] first.
     ///
     /// # Errors
-    /// If CRC checks are enabled and the CRC is wrong.
-    pub fn append(&mut self, produce: &Produce<'_>, member: usize) -> io::Result<Option<i64>> {
-        let bytes = produce.batch_bytes;
-        let Some(filling) =
-            self.filling.as_mut().filter(|filling| filling.takes_all(produce.batch_count, bytes))
-        else {
-            return Ok(None);
-        };
-        if self.segment_writer.as_ref().is_some_and(|behind| !behind.segments.has_room(bytes)) {
-            return Ok(None);
-        }
+    /// If a partition does not exist, or if CRC checks are enabled and a CRC is wrong.
+    pub fn append(&mut self, produce: &Produce<'_>, member: usize) -> io::Result<impl Iterator<Item = i64>> {
         if self.checks_crc && !produce.crc_ok() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch with a wrong CRC"));
         }
-        let base_offset = self.end_offset;
+        let topic = self.tail.resolve(produce.topic);
+        self.base_offsets.clear();
         for batch in produce.batches() {
-            filling.push(self.end_offset, batch.bytes);
-            self.end_offset += i64::from(batch.records);
+            let base_offset = self.tail.append(topic, batch)?;
+            self.base_offsets.push(base_offset);
+            self.filling.push(base_offset, batch.bytes);
             if let Some(behind) = &mut self.segment_writer {
                 behind.segments.append(batch.bytes);
+                self.evict();
             }
         }
         self.members.push(member);
         report::BATCHES.add(produce.batch_count as u64);
-        Ok(Some(base_offset))
+        Ok(self.base_offsets.iter().copied())
+    }
+
+    /// Appends a committed batch of the tail to `out`, with its base offset.
+    pub fn read(&self, entry: &Entry, out: &mut Vec<u8>) {
+        let Some(segments) = self.segments() else { unreachable!("a batch in memory without segments") };
+        out.extend_from_slice(&entry.base_offset.to_be_bytes());
+        segments.read(entry.position + size_of::<i64>() as u64..entry.position + entry.bytes as u64, out);
+    }
+
+    fn segments(&self) -> Option<&Segments> {
+        self.segment_writer.as_ref().map(|writer| &writer.segments)
+    }
+
+    /// Drops the batches from the tail that are no longer in memory. Without segments, that is all of them.
+    fn evict(&mut self) {
+        self.tail.evict_below(self.segments().map_or(u64::MAX, Segments::memory_start));
     }
 
     /// At the end of a loop iteration, starts a commit of the new batches, and any segment and checkpoint work.
@@ -158,14 +180,16 @@ impl Log {
     }
 
     fn commit(&mut self, ring: &mut Ring) -> io::Result<()> {
-        let Some(bytes) = self.filling.as_ref().filter(|group| !group.is_empty()).map(Group::padded_bytes)
-        else {
-            return Ok(());
-        };
-        if self.in_flight.is_some() {
+        let bytes = self.filling.padded_bytes();
+        let may_overlap = bytes >= SECOND_COMMIT_BYTES_MIN && !ring.techniques().is_lockstep();
+        if self.filling.is_empty() || self.spare.is_empty() || !(self.in_flight.is_empty() || may_overlap) {
             return Ok(());
         }
         if let (Some(fresh_bytes), 0) = (self.fresh_bytes, self.cursor.next(bytes)) {
+            // The blocks of a write in flight must stay.
+            if !self.in_flight.is_empty() {
+                return Ok(());
+            }
             journal::renew(&self.journal, fresh_bytes)?;
         }
         if let Some(SegmentWriter { segments, checkpoint }) = &mut self.segment_writer {
@@ -176,10 +200,9 @@ impl Log {
             }
             checkpoint.enter(position, bytes, segments.appended());
         }
-        let (Some(full), Some(spare)) = (self.filling.take(), self.spare.take()) else {
-            unreachable!("two groups, and none is in flight")
-        };
-        self.filling = Some(Group::new(spare));
+        let Some(spare) = self.spare.pop() else { unreachable!("a commit without a spare buffer") };
+        let full = std::mem::replace(&mut self.filling, Group::new(spare));
+        let (batches, members) = (full.batches() as usize, std::mem::take(&mut self.members));
         self.sequence += 1;
         let (buffer, bytes) = full.seal(self.sequence);
         let position = self.cursor.take(bytes);
@@ -187,23 +210,31 @@ impl Log {
         let file = self.journal.as_raw_fd();
         // SAFETY: the buffer's memory is on the heap, and stays in `in_flight` untouched
         // until the write has finished.
-        unsafe { ring.write(Purpose::Commit, 0, file, source, position, self.durable) };
-        self.in_flight = Some(InFlightGroup { buffer, bytes, members: std::mem::take(&mut self.members) });
+        unsafe { ring.write(Purpose::Commit, buffer.number.into(), file, source, position, self.durable) };
+        self.in_flight.push_back(InFlightGroup { buffer, bytes, batches, members, is_written: false });
         Ok(())
     }
 
-    /// Handles the completion of the commit in flight. Returns the connection of each of its requests.
+    /// Handles the completion of a group's write. Returns the connection of each request that is now committed.
     ///
     /// # Errors
     /// If the write failed, after which durability cannot be guaranteed.
     pub fn committed(&mut self, finished: Finished) -> io::Result<Vec<usize>> {
-        let Some(InFlightGroup { buffer, bytes, members }) = self.in_flight.take() else {
+        let is_finished = |group: &&mut InFlightGroup| usize::from(group.buffer.number) == finished.index;
+        let Some(group) = self.in_flight.iter_mut().find(is_finished) else {
             unreachable!("a commit finished that was never started")
         };
-        finished.wrote(bytes)?;
-        self.spare = Some(buffer);
-        report::COMMITS.add(1);
-        report::JOURNAL_BYTES.add(bytes as u64);
+        finished.wrote(group.bytes)?;
+        group.is_written = true;
+        let mut members = Vec::new();
+        while let Some(group) = self.in_flight.pop_front_if(|group| group.is_written) {
+            members.extend(group.members);
+            self.tail.commit(group.batches);
+            self.spare.push(group.buffer);
+            report::COMMITS.add(1);
+            report::JOURNAL_BYTES.add(group.bytes as u64);
+        }
+        self.evict();
         Ok(members)
     }
 

@@ -3,35 +3,41 @@
 //! ```text
 //! receive -> copy into a group -> one direct write to the journal -> respond
 //!         -> copy into a chunk -> segment writes of 1 MiB -> sync -> checkpoint -> the journal's quarter is free again
+//! fetch   -> wait for a commit -> copy the new batches out of the chunks -> respond
 //! ```
 //! It has one thread, one ring, no executor and no allocation per request. Like any server that outlasts its
 //! journal, it writes every byte twice, and allocates, rolls, syncs and removes segments. With `--once`, each
-//! byte is written only once, into newly allocated blocks. The crate's documentation lists what the floor
-//! omits. The engine's figures are compared with the floor's.
+//! byte is written only once, into newly allocated blocks. Consumers need the chunks, so they are not served
+//! with `--once` or `--segments false`. The crate's documentation lists what the floor omits.
+//! The engine's figures are compared with the floor's.
 
 mod buffer_ring;
 mod checkpoint;
 mod connection;
 mod log;
+mod outbox;
 mod replay;
 mod ring;
 mod segment;
+mod session;
+mod tail;
 mod technique;
 #[cfg(test)]
 mod tests;
 
 use std::error::Error;
 use std::io;
+use std::mem;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
 
 use clap::{ArgAction, Parser};
+use slab::Slab;
 use thalweg_benches::options::Options;
-use thalweg_benches::wire::{self, Request};
 use thalweg_benches::{journal, report};
 
-use connection::Connections;
+use connection::{Connection, Wait};
 use log::Log;
 use ring::{Finished, Purpose, Ring};
 use segment::ALLOCATE_BYTES;
@@ -75,8 +81,11 @@ fn segment_bytes(text: &str) -> Result<u64, String> {
 struct Floor {
     listener: TcpListener,
     ring: Ring,
-    connections: Connections,
+    connections: Slab<Connection>,
+    /// The connections that wait for buffer space, and for records. A stale index only causes a needless retry.
     parked: Vec<usize>,
+    fetching: Vec<usize>,
+    is_ticking: bool,
     log: Log,
 }
 
@@ -103,12 +112,23 @@ impl Floor {
         let log = Log::new(&mut ring, options, &path, (segments && !once).then_some(segment_bytes), once)?;
         let listener = TcpListener::bind((host, options.port))?;
         ring.accept(listener.as_raw_fd());
-        Ok(Floor { listener, ring, connections: Connections::default(), parked: Vec::new(), log })
+        Ok(Floor {
+            listener,
+            ring,
+            connections: Slab::new(),
+            parked: Vec::new(),
+            fetching: Vec::new(),
+            is_ticking: false,
+            log,
+        })
     }
 
     /// One iteration of the loop. It leaves its completions in `finished`.
     fn turn(&mut self, finished: &mut Vec<Finished>) -> io::Result<()> {
-        self.retry_parked();
+        mem::take(&mut self.parked).into_iter().for_each(|index| self.advance(index));
+        if !self.fetching.is_empty() && !mem::replace(&mut self.is_ticking, true) {
+            self.ring.tick();
+        }
         self.log.pump(&mut self.ring)?;
         finished.clear();
         self.ring.turn(finished)?;
@@ -120,90 +140,57 @@ impl Floor {
         let index = finished.index;
         match finished.purpose {
             Purpose::Accept => {
-                match finished.result().and_then(|socket| self.connections.open(&mut self.ring, socket)) {
-                    Ok(opened) => self.start_next_operation(opened),
-                    Err(error) => eprintln!("accept: {error}"),
+                if let Err(error) = finished.result().and_then(|socket| self.open(socket)) {
+                    eprintln!("accept: {error}");
                 }
                 self.ring.accept(self.listener.as_raw_fd());
             }
             Purpose::Receive => {
-                self.connections.received(&mut self.ring, finished);
-                self.start_next_operation(index);
+                self.connections[index].received(&mut self.ring, finished);
+                self.advance(index);
             }
             Purpose::Send => {
-                self.connections.sent(&self.ring, finished);
-                self.start_next_operation(index);
+                self.connections[index].sent(&self.ring, finished);
+                self.advance(index);
+            }
+            Purpose::Tick => {
+                self.is_ticking = false;
+                self.retry_fetches();
             }
             Purpose::Commit => {
-                for member in self.log.committed(finished)? {
-                    self.connections.all[member].uncommitted -= 1;
-                    self.start_next_operation(member);
-                }
+                let members = self.log.committed(finished)?;
+                // All are released first, so that a connection's responses share one send.
+                members.iter().for_each(|member| self.connections[*member].outbox.release());
+                members.into_iter().for_each(|member| self.advance(member));
+                self.retry_fetches();
             }
             _ => self.log.finish(&mut self.ring, finished)?,
         }
         Ok(())
     }
 
-    fn retry_parked(&mut self) {
-        for index in std::mem::take(&mut self.parked) {
-            self.connections.all[index].is_parked = false;
-            self.advance(index);
-        }
-    }
-
-    /// Processes the complete frames in a connection's inbox, and then starts its next operation.
-    fn advance(&mut self, index: usize) {
-        if let Err(error) = self.take_frames(index) {
-            eprintln!("connection: {error}");
-            self.connections.all[index].is_broken = true;
-        }
-        self.start_next_operation(index);
-    }
-
-    fn take_frames(&mut self, index: usize) -> io::Result<()> {
-        let connection = &mut self.connections.all[index];
-        while let Some(end) = connection.inbox.whole_frame()? {
-            match wire::read(&connection.inbox.bytes[..end])? {
-                Request::Other(other) => {
-                    other.respond(connection.address, self.log.end_offset(), &mut connection.replies)?;
-                }
-                Request::Produce(produce) => match self.log.append(&produce, index)? {
-                    Some(base_offset) => {
-                        connection.uncommitted += 1;
-                        produce.acknowledge(base_offset, &mut connection.replies);
-                    }
-                    None => {
-                        report::APPEND_STALLS.add(1);
-                        connection.is_parked = true;
-                        self.parked.push(index);
-                        return Ok(());
-                    }
-                },
-            }
-            connection.inbox.consume(end);
-        }
+    fn open(&mut self, socket: i32) -> io::Result<()> {
+        let index = self.connections.vacant_key();
+        self.connections.insert(Connection::open(&mut self.ring, socket, index)?);
+        self.advance(index);
         Ok(())
     }
 
-    /// Starts a connection's next operation, unless it is busy.
-    fn start_next_operation(&mut self, index: usize) {
-        let connection = &self.connections.all[index];
-        if connection.is_busy() {
-            return;
-        }
-        let started = if connection.is_broken {
-            return self.connections.close(&mut self.ring, index);
-        } else if !connection.replies.is_empty() {
-            self.connections.send(&mut self.ring, index)
-        } else if matches!(connection.inbox.whole_frame(), Ok(None)) {
-            self.connections.receive(&mut self.ring, index)
-        } else {
-            return self.advance(index);
+    fn retry_fetches(&mut self) {
+        mem::take(&mut self.fetching).into_iter().for_each(|index| self.advance(index));
+    }
+
+    /// Lets a connection do all that it can, and then notes what it waits for, or closes it.
+    fn advance(&mut self, index: usize) {
+        let Some(connection) = self.connections.get_mut(index) else { return };
+        let waiting = match connection.advance(&mut self.ring, &mut self.log) {
+            Some(Wait::BufferSpace) => &mut self.parked,
+            Some(Wait::Records) => &mut self.fetching,
+            None if connection.has_ended() => return self.connections.remove(index).close(&mut self.ring),
+            None => return,
         };
-        if let Err(error) = started {
-            eprintln!("connection: {error}");
-            self.connections.close(&mut self.ring, index);
+        if !waiting.contains(&index) {
+            waiting.push(index);
         }
     }
 }

@@ -22,6 +22,8 @@ const FILE_SLOTS: u32 = 1024;
 /// The overall deadline of a batched wait. Without a later deadline, the kernel would not wait beyond the
 /// batching time for a first completion.
 const BATCH_DEADLINE: types::Timespec = types::Timespec::new().sec(1);
+/// The interval at which waiting fetches check their deadlines. It is cheaper than a timer for each fetch.
+static TICK: types::Timespec = types::Timespec::new().nsec(50_000_000);
 
 /// The kind of an operation. Its index identifies the connection, buffer or file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +32,7 @@ pub enum Purpose {
     Accept,
     Receive,
     Send,
+    Tick,
     Commit,
     SegmentWrite,
     SegmentOpen,
@@ -41,10 +44,11 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    const ALL: [Purpose; 11] = [
+    const ALL: [Purpose; 12] = [
         Purpose::Accept,
         Purpose::Receive,
         Purpose::Send,
+        Purpose::Tick,
         Purpose::Commit,
         Purpose::SegmentWrite,
         Purpose::SegmentOpen,
@@ -145,8 +149,8 @@ impl Ring {
         })
     }
 
-    pub fn skips_send_completions(&self) -> bool {
-        self.techniques.skip_send_completions
+    pub fn techniques(&self) -> &Techniques {
+        &self.techniques
     }
 
     /// With `--registered-files`, registers a socket or the journal.
@@ -221,6 +225,12 @@ impl Ring {
         let accept = opcode::Accept::new(types::Fd(listener), std::ptr::null_mut(), std::ptr::null_mut());
         // SAFETY: the entry contains no pointers.
         unsafe { self.push(Purpose::Accept, 0, accept.flags(libc::SOCK_CLOEXEC).build()) }
+    }
+
+    /// Starts a timer that completes after [`TICK`].
+    pub fn tick(&mut self) {
+        // SAFETY: the entry points only to a static.
+        unsafe { self.push(Purpose::Tick, 0, opcode::Timeout::new(&TICK).build()) }
     }
 
     /// Receives into `room`. `lacks` is the number of bytes that the current frame still needs; the receive

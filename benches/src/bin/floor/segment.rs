@@ -2,11 +2,13 @@
 //!
 //! Space is preallocated in steps, the next segment is created while the current one fills, and old ones are
 //! removed after a checkpoint. None of that delays an append, unless all chunks are waiting for the disk.
+//! The chunks form a ring buffer, so they always hold the newest bytes of the log, which consumers read.
 
 use std::collections::VecDeque;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -18,8 +20,9 @@ use thalweg_engine::io::AlignedBuf;
 use crate::ring::{Finished, Purpose, Ring, Source};
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// Enough chunks for two commit groups, so that the journal does not wait for segment writes.
-const CHUNKS: usize = 10;
+/// Enough chunks for three commit groups, so that the journal does not wait for segment writes.
+const CHUNKS: usize = 14;
+pub const MEMORY_BYTES: u64 = (CHUNKS * CHUNK_BYTES) as u64;
 const WRITES_MAX: usize = 4;
 /// The step size of preallocation. Segment sizes are multiples of it.
 pub const ALLOCATE_BYTES: u64 = 64 << 20;
@@ -59,9 +62,6 @@ pub struct Segments {
     chunks: Vec<Chunk>,
     /// Number of the first chunk among the registered buffers.
     first_number: u16,
-    free: Vec<usize>,
-    /// The chunk being filled, and the bytes in it.
-    filling: Option<(usize, usize)>,
     full: VecDeque<usize>,
     writing: Vec<usize>,
     appended: u64,
@@ -91,8 +91,6 @@ impl Segments {
             segment_bytes,
             chunks: (0..CHUNKS).map(chunk).collect(),
             first_number,
-            free: (0..CHUNKS).collect(),
-            filling: None,
             full: VecDeque::new(),
             writing: Vec::new(),
             appended: 0,
@@ -117,13 +115,16 @@ impl Segments {
     /// The log position below which all bytes are written to segments, though not necessarily synced.
     pub fn written(&self) -> u64 {
         let waiting = self.full.iter().chain(&self.writing).map(|chunk| self.chunks[*chunk].start);
-        let filled = self.filling.map_or(0, |(_, filled)| filled as u64);
-        waiting.min().unwrap_or(self.appended - filled)
+        waiting.min().unwrap_or(self.appended - self.appended % CHUNK_BYTES as u64)
+    }
+
+    /// The log position from which all bytes are in memory.
+    pub fn memory_start(&self) -> u64 {
+        self.appended.saturating_sub(MEMORY_BYTES)
     }
 
     pub fn has_room(&self, bytes: usize) -> bool {
-        let left = self.filling.map_or(0, |(_, filled)| CHUNK_BYTES - filled);
-        bytes <= left + self.free.len() * CHUNK_BYTES
+        self.appended + bytes as u64 <= self.written() + MEMORY_BYTES
     }
 
     /// Copies `bytes` into the chunks.
@@ -131,23 +132,32 @@ impl Segments {
     /// # Panics
     /// If there is no space. Check [`Segments::has_room`] first.
     pub fn append(&mut self, mut bytes: &[u8]) {
+        assert!(self.has_room(bytes.len()), "an append without room");
         while !bytes.is_empty() {
-            let (chunk, filled) = self.filling.take().unwrap_or_else(|| self.next_chunk());
+            let (chunk, filled) = locate(self.appended);
             let (now, later) = bytes.split_at(bytes.len().min(CHUNK_BYTES - filled));
             self.chunks[chunk].buffer[filled..filled + now.len()].copy_from_slice(now);
             self.appended += now.len() as u64;
-            match filled + now.len() {
-                CHUNK_BYTES => self.full.push_back(chunk),
-                filled => self.filling = Some((chunk, filled)),
+            if filled + now.len() == CHUNK_BYTES {
+                self.chunks[chunk].start = self.appended - CHUNK_BYTES as u64;
+                self.full.push_back(chunk);
             }
             bytes = later;
         }
     }
 
-    fn next_chunk(&mut self) -> (usize, usize) {
-        let Some(chunk) = self.free.pop() else { panic!("an append without room") };
-        self.chunks[chunk].start = self.appended;
-        (chunk, 0)
+    /// Appends the bytes at `positions` to `out`.
+    ///
+    /// # Panics
+    /// If they begin below [`Segments::memory_start`].
+    pub fn read(&self, mut positions: Range<u64>, out: &mut Vec<u8>) {
+        assert!(positions.start >= self.memory_start(), "a read of overwritten bytes");
+        while !positions.is_empty() {
+            let (chunk, at) = locate(positions.start);
+            let bytes = (CHUNK_BYTES - at).min((positions.end - positions.start) as usize);
+            out.extend_from_slice(&self.chunks[chunk].buffer[at..at + bytes]);
+            positions.start += bytes as u64;
+        }
     }
 
     /// Starts every file creation, allocation and write that is ready.
@@ -273,7 +283,6 @@ impl Segments {
         finished.wrote(CHUNK_BYTES)?;
         let chunk = finished.index;
         self.writing.retain(|writing| *writing != chunk);
-        self.free.push(chunk);
         let file = &mut self.files[self.chunks[chunk].file];
         file.writes -= 1;
         file.is_dirty = true;
@@ -310,4 +319,10 @@ impl Segments {
             unsafe { ring.unlink(oldest, &self.files[oldest].path) }
         }
     }
+}
+
+/// The chunk that holds a log position, and the position within that chunk.
+fn locate(position: u64) -> (usize, usize) {
+    let at = (position % MEMORY_BYTES) as usize;
+    (at / CHUNK_BYTES, at % CHUNK_BYTES)
 }

@@ -1,29 +1,48 @@
 //! A minimal codec for the requests of `thalweg-loadgen run` and their responses, at the versions that it uses.
 //!
-//! A Produce costs a few passes over its fixed fields and one copy of the topic's name. Other requests occur only
-//! a few times per run. It is separate from `protocol`, because a baseline must not pay for a general codec.
+//! A Produce costs a few passes over its fixed fields and one copy of the topic's name. Except for Fetch, other
+//! requests occur only a few times per run.
+//! It is separate from `protocol`, because a baseline must not pay for a general codec.
+
+pub mod fetch;
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use thalweg_protocol::checksum::crc32c;
+
+use fetch::Fetch;
 
 /// The size limit of a frame, including its size field. A larger frame closes the connection.
 pub const FRAME_BYTES_MAX: usize = 3 << 20;
 const SIZE_BYTES: usize = 4;
 
 /// `(key, lowest, highest version)`; within a range, the fields that are read and written are the same.
-const APIS: [(i16, i16, i16); 5] = [(0, 5, 7), (1, 11, 11), (2, 4, 4), (3, 7, 7), (18, 0, 0)];
+const APIS: [(i16, i16, i16); 6] = [(0, 5, 7), (1, 11, 11), (2, 4, 4), (3, 7, 7), (18, 0, 0), (22, 1, 1)];
 const PRODUCE: i16 = 0;
+const FETCH: i16 = 1;
 const LIST_OFFSETS: i16 = 2;
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
+const INIT_PRODUCER_ID: i16 = 22;
+/// The timestamp with which ListOffsets asks for the high watermark.
+const LATEST: i64 = -1;
 
 /// The size of a batch header, and the positions of the record count and the CRC in it.
 const BATCH_HEAD: usize = 61;
 const BATCH_CRC_AT: usize = 17;
 const BATCH_COUNT_AT: usize = 57;
 
-fn invalid(what: impl Into<String>) -> io::Error {
+/// The error for a request that is not served, and closes its connection.
+pub fn invalid(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
+}
+
+/// A topic has one partition, or N if its name ends in `.N`.
+pub fn partition_count(topic: &str) -> u16 {
+    topic.rsplit_once('.').and_then(|(_, count)| count.parse().ok()).unwrap_or(1)
 }
 
 /// The end position of the first frame in `bytes`, including its size field; `None` if the size has not arrived yet.
@@ -64,10 +83,11 @@ pub struct Batch<'a> {
 #[derive(Debug)]
 pub enum Request<'a> {
     Produce(Produce<'a>),
+    Fetch(Fetch<'a>),
     Other(Other<'a>),
 }
 
-/// A request other than Produce, which is served from memory.
+/// A request other than Produce and Fetch, which gets its response at once.
 #[derive(Debug)]
 pub struct Other<'a> {
     key: i16,
@@ -87,10 +107,11 @@ pub fn read(frame: &[u8]) -> io::Result<Request<'_>> {
         return Err(invalid(format!("API {key} version {version} is not served here")));
     }
     fields.string()?;
-    if key == PRODUCE {
-        return produce(correlation, fields).map(Request::Produce);
+    match key {
+        PRODUCE => produce(correlation, fields).map(Request::Produce),
+        FETCH => Fetch::read(correlation, fields).map(Request::Fetch),
+        _ => Ok(Request::Other(Other { key, correlation, body: fields })),
     }
-    Ok(Request::Other(Other { key, correlation, body: fields }))
 }
 
 fn produce(correlation: i32, mut fields: Fields<'_>) -> io::Result<Produce<'_>> {
@@ -120,12 +141,12 @@ impl<'a> Produce<'a> {
     pub fn crc_ok(&self) -> bool {
         self.batches().all(|Batch { bytes, .. }| {
             let stored = Fields(&bytes[BATCH_CRC_AT..]).i32();
-            stored.is_ok_and(|stored| stored as u32 == crc32c::crc32c(&bytes[BATCH_CRC_AT + 4..]))
+            stored.is_ok_and(|stored| stored as u32 == crc32c(&bytes[BATCH_CRC_AT + 4..]))
         })
     }
 
-    /// Appends the response frame to `out`; nothing with acks=0. The batches have consecutive offsets from `base_offset` on.
-    pub fn acknowledge(&self, mut base_offset: i64, out: &mut Vec<u8>) {
+    /// Appends the response frame to `out`; nothing with acks=0. `base_offsets` has one offset for each batch.
+    pub fn acknowledge(&self, base_offsets: impl IntoIterator<Item = i64>, out: &mut Vec<u8>) {
         if self.acks == 0 {
             return;
         }
@@ -133,13 +154,12 @@ impl<'a> Produce<'a> {
         put_i32(out, 1);
         put_string(out, self.topic);
         put_i32(out, self.batch_count as i32);
-        for batch in self.batches() {
+        for (batch, base_offset) in self.batches().zip(base_offsets) {
             put_i32(out, batch.partition);
             put_i16(out, 0);
             put_i64(out, base_offset);
             put_i64(out, -1);
             put_i64(out, 0);
-            base_offset += i64::from(batch.records);
         }
         put_i32(out, 0);
         end(out, start);
@@ -147,18 +167,24 @@ impl<'a> Produce<'a> {
 }
 
 impl Other<'_> {
-    /// Appends the response frame to `out`. `address` is advertised to clients, and `end_offset` is reported
-    /// for partition 0.
+    /// Appends the response frame to `out`. `address` is advertised to clients, and `offsets` returns the
+    /// range of offsets of a topic's partition.
     ///
     /// # Errors
-    /// For Fetch, which is not supported, and for a truncated frame.
-    pub fn respond(&self, address: SocketAddr, end_offset: i64, out: &mut Vec<u8>) -> io::Result<()> {
+    /// For a truncated frame.
+    pub fn respond(
+        &self,
+        address: SocketAddr,
+        offsets: impl Fn(&str, i32) -> Range<i64>,
+        out: &mut Vec<u8>,
+    ) -> io::Result<()> {
         let start = begin(out, self.correlation);
         match self.key {
             API_VERSIONS => api_versions(out),
             METADATA => metadata(self.body, address, out)?,
-            LIST_OFFSETS => list_offsets(self.body, end_offset, out)?,
-            key => return Err(invalid(format!("API {key} has no answer here: nothing is read back"))),
+            LIST_OFFSETS => list_offsets(self.body, offsets, out)?,
+            INIT_PRODUCER_ID => init_producer_id(out),
+            key => return Err(invalid(format!("API {key} is not served here"))),
         }
         end(out, start);
         Ok(())
@@ -173,6 +199,15 @@ fn api_versions(out: &mut Vec<u8>) {
         put_i16(out, low);
         put_i16(out, high);
     }
+}
+
+/// Idempotent producers need an id to start. Their sequence numbers are not checked.
+fn init_producer_id(out: &mut Vec<u8>) {
+    static NEXT_ID: AtomicI64 = AtomicI64::new(0);
+    put_i32(out, 0);
+    put_i16(out, 0);
+    put_i64(out, NEXT_ID.fetch_add(1, Ordering::Relaxed));
+    put_i16(out, 0);
 }
 
 fn metadata(mut asked: Fields<'_>, address: SocketAddr, out: &mut Vec<u8>) -> io::Result<()> {
@@ -191,7 +226,7 @@ fn metadata(mut asked: Fields<'_>, address: SocketAddr, out: &mut Vec<u8>) -> io
         let name = asked.string()?;
         put_string(out, name);
         out.push(0);
-        let partitions = name.rsplit_once('.').and_then(|(_, count)| count.parse::<u16>().ok()).unwrap_or(1);
+        let partitions = partition_count(name);
         put_i32(out, partitions.into());
         for index in 0..partitions {
             put_i16(out, 0);
@@ -202,13 +237,18 @@ fn metadata(mut asked: Fields<'_>, address: SocketAddr, out: &mut Vec<u8>) -> io
     Ok(())
 }
 
-fn list_offsets(mut asked: Fields<'_>, end_offset: i64, out: &mut Vec<u8>) -> io::Result<()> {
+fn list_offsets(
+    mut asked: Fields<'_>,
+    offsets: impl Fn(&str, i32) -> Range<i64>,
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
     asked.skip(4 + 1)?;
     put_i32(out, 0);
     let topics = asked.i32()?.max(0);
     put_i32(out, topics);
     for _ in 0..topics {
-        put_string(out, asked.string()?);
+        let topic = asked.string()?;
+        put_string(out, topic);
         let partitions = asked.i32()?.max(0);
         put_i32(out, partitions);
         for _ in 0..partitions {
@@ -216,7 +256,8 @@ fn list_offsets(mut asked: Fields<'_>, end_offset: i64, out: &mut Vec<u8>) -> io
             put_i32(out, index);
             put_i16(out, 0);
             put_i64(out, -1);
-            put_i64(out, if (index, timestamp) == (0, -1) { end_offset } else { 0 });
+            let range = offsets(topic, index);
+            put_i64(out, if timestamp == LATEST { range.end } else { range.start });
             put_i32(out, 0);
         }
     }
@@ -258,9 +299,14 @@ impl<'a> Fields<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
+    /// A negative value reads as 0.
+    fn size(&mut self) -> io::Result<usize> {
+        Ok(usize::try_from(self.i32()?).unwrap_or(0))
+    }
+
     fn batch(&mut self) -> io::Result<Batch<'a>> {
-        let (partition, length) = (self.i32()?, self.i32()?);
-        let bytes = self.take(usize::try_from(length).unwrap_or(0))?;
+        let (partition, length) = (self.i32()?, self.size()?);
+        let bytes = self.take(length)?;
         let Some(head) = bytes.first_chunk::<BATCH_HEAD>() else {
             return Err(invalid("a batch shorter than its header"));
         };
@@ -354,7 +400,7 @@ mod tests {
         assert_eq!((ours.batch_bytes, ours.acks, ours.topic), (2 * bytes.len(), theirs.acks(), "topic"));
         assert!(ours.crc_ok());
 
-        ours.acknowledge(41, &mut out);
+        ours.acknowledge([41, 43], &mut out);
         let partitions =
             vec![PartitionProduceResponse::appended(0, 41, 0), PartitionProduceResponse::appended(5, 43, 0)];
         let topics = vec![TopicProduceResponse { topic: TopicRef::Name("topic"), partitions }];
@@ -388,7 +434,7 @@ mod tests {
         request[acks_at..acks_at + 2].copy_from_slice(&[0, 0]);
         let Request::Produce(produce) = read(&request).unwrap() else { panic!("not a Produce") };
         let mut out = Vec::new();
-        produce.acknowledge(0, &mut out);
+        produce.acknowledge([0, 0], &mut out);
         assert!(out.is_empty());
     }
 }
