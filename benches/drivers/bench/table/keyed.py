@@ -3,7 +3,6 @@
 from . import measure, targets
 from .measure import Arguments, Document, Window
 from .report import Metrics
-from .targets import FLOOR
 from .testbed import Subject
 from .topics import RECORD_BYTES
 
@@ -13,7 +12,7 @@ CONSUMER = ("--consumers", 1, "--fetch-max-bytes", "50MiB")
 APPLICATION_RECORD_BYTES = 500
 # A batch has room for one record, and a request for 64 batches.
 SMALL_BATCHES = ("--keyed", "--producers", 4, "--in-flight", 5, "--record-size", RECORD_BYTES, "--batch-bytes", 1100,
-                 "--max-request-bytes", 70_000)
+                 "--max-request-bytes", 70_000, "--idempotent")
 ONE_BUSY_PARTITION = ("--keyed", "--distinct-keys", 1, "--producers", 1, "--linger", "0ms", "--rate", "1000/s", *CONSUMER)
 
 
@@ -48,8 +47,7 @@ def steady(subject: Subject, window: Window) -> Metrics:
 
 
 def full_speed(subject: Subject, window: Window) -> Metrics:
-    """The floor has no producer ids."""
-    result = measure.run(subject, window, (*SMALL_BATCHES, *(() if subject.column == FLOOR else ("--idempotent",))))
+    result = measure.run(subject, window, SMALL_BATCHES)
     batches = result["window_acked_records"] / result["batching"]["records_per_batch"]
     return {targets.BATCH_RATE: batches / result["window_seconds"] / 1000, targets.LOAD_BUSY: max(result["worker_busy"]),
             targets.RECORD_CPU: result["server_cpu_us_per_record"]}

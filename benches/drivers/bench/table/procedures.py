@@ -75,10 +75,10 @@ def longest_pause(full_load_row: str, *arguments: object) -> Procedure:
 
 def keyed_rows(partitions: int) -> dict[str, Procedure]:
     """Both share a topic."""
-    layouts, setup_s = (Layout(partitions, is_keyed=True),), 1 + partitions / 200
+    columns, layouts, setup_s = (*NEWEST, FLOOR), (Layout(partitions, is_keyed=True),), 1 + partitions / 200
     return {
-        f"app-{partitions}": Procedure(keyed.application, NEWEST, layouts, Window(1, 5), 1, setup_s, warm_s=40, rate=5),
-        f"keyed-{partitions}": Procedure(keyed.full_speed, (*NEWEST, FLOOR), layouts, Window(1, 3), 1.5, warm_s=16),
+        f"app-{partitions}": Procedure(keyed.application, columns, layouts, Window(1, 5), 1, setup_s, warm_s=40, rate=5),
+        f"keyed-{partitions}": Procedure(keyed.full_speed, columns, layouts, Window(1, 3), 1.5, warm_s=16),
     }
 
 

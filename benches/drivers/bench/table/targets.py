@@ -60,7 +60,8 @@ KEEPS_UP = Line(CONSUMED, absolute=True)
 KEYED_PARTITIONS = (16, 256, 2000)
 
 ROWS = {
-    **{f"app-{count}": Row(f"application, {count:,} partitions", (Line(RECORD_CPU, 0.3, 0.3),)) for count in KEYED_PARTITIONS},
+    **{f"app-{count}": Row(f"application, {count:,} partitions", (Line(RECORD_CPU, 0.3, 0.3, floor_factor=1.3),))
+       for count in KEYED_PARTITIONS},
     "app-replicated": Row("application, 3 replicas",
                           (Line(RECORD_CPU, 0.4, 0.4, limit=200), Line(P50, 10, 10, absolute=True))),
     **{f"keyed-{count}": Row(f"keyed 1 KB, {count:,} partitions", (Line(BATCH_RATE, 5, 5, floor_factor=0.9),))

@@ -136,6 +136,13 @@ class Verdicts(unittest.TestCase):
         rates = result(BATCH_RATE, {KAFKA_4: [40], OS: [90], DISK: [89], FLOOR: [100]})
         self.assertEqual([verdict.is_met(rates, column, ROWS["keyed-16"].lines[0]) for column in (OS, DISK)], [True, False])
 
+    def test_a_cost_near_the_floor_meets_the_target_too(self):
+        for row in ("app-16", "app-256", "app-2000"):
+            self.assertIn(FLOOR, PROCEDURES[row].columns)
+            for kafka, expected in ((20, [True, False]), (50, [True, True])):
+                costs = result(RECORD_CPU, {KAFKA_4: [kafka], OS: [13], DISK: [13.1], FLOOR: [10]})
+                self.assertEqual([verdict.is_met(costs, column, ROWS[row].lines[0]) for column in (OS, DISK)], expected)
+
     def test_a_limit_applies_besides_the_ratio(self):
         costs = result(RECORD_CPU, {KAFKA_3: [1000], OS: [200], DISK: [201]})
         self.assertEqual([verdict.is_met(costs, column, ROWS["app-replicated"].lines[0]) for column in (OS, DISK)], [True, False])
